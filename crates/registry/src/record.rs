@@ -6,6 +6,8 @@ use crate::subject::{DEFAULT_CONTEXT, qualify};
 
 /// Starts the subject of the NOOP key that reserves a hard-deleted id. Confluent's registry skips NOOP records.
 const RETIRED_ID: &str = "milena.retired.id:";
+/// The subject of the NOOP key that notes the last forced promotion of a mirrored topic.
+const FAILOVER: &str = "milena.failover";
 
 /// A record to append to `_schemas`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +43,7 @@ pub(crate) enum Key {
     Context(String),
     /// A context and an id.
     RetiredId(String, i32),
+    Failover,
 }
 
 impl Key {
@@ -55,6 +58,7 @@ impl Key {
             "CONFIG" => Self::Config(subject),
             "MODE" => Self::Mode(subject),
             "CONTEXT" => Self::Context(fields.string("context")?.ok_or_else(|| wrong_type("context", "a name"))?),
+            "NOOP" if subject == FAILOVER => Self::Failover,
             "NOOP" => return Ok(Self::parse_retired_id(&subject)),
             _ => return Err(wrong_type("keytype", &format!("a known type, not '{keytype:.100}'"))),
         }))
@@ -76,6 +80,7 @@ impl Key {
             Self::Mode(scope) => start("MODE").subject(scope),
             Self::Context(context) => start("CONTEXT").string("tenant", "default").string("context", context),
             Self::RetiredId(context, id) => start("NOOP").subject(&format!("{RETIRED_ID}{context}:{id}")),
+            Self::Failover => start("NOOP").subject(FAILOVER),
         };
         escape_surrogates(writer.json("magic", &u8::from(matches!(self, Self::Schema(..)))).finish()).into_bytes()
     }

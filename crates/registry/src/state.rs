@@ -36,6 +36,10 @@ pub struct State {
     /// The ids of versions that have no tombstone, but that replay dropped because of a record with another key. They
     /// would return once that record is compacted away.
     shadowed: BTreeMap<VersionKey, i32>,
+    /// The leader epoch of the last forced promotion for which ids were skipped.
+    failover_epoch: Option<i32>,
+    /// The ids up to this one are skipped in every context, since a whole context may have been lost.
+    id_floor: i32,
 }
 
 #[derive(Debug)]
@@ -203,9 +207,9 @@ impl State {
         existing.map(|(name, _)| name.as_str())
     }
 
-    /// The highest id that the context has ever had, or 0.
+    /// The highest id that the context has ever had or skipped, or 0.
     pub(crate) fn max_id(&self, context: &str) -> i32 {
-        self.contexts.get(context).map_or(0, |context| context.max_id)
+        self.contexts.get(context).map_or(0, |context| context.max_id).max(self.id_floor)
     }
 
     /// The GUID of the schema that `id` named when it was hard-deleted.

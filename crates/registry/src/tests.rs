@@ -1,6 +1,7 @@
 //! A registry over a log in memory, and the scripts that drive it.
 
 mod compaction;
+mod failover;
 mod limits;
 mod records;
 mod rights;

@@ -9,6 +9,7 @@ mod end;
 use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
+use milena_config::mirror::{State, TopicMirror};
 use milena_coordinator::partition_for;
 use milena_metadata::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
 use milena_peers::controller_channel::{ControllerChannel, check};
@@ -17,6 +18,7 @@ use milena_peers::single_partition::SinglePartition;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::DescribeGroupsRequest;
 use milena_rpc::RpcError;
+use milena_types::LeaderEpoch;
 
 /// The last version in which an unknown group is no error.
 const DESCRIBE_GROUPS_VERSION: i16 = 5;
@@ -42,6 +44,22 @@ impl SchemasTopic {
     /// Returns once the topic exists.
     pub(crate) async fn created(&self) {
         self.metadata.wait_until(|image| image.topics().get(SCHEMAS_TOPIC).is_some()).await;
+    }
+
+    /// The topic's part in mirroring.
+    pub(crate) fn mirror(&self) -> Option<TopicMirror> {
+        TopicMirror::of(self.metadata.image().configs().topic(SCHEMAS_TOPIC)?)
+    }
+
+    /// The leader epoch of the forced promotion that has made the topic writable.
+    pub(crate) fn failover(&self) -> Option<LeaderEpoch> {
+        let promotion = self.mirror().filter(|it| it.state == State::Promoted)?.origin?.promotion?;
+        promotion.is_forced.then_some(promotion.epoch)
+    }
+
+    /// Returns once [`failover`](Self::failover) differs from `known`.
+    pub(crate) async fn failover_changed(&self, known: Option<LeaderEpoch>) {
+        self.metadata.wait_until(|_| self.failover() != known).await;
     }
 
     /// Whether a classic group has members.

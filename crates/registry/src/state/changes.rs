@@ -14,6 +14,10 @@ use crate::subject::{DEFAULT_CONTEXT, context_of};
 const MAX_RECORD_BYTES: usize = (1 << 20) - 1024;
 /// How many of the ids that another registry hard-deleted a write reserves per context, highest first.
 const MAX_RESERVATIONS: usize = 100;
+/// The ids that each context skips after a forced promotion.
+const SKIPPED_IDS: i32 = 1_000;
+/// Stands for the unknown schema of a skipped id.
+const NO_GUID: &str = "00000000-0000-0000-0000-000000000000";
 
 /// The records of one write, which are appended as one batch.
 pub(crate) struct Changes<'a> {
@@ -116,6 +120,19 @@ impl<'a> Changes<'a> {
         if self.is_declared(context) {
             self.push(&Key::Context(context.into()), None);
         }
+    }
+
+    /// Skips ids, once for the forced promotion in `epoch`: a copied record may name a schema that was not copied.
+    pub(crate) fn skip_ids(mut self, epoch: i32) -> Vec<Record> {
+        if self.state.failover_epoch != Some(epoch) {
+            for context in self.state.contexts.keys().filter(|context| self.state.max_id(context) < i32::MAX) {
+                let last = self.state.max_id(context).saturating_add(SKIPPED_IDS);
+                self.push(&Key::RetiredId(context.clone(), last), Some(Writer::new().string("guid", NO_GUID)));
+            }
+            let floor = self.state.id_floor.saturating_add(SKIPPED_IDS);
+            self.push(&Key::Failover, Some(Writer::new().json("epoch", &epoch).json("floor", &floor)));
+        }
+        self.records
     }
 
     fn is_declared(&self, context: &str) -> bool {

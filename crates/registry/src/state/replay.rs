@@ -96,6 +96,10 @@ impl State {
                 context.retired.insert(id, guid.ok_or_else(|| wrong_type("guid", "a UUID"))?);
                 context.unreserved.remove(&id);
             }
+            Key::Failover => {
+                self.id_floor = required(&mut value, "floor")?;
+                self.failover_epoch = Some(required(&mut value, "epoch")?);
+            }
         }
         Ok(())
     }
@@ -113,7 +117,7 @@ impl State {
                 self.modes.remove(&scope);
             }
             Key::Context(context) => self.context_mut(&context).is_declared = false,
-            Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::RetiredId(..) => {}
+            Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::RetiredId(..) | Key::Failover => {}
         }
     }
 

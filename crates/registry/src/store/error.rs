@@ -14,6 +14,12 @@ pub enum StoreError {
     /// This group of Confluent's registry has members.
     #[error("This registry is read-only while Confluent's runs on _schemas: the group {0} has members")]
     ConfluentRunning(String),
+    /// A mirror copies the topic.
+    #[error("This registry is read-only while a mirror copies _schemas: write to the source's, or promote the topic")]
+    Mirrored,
+    /// The topic takes no writes, so that another cluster can take it over.
+    #[error("This registry is read-only while _schemas is frozen: see `milena mirror freeze --undo`")]
+    Frozen,
     /// The records exceed the topic's limit.
     #[error("The schema is larger than max.message.bytes of _schemas")]
     TooLarge,
@@ -35,7 +41,7 @@ impl StoreError {
     /// The `error_code` of the HTTP response.
     pub fn code(&self) -> u32 {
         match self {
-            Self::ConfluentRunning(_) => 42205,
+            Self::ConfluentRunning(_) | Self::Mirrored | Self::Frozen => 42205,
             Self::TooLarge => 42209,
             Self::SeveralPartitions | Self::ForeignTopic | Self::Rejected(_) | Self::Aborted => 50001,
             Self::WriteTimeout(_) => 50002,

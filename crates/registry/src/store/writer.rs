@@ -2,12 +2,14 @@
 //! repeated append and an abandoned request need no handling of their own.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use milena_config::mirror::{self, TopicMirror};
 use milena_io::Rng;
 use milena_protocol::ErrorCode;
 use milena_rpc::RpcError;
-use milena_types::BrokerId;
+use milena_types::{BrokerId, LeaderEpoch};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -15,7 +17,7 @@ use super::batch::{self, Marker, Sequence};
 use super::error::StoreError;
 use super::shared::{Shared, back_off};
 use crate::record::Record;
-use crate::state::State;
+use crate::state::{Changes, State};
 use crate::topic::SchemasTopic;
 
 /// After this many conflicts in a row, the node claims the next turn.
@@ -59,7 +61,18 @@ struct Decision {
 
 impl Writer {
     pub(super) async fn run(mut self, topic: &SchemasTopic) {
-        while let Some(Write { decide, mut response }) = self.queue.recv().await {
+        let mut failover = None;
+        loop {
+            let next = tokio::select! {
+                biased;
+                next = self.queue.recv() => next,
+                () = topic.failover_changed(failover) => {
+                    failover = topic.failover();
+                    self.record_failover(topic, failover).await;
+                    continue;
+                }
+            };
+            let Some(Write { decide, mut response }) = next else { return };
             tokio::select! {
                 biased;
                 () = response.closed() => {}
@@ -68,19 +81,45 @@ impl Writer {
         }
     }
 
+    /// Skips ids without waiting for a write, so that they stay skipped if the topic is mirrored back first.
+    async fn record_failover(&self, topic: &SchemasTopic, failover: Option<LeaderEpoch>) {
+        let shared = &*self.shared;
+        let is_needed = failover.is_some() && shared.is_served.load(Ordering::Relaxed);
+        if !is_needed || shared.sync().await.is_err() || shared.replay.read().is_foreign() {
+            return;
+        }
+        if let Err(error) = self.write(topic, &skip_ids(failover)).await {
+            tracing::warn!(%error, "the schema registry skips ids for the forced promotion only before its next write");
+        }
+    }
+
     async fn write(&self, topic: &SchemasTopic, decide: &Decide) -> Result<(), StoreError> {
         let shared = &*self.shared;
         let mut conflicts = 0;
         loop {
+            // A copied record has no sequence that would void a decision, so the state must be read after the promotion.
+            let mirror = topic.mirror();
             self.await_turn().await?;
+            if topic.mirror() != mirror {
+                continue;
+            }
             let started = Instant::now();
             let Some(decision) = self.decide(Arc::clone(decide)).await? else { return Ok(()) };
+            check_writable(mirror.as_ref())?;
+            let skip = match topic.failover() {
+                None => None,
+                failover => self.decide(skip_ids(failover)).await?,
+            };
             let has_topic = shared.end().is_some();
             self.prepare(topic).await?;
             if !has_topic {
                 continue;
             }
-            if self.commit(topic, &decision).await? {
+            if let Some(skip) = skip {
+                self.commit(topic, &skip, mirror.as_ref()).await?;
+                continue;
+            }
+            if self.commit(topic, &decision, mirror.as_ref()).await? {
                 shared.writes.add(1);
                 return Ok(());
             }
@@ -146,12 +185,23 @@ impl Writer {
     }
 
     /// Appends the batch until the state changes. Returns whether the batch was the first change.
-    async fn commit(&self, topic: &SchemasTopic, decision: &Decision) -> Result<bool, StoreError> {
+    async fn commit(
+        &self,
+        topic: &SchemasTopic,
+        decision: &Decision,
+        mirror: Option<&TopicMirror>,
+    ) -> Result<bool, StoreError> {
         let shared = &*self.shared;
         let is_open = || shared.replay.read().revision == decision.revision;
         let mut drops = 0_i16;
         let mut attempts = 0;
+        let origin = mirror.and_then(|it| it.origin.as_ref());
         while is_open() {
+            if topic.mirror().and_then(|it| it.origin).as_ref() != origin {
+                // The topic has become a mirror, in a leader epoch that ends the earlier attempts.
+                shared.sync().await?;
+                break;
+            }
             let has_response = if drops < DROPS_TO_FENCE {
                 self.append(topic, &decision.batch).await?
             } else {
@@ -195,4 +245,16 @@ impl Writer {
             }
         }
     }
+}
+
+fn check_writable(mirror: Option<&TopicMirror>) -> Result<(), StoreError> {
+    match mirror.map(|it| it.state) {
+        None | Some(mirror::State::Promoted) => Ok(()),
+        Some(mirror::State::Frozen) => Err(StoreError::Frozen),
+        Some(_) => Err(StoreError::Mirrored),
+    }
+}
+
+fn skip_ids(failover: Option<LeaderEpoch>) -> Decide {
+    Arc::new(move |state| failover.map(|epoch| Changes::new(state).skip_ids(epoch.0)).unwrap_or_default())
 }

@@ -1,0 +1,48 @@
+//! The ids that a forced promotion of a mirrored `_schemas` skips.
+
+use super::{Registry, run};
+use crate::state::Changes;
+
+fn fail_over(registry: &mut Registry, epoch: i32) {
+    for record in Changes::new(&registry.state).skip_ids(epoch) {
+        registry.append(record).unwrap();
+    }
+}
+
+#[test]
+fn each_failover_skips_ids_once_in_known_and_unknown_contexts() {
+    let mut registry = run(r#"
+        POST /subjects/a/versions {$INT} => {"id":1}
+        POST /subjects/b/versions {$LONG} => {"id":2}
+        POST /subjects/:.known:a/versions {$INT} => {"id":1}"#);
+    fail_over(&mut registry, 7);
+    registry.run("COMPACT");
+    fail_over(&mut registry, 7);
+    registry.run(
+        r#"
+        POST /subjects/c/versions {$INT} => {"id":1}
+        POST /subjects/d/versions {$STRING} => {"id":1003}
+        POST /subjects/:.known:b/versions {$LONG} => {"id":1002}
+        POST /subjects/:.lost:a/versions {$INT} => {"id":1001}
+        GET /schemas/ids/1002 => !40403"#,
+    );
+    fail_over(&mut registry, 9);
+    registry.run(
+        r#"
+        COMPACT
+        POST /subjects/e/versions {$EMPTY} => {"id":2004}
+        POST /subjects/:.later:a/versions {$INT} => {"id":2001}"#,
+    );
+}
+
+#[test]
+fn a_schema_that_a_failover_has_lost_can_be_imported_with_its_id() {
+    let mut registry = run("POST /subjects/a/versions {$INT}");
+    fail_over(&mut registry, 7);
+    registry.run(
+        r#"
+        PUT /mode/b {"mode":"IMPORT"}
+        POST /subjects/b/versions {$LONG,"id":2,"version":1} => {"id":2}
+        POST /subjects/c/versions {$STRING} => {"id":1002}"#,
+    );
+}
