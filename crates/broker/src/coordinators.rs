@@ -16,6 +16,7 @@
 //! | `verify` | whether a transaction may write to partitions |
 //! | `share_states` | the share coordinator's settings and effects |
 //! | `persister` | takes share state to its coordinator, here or on another broker |
+//! | `mirrored` | takes a mirror's group offsets |
 
 mod alarm;
 mod coordinator;
@@ -23,6 +24,7 @@ mod groups;
 mod load;
 mod markers;
 mod metrics;
+mod mirrored;
 mod persister;
 mod response;
 mod shard;

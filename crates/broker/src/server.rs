@@ -454,6 +454,7 @@ impl Components {
             metadata: Arc::clone(&self.metadata),
             replicas: Arc::clone(&self.replicas),
             channel: Arc::clone(&self.channel),
+            groups: Arc::clone(&self.coordinators) as _,
         });
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_client::{Client, Environment, Target};
+use milena_client::{Client, Environment};
 use milena_config::mirror::{Mirror, check_client, key};
 use milena_config::{BrokerConfig, ConfigError, properties, providers};
 use milena_io::Rng;
@@ -62,14 +62,6 @@ impl Context {
     /// The current settings.
     pub(crate) fn mirror(&self) -> Arc<Mirror> {
         self.status.mirror()
-    }
-
-    /// A client that has just reached the source.
-    pub(crate) async fn source(&self) -> Result<Client, SourceError> {
-        let client = self.client()?;
-        let reply = client.call(Target::Any, &metadata_request([])).reply().await?;
-        self.check_cluster(reply.decode()?.cluster_id.as_deref())?;
-        Ok(client)
     }
 
     /// Checks the cluster id of a Metadata response. After a mismatch, the next client bootstraps again.

@@ -12,6 +12,8 @@ use milena_protocol::extended::{IncrementalAlterConfigsRequest, IncrementalAlter
 use milena_replica::replicas::Replicas;
 use milena_runtime::Env;
 
+use crate::local_groups::LocalGroups;
+
 const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The parts of a broker that its mirrors use.
@@ -24,6 +26,8 @@ pub struct Host {
     pub replicas: Arc<Replicas>,
     /// The channel to the controller.
     pub channel: Arc<ControllerChannel>,
+    /// The coordinators.
+    pub groups: Arc<dyn LocalGroups>,
 }
 
 impl Host {

@@ -4,8 +4,11 @@
 mod context;
 mod copy;
 mod host;
+mod local_groups;
 mod mirrors;
 mod status;
+mod sync;
 
 pub use host::Host;
+pub use local_groups::LocalGroups;
 pub use mirrors::Mirrors;

@@ -107,6 +107,7 @@ impl Running {
                 *sync = None;
             } else if sync.is_none() {
                 *status.sync.lock() = None;
+                *sync = spawn("mirror-sync", host, status, alive, crate::sync::run).map(|it| (it, host.env.now_ms()));
             }
         }
     }

@@ -32,7 +32,7 @@ type Completion = Box<dyn FnOnce(StateResult) + Send>;
 /// This broker's share coordinator, and the client of all share coordinators. It does not authorize.
 pub(crate) struct Persister {
     shared: Arc<Shared>,
-    create_topic: CreateInternalTopic,
+    pub(super) create_topic: CreateInternalTopic,
     pub(super) local: Coordinator<ShareStates>,
     pub(super) queues: BrokerQueues<PendingOperation>,
     /// Bounded by the callers: a task belongs to a request, a group or a share partition.

@@ -1,0 +1,98 @@
+//! Copies the source's ACLs. The controller works out the difference.
+
+use milena_client::{Error, check};
+use milena_config::mirror::Mirror;
+use milena_metadata::Acls;
+use milena_protocol::extended::incremental_alter_configs_request::{CopiedAcl, MirrorChange};
+use milena_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
+
+use super::local::Target;
+use super::notices::{Kind, Notices};
+use super::source::Source;
+
+/// The code that matches every resource type, pattern type, operation or permission.
+const ANY: i8 = 1;
+const CLUSTER: i8 = 4;
+
+#[derive(Default)]
+pub(super) struct Copier {
+    /// The last accepted list, with the local ACLs after it. A copy that is deleted here returns.
+    sent: Option<(Vec<CopiedAcl<'static>>, Acls)>,
+}
+
+impl Copier {
+    pub(super) fn count(&self) -> usize {
+        self.sent.as_ref().map_or(0, |(acls, _)| acls.len())
+    }
+
+    pub(super) async fn copy(&mut self, mirror: &Mirror, source: &Source<'_>, target: &Target<'_>, notices: &Notices) {
+        notices.clear(&[Kind::AclsFailed]);
+        if !mirror.copies_acls || mirror.is_promoted {
+            self.sent = None;
+            return;
+        }
+        let request = DescribeAclsRequest {
+            resource_type_filter: ANY,
+            resource_name_filter: None,
+            pattern_type_filter: ANY,
+            principal_filter: None,
+            host_filter: None,
+            operation: ANY,
+            permission_type: ANY,
+        };
+        let acls = match source.call(milena_client::Target::Any, &request).read(|response| copied(&response)).await {
+            Ok(acls) => acls,
+            Err(error) => {
+                let needs = "it needs an authorizer, and the login Describe on the cluster";
+                return notices.add(Kind::AclsFailed, "", format_args!("the source lists no ACLs ({needs}): {error}"));
+            }
+        };
+        let host = &target.context.host;
+        let current = (acls, host.metadata.image().acls().clone());
+        if self.sent.as_ref() != Some(&current) {
+            let change =
+                MirrorChange { name: mirror.name.clone().into(), acls: Some(current.0.clone()), ..Default::default() };
+            match host.change(change).await {
+                Ok(()) => self.sent = Some((current.0, host.metadata.image().acls().clone())),
+                Err(error) => notices.add(Kind::AclsFailed, "", format_args!("this cluster rejects the ACLs: {error}")),
+            }
+        }
+    }
+}
+
+fn copied(response: &DescribeAclsResponse<'_>) -> Result<Vec<CopiedAcl<'static>>, Error> {
+    check(response.error_code, response.error_message.as_deref())?;
+    let acls = response.resources.iter().filter(|it| it.resource_type != CLUSTER).flat_map(|resource| {
+        resource.acls.iter().map(|acl| CopiedAcl {
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.to_string().into(),
+            pattern_type: resource.pattern_type,
+            principal: acl.principal.to_string().into(),
+            host: acl.host.to_string().into(),
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+        })
+    });
+    Ok(acls.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::ErrorCode;
+    use milena_protocol::messages::describe_acls_response::DescribeAclsResource;
+
+    use super::*;
+
+    #[test]
+    fn cluster_acls_are_left_out_and_an_error_is_no_empty_list() {
+        let resource = |resource_type| DescribeAclsResource {
+            resource_type,
+            acls: vec![Default::default()],
+            ..Default::default()
+        };
+        let mut response = DescribeAclsResponse { resources: [2, 4, 3].map(resource).into(), ..Default::default() };
+        assert_eq!(copied(&response).unwrap().iter().map(|it| it.resource_type).collect::<Vec<_>>(), [2, 3]);
+        response.error_code = ErrorCode::SECURITY_DISABLED.0;
+        assert!(copied(&response).is_err());
+    }
+}

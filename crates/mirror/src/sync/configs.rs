@@ -1,0 +1,165 @@
+//! Topic configs follow the source's effective values, because a different default here would delete records.
+
+use std::sync::Arc;
+
+use milena_client::Error;
+use milena_config::Overrides;
+use milena_config::mirror::{COPIED_CONFIGS, Mirror, TOPIC_KEY};
+use milena_metadata::SCHEMAS_TOPIC;
+use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, TopicChange};
+
+use super::local::Target;
+use super::notices::{Kind, Notices};
+use super::source::{Cluster, MAX_DESCRIBED, Source};
+use super::view::ByTopic;
+
+const POLICY: &str = "cleanup.policy";
+/// Before Kafka 4.0, this applies in place of either of the two limits that is unlimited or unknown.
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UnknownConfigs {
+    #[error("the source does not describe its configs: {0}")]
+    Unavailable(Error),
+    #[error("the source hides its {0}; allow DescribeConfigs on the topic, or give the value with --set")]
+    Hidden(&'static str),
+}
+
+pub(super) async fn describe(source: &Source<'_>, names: &[Arc<str>]) -> ByTopic<Result<Overrides, Error>> {
+    source.configs(names, &[&COPIED_CONFIGS[..], &[TIMESTAMP_DIFFERENCE, TOPIC_KEY]].concat()).await
+}
+
+/// The configs that the mirror sets on a topic. It leaves all others alone.
+pub(super) fn wanted(
+    mirror: &Mirror,
+    topic: &str,
+    described: Result<Overrides, Error>,
+) -> Result<Overrides, UnknownConfigs> {
+    let mut configs = match described {
+        Err(error) if error.is_retriable() || matches!(error, Error::Timeout { .. }) => {
+            return Err(UnknownConfigs::Unavailable(error));
+        }
+        described => described.unwrap_or_default(),
+    };
+    if let Some(difference) = configs.remove(TIMESTAMP_DIFFERENCE) {
+        for key in TIMESTAMP_LIMITS {
+            if configs.get(key).is_none_or(|limit| limit.parse() == Ok(i64::MAX)) {
+                configs.insert(key.to_owned(), difference.clone());
+            }
+        }
+    }
+    let is_copied = |key: &str| !(mirror.has_own_retention && key.starts_with("retention."));
+    configs.retain(|key, _| COPIED_CONFIGS.contains(&key.as_str()) && is_copied(key));
+    if topic == SCHEMAS_TOPIC {
+        // A policy, retention or tiering that was meant for the other topics must not remove schemas.
+        configs.entry(POLICY.to_owned()).or_insert_with(|| "compact".to_owned());
+        return Ok(configs);
+    }
+    configs.extend(mirror.topic_configs.clone());
+    match [POLICY, "retention.ms"].into_iter().find(|key| is_copied(key) && !configs.contains_key(*key)) {
+        Some(key) => Err(UnknownConfigs::Hidden(key)),
+        None => Ok(configs),
+    }
+}
+
+/// Compares some of the topics in each round.
+#[derive(Default)]
+pub(super) struct Rotation {
+    /// Those left in this turn.
+    due: Vec<Arc<str>>,
+    /// The mirror's overrides in the last round. A change applies to all topics at once.
+    overrides: Overrides,
+    failures: ByTopic<String>,
+}
+
+impl Rotation {
+    pub(super) async fn copy(
+        &mut self,
+        mirror: &Mirror,
+        source: &Source<'_>,
+        cluster: &Cluster,
+        target: &Target<'_>,
+        notices: &Notices,
+    ) {
+        let view = target.view();
+        // After a halt this may be the last copy, and the source's topic another one with a shorter retention.
+        let follows = |name: &Arc<str>| {
+            view.get(name)
+                .is_some_and(|it| it.state.is_copied() && it.halted.is_empty() && cluster.original(it).is_some())
+        };
+        let is_altered = self.overrides != mirror.topic_configs;
+        if is_altered || self.due.is_empty() {
+            self.due = view.keys().cloned().collect();
+            self.overrides.clone_from(&mirror.topic_configs);
+        }
+        let mut names = self.due.split_off(if is_altered { 0 } else { self.due.len().saturating_sub(MAX_DESCRIBED) });
+        names.retain(follows);
+        let mut changes = Vec::new();
+        for (name, described) in describe(source, &names).await {
+            self.failures.remove(&name);
+            let topic = &view[&name];
+            let wanted = wanted(mirror, &name, described).unwrap_or_else(|error| {
+                self.failures.insert(name, error.to_string());
+                Overrides::new()
+            });
+            let different = wanted.into_iter().filter(|(key, value)| topic.configs.get(key) != Some(value));
+            let configs: Vec<_> =
+                different.map(|(key, value)| CopiedConfig { name: key.into(), value: Some(value.into()) }).collect();
+            if !configs.is_empty() {
+                changes.push(TopicChange { configs, ..topic.change() });
+            }
+        }
+        // The user may have raised the retention meanwhile.
+        if *target.context.mirror() == *mirror {
+            for (name, error) in target.change(changes).await {
+                self.failures.insert(name.into(), format!("this cluster rejects its configs: {error}"));
+            }
+        }
+        self.failures.retain(|name, _| follows(name));
+        notices.clear(&[Kind::ConfigFailed]);
+        self.failures.iter().for_each(|(name, cause)| notices.add(Kind::ConfigFailed, name, cause));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::ErrorCode;
+
+    use super::*;
+
+    /// `P`, `R` and `T.` abbreviate the keys.
+    fn parse(text: &str) -> Overrides {
+        let text = text.replace('P', POLICY).replace('R', "retention.ms").replace("T.", "message.timestamp.");
+        text.split(' ').filter_map(|it| it.split_once('=')).map(|(key, value)| (key.into(), value.into())).collect()
+    }
+
+    #[test]
+    fn a_topic_gets_the_values_of_the_source_and_then_those_of_the_mirror() {
+        let denied = Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        // The topic, the source's values, the mirror's, and whether it has its own retention.
+        let cases = [
+            ("t", Ok("P=delete R=5 min.insync.replicas=3 milena.mirror=frozen"), "", false, Some("P=delete R=5")),
+            ("t", Ok("P=delete R=5"), "R=9 segment.ms=1", false, Some("P=delete R=9 segment.ms=1")),
+            ("t", Ok("P=delete R=5 retention.bytes=1 delete.R=2"), "", true, Some("P=delete delete.R=2")),
+            ("t", Ok("P=delete"), "", false, None),
+            ("t", denied, "R=9", false, None),
+            ("t", denied, "P=delete R=9", false, Some("P=delete R=9")),
+            ("t", Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION), "P=delete R=9", false, None),
+            ("t", Ok("P= T.difference.max.ms=7"), "", true, Some("P= T.after.max.ms=7 T.before.max.ms=7")),
+            (
+                "t",
+                Ok("P= T.difference.max.ms=7 T.after.max.ms=8 T.before.max.ms=9223372036854775807"),
+                "",
+                true,
+                Some("P= T.after.max.ms=8 T.before.max.ms=7"),
+            ),
+            ("_schemas", denied, "P=delete R=9", false, Some("P=compact")),
+        ];
+        for (topic, source, set, has_own_retention, expected) in cases {
+            let mirror = Mirror { topic_configs: parse(set), has_own_retention, ..Default::default() };
+            let wanted = wanted(&mirror, topic, source.map(parse).map_err(Error::from));
+            assert_eq!(wanted.ok(), expected.map(parse), "{source:?}, {set}");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! What is not copied, and why.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use milena_protocol::extended::describe_log_dirs_response::SyncNotice;
+
+/// Further notices of a kind are only counted.
+const MAX_PER_KIND: usize = 20;
+/// A text may quote a group id or an error of the source, each of which can fill a string field.
+const MAX_TEXT_BYTES: usize = 1024;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    TopicFailed,
+    TopicMissing,
+    ConfigFailed,
+    GroupFailed,
+    AclsFailed,
+    TopicExists,
+    TopicLoop,
+    GroupActive,
+    GroupAhead,
+}
+
+impl Kind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::TopicFailed => "topic-failed",
+            Self::TopicMissing => "topic-missing",
+            Self::ConfigFailed => "config-failed",
+            Self::GroupFailed => "group-failed",
+            Self::AclsFailed => "acls-failed",
+            Self::TopicExists => "topic-exists",
+            Self::TopicLoop => "topic-loop",
+            Self::GroupActive => "group-active",
+            Self::GroupAhead => "group-ahead",
+        }
+    }
+}
+
+/// The notices of each kind, with their number.
+#[derive(Default)]
+pub(super) struct Notices(RefCell<BTreeMap<Kind, (Vec<SyncNotice<'static>>, usize)>>);
+
+impl Notices {
+    pub(super) fn clear(&self, kinds: &[Kind]) {
+        self.0.borrow_mut().retain(|kind, _| !kinds.contains(kind));
+    }
+
+    pub(super) fn add(&self, kind: Kind, resource: &str, detail: impl Display) {
+        let mut kinds = self.0.borrow_mut();
+        let (listed, count) = kinds.entry(kind).or_default();
+        *count += 1;
+        if listed.len() < MAX_PER_KIND {
+            listed.push(notice(kind, resource, &detail.to_string()));
+        }
+    }
+
+    pub(super) fn report(&self) -> Vec<SyncNotice<'static>> {
+        let mut all = Vec::new();
+        for (kind, (listed, count)) in &*self.0.borrow() {
+            all.extend_from_slice(listed);
+            if *count > listed.len() {
+                all.push(notice(*kind, "", &format!("and {} more", count - listed.len())));
+            }
+        }
+        all
+    }
+}
+
+fn notice(kind: Kind, resource: &str, detail: &str) -> SyncNotice<'static> {
+    SyncNotice { kind: kind.name().into(), resource: clipped(resource).into(), detail: clipped(detail).into() }
+}
+
+pub(super) fn clipped(text: &str) -> String {
+    text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notices_are_bounded_in_number_and_length_for_each_kind() {
+        let notices = Notices::default();
+        (0..25).for_each(|_| notices.add(Kind::GroupFailed, &"€".repeat(10_000), "denied"));
+        notices.add(Kind::TopicExists, "t", "taken");
+        let report = notices.report();
+        assert_eq!(report[0].resource.len(), 1023);
+        assert_eq!(report[19..].iter().map(|it| &*it.detail).collect::<Vec<_>>(), ["denied", "and 5 more", "taken"]);
+        notices.clear(&[Kind::GroupFailed]);
+        assert_eq!(notices.report(), report[21..]);
+    }
+}
