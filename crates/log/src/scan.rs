@@ -74,7 +74,12 @@ impl Header {
 
     /// Offsets are missing inside the batch, so it was compacted.
     pub(crate) fn has_gap(&self) -> bool {
-        i64::from(self.count) <= self.last_offset - self.base_offset
+        !self.is_filler() && i64::from(self.count) <= self.last_offset - self.base_offset
+    }
+
+    /// A mirror has written it for offsets that its source lacks. A batch that compaction has emptied keeps its time.
+    pub(crate) fn is_filler(&self) -> bool {
+        self.count == 0 && self.producer_id < 0 && self.max_timestamp < 0
     }
 
     /// Belongs to a transaction.

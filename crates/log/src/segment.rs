@@ -277,12 +277,18 @@ impl Segment {
         }
     }
 
-    /// Largest timestamp of the first batch; `None` in an empty segment.
+    /// Largest timestamp of the first batch; `None` in an empty segment. That of a finished segment is no filler's.
     pub(crate) fn first_timestamp(&self, files: &PartitionFiles) -> Result<Option<i64>> {
         if let Some(tail) = &self.tail {
             return Ok(tail.first_timestamp);
         }
-        Ok(self.next_header(files, &mut self.scan(files, 0)?)?.map(|header| header.max_timestamp))
+        let mut scan = self.scan(files, 0)?;
+        while let Some(header) = self.next_header(files, &mut scan)? {
+            if !header.is_filler() {
+                return Ok(Some(header.max_timestamp));
+            }
+        }
+        Ok(None)
     }
 
     /// Scans the headers from `position`, which must be a batch boundary.
