@@ -2,6 +2,7 @@
 
 mod background_flush;
 mod deletions;
+mod mirror;
 mod moves;
 mod small_files;
 mod space;

@@ -2,6 +2,7 @@
 
 mod export;
 mod loss;
+mod mirror;
 mod retention;
 
 use milena_log::{RemoteState, SegmentExport, TxnMarker};
@@ -21,7 +22,7 @@ struct Tiered {
     partition: Arc<Partition>,
 }
 
-fn file(base_offset: i64, suffix: &str) -> PathBuf {
+pub(super) fn file(base_offset: i64, suffix: &str) -> PathBuf {
     format!("/a/t-0/{base_offset:020}.{suffix}").into()
 }
 
@@ -141,7 +142,7 @@ impl Tiered {
 }
 
 /// Runs a test where the simulated pools can queue their jobs.
-fn run(test: impl FnOnce()) {
+pub(super) fn run(test: impl FnOnce()) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     tokio::task::LocalSet::new().block_on(&runtime, async { test() });
 }
