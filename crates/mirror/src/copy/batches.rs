@@ -12,7 +12,7 @@ use milena_replica::partition::push_fillers;
 use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
 use milena_types::{LeaderEpoch, Offset};
 
-use super::continuity::Digest;
+use super::continuity::{Digest, MAX_GAP};
 
 /// Of fillers. Any time would mislead lookups by time, and retention.
 pub(super) const NO_TIMESTAMP: i64 = -1;
@@ -141,7 +141,7 @@ pub(super) fn rewritten(new: &[u8], mut next: Offset, epoch: LeaderEpoch) -> Res
             out.extend_from_slice(batch.bytes());
         }
         next = Offset(batch.next_offset());
-        if out.len() >= MAX_REWRITTEN_BYTES {
+        if out.len() >= MAX_REWRITTEN_BYTES || skipped >= MAX_GAP {
             break;
         }
     }

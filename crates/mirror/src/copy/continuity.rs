@@ -45,7 +45,10 @@ pub(super) struct Reading {
 impl Reading {
     /// For a log that has reached `end`: every transaction below the last stable offset has its marker before that.
     pub(super) fn check_markers(&self, first_open: Option<Offset>) -> Result<(), Halt> {
-        first_open.filter(|first| *first < self.last_stable).map_or(Ok(()), |first| Err(Halt::MissingMarker(first)))
+        // The last stable offset is never below the log start.
+        first_open
+            .filter(|first| self.start.max(*first) < self.last_stable)
+            .map_or(Ok(()), |first| Err(Halt::MissingMarker(first)))
     }
 }
 
