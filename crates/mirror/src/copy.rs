@@ -6,6 +6,7 @@ mod batches;
 mod continuity;
 mod copier;
 mod link;
+mod log_start;
 mod pace;
 mod queues;
 mod route;
@@ -42,12 +43,13 @@ pub(crate) async fn run(context: &Context) {
             () = follow_metadata(context, &mirror, &queues, &promoting) => {}
             () = seal(context, &promoting) => {}
             () = record_halts(context, &queues.halted) => {}
+            () = log_start::follow(context, &queues.start_moved) => {}
             () = route::run(context, &queues), if !mirror.is_paused => {}
         }
     }
 }
 
-/// Keeps the assignments current. Returns when the connections that were opened for `started` must be closed.
+/// Keeps the assignments current. Returns when the sessions that were opened for `started` must end.
 async fn follow_metadata(context: &Context, started: &Mirror, queues: &Queues, promoting: &Notify) {
     assign::update(context);
     let mut added = context.status.assigned();
@@ -62,8 +64,9 @@ async fn follow_metadata(context: &Context, started: &Mirror, queues: &Queues, p
         }
         sleep(PAUSE).await;
         context.status.changed.notified().await;
-        let Mirror { is_paused, bootstrap_servers, client, .. } = &*context.mirror();
+        let Mirror { is_paused, has_own_retention, bootstrap_servers, client, .. } = &*context.mirror();
         if *is_paused != started.is_paused
+            || *has_own_retention != started.has_own_retention
             || *bootstrap_servers != started.bootstrap_servers
             || *client != started.client
         {

@@ -11,6 +11,7 @@ use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
 use milena_protocol::extended::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use milena_replica::replicas::Replicas;
 use milena_runtime::Env;
+use milena_types::BrokerId;
 
 use crate::local_groups::LocalGroups;
 
@@ -31,6 +32,11 @@ pub struct Host {
 }
 
 impl Host {
+    /// The broker that copies everything but records.
+    pub(crate) fn sync_broker(&self) -> Option<BrokerId> {
+        self.metadata.image().cluster().brokers().filter(|it| !it.fenced).map(|it| it.id).min()
+    }
+
     /// Has the controller commit a change, and waits briefly for this broker's metadata to have it.
     pub(crate) async fn change(&self, change: MirrorChange<'_>) -> Result<(), ApiError> {
         let request = IncrementalAlterConfigsRequest { mirror: Some(change), ..Default::default() };

@@ -102,8 +102,7 @@ impl Running {
             if copy.is_none() {
                 *copy = spawn("mirror-copy", host, status, alive, copy::run);
             }
-            let lowest = host.metadata.image().cluster().brokers().filter(|it| !it.fenced).map(|it| it.id).min();
-            if lowest != Some(host.metadata.node.id) {
+            if host.sync_broker() != Some(host.metadata.node.id) {
                 *sync = None;
             } else if sync.is_none() {
                 *status.sync.lock() = None;

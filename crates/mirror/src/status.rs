@@ -59,6 +59,8 @@ pub(crate) struct Assignment {
 
 #[derive(Default)]
 pub(crate) struct Progress {
+    /// `None` if the log does not follow it.
+    pub source_start: Option<Offset>,
     pub source_end: Option<Offset>,
     /// Whether the partition is in a working fetch session, which would report a new `source_end`.
     pub is_current: bool,
@@ -160,6 +162,11 @@ impl Assignment {
             Some(Problem::Halted(reason)) => Some(Arc::clone(reason)),
             _ => None,
         }
+    }
+
+    /// The source's log start offset, if this log has yet to follow it.
+    pub(crate) fn pending_start(&self) -> Option<Offset> {
+        self.progress.lock().source_start.filter(|start| *start > self.partition.log_start_offset())
     }
 
     /// The offsets that the source has and consumers here cannot read yet, if that is known.

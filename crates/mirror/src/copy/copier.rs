@@ -87,7 +87,7 @@ pub(super) struct Copier {
     goal: Option<Reading>,
     /// A missing marker that one more reading must confirm.
     suspected: Option<Halt>,
-    /// Where the log starts once its records are committed.
+    /// Where the log starts once the fillers before it are committed.
     start: Offset,
 }
 
@@ -187,11 +187,9 @@ impl Copier {
         if !checked.new.is_empty() {
             self.append_new(records, &checked, reading, round.now_ms)?;
         }
-        if round.follows_start {
-            self.start = reading.start;
-        }
         self.reach(reading)?;
         let mut progress = self.assignment.progress.lock();
+        progress.source_start = round.follows_start.then_some(reading.start);
         progress.is_current = reading.end >= self.log_end || !checked.new.is_empty();
         // A response that only repeats the last records does not show that the next ones can be read.
         if reading.end <= self.log_end || !checked.new.is_empty() {
@@ -325,7 +323,7 @@ impl Copier {
         }
     }
 
-    /// Ends a round: the log start follows the source's.
+    /// Ends a round, after the wait for the commit.
     pub(super) fn settle(&self) -> Result<(), Failure> {
         self.check_ready()?;
         self.assignment.partition.follow_source_start(self.start, self.assignment.epoch);

@@ -206,6 +206,9 @@ impl<'a> Link<'a> {
         for Entry { id, .. } in &entries {
             if let Some(copier) = self.partitions.copiers.get(id) {
                 _ = timeout_at(deadline, copier.committed()).await;
+                if copier.assignment.pending_start().is_some() {
+                    self.queues.start_moved.notify_one();
+                }
                 self.step(*id, |copier| copier.settle());
             }
         }

@@ -26,6 +26,7 @@ pub(super) struct Queues {
     /// Changes when the links must look for revoked assignments.
     pub generation: Cell<u64>,
     pub halted: Notify,
+    pub start_moved: Notify,
     pub throttle: RefCell<Throttle>,
 }
 

@@ -172,9 +172,10 @@ fn a_different_tail_halts_and_keeps_the_log() {
         copy.receive(0..4, &[batch(0, "a"), transactional(1, "bc"), marker(3, true, 1)]).unwrap();
         assert_eq!(copy.reconnect(), 1);
         let result = copy.receive(1..5, &[source.concat(), batch(4, "d")]);
+        assert_eq!(copy.copier.assignment.pending_start(), diverged.is_none().then_some(Offset(1)));
         match diverged {
             Some(offset) => assert_eq!((halt(result), copy.range()), (Halt::Diverged(Offset(offset)), 0..4)),
-            None => assert_eq!((result.unwrap(), copy.range()), (5, 1..5)),
+            None => assert_eq!((result.unwrap(), copy.range()), (5, 0..5)),
         }
     }
 }
@@ -263,4 +264,27 @@ fn the_next_fetch_waits_for_the_followers() {
     assert!(matches!(copy.receive(0..2, &[batch(0, "ab")]), Err(Failure::Uncommitted)));
     follower_fetch(&partition, 2, 2, 0);
     copy.copier.check_ready().unwrap();
+}
+
+#[test]
+fn a_log_start_inside_an_open_transaction_is_no_missing_marker() {
+    let mut copy = Fixture::new(&[]);
+    copy.receive(0..3, &[transactional(0, "ab")]).unwrap();
+    copy.reconnect();
+    assert_eq!(copy.receive(2..2, &[transactional(0, "ab")]).unwrap(), 2);
+}
+
+#[test]
+fn one_append_fills_about_one_widest_gap() {
+    let far_apart = [1, 2, 3].map(|n| batch(n * MAX_GAP, "a")).concat();
+    assert_eq!(batches::rewritten(&far_apart, Offset::ZERO, LeaderEpoch(EPOCH)).unwrap().1, MAX_GAP);
+}
+
+#[test]
+fn a_fetch_only_notes_the_sources_log_start() {
+    let mut copy = Fixture::new(&[]);
+    copy.receive(0..2, &[batch(0, "ab")]).unwrap();
+    copy.receive(2..2, &[]).unwrap();
+    assert_eq!(copy.range(), 0..2);
+    assert_eq!(copy.copier.assignment.pending_start(), Some(Offset(2)));
 }
