@@ -1,8 +1,10 @@
 //! Copies the source's ACLs. The controller works out the difference.
 
 use milena_client::{Error, check};
+use milena_config::Overrides;
 use milena_config::mirror::Mirror;
 use milena_metadata::Acls;
+use milena_protocol::extended::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedAcl, MirrorChange};
 use milena_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 
@@ -13,6 +15,8 @@ use super::source::Source;
 /// The code that matches every resource type, pattern type, operation or permission.
 const ANY: i8 = 1;
 const CLUSTER: i8 = 4;
+/// The first version of DescribeLogDirs with tagged fields.
+const FIRST_REPORT_VERSION: i16 = 2;
 
 #[derive(Default)]
 pub(super) struct Copier {
@@ -50,6 +54,19 @@ impl Copier {
         let host = &target.context.host;
         let current = (acls, host.metadata.image().acls().clone());
         if self.sent.as_ref() != Some(&current) {
+            match mirror_settings(source).await {
+                Ok(settings) if copies_acls_of(&settings, &host.metadata.node.cluster_id) => {
+                    return notices.add(
+                        Kind::AclsFailed,
+                        "",
+                        "the source copies this cluster's ACLs too; turn that off in one of the mirrors",
+                    );
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    return notices.add(Kind::AclsFailed, "", format_args!("the source's mirrors are unknown: {error}"));
+                }
+            }
             let change =
                 MirrorChange { name: mirror.name.clone().into(), acls: Some(current.0.clone()), ..Default::default() };
             match host.change(change).await {
@@ -58,6 +75,25 @@ impl Copier {
             }
         }
     }
+}
+
+/// The keys of the source's own mirrors. Only Milena has any.
+async fn mirror_settings(source: &Source<'_>) -> Result<Overrides, Error> {
+    let query = MirrorQuery { include_metadata: true, ..Default::default() };
+    let request = DescribeLogDirsRequest { topics: Some(Vec::new()), mirrors: Some(query), ..Default::default() };
+    let read = source.call(milena_client::Target::Any, &request).versions(FIRST_REPORT_VERSION..).read(|response| {
+        let settings = response.mirrors.iter().flat_map(|report| &report.settings);
+        Ok(settings.map(|it| (it.name.to_string(), it.value.to_string())).collect())
+    });
+    match read.await {
+        Err(Error::UnsupportedVersion { .. }) => Ok(Overrides::new()),
+        settings => settings,
+    }
+}
+
+/// With copies in both directions, a revoked ACL would return.
+fn copies_acls_of(settings: &Overrides, cluster_id: &str) -> bool {
+    Mirror::all(settings).values().any(|it| it.cluster_id == cluster_id && it.copies_acls && !it.is_promoted)
 }
 
 fn copied(response: &DescribeAclsResponse<'_>) -> Result<Vec<CopiedAcl<'static>>, Error> {
@@ -82,6 +118,21 @@ mod tests {
     use milena_protocol::messages::describe_acls_response::DescribeAclsResource;
 
     use super::*;
+
+    #[test]
+    fn only_an_unpromoted_mirror_of_these_acls_is_a_loop() {
+        let cases = [
+            (["here", "true", "false"], true),
+            (["other", "true", "false"], false),
+            (["here", "false", "false"], false),
+            (["here", "true", "true"], false),
+        ];
+        for (values, expected) in cases {
+            let keys = ["source.cluster.id", "acls", "promoted"].map(|key| Mirror::key("m", key));
+            let settings = keys.into_iter().zip(values.map(String::from)).collect();
+            assert_eq!(copies_acls_of(&settings, "here"), expected, "{values:?}");
+        }
+    }
 
     #[test]
     fn cluster_acls_are_left_out_and_an_error_is_no_empty_list() {
