@@ -55,7 +55,9 @@ impl Copier {
                 Ok(offsets) => readable.push((group, offsets, self.histories.remove(group).unwrap_or_default())),
                 Err(error) => {
                     notices.add(Kind::GroupFailed, &group.id, format_args!("the source returns {error}; {REMEDY}"));
-                    delays.of_all.get_or_insert_with(|| format!("the source hides group {:?}: {error}", group.id));
+                    delays.of_all.get_or_insert_with(|| {
+                        format!("the source gives no offsets for group {:?}: {error}", group.id)
+                    });
                 }
             }
         }
@@ -81,10 +83,10 @@ impl Copier {
                     offsets.keys().for_each(|name| delays.add(name, None, || format!("group {id:?} fails: {error}")));
                 }
             }
-            for (name, as_of_ms) in history.unstable(offsets) {
+            history.record(offsets, pass.limits, pass.started_ms, result.is_ok());
+            for (name, as_of_ms) in history.unstable(offsets, pass.limits) {
                 delays.add(name, as_of_ms, || format!("group {id:?} has offsets in an open transaction of the source"));
             }
-            history.record(offsets, pass.limits, pass.started_ms, result.is_ok());
             self.histories.insert(group.clone(), history);
             self.known.insert(group.clone());
         }

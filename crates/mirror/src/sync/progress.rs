@@ -88,21 +88,21 @@ pub(super) struct Delays {
     pub of_all: Option<String>,
     /// The time up to which a topic's offsets are complete, if any.
     pub topics: ByTopic<Option<i64>>,
-    /// Why a topic has no such time.
-    pub cause: Option<String>,
+    /// The oldest of those times, with its cause.
+    pub oldest: Option<(Option<i64>, String)>,
 }
 
 impl Delays {
     pub(super) fn add(&mut self, topic: &Arc<str>, as_of_ms: Option<i64>, cause: impl FnOnce() -> String) {
         self.topics.entry(Arc::clone(topic)).and_modify(|it| *it = as_of_ms.min(*it)).or_insert(as_of_ms);
-        if as_of_ms.is_none() {
-            self.cause.get_or_insert_with(cause);
+        if self.oldest.as_ref().is_none_or(|(oldest, _)| as_of_ms < *oldest) {
+            self.oldest = Some((as_of_ms, cause()));
         }
     }
 }
 
 impl Progress {
-    /// Takes the source's latest end offsets, which has an entry for each topic of the view.
+    /// Takes the source's latest end offsets, which have an entry for each topic of the view.
     pub(super) fn observe(&mut self, view: &View, ends: &ByTopic<Ends>) {
         self.topics.retain(|name, _| view.contains_key(name));
         for (local, ends) in view.values().zip(ends.values()) {
@@ -160,9 +160,7 @@ impl Progress {
         if delays.of_all.is_some() {
             return delays.of_all.clone();
         }
-        let mut cause =
-            reading.missing.as_ref().map(|name| format!("{name} is not created yet")).or(delays.cause.clone());
-        let mut oldest_ms = Some(reading.started_ms);
+        let mut cause = reading.missing.as_ref().map(|name| format!("{name} is not created yet"));
         for (name, read) in &reading.topics {
             let local = &view[name];
             if let Err(obstacle) = has_records(local, &read.ends, &logs[name]) {
@@ -171,14 +169,16 @@ impl Progress {
             }
             let delay = delays.topics.get(name).copied();
             let as_of_ms = delay.unwrap_or(Some(reading.started_ms));
-            oldest_ms = oldest_ms.min(as_of_ms);
             let Some(topic) = self.topics.get_mut(name).filter(|_| local.halted.is_empty()) else { continue };
             topic.complete_as_of_ms = as_of_ms.or(topic.complete_as_of_ms);
             let is_quiet = delay.is_none() && topic.ends == read.ends && in_transaction(&read.ends).next().is_none();
             topic.quiet_since_ms = topic.quiet_since_ms.or(as_of_ms).filter(|_| is_quiet);
         }
-        if cause.is_none() {
-            self.complete_as_of_ms = oldest_ms;
+        match &delays.oldest {
+            _ if cause.is_some() => {}
+            Some((as_of_ms, delay)) if *as_of_ms <= self.complete_as_of_ms => cause = Some(delay.clone()),
+            Some((as_of_ms, _)) => self.complete_as_of_ms = *as_of_ms,
+            None => self.complete_as_of_ms = Some(reading.started_ms),
         }
         cause
     }

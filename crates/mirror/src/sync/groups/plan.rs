@@ -13,10 +13,17 @@ use crate::sync::view::ByTopic;
 /// The earlier readings of a group.
 #[derive(Default)]
 pub(super) struct History {
-    /// The source's offsets that were last copied, or may have been.
-    offsets: ByTopic<BTreeMap<i32, i64>>,
+    offsets: ByTopic<BTreeMap<i32, Copied>>,
     pub read_ms: i64,
     pub renewed_ms: i64,
+}
+
+#[derive(Clone, Copy)]
+struct Copied {
+    /// The source's offset that was last copied, or may have been.
+    offset: i64,
+    /// It covers all commits before this time.
+    as_of_ms: Option<i64>,
 }
 
 #[derive(Default)]
@@ -27,7 +34,7 @@ pub(super) struct Plan {
 }
 
 impl History {
-    fn offset(&self, topic: &str, index: i32) -> Option<i64> {
+    fn copied(&self, topic: &str, index: i32) -> Option<Copied> {
         self.offsets.get(topic)?.get(&index).copied()
     }
 
@@ -56,7 +63,7 @@ impl History {
                 Ordering::Greater if local.offset <= source.offset => false,
                 Ordering::Greater => {
                     // The source was reset. An offset above all copied ones is that of a group that has moved here.
-                    let is_copy = self.offset(name, index).is_some_and(|copied| local.offset <= copied);
+                    let is_copy = self.copied(name, index).is_some_and(|copied| local.offset <= copied.offset);
                     plan.is_ahead |= !is_copy;
                     is_copy
                 }
@@ -68,24 +75,31 @@ impl History {
         Ok(plan)
     }
 
-    /// The topic of each offset that a transaction is about to replace, with the time up to which it is complete. The
-    /// transaction may have committed already. But if the offset has risen, the one of the last reading has ended.
-    pub(super) fn unstable<'a>(&'a self, source: &'a Offsets) -> impl Iterator<Item = (&'a Arc<str>, Option<i64>)> {
-        source.iter().flat_map(move |(name, partitions)| {
-            partitions.iter().filter(|(_, it)| it.is_unstable()).map(move |(index, position)| {
-                (name, self.offset(name, *index).is_some_and(|last| last < position.offset).then_some(self.read_ms))
-            })
-        })
+    /// The topic of each recorded offset that a transaction is about to replace, with the time up to which it is complete.
+    pub(super) fn unstable<'a>(
+        &'a self,
+        source: &'a Offsets,
+        limits: &'a Limits,
+    ) -> impl Iterator<Item = (&'a Arc<str>, Option<i64>)> {
+        let unstable = limited(source, limits).filter(|(_, _, position, _)| position.is_unstable());
+        unstable.map(|(name, index, ..)| (name, self.copied(name, index).and_then(|it| it.as_of_ms)))
     }
 
-    /// After a failure, either reading may be the local one, and a reset is still to be copied.
     pub(super) fn record(&mut self, source: &Offsets, limits: &Limits, read_ms: i64, is_copied: bool) {
-        self.read_ms = read_ms;
         self.offsets.retain(|name, _| limits.contains_key(name));
         for (name, index, position, _) in limited(source, limits).filter(|(_, _, it, _)| it.offset >= 0) {
-            let offset = self.offsets.entry(Arc::clone(name)).or_default().entry(index).or_default();
-            *offset = if is_copied { position.offset } else { position.offset.max(*offset) };
+            let first = Copied { offset: position.offset, as_of_ms: None };
+            let copied = self.offsets.entry(Arc::clone(name)).or_default().entry(index).or_insert(first);
+            if !position.is_unstable() {
+                copied.as_of_ms = Some(read_ms);
+            } else if position.offset > copied.offset {
+                // This transaction may have committed already, but the one of the last reading has ended.
+                copied.as_of_ms = Some(self.read_ms);
+            }
+            // After a failure, either reading may be the local one, and a reset is still to be copied.
+            copied.offset = if is_copied { position.offset } else { position.offset.max(copied.offset) };
         }
+        self.read_ms = read_ms;
     }
 }
 
@@ -168,12 +182,21 @@ mod tests {
     }
 
     #[test]
-    fn an_unstable_offset_is_copied_and_completes_only_the_reading_before_it() {
+    fn an_unstable_offset_is_copied_and_is_complete_as_of_an_earlier_reading() {
         let source = offsets(6, "", UNSTABLE);
         assert_eq!(after(&[]).plan(&source, &at(5), &limits(), false).unwrap().commits, source);
-        for (readings, as_of_ms) in [(&[][..], None), (&[(6, true)], None), (&[(5, true)], Some(7))] {
-            assert_eq!(after(readings).unstable(&source).map(|it| it.1).collect::<Vec<_>>(), [as_of_ms]);
+        let mut history = History::default();
+        let readings = [
+            (5, UNSTABLE, Some(None)),
+            (5, 0, None),
+            (5, UNSTABLE, Some(Some(1))),
+            (5, UNSTABLE, Some(Some(1))),
+            (6, UNSTABLE, Some(Some(3))),
+        ];
+        for (read_ms, (offset, error, expected)) in (0..).zip(readings) {
+            let source = offsets(offset, "", error);
+            history.record(&source, &limits(), read_ms, true);
+            assert_eq!(history.unstable(&source, &limits()).next().map(|it| it.1), expected, "{read_ms}");
         }
-        assert_eq!(after(&[]).unstable(&at(6)).count(), 0);
     }
 }
