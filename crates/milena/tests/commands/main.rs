@@ -17,6 +17,7 @@ mod kafka_storage;
 mod local_cluster;
 mod membership;
 mod metadata_shell;
+mod mirroring;
 #[path = "../../../schema/tests/suite/mock.rs"]
 mod mock;
 mod monitoring;

@@ -2,6 +2,7 @@
 
 mod clusters;
 mod listeners;
+mod mirrors;
 mod registry;
 mod sasl_states;
 mod secrets;
