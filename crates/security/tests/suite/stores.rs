@@ -1,9 +1,9 @@
 //! Stores with several entries, and the roles of a node's certificate.
 
-use milena_security::{ListenerSpec, NodeSecurity, Protocol, Severity, Target};
+use milena_security::{ListenerSpec, NodeSecurity, Protocol, Severity, Target, inline_stores};
 
 use crate::tls::check;
-use crate::{assert_invalid, identity, node, properties};
+use crate::{DATA, assert_invalid, identity, node, properties};
 
 const ROOT: &str = "ssl.truststore.location=@entries/root.crt";
 
@@ -25,6 +25,23 @@ fn of_several_keys_one_that_the_peer_accepts_is_presented() {
         let server = format!("{client}|ssl.client.auth=required");
         check(&server, &client, "localhost", "CN=client");
         check(&server, &client, "other", "CN=client");
+        check(&format!("{server}|ssl.truststore.location=@entries/foreign.crt"), &client, "localhost", "CN=foreign");
+    }
+}
+
+#[test]
+fn stores_that_became_pem_text_give_the_same_principal() {
+    for name in ["several.jks", "several.p12"] {
+        let files = format!("{}|{ROOT}", store("key", name));
+        let expanded = files.replace('@', DATA);
+        let pairs = expanded.split('|').filter_map(|setting| setting.split_once('='));
+        let mut settings = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        inline_stores(&mut settings).unwrap();
+        let text = Vec::from_iter(settings.iter().map(|(key, value)| format!("{key}={value}"))).join("|");
+        assert!(!text.contains("location") && !text.contains("password"));
+        let client = format!("ssl.truststore.location=|{text}");
+        let server = format!("{files}|ssl.client.auth=required");
+        check(&server, &client, "localhost", "CN=client");
         check(&format!("{server}|ssl.truststore.location=@entries/foreign.crt"), &client, "localhost", "CN=foreign");
     }
 }
