@@ -58,6 +58,10 @@ impl Promote {
             let report = promote::execute(admin, &promotion, &mut self.execution.wait()).await?;
             promoted = promotion.select(&report)?.iter().filter(|topic| topic.state == State::Promoted).count();
             pending.clear();
+            let began_ms = mirror.sync.as_ref().map_or(report.now_ms, |sync| sync.now_ms);
+            if !self.force && topics.iter().any(|topic| topic.state.is_copied()) {
+                warn_of_old_offsets(&report, report.mirror(&self.mirror)?, began_ms);
+            }
         }
         pending.iter().for_each(|condition| output.note(&format!("would wait: {condition}")));
         let document = json!({
@@ -72,6 +76,15 @@ impl Promote {
         let result = format!("{} promoted and writable", counted(promoted as u64, "topic is", "topics are"));
         conclude(output, document, self.execution.execute, &result);
         Ok(())
+    }
+}
+
+/// An application that reads another topic of the mirror from an old offset writes its output again.
+fn warn_of_old_offsets(report: &Report, mirror: &MirrorReport, began_ms: i64) {
+    let copied = report.topics_of(mirror).filter(|topic| topic.state.is_copied());
+    let behind = abbreviate(copied.filter(|it| it.sync.complete_as_of_ms < Some(began_ms)).map(|it| &it.name));
+    if !behind.is_empty() {
+        warn(&format!("the group offsets are not current in {behind}; run `describe --wait` before you move a reader"));
     }
 }
 

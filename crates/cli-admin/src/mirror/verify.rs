@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 
 use anyhow::{Result, ensure};
 use milena_cli::connect;
-use milena_cli::output::{Progress, Table, counted};
+use milena_cli::output::{Progress, Table, counted, warn};
 use milena_client::Admin;
 use milena_operations::abbreviate;
 use milena_operations::mirror::verify;
@@ -38,8 +38,17 @@ impl Verify {
         let results = verify::run(target, &source, &self.mirror, &self.topic, &advance).await?;
         drop(progress);
         ensure!(!results.is_empty(), "mirror {} has no topics to compare", self.mirror);
-        let mut table =
-            Table::new(["topic", "partition", "from", "to", "records", "removed", "not_copied", "difference"]);
+        let mut table = Table::new([
+            "topic",
+            "partition",
+            "from",
+            "to",
+            "records",
+            "removed",
+            "expired",
+            "not_copied",
+            "difference",
+        ]);
         for it in &results {
             table.row([
                 json!(&*it.partition.topic),
@@ -48,11 +57,16 @@ impl Verify {
                 json!(it.range.end),
                 json!(it.records),
                 json!(it.removed),
+                json!(it.expired),
                 json!(it.not_copied),
                 json!(it.difference.map(|difference| difference.to_string())),
             ]);
         }
         at.output().table(&table);
+        let expired = abbreviate(results.iter().filter(|it| it.expired > 0).map(|it| &it.partition));
+        if !expired.is_empty() {
+            warn(&format!("this cluster has deleted old records that the source still has, in {expired}"));
+        }
         let differing = abbreviate(results.iter().filter(|it| it.difference.is_some()).map(|it| &it.partition));
         ensure!(differing.is_empty(), "the clusters differ in {differing}");
         let records = counted(results.iter().map(|it| it.records).sum(), "record", "records");

@@ -2,6 +2,7 @@
 
 use super::authorization::with_authorizer;
 use super::nodes::{assert_output, await_output, outcome, run_json};
+use super::tiers::{create_tiered, with_store};
 use super::*;
 
 /// Differs from the id of all other test servers.
@@ -123,6 +124,38 @@ fn a_topic_that_the_source_has_replaced_differs_until_it_rejoins() {
 }
 
 #[test]
+fn a_rejoin_waits_for_a_local_transaction_and_plans_again() {
+    let source = server();
+    let target = target_options().start().unwrap();
+    topic(&source, "t", 1, "theirs\n");
+    topic(&target, "t", 1, "");
+    run(&target, &format!("mirror create m --from {} --execute", source.addr()));
+    let line = "produce t -X transactional.id=i -X transaction.timeout.ms=600000";
+    let mut producer = command(&target, line).stdin(Stdio::piped()).spawn().unwrap();
+    producer.stdin.as_mut().unwrap().write_all(b"ours\n").unwrap();
+    wait_until("the record", || end_offset(&target) == 1);
+    run(&target, "mirror freeze --topic t --execute");
+    assert_output(&target, "mirror rejoin m --topic t --execute --wait 0s", 3, "is open in t-0");
+    assert!(producer.wait().unwrap().success());
+    assert_eq!(run_json(&target, "mirror rejoin m --topic t --execute")["partitions"][0]["given_up"], 2);
+}
+
+#[test]
+fn a_rejoin_that_would_drop_partitions_or_remote_segments_changes_nothing() {
+    let store = tempfile::tempdir().unwrap();
+    let source = server();
+    let target = with_store(store.path()).cluster_id(TARGET_ID).start().unwrap();
+    run(&source, "topic create t wide -p 1");
+    run(&target, "topic create wide own -p 2");
+    create_tiered(&target);
+    run(&target, &format!("mirror create m --from {} --execute", source.addr()));
+    for (name, reason) in [("t", "remote segments in t-0"), ("wide", "more partitions"), ("own", "has no topic own")] {
+        assert_output(&target, &format!("mirror rejoin m --topic {name} --execute"), 1, reason);
+    }
+    assert!(!run(&target, "topic describe").contains("read-only"));
+}
+
+#[test]
 fn a_frozen_topic_takes_writes_again_after_an_undo() {
     let server = server();
     topic(&server, "t", 1, "");
@@ -138,8 +171,9 @@ fn a_frozen_topic_takes_writes_again_after_an_undo() {
 fn the_plan_names_each_missing_right_and_the_reach_of_copied_acls() {
     let source = with_authorizer().start().unwrap();
     let target = with_authorizer().cluster_id(TARGET_ID).start().unwrap();
-    run(&source, "topic create unread untold hidden");
+    run(&source, "topic create unread untold hidden -c cleanup.policy=compact -c delete.retention.ms=1m");
     run(&target, "topic create own");
+    run(&target, "acl add User:eve read --topic revoked");
     for acl in [
         "User:* describe,describe-configs --topic unread",
         "User:* read --topic untold",
@@ -150,13 +184,17 @@ fn the_plan_names_each_missing_right_and_the_reach_of_copied_acls() {
         run(&source, &format!("acl add {acl}"));
     }
     let create = format!("mirror create m --from {}", source.addr());
-    let (code, text) = outcome(&target, &format!("{create} --topic un*,hidden,typo --group g --acls --execute"));
+    let (code, text) =
+        outcome(&target, &format!("{create} --topic un*,hidden,typo --group g --acls --own-retention --execute"));
     for expected in [
         "denies Read on topic unread, hidden",
         "denies DescribeConfigs on topic untold",
         "denies Describe on group g",
         "`typo` selects none",
-        "for User:bob also apply to this cluster's own own",
+        "for User:bob also apply to this cluster's own topics: own",
+        "these ACLs stay",
+        "default retention will delete",
+        "below 1 h in unread",
         "no SCRAM login in this cluster: bob",
     ] {
         assert!(code == 1 && text.contains(expected), "{expected}: {text}");

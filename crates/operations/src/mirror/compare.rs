@@ -104,7 +104,11 @@ impl Entry {
             (Field::Headers, self.headers != other.headers),
             (Field::Timestamp, self.timestamp != other.timestamp),
         ];
-        fields.into_iter().find_map(|(field, differs)| differs.then_some(field))
+        // A marker means only its producer and its outcome.
+        fields
+            .into_iter()
+            .take(if self.is_marker { 2 } else { fields.len() })
+            .find_map(|(field, differs)| differs.then_some(field))
     }
 }
 
@@ -123,13 +127,14 @@ mod tests {
             (record, Entry { headers: 1, ..record }, Some(Field::Headers)),
             (record, Entry { timestamp: 1, ..record }, Some(Field::Timestamp)),
             (record, Entry { transaction: Some(0), ..record }, Some(Field::Transaction)),
+            (marker, Entry { value: 1, timestamp: 1, ..marker }, None),
             (record, marker, Some(Field::Transaction)),
             (marker, Entry { key: 1, ..marker }, Some(Field::Transaction)),
         ] {
             let mut comparison = Comparison { is_compacted: true, ..Default::default() };
             assert_eq!(comparison.step(Some(local), Some(source)).is_some(), field.is_none());
             assert_eq!(comparison.difference.map(|it| it.field), field);
-            assert_eq!(comparison.equal, u64::from(field.is_none()));
+            assert_eq!(comparison.equal, u64::from(field.is_none() && !local.is_marker));
         }
     }
 

@@ -13,10 +13,13 @@ use milena_protocol::extended::describe_log_dirs_request::MirrorQuery;
 use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
 
 use super::change::{of_settings, send};
-use super::logs::{self, CLEANUP_POLICY};
+use super::logs::{self, CLEANUP_POLICY, DELETE_RETENTION};
 use super::report::ask_brokers;
 use super::{Mirror, MirrorError, MirrorReport, Report, Settings, Wait, key};
 use crate::{abbreviate, is_internal};
+
+/// A first copy may well take longer than this.
+const SHORT_DELETE_RETENTION_MS: i64 = 3_600_000;
 
 /// The effects of a new mirror. It holds secrets, so it has no `Debug`.
 #[derive(Clone, Default)]
@@ -161,6 +164,18 @@ async fn add_topics(
     let mut configs = logs::configs(source, &Vec::from_iter(topics.iter().map(|topic| topic.name.clone()))).await?;
     let overrides = &plan.mirror.topic_configs;
     let has_retention = plan.mirror.has_own_retention || overrides.contains_key("retention.ms");
+    if plan.mirror.has_own_retention && !overrides.contains_key("retention.ms") {
+        let warning =
+            "this cluster's default retention will delete older records; choose one with --set retention.ms=…";
+        plan.warnings.push(warning.to_owned());
+    }
+    let at_risk =
+        abbreviate(configs.iter().filter(|(_, configs)| drops_tombstones_soon(configs)).map(|(name, _)| name));
+    if !at_risk.is_empty() {
+        plan.warnings.push(format!(
+            "a compacted topic halts if its copy is behind for {DELETE_RETENTION}, which is below 1 h in {at_risk}"
+        ));
+    }
     for topic in topics {
         let configs = configs.remove(&topic.name).unwrap_or_default();
         let origin = TopicMirror::of(&configs).filter(|it| it.state.is_copied()).and_then(|it| it.origin);
@@ -174,6 +189,11 @@ async fn add_topics(
         plan.topics.push(TopicPlan { topic, skipped, cleanup_policy: cleanup_policy.cloned() });
     }
     Ok(())
+}
+
+fn drops_tombstones_soon(configs: &Overrides) -> bool {
+    let retention_ms = configs.get(DELETE_RETENTION).and_then(|text| text.parse::<i64>().ok());
+    logs::is_compacted(configs) && retention_ms.is_some_and(|ms| ms < SHORT_DELETE_RETENTION_MS)
 }
 
 /// Creates the mirror, and waits until its topics exist and the brokers have reached the source.

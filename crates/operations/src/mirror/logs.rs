@@ -59,12 +59,16 @@ impl TopicLogs {
     }
 
     pub(super) fn is_compacted(&self) -> bool {
-        self.configs.get(CLEANUP_POLICY).is_some_and(|policy| policy.contains("compact"))
+        is_compacted(&self.configs)
     }
 
     pub(super) fn highest_epoch(&self) -> i32 {
         self.description.partitions.iter().map(|partition| partition.leader_epoch).max().unwrap_or(-1)
     }
+}
+
+pub(super) fn is_compacted(configs: &Overrides) -> bool {
+    configs.get(CLEANUP_POLICY).is_some_and(|policy| policy.contains("compact"))
 }
 
 /// Fails if the client has reached another cluster than the mirror's source.

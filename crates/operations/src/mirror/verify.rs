@@ -21,6 +21,8 @@ pub struct Verified {
     pub records: u64,
     /// The records and markers that compaction or retention has removed on one side.
     pub removed: u64,
+    /// The source's offsets before the range, which this cluster has deleted.
+    pub expired: i64,
     /// The source's offsets after the range.
     pub not_copied: i64,
     /// The first difference. The comparison ends there.
@@ -39,7 +41,16 @@ impl Verified {
         let source = source.cloned().unwrap_or_default();
         let end = copied_end.min(source.end);
         let range = start.max(source.start).min(end)..end;
-        Self { partition, range, records: 0, removed: 0, not_copied: source.end - end.max(source.start), difference }
+        let expired = (range.start - source.start).max(0);
+        Self {
+            partition,
+            range,
+            records: 0,
+            removed: 0,
+            expired,
+            not_copied: source.end - end.max(source.start),
+            difference,
+        }
     }
 }
 
@@ -105,6 +116,7 @@ mod tests {
             (None, 0..0, 0, Some(Field::Partition)),
         ] {
             let it = Verified::new(TopicPartition::new("t", 0), 10, 20, source.as_ref());
+            assert_eq!(it.expired, if range.start == 10 { 10 } else { 0 });
             assert_eq!((it.range, it.not_copied, it.difference.map(|it| it.field)), (range, not_copied, field));
         }
     }

@@ -8,6 +8,7 @@ use milena_protocol::ErrorCode;
 
 use super::Plan;
 use crate::abbreviate;
+use crate::acls::label;
 use crate::mirror::MirrorError;
 
 /// Adds the number of ACLs, and the obstacles and warnings that concern them.
@@ -48,13 +49,31 @@ pub(super) async fn check(
     acls.retain(|acl| acl.resource_type != AclResourceType::CLUSTER);
     acls.sort();
     plan.acls = acls.len();
+    warn_of_effects(target, plan, &acls, own_topics).await
+}
+
+/// `acls` are the source's, sorted.
+async fn warn_of_effects(
+    target: &Admin,
+    plan: &mut Plan,
+    acls: &[Acl],
+    own_topics: &BTreeSet<String>,
+) -> Result<(), MirrorError> {
+    let mut local = target.describe_acls(&AclFilter::default()).await?;
+    local.retain(|acl| acl.resource_type != AclResourceType::CLUSTER && acls.binary_search(acl).is_err());
+    local.sort();
+    if !local.is_empty() {
+        let local = abbreviate(local.iter().map(label));
+        plan.warnings.push(format!("these ACLs stay, although the source lacks them or has revoked them: {local}"));
+    }
     for same in acls.chunk_by(|one, other| resource(one) == resource(other)) {
         let topics = abbreviate(covered(&same[0], own_topics));
         if !topics.is_empty() {
             let name = &same[0].resource_name;
             let principals = abbreviate(BTreeSet::from_iter(same.iter().map(|acl| &acl.principal)));
-            plan.warnings
-                .push(format!("the ACLs on `{name}` for {principals} also apply to this cluster's own {topics}"));
+            plan.warnings.push(format!(
+                "the ACLs on `{name}` for {principals} also apply to this cluster's own topics: {topics}"
+            ));
         }
     }
     let logins = BTreeSet::from_iter(target.list_scram_credentials().await?.into_iter().map(|it| it.user));

@@ -4,7 +4,6 @@ use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
 use milena_config::mirror::{Origin, TOPIC_KEY, TopicMirror};
 use milena_protocol::extended::incremental_alter_configs_request::{PartitionCut, TopicChange};
-use milena_types::LeaderEpoch;
 
 use super::PartitionPlan;
 use super::search::{Logs, Search};
@@ -103,11 +102,10 @@ impl Rejoined<'_> {
         Ok(PartitionPlan { partition: pair.partition, local, source, cut: search.cut(), is_copied, is_in_transaction })
     }
 
-    /// Where one cluster has stopped copying the other. If the other's epochs have left the foreign range, it has rejoined
+    /// Where one cluster has stopped copying the other. If the other's epochs have passed the foreign range, it has rejoined
     /// since, and that offset says nothing.
     async fn promotion_offset(&self, partition: &TopicPartition) -> Result<Option<i64>, MirrorError> {
-        let covers =
-            |origin: &Origin, other: &TopicLogs| origin.foreign_epochs.contains(&LeaderEpoch(other.highest_epoch()));
+        let covers = |origin: &Origin, other: &TopicLogs| other.highest_epoch() < origin.foreign_epochs.end.0;
         if let Some(origin) = self.source_origin().filter(|origin| covers(origin, self.local)) {
             return promotion_offset(self.source, partition, &origin).await.map_err(MirrorError::Source);
         }
