@@ -3,6 +3,7 @@
 
 use std::sync::OnceLock;
 
+use milena_config::mirror::TopicMirror;
 use milena_metadata::{Image, may_span_step};
 use milena_peers::producer_ids::PRODUCER_ID_STEP;
 use milena_protocol::extended::broker_registration_request::LogAhead;
@@ -13,6 +14,9 @@ use milena_types::BrokerId;
 
 /// A higher producer id in a log was made up by its client.
 const MAX_PRODUCER_ID: i64 = 1 << 61;
+/// In a copied log, a producer id that is further ahead is the source's. The ids after it are those that the source takes
+/// after a rollback of its own.
+const MAX_OWN_LEAD: i64 = 64 * PRODUCER_ID_STEP;
 
 #[derive(Default)]
 pub(crate) struct Rollback {
@@ -48,6 +52,7 @@ impl Rollback {
             Vec::from_iter(topics.partitions().filter_map(|partition| log_ahead(image, partition, self.is_possible)));
         let highest_below = |limit: i64| {
             let ids = topics.partitions().filter_map(|partition| {
+                let limit = limit.min(own_ids_end(image, partition));
                 partition.log().producers().map(|it| it.producer_id).filter(|id| *id < limit).max()
             });
             ids.max().filter(|id| *id >= image.next_producer_id())
@@ -82,6 +87,12 @@ fn log_ahead(image: &Image, partition: &Partition, has_stepped: bool) -> Option<
     Some(LogAhead { topic_id: partition.topic.id, partition: partition.index, leader_epoch: epoch.0 })
 }
 
+/// The end of the producer ids in a log that this cluster may have allocated.
+fn own_ids_end(image: &Image, partition: &Partition) -> i64 {
+    let origin = image.configs().topic(&partition.topic.name).and_then(|configs| TopicMirror::of(configs)?.origin);
+    origin.map_or(i64::MAX, |_| image.next_producer_id().saturating_add(MAX_OWN_LEAD))
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -91,7 +102,7 @@ mod tests {
     use milena_protocol::MetadataRecord;
     use milena_protocol::messages::ProducerIdsRecord;
     use milena_records::BatchBuilder;
-    use milena_replica::testing::image::{broker, id, image, topic};
+    use milena_replica::testing::image::{broker, id, image, topic, topic_config};
     use milena_replica::testing::partitions::{EPOCH, NODE, partition_of};
     use milena_runtime::Env;
 
@@ -99,7 +110,16 @@ mod tests {
 
     /// Checks a log with one batch of [`EPOCH`] against metadata that has allocated 1,000 producer ids.
     fn check(is_possible: bool, brokers: i32, leader_epoch: i32, producer_id: i64) -> Option<UsedNumbers> {
-        let mut records = topic("t", 1, &[&[1]]);
+        check_topic(topic("t", 1, &[&[1]]), is_possible, brokers, leader_epoch, producer_id)
+    }
+
+    fn check_topic(
+        mut records: Vec<MetadataRecord<'static>>,
+        is_possible: bool,
+        brokers: i32,
+        leader_epoch: i32,
+        producer_id: i64,
+    ) -> Option<UsedNumbers> {
         let MetadataRecord::Partition(state) = &mut records[1] else { panic!("a partition follows its topic") };
         state.leader_epoch = leader_epoch;
         records.extend((1..=brokers).map(|id| broker(id, false)));
@@ -130,6 +150,17 @@ mod tests {
         ] {
             let next = check(is_possible, brokers, EPOCH, producer_id).map(|used| used.next_producer_id);
             assert_eq!(next, steps.map(|steps| steps * PRODUCER_ID_STEP), "{brokers} brokers, id {producer_id}");
+        }
+    }
+
+    #[test]
+    fn a_rollback_does_not_continue_after_the_producer_ids_of_a_mirrors_source() {
+        let promoted = "promoted mirror=m foreign=0..1 promotion=2 forced=false gap=0 cluster=c";
+        for (state, found, next) in [(promoted, 64, 65), (promoted, 65, 1), ("frozen", 65, 66)] {
+            let mut records = topic("t", 1, &[&[1]]);
+            records.push(topic_config("t", "milena.mirror", state));
+            let used = check_topic(records, true, 1, EPOCH, found * PRODUCER_ID_STEP).unwrap();
+            assert_eq!(used.next_producer_id, next * PRODUCER_ID_STEP, "{state}");
         }
     }
 
