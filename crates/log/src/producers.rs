@@ -222,6 +222,20 @@ impl Producers {
         Ok((!is_open).then(|| self.verifications.begin(start)))
     }
 
+    /// Remembers a batch that its producer will retry.
+    pub(crate) fn postpone(&mut self, batch: &ProducerBatch, now_ms: i64) {
+        let ProducerBatch { producer_id, epoch, base_sequence, .. } = *batch;
+        if batch.has_sequences() {
+            self.verifications.postpone(&VerificationStart {
+                producer_id,
+                epoch,
+                base_sequence,
+                epoch_bumps: false,
+                now_ms,
+            });
+        }
+    }
+
     /// Counts the batch as written when later batches of this append are validated.
     pub(crate) fn admit(&mut self, batch: &ProducerBatch) {
         if let Some((_, producer)) = self.ahead.iter_mut().find(|(id, _)| *id == batch.producer_id) {
@@ -238,7 +252,9 @@ impl Producers {
         let before = producer.open_transaction();
         producer.apply(batch);
         let after = producer.open_transaction();
-        if batch.content != Content::Plain {
+        if batch.content == Content::Plain {
+            self.verifications.end_postponed(batch.producer_id);
+        } else {
             let marker_epoch = matches!(batch.content, Content::End(_)).then_some(batch.epoch);
             self.verifications.end(batch.producer_id, marker_epoch);
         }

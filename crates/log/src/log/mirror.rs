@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 
 use milena_io::OpenMode;
-use milena_records::{AnyBatch, batches};
+use milena_records::{AnyBatch, Batch, batches};
 use milena_types::LeaderEpoch;
 
 use super::Log;
 use super::append::check_offsets;
 use crate::error::{IoContext, LogError, Result};
+use crate::producers::ProducerBatch;
 
 impl Log {
     /// Appends a leader's batches verbatim. The caller has verified their checksums. Neither their size nor their
@@ -34,6 +35,14 @@ impl Log {
             end = offsets.end;
         }
         if bytes.is_empty() { Ok(()) } else { self.append_batches(bytes, now_ms) }
+    }
+
+    /// Remembers a batch that was rejected until the log takes writes. An unknown producer may begin at any sequence, so
+    /// its next batch in flight could otherwise overtake the retry.
+    pub fn postpone(&mut self, batch: &Batch<'_>, now_ms: i64) {
+        if let Some(batch) = ProducerBatch::of(batch) {
+            self.producers.postpone(&batch, now_ms);
+        }
     }
 
     /// Durably records that the log and its checkpoints have nothing that the rejoin in `epoch` gave up. The leader

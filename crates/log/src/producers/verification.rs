@@ -37,6 +37,8 @@ pub(super) struct Verification {
     /// The lowest base sequence of the waiting batches. A later batch must not overtake it.
     pub(super) lowest_sequence: i32,
     pub(super) epoch_bumps: bool,
+    /// It only remembers a rejected batch.
+    is_postponed: bool,
     epoch: i16,
     begun_ms: i64,
 }
@@ -52,10 +54,20 @@ impl Verifications {
 
     /// Starts a verification or joins the pending one.
     pub(super) fn begin(&mut self, start: &VerificationStart) -> VerificationGuard {
+        let verification = self.postpone(start);
+        if std::mem::take(&mut verification.is_postponed) {
+            verification.epoch_bumps = start.epoch_bumps;
+        }
+        verification.guard
+    }
+
+    /// Keeps the producer's later batches from overtaking this one.
+    pub(super) fn postpone(&mut self, start: &VerificationStart) -> &mut Verification {
         let verification = self.0.entry(start.producer_id).or_insert_with(|| Verification {
             guard: VerificationGuard::new(),
             lowest_sequence: start.base_sequence,
-            epoch_bumps: start.epoch_bumps,
+            epoch_bumps: false,
+            is_postponed: true,
             epoch: start.epoch,
             begun_ms: start.now_ms,
         });
@@ -64,7 +76,15 @@ impl Verifications {
         } else if start.epoch == verification.epoch {
             verification.lowest_sequence = verification.lowest_sequence.min(start.base_sequence);
         }
-        verification.guard
+        verification
+    }
+
+    /// A batch outside of a transaction has been written.
+    #[inline]
+    pub(super) fn end_postponed(&mut self, producer_id: i64) {
+        if !self.0.is_empty() && self.get(producer_id).is_some_and(|known| known.is_postponed) {
+            self.0.remove(&producer_id);
+        }
     }
 
     /// A batch of the transaction, or a marker in `marker_epoch`, has been written. With transaction version 2, the

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use milena_config::mirror::{Promotion, State};
 use milena_log::{EpochEnd, Log};
 use milena_protocol::ErrorCode;
+use milena_records::Batch;
 use milena_types::{LeaderEpoch, Offset};
 
 use super::{AppendError, CommitTicket, Partition};
@@ -41,6 +42,12 @@ impl Partition {
     #[inline]
     pub fn is_read_only(&self) -> bool {
         self.mirror.is_read_only.load(Ordering::Relaxed)
+    }
+
+    /// Call for a batch that is rejected because the topic is read-only. See [`Log::postpone`].
+    #[cold]
+    pub fn postpone(&self, batch: &Batch<'_>) {
+        self.log().postpone(batch, self.flusher.now_ms());
     }
 
     /// Whether the topic is frozen.

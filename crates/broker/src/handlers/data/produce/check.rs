@@ -189,6 +189,7 @@ fn check_part<'f>(
             } else if partition.is_read_only() {
                 // Before the checks of producer epochs and schemas, whose errors a producer does not retry.
                 part.fail_read_only(&partition);
+                partition.postpone(&batch);
             } else if !batch.is_transactional() {
                 check_batch(part, &batch, &partition);
             }

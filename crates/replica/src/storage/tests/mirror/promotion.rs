@@ -1,7 +1,7 @@
 //! Who may append in each state, and what producers and consumers find after a promotion.
 
 use milena_log::{ProducerAppendError, TxnMarker};
-use milena_records::EndTransaction;
+use milena_records::{Batch, EndTransaction};
 
 use super::*;
 use crate::partition::follower::Truncation;
@@ -66,6 +66,20 @@ fn each_state_admits_only_its_writer_and_none_before_its_epoch() {
                 node.append(0).unwrap();
             }
         }
+    });
+}
+
+#[test]
+fn no_batch_overtakes_one_that_has_waited_for_the_topic() {
+    run(|| {
+        let batch = |sequence| pair(BatchBuilder::new().producer(1, 0, sequence), NOW);
+        let node = Node::boot(&SimDisk::new(0), leading(0), &[FROZEN]);
+        node.partition(0).postpone(&Batch::parse(&batch(4).build().unwrap()).unwrap());
+        node.publish(&leading(0), &[]).unwrap();
+        assert_eq!(node.rejection(batch(6)), Some(ProducerAppendError::OutOfOrderSequence));
+        assert_eq!(node.rejection(pair(BatchBuilder::new().producer(1, 0, 4), 0)), None);
+        node.partition(0).log().expire_producers(NOW);
+        assert_eq!(node.rejection(batch(6)), None, "the producer is unknown again");
     });
 }
 
