@@ -55,6 +55,11 @@ impl Partition {
         self.mirror_state() == Some(State::Frozen)
     }
 
+    /// Whether the topic is a mirror that is not promoted yet. An offset above its log end may be valid at the source.
+    pub fn awaits_promotion(&self) -> bool {
+        self.is_read_only() && !self.is_frozen()
+    }
+
     /// Whether the records come from a mirror's source.
     pub(crate) fn is_copied(&self) -> bool {
         self.mirror_state().is_some_and(State::is_copied)
@@ -91,7 +96,7 @@ impl Partition {
 
     /// During a promotion the coordinator must retry, because a later leader may already have records of its transaction.
     pub(super) fn check_takes_markers(&self) -> Result<(), AppendError> {
-        if self.is_read_only() && !self.is_frozen() { Err(AppendError::ReadOnly) } else { Ok(()) }
+        if self.awaits_promotion() { Err(AppendError::ReadOnly) } else { Ok(()) }
     }
 
     /// Appends the source's batches, which have verified checksums and `leader_epoch`, and continue a log that ends at
@@ -176,6 +181,8 @@ impl Partition {
 
     /// Where the copied records end, if `epoch` may be one of the source's. It is for consumers, who bring their epochs
     /// along. A follower has no such epoch, unless its log has diverged.
+    ///
+    /// Until the log has reached a promotion there is no end, so that a consumer that is ahead of the copy keeps its offset.
     pub fn foreign_epoch_end(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
         let is_foreign = || self.settings().mirror.as_ref().is_some_and(|it| it.foreign_epochs.contains(&epoch));
         if epoch == self.leader_epoch() || !is_foreign() {
@@ -183,9 +190,7 @@ impl Partition {
         }
         let log = self.log();
         let promotion = self.settings().mirror.as_ref()?.promotion;
-        // A follower can't tell how much it has yet to fetch.
-        let open_end = if self.is_leader() { log.log_end_offset() } else { Offset::MAX };
-        Some(EpochEnd { epoch, end_offset: promotion_offset(&log, promotion).unwrap_or(open_end) })
+        Some(EpochEnd { epoch, end_offset: promotion_offset(&log, promotion).unwrap_or(Offset::MAX) })
     }
 
     /// As [`diverging_epoch`](Self::diverging_epoch), for a consumer.

@@ -104,12 +104,12 @@ mod tests {
     }
 
     #[test]
-    fn the_epoch_of_a_mirrors_source_ends_with_the_copied_records() {
+    fn the_epoch_of_a_mirrors_source_has_no_end_before_the_promotion() {
         let topics = partitions::topic(&[&[&[1, 2, 3]]]).topics();
         let hosted = topics.by_name("t").unwrap();
         let settings = partitions::settings(&[("milena.mirror", "copying mirror=m foreign=0..3 cluster=c")]);
         hosted.partition(0).unwrap().set_settings(settings);
         let requested = OffsetForLeaderPartition { partition: 0, current_leader_epoch: EPOCH, leader_epoch: 1 };
-        assert_eq!(end_of_epoch(&requested, Ok(hosted)), Ok((1, 3)));
+        assert_eq!(end_of_epoch(&requested, Ok(hosted)), Ok((1, i64::MAX)));
     }
 }

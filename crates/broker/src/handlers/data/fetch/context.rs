@@ -108,10 +108,14 @@ impl Fetch {
         last_fetched: LeaderEpoch,
         offset: Offset,
     ) -> Result<Option<EpochEnd>, ErrorCode> {
-        match self.follower.is_some() || self.is_repair {
-            true => partition.diverging_epoch(last_fetched, offset),
-            false => partition.consumers_diverging_epoch(last_fetched, offset),
+        match self.is_consumer() {
+            true => partition.consumers_diverging_epoch(last_fetched, offset),
+            false => partition.diverging_epoch(last_fetched, offset),
         }
+    }
+
+    pub(super) fn is_consumer(&self) -> bool {
+        self.follower.is_none() && !self.is_repair
     }
 
     /// Limits a consumer's response to what its quota can admit. Followers have no quotas.

@@ -241,6 +241,10 @@ fn read_partition(
         return Ok(());
     }
     if !partition.reaches(slot.offset) {
+        // A consumer that has come from a mirror's source waits for the copy. An error would reset its offset.
+        if fetch.is_consumer() && partition.awaits_promotion() && slot.offset >= partition.local_log_start_offset() {
+            return Ok(());
+        }
         return read_remote(read, partition, slot, fetch, left, at_least_one);
     }
     let isolation = fetch.isolation();

@@ -315,3 +315,20 @@ fn the_epoch_of_a_mirrors_source_diverges_only_for_a_follower() {
     };
     assert_eq!([-1, 2].map(diverging), [-1, 0]);
 }
+
+#[test]
+fn only_a_consumer_may_be_ahead_of_a_mirror_until_its_promotion() {
+    let (state, partitions) = leader(1, &[1], &[]);
+    for (mirror, replica_id, offset, expected) in [
+        ("following", -1, 5, ErrorCode::NONE),
+        ("promoting", -1, 5, ErrorCode::NONE),
+        ("following", -1, -5, ErrorCode::OFFSET_OUT_OF_RANGE),
+        ("following", 2, 5, ErrorCode::OFFSET_OUT_OF_RANGE),
+        ("promoted", -1, 5, ErrorCode::OFFSET_OUT_OF_RANGE),
+        ("frozen", -1, 5, ErrorCode::OFFSET_OUT_OF_RANGE),
+    ] {
+        partitions[0].set_settings(settings(&[("milena.mirror", mirror)]));
+        let response = send(&state, &request(replica_id, &[offset]));
+        assert_eq!(ErrorCode(response.responses[0].partitions[0].error_code), expected, "{mirror}");
+    }
+}

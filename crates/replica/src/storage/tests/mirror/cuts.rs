@@ -75,14 +75,16 @@ fn a_running_or_returning_replica_is_cut_before_it_takes_any_role() {
 #[test]
 fn a_power_loss_at_any_step_of_a_cut_repeats_it() {
     run(|| {
-        for (log_start, end, kept_from) in [(0, 2, 2), (5, 3, 4)] {
+        for (log_start, end, kept_from, role) in
+            [(0, 2, 2, leading(FIRST + 1)), (5, 3, 4, leading(FIRST + 1)), (0, 2, 2, led_by(1, FIRST + 1, &[1]))]
+        {
             for step in 0.. {
                 let node = written(step, log_start);
                 node.disk.crash_at(Some(node.disk.steps() + step));
                 let is_complete = node.publish(&leading(FIRST), &REJOINED).is_ok() && !node.disk.has_crashed();
                 node.disk.restart();
                 node.disk.crash_at(None);
-                let node = Node::boot(&node.disk, leading(FIRST + 1), &REJOINED);
+                let node = Node::boot(&node.disk, role.clone(), &REJOINED);
                 assert_eq!(node.extent().end, end, "step {step}");
                 assert_eq!(node.kept(), BTreeSet::from_iter(kept_from..12), "step {step}");
                 node.mirror_pair(NOW);

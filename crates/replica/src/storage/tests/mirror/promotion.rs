@@ -149,8 +149,8 @@ fn a_foreign_epoch_ends_with_the_copied_records_for_consumers_only() {
             let diverging = node.partition(0).consumers_diverging_epoch(LeaderEpoch(7), Offset(offset));
             diverging.unwrap().map(|end| end.end_offset.0)
         };
-        assert_eq!([3, 4, FIRST - 1, FIRST].map(end), [None, Some(2), Some(2), None]);
-        assert_eq!([diverging(&leader, 2), diverging(&leader, 3), diverging(&follower, 2)], [None, Some(2), None]);
+        assert_eq!([3, 4, FIRST - 1, FIRST].map(end), [None, Some(i64::MAX), Some(i64::MAX), None]);
+        assert_eq!([diverging(&leader, 2), diverging(&leader, 3), diverging(&follower, 2)], [None; 3]);
 
         // The promotion's own epoch had no leader.
         leader.publish(&leading(PROMOTION + 1), &[PROMOTED]).unwrap();
