@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn only_the_last_offset_of_a_filler_is_acquired() {
         let mut filler = Vec::new();
-        push_fillers(&mut filler, Offset(5)..Offset(1_000_000), LeaderEpoch(0), -1);
+        push_fillers(&mut filler, Offset(5)..Offset(1_000_000), LeaderEpoch(0));
         assert_eq!(parse_header(&filler, Offset(7)).unwrap().0, Offset(999_999)..Offset(1_000_000));
     }
 }

@@ -14,8 +14,6 @@ use milena_types::{LeaderEpoch, Offset};
 
 use super::continuity::{Digest, MAX_GAP};
 
-/// Of fillers. Any time would mislead lookups by time, and retention.
-pub(super) const NO_TIMESTAMP: i64 = -1;
 /// Conversions and fillers end at this size. The next fetch gets the rest again.
 const MAX_REWRITTEN_BYTES: usize = 32 << 20;
 
@@ -132,7 +130,7 @@ pub(super) fn rewritten(new: &[u8], mut next: Offset, epoch: LeaderEpoch) -> Res
         let batch = batch?;
         let base = Offset(batch.base_offset());
         if base > next {
-            push_fillers(&mut out, next..base, epoch, NO_TIMESTAMP);
+            push_fillers(&mut out, next..base, epoch);
             skipped += base - next;
         }
         if base < next {
@@ -167,7 +165,7 @@ fn trim(batch: &Batch<'_>, from: Offset, out: &mut Vec<u8>) -> Result<(), Malfor
     }
     if builder.is_empty() {
         let epoch = LeaderEpoch(batch.partition_leader_epoch());
-        push_fillers(out, from..Offset(batch.next_offset()), epoch, NO_TIMESTAMP);
+        push_fillers(out, from..Offset(batch.next_offset()), epoch);
         return Ok(());
     }
     builder.set_last_offset_delta(batch.last_offset_delta() - dropped);

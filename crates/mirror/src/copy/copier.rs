@@ -16,7 +16,7 @@ use milena_runtime::Env;
 use milena_types::{LeaderEpoch, Offset};
 use tokio::time::Instant;
 
-use super::batches::{self, Checked, Malformed, NO_TIMESTAMP};
+use super::batches::{self, Checked, Malformed};
 use super::continuity::{self, Halt, MAX_GAP, Phase, Reading, Recovery};
 use super::tail;
 use crate::status::{Assignment, Problem};
@@ -295,7 +295,7 @@ impl Copier {
         }
         let skipped = if is_new { 0 } else { start - self.log_end };
         let mut fillers = Vec::new();
-        push_fillers(&mut fillers, self.log_end..start, self.assignment.epoch, NO_TIMESTAMP);
+        push_fillers(&mut fillers, self.log_end..start, self.assignment.epoch);
         self.append(&fillers, skipped, round.now_ms)?;
         if skipped > 0 {
             let partition = &self.assignment.partition;

@@ -11,16 +11,15 @@ pub const MAX_FILLER_OFFSETS: i64 = i32::MAX as i64;
 /// Limit on a promotion's gap. Each whole filler takes a segment.
 const MAX_GAP: i64 = 1024 << 31;
 const NO_COORDINATOR_EPOCH: i32 = -1;
-const NO_TIMESTAMP: i64 = -1;
 
-/// Appends batches without records that take up `offsets`. With a timestamp of -1, they affect neither lookups by time
+/// Appends batches without records that take up `offsets`. They have no timestamp, so they affect neither lookups by time
 /// nor the retention of other records.
-pub fn push_fillers(out: &mut Vec<u8>, mut offsets: Range<Offset>, epoch: LeaderEpoch, timestamp_ms: i64) {
+pub fn push_fillers(out: &mut Vec<u8>, mut offsets: Range<Offset>, epoch: LeaderEpoch) {
     while !offsets.is_empty() {
         let count = (offsets.end - offsets.start).min(MAX_FILLER_OFFSETS);
         let mut builder = BatchBuilder::new();
         builder.set_last_offset_delta((count - 1) as i32);
-        push(out, builder, offsets.start, epoch).set_max_timestamp(TimestampType::CreateTime, timestamp_ms);
+        push(out, builder, offsets.start, epoch);
         offsets = offsets.start + count..offsets.end;
     }
 }
@@ -47,7 +46,7 @@ impl Seal {
     pub(super) fn missing_batches(&self, log_end: Offset, producers: impl Iterator<Item = ProducerState>) -> Vec<u8> {
         let mut out = Vec::new();
         let gap_end = self.promotion_offset.saturating_add(self.gap.min(MAX_GAP)).max(log_end);
-        push_fillers(&mut out, log_end..gap_end, self.epoch, NO_TIMESTAMP);
+        push_fillers(&mut out, log_end..gap_end, self.epoch);
         for (index, marker) in (0..).zip(producers.filter_map(|producer| self.marker(&producer))) {
             push(&mut out, marker, gap_end.saturating_add(index), self.epoch)
                 .set_max_timestamp(self.timestamp_type, self.now_ms);

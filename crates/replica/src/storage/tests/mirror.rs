@@ -102,7 +102,7 @@ impl Node {
     fn fill_to(&self, offset: i64) {
         let partition = self.partition(0);
         let mut bytes = Vec::new();
-        push_fillers(&mut bytes, partition.log_end_offset()..Offset(offset), partition.leader_epoch(), -1);
+        push_fillers(&mut bytes, partition.log_end_offset()..Offset(offset), partition.leader_epoch());
         partition.append_mirrored(&bytes, partition.leader_epoch(), partition.log_end_offset(), NOW).unwrap();
     }
 

@@ -25,7 +25,7 @@ fn fillers_cover_exactly_their_offsets() {
     const MAX: i64 = MAX_FILLER_OFFSETS;
     for (count, expected) in [(-1, &[][..]), (0, &[]), (1, &[1]), (MAX, &[MAX]), (2 * MAX + 1, &[MAX, MAX, 1])] {
         let mut bytes = Vec::new();
-        push_fillers(&mut bytes, Offset(7)..Offset(7 + count), LeaderEpoch(2), -1);
+        push_fillers(&mut bytes, Offset(7)..Offset(7 + count), LeaderEpoch(2));
         let sizes = milena_records::batches(&bytes).flatten().map(|it| it.next_offset() - it.base_offset());
         assert_eq!(Vec::from_iter(sizes), expected);
         assert!(!FetchedBatches::verify(&bytes, LeaderEpoch(2)).unwrap().has_gap(Offset(7), false));

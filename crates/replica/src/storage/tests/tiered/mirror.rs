@@ -27,7 +27,7 @@ fn a_mirror_skips_offsets_only_with_fillers_whose_segments_can_be_copied() {
         let node = Tiered::start(&SimDisk::new(0), FIRST, &[COPYING]);
         node.finish_check(&RemoteCheck::StartAt(Offset(9))).unwrap();
         let mut fillers = Vec::new();
-        push_fillers(&mut fillers, Offset(0)..Offset(3 << 30), LeaderEpoch(FIRST), -1);
+        push_fillers(&mut fillers, Offset(0)..Offset(3 << 30), LeaderEpoch(FIRST));
         node.partition.append_mirrored(&fillers, LeaderEpoch(FIRST), Offset(0), 0).unwrap();
         assert_eq!(node.export(0).unwrap().end_offset.0, i64::from(i32::MAX));
     });
