@@ -122,9 +122,9 @@ impl Partition {
     }
 
     /// Raises the log start offset to the source's, up to the high watermark, if this broker still copies in this epoch.
-    pub fn follow_source_start(self: &Arc<Self>, offset: Offset, leader_epoch: LeaderEpoch) {
-        let before = self.log_start_offset();
-        if offset <= before {
+    /// As on a follower, it is durable with the next periodic checkpoint.
+    pub fn follow_source_start(&self, offset: Offset, leader_epoch: LeaderEpoch) {
+        if offset <= self.log_start_offset() {
             return;
         }
         let raised = self.change_log_start(|log| {
@@ -132,10 +132,6 @@ impl Partition {
             if copies { log.set_log_start_offset(offset.min(self.high_watermark())) } else { Ok(()) }
         });
         raised.expect("the high watermark lies within the log");
-        if self.log_start_offset() > before {
-            // At startup, the leader epochs decide between the checkpoint and its copy.
-            self.flush_finished_soon();
-        }
     }
 
     /// Prepares a promoting partition for producers: skips the promotion's gap, aborts the open transactions, and frees
