@@ -56,7 +56,7 @@ fn the_transactions_and_groups_of_the_source_are_no_findings_on_the_target() {
         Batch { producer_id: 5, producer_epoch: 0, base_sequence: 0, attributes: 0x10, ..Batch::of(1, 1000) }.build();
     assert_eq!(Produce::new("t", 0, &batch).set("transactionalId", "x").call(client, 9).unwrap()["errorCode"], 0);
     site.expect("/partitions?topic=t", "Records 2");
-    let [of_source, of_target] = [&source, &target].map(|server| crate::nodes::outcome(server, "doctor").1);
+    let [of_source, of_target] = [&source, &target].map(|server| nodes::outcome(server, "doctor").1);
     for finding in ["open for more than 15 minutes on t:0", "lagging and without members: g"] {
         assert!(of_source.contains(finding) && !of_target.contains(finding), "{of_source}\n{of_target}");
     }
