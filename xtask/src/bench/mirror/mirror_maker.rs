@@ -14,6 +14,7 @@ use crate::bench::JVM;
 /// One direction between single nodes. The producer's batches are as large as the load's, where the default is a quarter.
 const SETTINGS: &str = "\
 clusters=a,b
+plugin.discovery=service_load
 a->b.enabled=true
 a->b.sync.group.offsets.enabled=true
 b.producer.batch.size=65536
