@@ -72,6 +72,9 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with_all = ["clients", "cluster", "secure", "tiered", "crash", "servers", "out", "compare"])]
     #[arg(conflicts_with_all = ["server_cpu", "client_cpu"])]
     mirror: bool,
+    /// With `--mirror`: the longest warm-up of MirrorMaker, in seconds
+    #[arg(long, default_value_t = 70, requires = "mirror")]
+    mirror_warm_limit: u64,
     /// Measures nothing, and prints an SVG chart of the latest runs of each cell in these files of `--out`
     #[arg(long, num_args = 1.., value_name = "RUNS", exclusive = true)]
     chart: Vec<PathBuf>,

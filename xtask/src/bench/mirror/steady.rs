@@ -20,8 +20,6 @@ const RECORDS_PER_S: i32 = 20_000;
 const MEASURED_S: i32 = 60;
 /// The page cache that the nodes of a cell fill.
 const TOUCHED_MIB: i32 = 4096;
-/// The limit of each of the two phases.
-const MAX_WARM_UP: Duration = Duration::from_secs(35);
 const LAG_PROBES: u32 = 50;
 
 /// A mirror's target, and a node that gets the same batches from producers.
@@ -90,9 +88,10 @@ fn produce(bench: &Bench<'_>, server: &Server, topic: &Topic, options: &str) -> 
     Ok(load)
 }
 
+/// One of the two phases.
 fn warm_up(bench: &Bench<'_>, jvm: &Process) -> Result<()> {
     let started = Instant::now();
-    while !bench.args.no_warm && started.elapsed() < MAX_WARM_UP {
+    while !bench.args.no_warm && started.elapsed().as_secs() < bench.args.mirror_warm_limit / 2 {
         let runs = bench.watch(&[jvm.id()], 5.0)?;
         eprintln!("  warm-up: JIT {:.0} % after {:.0?}", jit_share(&runs[0]) * 100.0, started.elapsed());
         if is_warm(&runs) {
