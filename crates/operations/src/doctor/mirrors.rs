@@ -14,7 +14,7 @@ const CHECK: &str = "mirrors";
 /// The age of "complete as of" above which a mirror is behind, as in the alert rules.
 const MAX_AGE_MS: i64 = 300_000;
 /// The kinds of notices that a migration or a failback brings with it.
-const EXPECTED_NOTICES: [&str; 4] = ["topic-exists", "topic-loop", "group-active", "group-ahead"];
+const EXPECTED_NOTICES: [&str; 3] = ["topic-loop", "group-active", "group-ahead"];
 
 /// Reads the report and checks it. It is empty after a failure.
 pub(super) async fn read(admin: &Admin, findings: &mut Findings) -> Report {
@@ -100,9 +100,9 @@ impl<'a> MirrorCheck<'a> {
 
     fn missing_records(&mut self) {
         if let Some(halted) = self.affected(|_, it| it.halt.clone()) {
-            let advice = "They stay readable, and may be the last copy. `milena mirror promote MIRROR --topic TOPIC \
-                          --force` keeps their records. `milena mirror rejoin MIRROR --topic TOPIC` follows the source \
-                          again, and first shows what that gives up.";
+            let advice = "A halted partition stays readable, and may be the last copy. `milena mirror promote MIRROR \
+                          --topic TOPIC --force` keeps its records. `milena mirror rejoin MIRROR --topic TOPIC` follows \
+                          the source again, and first shows what that gives up.";
             self.add(Level::Error, &format!("has halted in {halted}"), advice);
         }
         let skipped = |count: i64| (count > 0).then(|| format!("{count} in all"));

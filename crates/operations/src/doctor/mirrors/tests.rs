@@ -105,6 +105,7 @@ fn only_expected_notices_let_a_mirror_pass() {
         found("following", |mirror, _| mirror.sync.as_mut().unwrap().notices = resources.iter().map(notice).collect())
     };
     assert_eq!(noticed("group-active", &["g", "h"]), ["note: m reports group-active g and others: why", HEALTHY]);
+    assert_eq!(noticed("topic-exists", &["u"]), ["warning: m reports topic-exists u: why"]);
     assert_eq!(noticed("acls-failed", &[""]), ["warning: m reports acls-failed: why"]);
 }
 
