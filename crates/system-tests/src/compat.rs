@@ -4,8 +4,8 @@
 mod apps;
 mod connect;
 mod members;
-mod program;
-mod registry;
+pub(crate) mod program;
+pub(crate) mod registry;
 pub(crate) mod streams;
 mod verifiable;
 

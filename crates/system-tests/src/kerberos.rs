@@ -1,7 +1,7 @@
 //! GSSAPI with a real KDC, and the delegation tokens and unsigned OAuth tokens that Milena and Kafka exchange.
 
-mod kdc;
-mod names;
+pub(crate) mod kdc;
+pub(crate) mod names;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

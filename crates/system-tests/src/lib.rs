@@ -5,6 +5,7 @@ pub mod compat;
 pub mod helm;
 pub mod kerberos;
 pub mod kubernetes;
+pub mod mirror;
 pub mod monitoring;
 pub mod parts;
 pub mod security;

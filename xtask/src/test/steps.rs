@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use milena_system_tests::parts::Part;
-use milena_system_tests::{cluster, helm, kerberos, kubernetes, monitoring, parts, tiered};
+use milena_system_tests::{cluster, helm, kerberos, kubernetes, mirror, monitoring, parts, tiered};
 use milena_testkit::differential::requests::check_recording;
 
 use super::Level::{Full, Nightly};
@@ -27,6 +27,7 @@ const MEMBERSHIP: &str = "broker controller node quorum raft rpc";
 const STORAGE: &str = "coordinator format io log metadata quorum records replica types";
 const TOOLS: &str = "cli cli-admin client kafka-admin-tools kafka-tools milena operations storage-tools";
 const SECURITY: &str = "acl api audit http-client net pattern rpc security";
+const MIRRORS: &str = "broker cli-admin client config controller mirror operations replica";
 const TIERS: &str = "broker http-client log objects peers remote replica";
 
 /// All jobs. The black-box ones wait for the debug binary if they test it.
@@ -94,6 +95,7 @@ fn black_box(workspace: &Workspace) -> Vec<Job> {
         part("files", it).reads(if tests_tools { [of(TOOLS), of(APIS)].concat() } else { of(STORAGE) })
     }));
     jobs.extend(tiered::PARTS.iter().map(|it| part("tiered", it).reads(of(TIERS))));
+    jobs.extend(mirror::PARTS.iter().map(|it| part("mirror", it).reads(of(MIRRORS)).reads(["docs/mirroring.md"])));
     jobs.extend(
         (1..=servers::CASE_SHARDS).map(|shard| {
             Job::new(format!("cases/{shard}"), move |it| servers::cases(it.milena(), shard)).reads(of(APIS))
@@ -106,7 +108,7 @@ fn black_box(workspace: &Workspace) -> Vec<Job> {
             .reads(of(SECURITY))
             .reads(["compat", "crates/security/tests/rules"]),
         Job::new("monitoring", |it| monitoring::run(it.milena()).map(Outcome::passed))
-            .reads(of("api broker http metrics milena node remote replica"))
+            .reads(of("api broker http metrics milena mirror node remote replica"))
             .reads(["deploy/alerts.yaml", "deploy/dashboard.json"]),
         Job::new("syscalls", syscalls::run).reads(of("api broker io isr log net replica rpc runtime")),
         Job::new("kubernetes", |it| kubernetes::run(&it.binary).map(Outcome::passed))

@@ -91,7 +91,7 @@ pub(crate) fn check_logs(partitions: &[Vec<ReplicaLog>], history: &[Entry]) -> R
 }
 
 /// Checks that the replicas of each partition hold the same batches from this offset on.
-pub(super) fn expect_identical(cluster: &Cluster, topic: &str, from: i64) -> Result<()> {
+pub(crate) fn expect_identical(cluster: &Cluster, topic: &str, from: i64) -> Result<()> {
     history::expect_none(check_replicas(&settled(cluster, topic)?, from)?)
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct Program {
 
 impl Program {
     /// Starts the program. Its standard error goes to `<name>.log` in `dir`.
-    pub(super) fn start(name: &str, command: &mut Command, dir: &Path) -> Result<Self> {
+    pub(crate) fn start(name: &str, command: &mut Command, dir: &Path) -> Result<Self> {
         let log = dir.join(format!("{name}.log"));
         let errors = File::options().create(true).append(true).open(&log)?;
         command.current_dir(dir).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(errors);
@@ -57,7 +57,8 @@ impl Program {
 
     /// Waits for a successful exit and returns the unread output lines.
     pub(crate) fn finish(&mut self) -> Result<Vec<String>> {
-        let (until, mut rest) = (Instant::now() + WAIT_TIMEOUT, Vec::new());
+        let until = Instant::now() + WAIT_TIMEOUT;
+        let mut rest = Vec::new();
         while let Ok(line) = self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
             rest.push(line);
         }
@@ -76,7 +77,7 @@ impl Program {
     }
 
     /// Sends SIGTERM, waits for the exit and returns the unread output lines.
-    pub(super) fn stop(mut self) -> Result<Vec<String>> {
+    pub(crate) fn stop(mut self) -> Result<Vec<String>> {
         kill_process(Pid::from_child(&self.child), Signal::TERM)?;
         self.end()?;
         Ok(self.lines.iter().collect())

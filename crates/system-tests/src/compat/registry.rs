@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::{lint_python, npm_install, python_importing, python_with};
 use crate::system;
 
-pub(super) fn install_python() -> Result<String> {
+pub(crate) fn install_python() -> Result<String> {
     python_with("ruff")?;
     python_with("mypy")?;
     python_importing("importlib.metadata as it; it.version('types-protobuf')", "types-protobuf")?;

@@ -38,6 +38,16 @@ impl WordCount {
         Self::new(&class_path()?, cluster.node(1).dir(), cluster.bootstrap(), properties)
     }
 
+    /// With a classic group and one replica. The programs' logs are in the server's directory.
+    pub(crate) fn on_server(server: &Server) -> Result<Self> {
+        Self::new(&class_path()?, server.dir(), server.addr().to_string(), Vec::new())
+    }
+
+    /// Lets the programs that start from now on use another cluster.
+    pub(crate) fn move_to(&mut self, bootstrap: String) {
+        self.bootstrap = bootstrap;
+    }
+
     fn start(&self, name: &str, command: &str, argument: &str) -> Result<Program> {
         let mut java = java(&self.class_path);
         Program::start(

@@ -10,17 +10,18 @@ use milena_testkit::wait::wait_for;
 use tempfile::TempDir;
 
 /// The realm of the services, and one whose users it trusts.
-pub(super) const REALMS: [&str; 2] = ["MAIN.TEST", "PARTNER.TEST"];
+pub(crate) const REALMS: [&str; 2] = ["MAIN.TEST", "PARTNER.TEST"];
 
 /// Dropping it ends the process.
-pub(super) struct Kdc {
+pub(crate) struct Kdc {
     dir: TempDir,
     process: Option<Child>,
 }
 
 impl Kdc {
-    pub(super) fn start() -> Result<Self> {
-        let (mut kdc, [main, partner]) = (Self { dir: TempDir::new()?, process: None }, REALMS);
+    pub(crate) fn start() -> Result<Self> {
+        let mut kdc = Self { dir: TempDir::new()?, process: None };
+        let [main, partner] = REALMS;
         let [tcp, udp] = [(); 2].map(|()| format!("127.0.0.1:{}", ports::free()));
         // The second realm is reached only with UDP.
         let realms = [(main, &tcp), (partner, &udp)].map(|(realm, address)| {
@@ -48,7 +49,7 @@ impl Kdc {
         Ok(kdc)
     }
 
-    pub(super) fn path(&self, name: &str) -> String {
+    pub(crate) fn path(&self, name: &str) -> String {
         self.dir.path().join(name).display().to_string()
     }
 
@@ -68,7 +69,7 @@ impl Kdc {
     }
 
     /// Creates a principal that needs pre-authentication, with its keys in the file `keytab`.
-    pub(super) fn add(&self, name: &str, realm: &str) -> Result<()> {
+    pub(crate) fn add(&self, name: &str, realm: &str) -> Result<()> {
         self.run("kadmin.local", &format!("-r {realm} addprinc -randkey +requires_preauth {name}@{realm}"))?;
         self.run("kadmin.local", &format!("-r {realm} ktadd -k keytab {name}@{realm}"))
     }

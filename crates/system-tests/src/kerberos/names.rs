@@ -10,7 +10,8 @@ use super::{KERBEROS, REALMS, Suite};
 
 const HOSTS: &str = "127.0.0.1 node1.main.test node1 balancer alias other localhost\n";
 /// Runs its arguments with the hosts file of the directory `$0`, and without DNS.
-const WITH_HOSTS: &str = r#"for f in hosts nsswitch.conf; do mount --bind "$0/$f" /etc/$f || exit; done; exec "$@""#;
+pub(crate) const WITH_HOSTS: &str =
+    r#"for f in hosts nsswitch.conf; do mount --bind "$0/$f" /etc/$f || exit; done; exec "$@""#;
 const CANONICAL: &str = "client.dns.lookup=resolve_canonical_bootstrap_servers_only";
 
 /// The bootstrap host, the client's principal, a further setting, and whether the login succeeds.

@@ -1,0 +1,125 @@
+//! Consumers move from Kafka to the target, and neither repeat nor skip a record.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use milena_testkit::server::{Options, Server};
+use milena_testkit::wait::poll;
+use milena_testkit::{parallel, ports, system};
+
+use super::lab::Lab;
+use super::programs::Library::{self, FranzGo, Java, Librdkafka};
+use super::programs::{expect_lines, java};
+use super::site::Site;
+use crate::compat::program::Program;
+use crate::kerberos::names::WITH_HOSTS;
+
+/// A library and its group protocol.
+type Reader = (Library, &'static str);
+
+const MEMBERS: [Reader; 4] = [(Java, "classic"), (Java, "consumer"), (Librdkafka, "classic"), (Librdkafka, "consumer")];
+/// The committed records of `orders`. The last two are written after the promotion.
+const RECORDS: [(i64, &str); 7] = [(0, "a"), (1, "b"), (2, "c"), (5, "d"), (6, "e"), (7, "f"), (8, "g")];
+
+fn group((library, protocol): Reader) -> String {
+    format!("{library:?}-{protocol}").to_lowercase()
+}
+
+/// Starts Kafka with the records before the promotion. A restart raises the leader epoch that the clients remember.
+fn start_source(lab: &Lab, options: Options) -> Result<(Server, Site<'_>)> {
+    let (mut server, source) = lab.start(options)?;
+    let orders = source.create("orders", "")?;
+    orders.write("a")?;
+    server.stop()?;
+    server.start()?;
+    orders.write("b c")?;
+    orders.begin("aborted")?.end(false)?;
+    orders.write("d e")?;
+    Ok((server, source))
+}
+
+/// The groups move before the promotion. The source's older offsets must not rewind them.
+pub(super) fn move_by_restart(lab: &Lab) -> Result<()> {
+    let (_source, source) = start_source(lab, lab.kafka("source")?)?;
+    let (_target, target) = lab.start(lab.milena("target"))?;
+    let read = |site, expected| {
+        let readers = MEMBERS.into_iter().chain([(FranzGo, "classic"), (FranzGo, "consumer")]);
+        let run = |reader @ (library, protocol): Reader| library.expect(site, &group(reader), protocol, expected);
+        crate::count_passed(parallel::map(3, readers, run))
+    };
+    target.mirror(source.addr)?;
+    read(source, &RECORDS[..2])?;
+    source.create("jobs", "")?.write("a b")?;
+    source.run("group reset workers --share --topic jobs --to 0 --execute")?;
+    expect_shared(source, "a b")?;
+    // The stored start offset trails the last acknowledgement, so only a group without lag moves exactly.
+    target.await_output("group describe workers", " 0 records behind")?;
+    source.log("jobs").write("c d")?;
+    target.await_complete()?;
+
+    read(target, &RECORDS[2..4])?;
+    expect_shared(target, "c d")?;
+    target.run("mirror promote old --execute")?;
+    target.log("orders").write("f g")?;
+    target.log("jobs").write("e f")?;
+    read(target, &RECORDS[4..])?;
+    expect_shared(target, "e f")
+}
+
+/// Runs Kafka's share consumer, which must get these two records. A new group would start at the log end.
+fn expect_shared(site: Site<'_>, expected: &str) -> Result<()> {
+    let mut java = java("org.apache.kafka.tools.consumer.ConsoleShareConsumer")?;
+    java.args("--topic jobs --group workers --max-messages 2 --bootstrap-server".split(' ')).arg(site.addr.to_string());
+    let read = Program::start("workers", &mut java, &site.lab.dir)?.finish()?.join(" ");
+    ensure!(read == expected, "the share group has read `{read}` instead of `{expected}`");
+    poll("the acknowledgements", || site.run("group describe workers"), |text| text.contains(" 0 records behind"))
+        .map(drop)
+}
+
+/// The clients keep running while their bootstrap name moves to another loopback address. Each also has an idempotent
+/// producer. Those without a group keep their positions, which have leader epochs of the source.
+pub(super) fn move_by_name(lab: &Lab) -> Result<()> {
+    system::need_user_namespaces()?;
+    let port = ports::free();
+    let on_host = |options: Options, host: u8| {
+        let protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,NAMED:PLAINTEXT";
+        options
+            .host([127, 0, 0, host].into())
+            .listener_on("NAMED", port)
+            .set("listener.security.protocol.map", protocols)
+    };
+    let (mut kafka, source) = start_source(lab, on_host(lab.kafka("source")?, 2))?;
+    let (_target, target) = lab.start(on_host(lab.milena("target"), 3))?;
+    let hosts = lab.write("hosts", "127.0.0.2 kafka.test\n127.0.0.1 localhost\n")?;
+    lab.write("nsswitch.conf", "hosts: files\npasswd: files\n")?;
+    let mut readers = Vec::new();
+    for reader @ (library, protocol) in MEMBERS.into_iter().chain([(Java, "none"), (Librdkafka, "none")]) {
+        let name = group(reader);
+        source.create(&name, "")?;
+        let program = library.reader()?;
+        let mut command = Command::new("unshare");
+        command
+            .args(["-Urm", "sh", "-c", WITH_HOSTS])
+            .arg(&lab.dir)
+            .arg(program.get_program())
+            .args(program.get_args());
+        command.args([&format!("kafka.test:{port}"), "orders", &name, protocol, &RECORDS.len().to_string(), &name]);
+        readers.push((Program::start(&name, &mut command, &lab.dir)?, name));
+    }
+    readers.iter_mut().try_for_each(|(reader, name)| expect_lines(reader, name, &RECORDS[..5]))?;
+    target.mirror(source.addr)?;
+    target.await_complete()?;
+    target.run("mirror promote old --execute")?;
+
+    // The clients have this file mounted, so it cannot be replaced.
+    File::options().write(true).open(hosts)?.write_all_at(b"127.0.0.3", 0)?;
+    kafka.stop()?;
+    target.log("orders").write("f g")?;
+    let finish = |(mut reader, name): (Program, String)| {
+        expect_lines(&mut reader, &name, &RECORDS[5..])?;
+        target.expect_values(&name, "a b c d e f g")
+    };
+    crate::count_passed(parallel::map(readers.len(), readers.into_iter(), finish)).map(drop)
+}

@@ -1,0 +1,86 @@
+//! The manual's migration of a running transactional application, from Kafka 3.9 with ZooKeeper.
+
+use anyhow::{Context, Result, ensure};
+use milena_testkit::wait::poll;
+use milena_testkit::{oracle, system};
+
+use super::lab::Lab;
+use super::manual::{Manual, write_login};
+use super::programs::java;
+use super::records::Log;
+use super::site::Site;
+use crate::compat::program::Program;
+use crate::security::fixtures::Fixtures;
+
+/// The input and the output of the application.
+const TOPICS: [&str; 2] = ["orders", "orders-billed"];
+/// A group that only consumes.
+const AUDIT: &str = "consume orders-billed --group audit --committed --exit -X auto.offset.reset=earliest";
+
+pub(super) fn follow_manual(lab: &Lab) -> Result<()> {
+    system::need("openssl")?;
+    let fixtures = Fixtures::create()?;
+    let (_zookeeper, options) = lab.zookeeper(&oracle::ensure_oldest_jars()?)?;
+    let options = fixtures.configure(options.listener("TEST"), "mirror p12", &["admin".to_owned()])?;
+    let (kafka, source) = lab.start(options.set("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer"))?;
+    let (server, target) = lab.start(fixtures.configure(lab.milena("target"), "authorizer open", &[])?)?;
+    write_login(lab, &fixtures, "admin")?;
+    source.set_password("mirror", "mirror-secret")?;
+    TOPICS.iter().try_for_each(|topic| source.create(topic, "--partitions 3").map(drop))?;
+    let mut application = start(source, &[0])?;
+
+    let old = kafka.listener("TEST")?;
+    let addresses = [("old-1:9092", old.to_string()), ("new-1:9092", format!("{} --timeout 120", target.addr))];
+    let mut manual = Manual::open(lab, "Migrate a cluster", &addresses)?;
+    manual.step("Give the mirror a login")?;
+    Site { lab, addr: old }.await_output("group list --command-config old.properties", "billing")?;
+    manual.step("Create the mirror")?;
+    manual.step("Wait for the copy")?;
+    poll("the first bill", || source.values(TOPICS[1]), |values| !values.is_empty())?;
+    let mut audited = source.run(AUDIT)?;
+    ensure!(!audited.is_empty(), "the group has read nothing at the source");
+    manual.step("Move the consumers")?;
+    audited += &target.run(AUDIT)?;
+
+    let printed = application.stop()?;
+    let next: usize = printed.last().and_then(|line| line.strip_prefix("next ")).context("it has failed")?.parse()?;
+    manual.step("Stop the producers, and promote")?;
+    ensure!(source.values(TOPICS[1])?.len() < next, "the application has no backlog to move");
+    for topic in TOPICS {
+        (0..3).try_for_each(|partition| Log { site: source, topic, partition }.expect_copy(target))?;
+    }
+    let log = kafka.log();
+    let denied = Vec::from_iter(log.lines().filter(|line| line.contains("User:mirror is Denied")));
+    ensure!(denied.is_empty(), "the mirror has exceeded its rights: {denied:?}");
+    drop(kafka);
+
+    manual.step("Start the producers")?;
+    let total = next + 30;
+    application = start(target, &[next, total])?;
+    poll("all bills", || Ok(target.values(TOPICS[1])?.len()), |count| *count >= total)?;
+    application.stop()?;
+    manual.step("Delete the mirror")?;
+    audited += &target.run(AUDIT)?;
+    TOPICS.iter().try_for_each(|topic| expect_once(topic, &target.values(topic)?.join("\n"), total))?;
+    expect_once("the group", &audited, total)?;
+    ensure!(!(server.log() + &lab.transcript()?).contains("mirror-secret"), "the password is in a log");
+    manual.finish()
+}
+
+/// Starts the application, and waits until it has aborted a transaction and committed one.
+fn start(site: Site<'_>, numbers: &[usize]) -> Result<Program> {
+    let mut java = java("Billing")?;
+    java.arg(site.addr.to_string()).args(numbers.iter().map(usize::to_string));
+    let mut program = Program::start("billing", &mut java, &site.lab.dir)?;
+    for outcome in ["aborted", "committed"] {
+        program.wait_for(outcome, |line| (line == outcome).then_some(()))?;
+    }
+    Ok(program)
+}
+
+fn expect_once(name: &str, lines: &str, total: usize) -> Result<()> {
+    let mut numbers = lines.lines().map(str::parse).collect::<Result<Vec<usize>, _>>()?;
+    numbers.sort_unstable();
+    ensure!(numbers.iter().copied().eq(0..total), "{name} does not have each number below {total} once: {numbers:?}");
+    Ok(())
+}
