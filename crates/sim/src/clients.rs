@@ -8,28 +8,40 @@ use milena_io::{Clock, Rng, SimRng};
 use milena_rpc::Connector;
 
 use crate::clock::HostClock;
+use crate::domain::domain;
+use crate::machine::PORT;
 use crate::network::Interface;
 
 /// Creates the clients of one host.
 pub struct ClientFactory {
-    pub(crate) bootstrap_servers: String,
+    pub(crate) domain: String,
+    /// Of all clusters.
+    pub(crate) brokers: Vec<String>,
     pub(crate) clock: Arc<HostClock>,
     pub(crate) interface: Interface,
     pub(crate) rng: RefCell<SimRng>,
 }
 
 impl ClientFactory {
-    /// Builds a client that bootstraps from all brokers.
+    /// Builds a client that bootstraps from all brokers of the host's domain.
     ///
     /// # Panics
     /// If the builder's settings are invalid.
     pub fn build(&self, builder: ClientBuilder) -> Client {
-        let (clock, interface) = (Arc::clone(&self.clock), self.interface.clone());
+        self.build_for(&self.domain, builder)
+    }
+
+    /// As [`Self::build`], for the cluster of any domain.
+    pub fn build_for(&self, cluster: &str, builder: ClientBuilder) -> Client {
+        let brokers = self.brokers.iter().filter(|broker| domain(broker) == cluster);
+        let servers = Vec::from_iter(brokers.map(|broker| format!("{broker}:{PORT}"))).join(",");
+        let clock = Arc::clone(&self.clock);
+        let interface = self.interface.clone();
         let environment = Environment::default()
             .connector(move |host, port| interface.clone().open(host, port))
             .wall_clock(move || clock.now_ms())
             .seed(self.fork_rng().next_u64());
-        builder.bootstrap_servers(&self.bootstrap_servers).build_with(environment).expect("invalid client settings")
+        builder.bootstrap_servers(&servers).build_with(environment).expect("invalid client settings")
     }
 
     /// Opens connections without a client, for requests to one particular node.

@@ -7,6 +7,8 @@
 //! MILENA_SEED=7 RUST_LOG=debug cargo test -p milena-sim -- --nocapture power_loss
 //! ```
 //!
+//! A simulation can hold several clusters. Hosts whose names have the same domain, as `node-1.b` and `clients.b`, belong to one.
+//!
 //! A job of a thread pool runs atomically here, so the simulator finds no races between threads. It also covers neither
 //! `sendfile` nor the page cache.
 
@@ -18,6 +20,8 @@ mod capture;
 mod clients;
 /// A host's clocks.
 mod clock;
+/// The cluster of a host.
+mod domain;
 /// One node's disk and process.
 mod machine;
 /// TCP between hosts.

@@ -16,9 +16,9 @@ use milena_runtime::Env;
 use tokio::sync::Notify;
 
 use crate::clock::HostClock;
+use crate::domain::cluster_id;
 use crate::network::Interface;
 use crate::process::Process;
-use crate::quorum::CLUSTER_ID;
 use crate::registry::Registry;
 use crate::trace::Trace;
 
@@ -97,11 +97,11 @@ impl Machine {
         }
     }
 
-    /// Erases the disk, and formats it for the simulation's one cluster.
+    /// Erases the disk, and formats it for the cluster of its domain.
     pub(crate) fn format(&self, release: MetadataVersion, mode: QuorumMode, rng: &mut SimRng) {
         self.erase();
         let options = FormatOptions {
-            cluster_id: CLUSTER_ID.to_owned(),
+            cluster_id: cluster_id(&self.name),
             node_id: self.config.node_id(),
             dirs: self.config.all_dirs(),
             metadata_dir: self.config.metadata_log_dir().into(),

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use crate::capture::ShareCapture;
-use crate::quorum::QuorumMonitor;
+use crate::quorum::Quorums;
 use crate::trace::Trace;
 pub(crate) use socket::Interface;
 
@@ -115,7 +115,7 @@ pub(crate) struct Network {
     delivery: Option<Waker>,
     rng: SimRng,
     trace: Trace,
-    pub(crate) quorum: QuorumMonitor,
+    pub(crate) quorums: Quorums,
     pub(crate) capture: ShareCapture,
 }
 
@@ -137,7 +137,7 @@ impl Network {
             delivery: None,
             rng: SimRng::new(seed),
             trace,
-            quorum: QuorumMonitor::default(),
+            quorums: Quorums::default(),
             capture: ShareCapture::default(),
         }));
         tokio::spawn(deliver_packets(Arc::clone(&network)));
@@ -153,7 +153,7 @@ impl Network {
     }
 
     pub(crate) fn disturb(&mut self, from: &str, to: &str, port: Option<u16>, fault: LinkFault) {
-        let (from, to) = (self.id(from), self.id(to));
+        let [from, to] = [from, to].map(|name| self.id(name));
         self.hosts[from].faults.insert((to, port), fault);
     }
 
@@ -305,7 +305,8 @@ impl Network {
 async fn deliver_packets(network: SharedNetwork) {
     let mut timer = pin!(sleep_until(Instant::now()));
     poll_fn(|cx| {
-        let (mut network, now) = (network.lock(), Instant::now());
+        let mut network = network.lock();
+        let now = Instant::now();
         while let Some(next) = network.arrivals.first_entry() {
             if *next.key() > now {
                 timer.as_mut().reset(*next.key());

@@ -22,10 +22,10 @@ use milena_records::batches;
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::capture::FrameSplitter;
+use crate::domain::{cluster_id, domain};
 
 /// The port of every controller listener.
 pub const CONTROLLER_PORT: u16 = 9093;
-pub(crate) const CLUSTER_ID: &str = "SimulatedClusterId000A";
 
 /// The end of a log, in the order in which elections compare logs.
 type LogEnd = (LeaderEpoch, Offset);
@@ -76,6 +76,16 @@ pub(crate) struct QuorumMonitor {
     frames: FrameSplitter,
     /// The requests without a response and their versions, by socket and correlation id.
     requests: BTreeMap<(usize, i32), (Request, i16)>,
+}
+
+/// The monitors of all clusters, by domain.
+#[derive(Default)]
+pub(crate) struct Quorums(BTreeMap<String, QuorumMonitor>);
+
+impl Quorums {
+    pub(crate) fn of(&mut self, host: &str) -> &mut QuorumMonitor {
+        self.0.entry(domain(host).to_owned()).or_default()
+    }
 }
 
 fn log_end(end: OffsetAndEpoch) -> LogEnd {
@@ -130,7 +140,7 @@ impl QuorumMonitor {
         if ![ApiKey::FETCH, ApiKey::FETCH_SNAPSHOT, ApiKey::VOTE, ApiKey::BEGIN_QUORUM_EPOCH].contains(&key) {
             return;
         }
-        let request = wire::decode_request(key, version, body.rest(), CLUSTER_ID);
+        let request = wire::decode_request(key, version, body.rest(), &cluster_id(host));
         let request = request.expect("malformed request").expect("invalid request");
         match &request {
             _ if self.is_rolled_back => {}

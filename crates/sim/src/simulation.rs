@@ -24,6 +24,7 @@ use crate::backup::Backup;
 use crate::capture::CapturedConnection;
 use crate::clients::ClientFactory;
 use crate::clock::HostClock;
+use crate::domain::domain;
 use crate::machine::{Machine, NodeState, PORT};
 use crate::network::{Interface, LinkFault, Network, SharedNetwork};
 use crate::process::{Limp, Process};
@@ -59,6 +60,13 @@ pub struct ClientHost<T> {
     output: Rc<RefCell<Option<T>>>,
 }
 
+impl<T> ClientHost<T> {
+    /// Whether the output is ready.
+    pub fn has_finished(&self) -> bool {
+        self.output.borrow().is_some()
+    }
+}
+
 /// An open connection.
 #[derive(Debug, Clone, Copy)]
 pub struct Connection(usize);
@@ -80,7 +88,8 @@ pub struct Simulation {
 
 impl Simulation {
     pub(crate) fn new(seed: u64, runtime: Rc<Runtime>, trace: Trace) -> Self {
-        let (mut rng, start) = (SimRng::new(seed), Instant::now());
+        let mut rng = SimRng::new(seed);
+        let start = Instant::now();
         let network = Network::start(rng.next_u64(), trace.clone());
         let scheduler = Arc::new(Mutex::new(Waker::noop().clone()));
         let store = MemoryStore::new(seed, Arc::new(HostClock::new(start)));
@@ -128,7 +137,7 @@ impl Simulation {
         let machine = &self.machines[name];
         machine.format(MetadataVersion::from_name(release).expect("unknown release"), mode, &mut self.rng);
         if machine.config.is_controller() {
-            self.network.lock().quorum.add_controller(name, &machine.config, machine.disk.clone());
+            self.network.lock().quorums.of(name).add_controller(name, &machine.config, machine.disk.clone());
         }
     }
 
@@ -140,7 +149,7 @@ impl Simulation {
         let machine = &self.machines[name];
         machine.erase();
         backup.unpack(&machine.disk).expect("the backup fits the disk");
-        self.network.lock().quorum.on_rollback(name);
+        self.network.lock().quorums.of(name).on_rollback(name);
     }
 
     /// From now on, the run goes on if this node exits with an [error](Self::exit_error).
@@ -194,9 +203,14 @@ impl Simulation {
         self.start.elapsed()
     }
 
-    /// The state of the metadata quorum.
+    /// The state of the metadata quorum of the nodes without a domain.
     pub fn quorum(&self) -> QuorumStatus {
-        self.network.lock().quorum.status
+        self.quorum_of("")
+    }
+
+    /// The state of the metadata quorum of a host's cluster.
+    pub fn quorum_of(&self, host: &str) -> QuorumStatus {
+        self.network.lock().quorums.of(host).status
     }
 
     /// Takes the ShareFetch and ShareAcknowledge requests so far.
@@ -205,9 +219,9 @@ impl Simulation {
         all.into_values().filter(|connection| !connection.requests.is_empty()).collect()
     }
 
-    /// From now on, committing metadata that fewer controllers have fsynced fails the run.
+    /// From now on, committing metadata that fewer controllers without a domain have fsynced fails the run.
     pub fn require_majority(&mut self, controllers: usize) {
-        self.network.lock().quorum.majority = controllers;
+        self.network.lock().quorums.of("").majority = controllers;
     }
 
     /// Starts a node that is down, without waiting for it. The first start of a single node formats its disk.
@@ -304,7 +318,7 @@ impl Simulation {
     pub fn flip_bit(&mut self, name: &str, path: &Path, byte: u64, bit: u8) {
         self.record(format_args!("flip bit {bit} of byte {byte} in {} on {name}", path.display()));
         self.disk(name).flip_bit(path, byte, bit);
-        self.network.lock().quorum.on_damage(name, path);
+        self.network.lock().quorums.of(name).on_damage(name, path);
     }
 
     /// Disturbs the packets in one direction until [`Self::repair_links`].
@@ -349,9 +363,9 @@ impl Simulation {
         run: impl AsyncFnOnce(ClientFactory) -> T + 'static,
     ) -> ClientHost<T> {
         let brokers = self.machines.iter().filter(|(_, machine)| machine.config.is_broker());
-        let servers: Vec<String> = brokers.map(|(node, _)| format!("{node}:{PORT}")).collect();
         let clients = ClientFactory {
-            bootstrap_servers: servers.join(","),
+            domain: domain(name).to_owned(),
+            brokers: brokers.map(|(node, _)| node.clone()).collect(),
             clock: Arc::new(HostClock::new(self.start)),
             interface: Interface::new(&self.network, name, None),
             rng: RefCell::new(SimRng::new(self.rng.next_u64())),
@@ -371,7 +385,7 @@ impl Simulation {
 
     /// Waits for the output of a client host.
     pub fn join<T>(&mut self, host: ClientHost<T>) -> T {
-        self.run_until(&format!("{} has finished", host.name), |_| host.output.borrow().is_some());
+        self.run_until(&format!("{} has finished", host.name), |_| host.has_finished());
         host.output.take().expect("checked above")
     }
 
@@ -393,7 +407,9 @@ impl Simulation {
 
     /// Advances simulated time until `condition` holds, or by `limit`. Returns whether it holds.
     pub fn run_at_most(&mut self, limit: Duration, mut condition: impl FnMut(&Self) -> bool) -> bool {
-        let (mut timeout, mut instant, mut rounds) = (pin!(sleep(limit)), Instant::now(), 0);
+        let mut timeout = pin!(sleep(limit));
+        let mut instant = Instant::now();
+        let mut rounds = 0;
         if condition(self) {
             return true;
         }

@@ -166,7 +166,7 @@ impl SimStream for Stream {
 
     fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut network = self.network.lock();
-        let Network { hosts, sockets, trace, quorum, capture, .. } = &mut *network;
+        let Network { hosts, sockets, trace, quorums, capture, .. } = &mut *network;
         let (socket, peer) = (&sockets[self.id], &sockets[self.id ^ 1]);
         let (from, to) = (&hosts[socket.host], &hosts[peer.host]);
         // A node crashes in the middle of a disk operation, and runs on until it yields.
@@ -179,7 +179,7 @@ impl SimStream for Stream {
         let bytes = &bytes[..bytes.len().min(MAX_SEGMENT_BYTES)];
         trace.record_bytes(format_args!("{}:{} to {}:{}", from.name, socket.port, to.name, peer.port), bytes);
         if socket.port == CONTROLLER_PORT || peer.port == CONTROLLER_PORT {
-            quorum.on_write(self.id, &from.name, bytes);
+            quorums.of(&from.name).on_write(self.id, &from.name, bytes);
         } else if from.disk.is_none() || to.disk.is_none() {
             capture.on_write(self.id, &to.name, bytes);
         }

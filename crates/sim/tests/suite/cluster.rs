@@ -139,7 +139,7 @@ impl<'a> Cluster<'a> {
     /// Waits until all nodes run, and all replicas are in their ISRs.
     fn await_full_isr(&mut self) {
         self.await_operation();
-        self.topology.nodes().iter().for_each(|node| self.sim.await_running(node));
+        self.topology.nodes.iter().for_each(|node| self.sim.await_running(node));
         self.watcher.await_full_isr(self.sim);
     }
 
@@ -166,7 +166,7 @@ impl<'a> Cluster<'a> {
         for (partition, state) in &partitions {
             replicas::check_identical(sim, partition, &state.replicas, tiered_topics.contains(&&*partition.0));
         }
-        replicas::check_metadata_logs(sim, topology.nodes());
+        replicas::check_metadata_logs(sim, topology.nodes);
         let cleaned = sim.block_on(async move |clients| cleanup::check(&clients, cleanup_writes.take()).await);
         if tiered_topics.contains(&ORDERS) {
             tiered::await_remote(sim, ORDERS, 0);

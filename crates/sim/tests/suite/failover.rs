@@ -174,7 +174,7 @@ fn with_a_longer_session_a_node_without_power_gets_kafkas_timeouts() {
 #[test]
 fn a_node_whose_connections_close_and_that_is_then_silent_is_not_taken_for_dead() {
     with_each_role(1, LONGER_SESSION, |cluster, node| {
-        for peer in cluster.topology.nodes() {
+        for peer in cluster.topology.nodes {
             cluster.sim.disturb_link(peer, node, LinkFault::Hold);
         }
         cluster.sim.crash_node_now(node, Crash::Kill);

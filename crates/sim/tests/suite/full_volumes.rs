@@ -204,7 +204,7 @@ fn nodes_start_on_volumes_without_a_free_byte_and_serve_reads_and_deletions() {
     for (layout, (properties, volumes)) in [(SINGLE, shared), (COMBINED, ("", &["/"])), (SEPARATE, apart)] {
         for is_killed in [false, true] {
             with_cluster(layout, properties, |sim, topology| {
-                for node in topology.nodes() {
+                for node in topology.nodes {
                     if is_killed {
                         sim.crash_node_now(node, Crash::Kill)
                     } else {
@@ -212,8 +212,8 @@ fn nodes_start_on_volumes_without_a_free_byte_and_serve_reads_and_deletions() {
                     }
                     volumes.iter().for_each(|root| leave_free(sim.disk(node), root, 0));
                 }
-                topology.nodes().iter().for_each(|node| sim.start_node(node));
-                topology.nodes().iter().for_each(|node| sim.await_running(node));
+                topology.nodes.iter().for_each(|node| sim.start_node(node));
+                topology.nodes.iter().for_each(|node| sim.await_running(node));
                 sim.run_for(5 * SECOND);
                 assert_eq!(read(sim) / VALUE.len(), 1);
                 delete(sim);

@@ -118,17 +118,17 @@ impl<'a> Machines<'a> {
             Silence::PowerLoss => self.sim.crash_node_now(node, Crash::PowerLoss),
             Silence::CutOff => self.disturb(node, LinkFault::Hold),
             Silence::CannotSend => {
-                self.topology.nodes().iter().for_each(|to| self.sim.disturb_link(node, to, LinkFault::Cut))
+                self.topology.nodes.iter().for_each(|to| self.sim.disturb_link(node, to, LinkFault::Cut))
             }
             Silence::CannotReceive => {
-                self.topology.nodes().iter().for_each(|from| self.sim.disturb_link(from, node, LinkFault::Cut))
+                self.topology.nodes.iter().for_each(|from| self.sim.disturb_link(from, node, LinkFault::Cut))
             }
         }
     }
 
     /// Disturbs a node's links to the other nodes. Clients still reach it.
     fn disturb(&mut self, node: Node, fault: LinkFault) {
-        for other in self.topology.nodes() {
+        for other in self.topology.nodes {
             self.sim.disturb_link(node, other, fault);
             self.sim.disturb_link(other, node, fault);
         }

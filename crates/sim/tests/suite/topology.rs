@@ -13,7 +13,7 @@ pub(crate) const NODES: &[Node] = &["node-1", "node-2", "node-3", "node-4", "nod
 pub(crate) const CONTROLLER_LISTENER: &str = "CONTROLLER";
 
 pub(crate) fn id(node: &str) -> i32 {
-    node.strip_prefix("node-").unwrap().parse().unwrap()
+    node.strip_prefix("node-").unwrap().split('.').next().unwrap().parse().unwrap()
 }
 
 pub(crate) fn node(id: i32) -> Node {
@@ -37,6 +37,7 @@ pub(crate) enum Quorum {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Topology {
+    pub(crate) nodes: &'static [Node],
     pub(crate) brokers: &'static [Node],
     pub(crate) controllers: &'static [Node],
     pub(crate) quorum: Quorum,
@@ -47,11 +48,12 @@ pub(crate) struct Topology {
 impl Topology {
     /// The first nodes are the brokers, and the last ones the controllers. The two may overlap.
     pub(crate) fn new(nodes: usize, brokers: usize, controllers: usize, quorum: Quorum) -> Self {
-        Self { brokers: &NODES[..brokers], controllers: &NODES[nodes - controllers..nodes], quorum, release: "4.4" }
+        Self::of(&NODES[..nodes], brokers, controllers, quorum)
     }
 
-    pub(crate) fn nodes(&self) -> &'static [Node] {
-        &NODES[..id(self.controllers.last().unwrap()) as usize]
+    pub(crate) fn of(nodes: &'static [Node], brokers: usize, controllers: usize, quorum: Quorum) -> Self {
+        let controllers = &nodes[nodes.len() - controllers..];
+        Self { nodes, brokers: &nodes[..brokers], controllers, quorum, release: "4.4" }
     }
 
     pub(crate) fn can_change_voters(&self) -> bool {
@@ -65,12 +67,12 @@ impl Topology {
 
     pub(crate) fn start_each(&self, sim: &mut Simulation, properties: impl Fn(Node) -> String) {
         sim.record(format_args!("{self:?}"));
-        for node in self.nodes() {
+        for node in self.nodes {
             sim.add_cluster_node(node, &(self.properties(node) + &properties(node)));
             sim.format_node(node, self.release, self.mode(node));
             sim.start_node(node);
         }
-        self.nodes().iter().for_each(|node| sim.await_running(node));
+        self.nodes.iter().for_each(|node| sim.await_running(node));
     }
 
     fn properties(&self, node: Node) -> String {
@@ -86,7 +88,8 @@ impl Topology {
             _ => ("bootstrap.servers", |node| format!("{node}:{CONTROLLER_PORT}")),
         };
         let addresses = Vec::from_iter(self.controllers.iter().map(address)).join(",");
-        let (id, auto_join) = (id(node), self.quorum == Quorum::AutoJoin && self.controllers.contains(&node));
+        let id = id(node);
+        let auto_join = self.quorum == Quorum::AutoJoin && self.controllers.contains(&node);
         format!(
             "node.id={id}
             process.roles={roles}

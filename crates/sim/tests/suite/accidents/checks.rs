@@ -31,7 +31,7 @@ impl Accidents<'_> {
     /// The final checks, once all faults have ended.
     pub(super) fn check(&mut self) {
         self.writer.finish();
-        let nodes = self.topology.nodes();
+        let nodes = self.topology.nodes;
         if !self.sim.run_at_most(RECOVERY_TIMEOUT, |sim| nodes.iter().all(|node| sim.is_running(node))) {
             let waiting = Vec::from_iter(nodes.iter().filter(|node| !self.sim.is_running(node)));
             self.fail(&format!("no recovery: all nodes start\n{waiting:?}"));
@@ -205,7 +205,7 @@ impl Accidents<'_> {
                 }
             }
         }
-        self.topology.nodes().iter().find_map(|node| damage(node, &self.oracle.metadata_log(self.sim, node)))
+        self.topology.nodes.iter().find_map(|node| damage(node, &self.oracle.metadata_log(self.sim, node)))
     }
 
     /// What is wrong with an acknowledged write on one replica.

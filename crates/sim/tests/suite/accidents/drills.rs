@@ -77,7 +77,7 @@ fn lost_tails(cluster: &mut Accidents<'_>) {
     cluster.write(3);
     let spared = cluster.sim.pick(&BROKERS);
     cluster.sim.crash_node_now(spared, Crash::Kill);
-    cluster.topology.nodes().iter().filter(|node| **node != spared).for_each(|node| cluster.lose_power(node));
+    cluster.topology.nodes.iter().filter(|node| **node != spared).for_each(|node| cluster.lose_power(node));
     cluster.end_faults();
 }
 
@@ -184,7 +184,7 @@ fn two_of_three(cluster: &mut Accidents<'_>) {
     cluster.write(2);
     cluster.await_full_isr();
     let absent = cluster.sim.pick(&BROKERS);
-    let nodes = cluster.shuffled(cluster.topology.nodes());
+    let nodes = cluster.shuffled(cluster.topology.nodes);
     nodes.iter().for_each(|node| cluster.sim.crash_node_now(node, Crash::Kill));
     nodes.iter().filter(|node| **node != absent).for_each(|node| cluster.bring_back(node));
     let present = BROKERS.into_iter().find(|node| *node != absent).unwrap();

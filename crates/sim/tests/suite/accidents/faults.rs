@@ -53,7 +53,7 @@ impl Accidents<'_> {
 
     /// Injects a fault during or just after a burst, with a random node, broker and topic. Some of the nodes that are down then return.
     pub(super) fn during_burst(&mut self, fault: impl FnOnce(&mut Self, Node, Node, &str)) {
-        let node = self.sim.pick(self.topology.nodes());
+        let node = self.sim.pick(self.topology.nodes);
         let broker = self.sim.pick(&BROKERS);
         let topic = self.sim.pick(&LOGS);
         self.start_operation(broker);
@@ -68,7 +68,7 @@ impl Accidents<'_> {
         if self.sim.random_below(3) == 0 {
             self.sim.repair_links();
         }
-        for node in self.shuffled(self.topology.nodes()) {
+        for node in self.shuffled(self.topology.nodes) {
             if self.sim.random_below(3) > 0 {
                 self.bring_back(node);
             }
@@ -108,7 +108,7 @@ impl Accidents<'_> {
 
     fn disturb_network(&mut self, node: Node) {
         let fault = self.sim.pick(&[LinkFault::Hold, LinkFault::Cut, LinkFault::Reject]);
-        let others = Vec::from_iter(self.topology.nodes().iter().copied().filter(|other| *other != node));
+        let others = Vec::from_iter(self.topology.nodes.iter().copied().filter(|other| *other != node));
         match self.sim.random_below(5) {
             0 => {
                 let host = self.sim.pick(&others);
@@ -134,7 +134,7 @@ impl Accidents<'_> {
 
     /// Each node is killed or loses power, at the same moment.
     pub(super) fn crash_all(&mut self) {
-        for node in self.topology.nodes() {
+        for node in self.topology.nodes {
             match self.sim.random_below(3) {
                 0 => self.sim.crash_node_now(node, Crash::Kill),
                 _ => self.lose_power(node),
@@ -194,6 +194,6 @@ impl Accidents<'_> {
         }
         // A full disk fails the directory of a leader until a restart.
         std::mem::take(&mut self.full_disks).into_iter().for_each(|node| self.sim.crash_node_now(node, Crash::Kill));
-        self.shuffled(self.topology.nodes()).into_iter().for_each(|node| self.bring_back(node));
+        self.shuffled(self.topology.nodes).into_iter().for_each(|node| self.bring_back(node));
     }
 }

@@ -32,7 +32,7 @@ impl<'a> Accidents<'a> {
             sim.pick(&[1000, 5000]),
         );
         let mut cluster = Self::start(sim, seed, layout, false, &properties);
-        cluster.topology.nodes().iter().for_each(|node| cluster.sim.allow_exits(node));
+        cluster.topology.nodes.iter().for_each(|node| cluster.sim.allow_exits(node));
         cluster.write(2);
         cluster
     }
@@ -70,7 +70,7 @@ impl<'a> Accidents<'a> {
     }
 
     fn some_nodes(&mut self) -> Vec<Node> {
-        let mut nodes = self.shuffled(self.topology.nodes());
+        let mut nodes = self.shuffled(self.topology.nodes);
         nodes.truncate(1 + self.sim.random_below(nodes.len() as u64) as usize);
         nodes
     }

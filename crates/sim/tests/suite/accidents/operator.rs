@@ -127,7 +127,7 @@ impl Accidents<'_> {
         self.sim.record(format_args!("require that the cluster becomes healthy"));
         let start = self.sim.elapsed();
         loop {
-            self.topology.nodes().iter().for_each(|node| self.bring_back(node));
+            self.topology.nodes.iter().for_each(|node| self.bring_back(node));
             let problem = match self.follow_advice().and_then(|health| self.verify(health)) {
                 Ok(health) => return health,
                 Err(problem) => problem,
@@ -141,7 +141,7 @@ impl Accidents<'_> {
     }
 
     fn verify(&self, health: Health) -> Result<Health, String> {
-        if let Some(node) = self.topology.nodes().iter().find(|node| !self.sim.is_running(node)) {
+        if let Some(node) = self.topology.nodes.iter().find(|node| !self.sim.is_running(node)) {
             return Err(format!("{node} does not start: {:?}", self.sim.exit_error(node)));
         }
         let Reports { conditions, elections, .. } = &health.reports;

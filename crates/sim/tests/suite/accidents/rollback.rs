@@ -41,7 +41,7 @@ impl Accidents<'_> {
             None => self.writer.ledger.borrow().topics.keys().cloned().collect(),
         };
         let mut disks = BTreeMap::new();
-        for node in self.shuffled(self.topology.nodes()) {
+        for node in self.shuffled(self.topology.nodes) {
             match method {
                 Method::NodeByNode => self.write(1),
                 Method::Stopped => self.stop(node),

@@ -68,7 +68,7 @@ impl Cluster<'_> {
 
     /// Begins a fault that may overlap with any other.
     fn begin_fault(&mut self) {
-        let (node, nodes) = (self.victim(), self.topology.nodes());
+        let (node, nodes) = (self.victim(), self.topology.nodes);
         match self.sim.random_below(12) {
             0..3 => self.crash(node),
             3 => self.sim.set_suspended(node, true),
@@ -107,7 +107,7 @@ impl Cluster<'_> {
     fn end_faults(&mut self) {
         self.sim.repair_links();
         self.skewed.drain(..).for_each(|node| self.sim.set_clock_skew(node, 0));
-        for node in self.topology.nodes() {
+        for node in self.topology.nodes {
             self.sim.set_suspended(node, false);
             self.sim.set_limp(node, None);
             if self.sim.is_down(node) {
@@ -119,7 +119,7 @@ impl Cluster<'_> {
 
     /// Any node, and the active controller more often than the others.
     fn victim(&mut self) -> Node {
-        if self.sim.random_below(3) == 0 { active_controller(self.sim) } else { self.sim.pick(self.topology.nodes()) }
+        if self.sim.random_below(3) == 0 { active_controller(self.sim) } else { self.sim.pick(self.topology.nodes) }
     }
 
     /// A kill, or a power loss if the node has fsynced everything that it has acknowledged.
@@ -220,7 +220,7 @@ impl Cluster<'_> {
 
     /// All nodes crash, or all get SIGTERM. A broker whose quorum has stopped first is killed after a grace period.
     fn restart_all(&mut self) {
-        let nodes = self.topology.nodes();
+        let nodes = self.topology.nodes;
         if self.sim.random_below(2) == 0 {
             nodes.iter().for_each(|node| self.sim.await_running(node));
             for node in nodes {
@@ -266,7 +266,7 @@ impl Cluster<'_> {
 
     /// Takes the leader away, and restarts each of the next voters just after its vote.
     fn disrupt_elections(&mut self) {
-        self.partition(&[active_controller(self.sim)], self.topology.nodes());
+        self.partition(&[active_controller(self.sim)], self.topology.nodes);
         for _ in 0..4 {
             let before = self.sim.quorum().last_vote;
             if !self.sim.run_at_most(Duration::from_secs(2), |sim| sim.quorum().last_vote != before) {

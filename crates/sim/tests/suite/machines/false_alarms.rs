@@ -46,7 +46,7 @@ fn a_distant_broker_is_not_slow() {
 fn nothing_moves_if_all_nodes_are_overloaded() {
     for waits_ms in [200, 800] {
         check(|cluster| {
-            for node in cluster.topology.nodes() {
+            for node in cluster.topology.nodes {
                 let waits = Duration::from_millis(waits_ms + cluster.sim.random_below(50));
                 cluster.sim.set_limp(node, Some(Limp { waits, ..LIMP }));
                 pause(cluster.sim, waits_ms);
@@ -59,7 +59,7 @@ fn nothing_moves_if_all_nodes_are_overloaded() {
 #[test]
 fn nothing_moves_if_all_links_are_slow() {
     check(|cluster| {
-        cluster.topology.nodes().iter().for_each(|node| cluster.disturb(node, LinkFault::Distance(300)));
+        cluster.topology.nodes.iter().for_each(|node| cluster.disturb(node, LinkFault::Distance(300)));
         cluster.sim.run_for(25 * SECOND);
     });
 }
@@ -69,7 +69,7 @@ fn nothing_moves_if_all_nodes_pause_together() {
     check(|cluster| {
         for seconds in [1, 2, 3, 5] {
             for is_suspended in [true, false] {
-                for node in cluster.topology.nodes() {
+                for node in cluster.topology.nodes {
                     cluster.sim.set_suspended(node, is_suspended);
                     pause(cluster.sim, 100);
                 }
@@ -118,7 +118,7 @@ fn a_reassignment_over_a_slow_link_costs_its_destination_no_other_isr() {
 fn a_rolling_restart_affects_only_the_node_that_restarts() {
     on_three("", |cluster| {
         load(cluster);
-        for node in cluster.topology.nodes() {
+        for node in cluster.topology.nodes {
             let start = Instant::now();
             cluster.sim.stop_node(node);
             pause(cluster.sim, 4000);

@@ -86,7 +86,7 @@ fn restored_cluster(cluster: &mut Accidents<'_>) {
     let method = cluster.sim.pick(&[Method::NodeByNode, Method::Stopped]);
     cluster.back_up(method);
     cluster.write(1);
-    let order = cluster.shuffled(cluster.topology.nodes());
+    let order = cluster.shuffled(cluster.topology.nodes);
     cluster.roll_back(&order);
     order[1..].iter().for_each(|node| cluster.bring_back(node));
     cluster.wait(2000);
@@ -122,7 +122,7 @@ fn rolled_back_majority(cluster: &mut Accidents<'_>) {
     move_on(cluster);
     let absent = cluster.sim.pick(&BROKERS);
     cluster.sim.crash_node_now(absent, Crash::Kill);
-    let others = Vec::from_iter(cluster.topology.nodes().iter().copied().filter(|node| *node != absent));
+    let others = Vec::from_iter(cluster.topology.nodes.iter().copied().filter(|node| *node != absent));
     cluster.roll_back(&others);
     others.iter().for_each(|node| cluster.bring_back(node));
     cluster.wait(5000);
@@ -153,7 +153,7 @@ fn returning_replicas(cluster: &mut Accidents<'_>) {
 /// All nodes lose power, and the operator elects before the session of an absent broker has expired.
 fn early_election(cluster: &mut Accidents<'_>) {
     let order = cluster.shuffled(&BROKERS);
-    let nodes = cluster.topology.nodes();
+    let nodes = cluster.topology.nodes;
     nodes.iter().for_each(|node| cluster.lose_power(node));
     nodes.iter().filter(|node| **node != order[0]).for_each(|node| cluster.sim.start_node(node));
     order[1..].iter().for_each(|broker| cluster.sim.await_running(broker));
