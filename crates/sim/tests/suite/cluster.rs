@@ -1,6 +1,6 @@
 //! Clusters of three to six nodes under load and random faults, with replication factor 3 and `min.insync.replicas=2`.
 
-mod cleanup;
+pub(crate) mod cleanup;
 mod faults;
 pub(crate) mod operations;
 pub(crate) mod replicas;

@@ -51,6 +51,8 @@ pub(crate) struct History {
     pub(crate) tailed: Logs,
     /// Per host, the number of orders that were given to the producer.
     pub(crate) sent: [u64; 2],
+    /// The sequence number that producers start with.
+    pub(crate) first_sequence: u64,
     pub(crate) transactions: Vec<(Vec<RecordId>, Outcome)>,
     /// The records that the auditing group has read.
     pub(crate) audited: Logs,

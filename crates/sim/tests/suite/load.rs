@@ -51,9 +51,7 @@ impl Load {
 
     /// Makes the producers busy for a moment, so that the next fault meets requests in flight.
     pub(crate) fn burst(&self, sim: &mut Simulation) {
-        self.history.borrow_mut().burst_end = Some(Instant::now() + Duration::from_millis(2 * BURST_LEAD_MS));
-        self.history.borrow().burst_started.notify_waiters();
-        pause(sim, BURST_LEAD_MS);
+        burst(sim, &self.history);
     }
 
     /// Waits for progress of every producer, stops them, and waits until the groups have read everything.
@@ -73,6 +71,12 @@ impl Load {
         hosts.into_iter().for_each(|host| sim.join(host));
         history
     }
+}
+
+pub(crate) fn burst(sim: &mut Simulation, history: &SharedHistory) {
+    history.borrow_mut().burst_end = Some(Instant::now() + Duration::from_millis(2 * BURST_LEAD_MS));
+    history.borrow().burst_started.notify_waiters();
+    pause(sim, BURST_LEAD_MS);
 }
 
 /// Lets a random time below `max_ms` pass.

@@ -9,6 +9,7 @@ mod full_volumes;
 mod history;
 mod load;
 mod machines;
+mod mirror;
 mod reauthentication;
 mod registry;
 mod repair;

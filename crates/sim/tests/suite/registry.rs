@@ -46,14 +46,14 @@ async fn try_call(registry: &Registry, request: &str, body: &str) -> Option<Valu
     Some(serde_json::from_str(&registry.call(method, target, body).await?.body).unwrap())
 }
 
-fn call(sim: &mut Simulation, node: Node, request: &str, body: &str) -> Value {
+pub(crate) fn call(sim: &mut Simulation, node: Node, request: &str, body: &str) -> Value {
     let registry = sim.registry(node);
     let [request, body] = [request, body].map(str::to_owned);
     sim.block_on(async move |_| try_call(&registry, &request, &body).await.unwrap())
 }
 
 /// Returns the id, or the error code.
-fn register(sim: &mut Simulation, node: Node, name: &str) -> i64 {
+pub(crate) fn register(sim: &mut Simulation, node: Node, name: &str) -> i64 {
     let response = call(sim, node, &format!("POST /subjects/{name}/versions"), &body(name));
     response["id"].as_i64().or(response["error_code"].as_i64()).unwrap()
 }

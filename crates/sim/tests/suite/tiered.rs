@@ -24,7 +24,7 @@ pub(crate) const PROPERTIES: &str = "
     rlmm.config.remote.log.metadata.topic.num.partitions=1
 ";
 /// Only the active segment stays local.
-const CONFIGS: [(&str, &str); 3] =
+pub(crate) const CONFIGS: [(&str, &str); 3] =
     [("local.retention.bytes", "1"), ("remote.storage.enable", "true"), ("segment.ms", "300")];
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -22,7 +22,7 @@ pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const LARGE_VALUE_BYTES: usize = 70_000;
 
 /// Timeouts that some faults exceed and others do not.
-const SETTINGS: [(&str, &str); 8] = [
+pub(crate) const SETTINGS: [(&str, &str); 8] = [
     ("request.timeout.ms", "1500"),
     ("socket.connection.setup.timeout.ms", "500"),
     ("socket.connection.setup.timeout.max.ms", "1000"),
@@ -48,12 +48,13 @@ pub(crate) async fn create_topics(clients: ClientFactory) {
 /// Runs one host's clients until the history's flags stop them.
 pub(crate) async fn run(clients: &ClientFactory, host: usize, protocol: &str, history: &SharedHistory) {
     let workload = Workload { clients, host, protocol, history };
-    let producing = async {
-        history.borrow_mut().active_producers += 1;
-        tokio::join!(workload.produce_orders(), workload.produce_payments());
-        history.borrow_mut().active_producers -= 1;
-    };
-    tokio::join!(producing, workload.audit(), workload.tail_orders(), workload.copy_orders());
+    tokio::join!(workload.produce(), workload.audit(), workload.tail_orders(), workload.copy_orders());
+}
+
+/// As [`run`] for the first host, without the consumer that expects consecutive offsets.
+pub(crate) async fn run_without_tail(clients: &ClientFactory, protocol: &str, history: &SharedHistory) {
+    let workload = Workload { clients, host: 0, protocol, history };
+    tokio::join!(workload.produce(), workload.audit(), workload.copy_orders());
 }
 
 struct Workload<'a> {
@@ -64,9 +65,16 @@ struct Workload<'a> {
 }
 
 impl Workload<'_> {
+    async fn produce(&self) {
+        self.history.borrow_mut().active_producers += 1;
+        tokio::join!(self.produce_orders(), self.produce_payments());
+        self.history.borrow_mut().active_producers -= 1;
+    }
+
     async fn produce_orders(&self) {
         let producer = client(self.clients).producer().properties(SETTINGS).unwrap().build().unwrap();
-        let (mut rng, mut sequences) = (self.clients.fork_rng(), 0..);
+        let mut rng = self.clients.fork_rng();
+        let mut sequences = self.history.borrow().first_sequence..;
         let value = vec![b'v'; LARGE_VALUE_BYTES];
         while !self.history.borrow().stop_producing {
             let mut deliveries = Vec::new();
@@ -98,7 +106,8 @@ impl Workload<'_> {
         let client = client(self.clients);
         let mut producer = self.transactional_producer(&client, PAYMENTS);
         let mut commits = [true, true, false].into_iter().cycle();
-        let (mut rng, mut sequences) = (self.clients.fork_rng(), 0..);
+        let mut rng = self.clients.fork_rng();
+        let mut sequences = self.history.borrow().first_sequence..;
         while !self.history.borrow().stop_producing {
             let ids = sequences.by_ref().take(1 + rng.below(4) as usize);
             let ids: Vec<_> = ids.map(|sequence| RecordId { host: self.host, sequence }).collect();
@@ -139,7 +148,8 @@ impl Workload<'_> {
     async fn tail_orders(&self) {
         let consumer = client(self.clients).consumer().offset_reset(OffsetReset::None);
         let mut consumer = consumer.properties(SETTINGS).unwrap().build().unwrap();
-        let (partitions, mut next) = ([TopicPartition::new(ORDERS, self.host as i32)], 0);
+        let partitions = [TopicPartition::new(ORDERS, self.host as i32)];
+        let mut next = 0;
         consumer.assign(partitions.clone());
         consumer.seek(&partitions[0], SeekTo::Offset(0)).unwrap();
         while !self.history.borrow().stop_consuming {

@@ -11,26 +11,26 @@ use milena_sim::ClientFactory;
 
 use crate::workload::{POLL_TIMEOUT, client, pause};
 
-pub(super) const EXPIRING: &str = "expiring";
-pub(super) const TRIMMED: &str = "trimmed";
-pub(super) const COMPACTED: &str = "compacted";
-pub(super) const TOPICS: [&str; 3] = [EXPIRING, TRIMMED, COMPACTED];
+pub(crate) const EXPIRING: &str = "expiring";
+pub(crate) const TRIMMED: &str = "trimmed";
+pub(crate) const COMPACTED: &str = "compacted";
+pub(crate) const TOPICS: [&str; 3] = [EXPIRING, TRIMMED, COMPACTED];
 
 const VALUE: [u8; 1000] = [b'v'; 1000];
 /// `retention.bytes` covers at least this many records.
 const RETAINED_RECORDS: usize = 3;
 
-#[derive(Default)]
-pub(super) struct Writes {
+#[derive(Default, Clone)]
+pub(crate) struct Writes {
     /// The topic, offset and key of each acknowledged record.
     acknowledged: Vec<(&'static str, i64, u8)>,
     /// The highest offset in a DeleteRecords request.
     deleted_below: i64,
 }
 
-pub(super) type SharedWrites = Rc<RefCell<Writes>>;
+pub(crate) type SharedWrites = Rc<RefCell<Writes>>;
 
-pub(super) async fn create_topics(clients: ClientFactory) {
+pub(crate) async fn create_topics(clients: ClientFactory) {
     let topic = |name, configs: &[(&str, &str)]| {
         let configs = configs.iter().chain(&[("segment.ms", "300"), ("file.delete.delay.ms", "500")]);
         let configs = configs.map(|(key, value)| (key.to_string(), value.to_string())).collect();
@@ -47,7 +47,7 @@ pub(super) async fn create_topics(clients: ClientFactory) {
 }
 
 /// Writes a few segments to each topic, and deletes some records.
-pub(super) async fn write_and_delete(client: &Client, rng: &mut SimRng, writes: &SharedWrites) {
+pub(crate) async fn write_and_delete(client: &Client, rng: &mut SimRng, writes: &SharedWrites) {
     let producer = client.producer().build().unwrap();
     for topic in TOPICS.repeat(6) {
         let key = rng.below(3) as u8;
@@ -63,7 +63,7 @@ pub(super) async fn write_and_delete(client: &Client, rng: &mut SimRng, writes: 
 }
 
 /// Checks that each acknowledged record is present, or was due for removal. Returns the topics that have removed some.
-pub(super) async fn check(clients: &ClientFactory, writes: Writes) -> Vec<&'static str> {
+pub(crate) async fn check(clients: &ClientFactory, writes: Writes) -> Vec<&'static str> {
     let mut cleaned = Vec::new();
     for topic in TOPICS {
         let keys = read_keys(&client(clients), topic).await;

@@ -19,6 +19,16 @@ use crate::watcher::PartitionId;
 const MAX_ATTEMPTS: usize = 20;
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The part of a log that is compared.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    Whole,
+    /// The segments that no replica has deleted.
+    Local,
+    /// Those from the log start offset on. A former leader may keep uncommitted batches below it.
+    Readable,
+}
+
 pub(crate) struct Replica {
     /// By base offset.
     pub(crate) batches: BTreeMap<i64, Vec<u8>>,
@@ -35,17 +45,24 @@ pub(super) fn check_identical(sim: &mut Simulation, partition: &PartitionId, rep
         let mut consumer = clients.build(Client::builder()).consumer().build().unwrap();
         consumer.beginning_offsets(&wanted).await.into_iter().next().unwrap().1.unwrap()
     });
-    await_identical(sim, partition, log_start, &Vec::from_iter(replicas.iter().copied().map(node)), is_tiered);
+    let extent = if is_tiered { Extent::Local } else { Extent::Whole };
+    await_identical(sim, partition, log_start, &Vec::from_iter(replicas.iter().copied().map(node)), extent);
 }
 
 /// Every node has the metadata log, as a voter or an observer.
 pub(super) fn check_metadata_logs(sim: &mut Simulation, nodes: &[Node]) {
-    await_identical(sim, &(METADATA_TOPIC.to_owned(), 0), 0, nodes, false);
+    await_identical(sim, &(METADATA_TOPIC.to_owned(), 0), 0, nodes, Extent::Whole);
 }
 
-fn await_identical(sim: &mut Simulation, partition: &PartitionId, log_start: i64, nodes: &[Node], is_tiered: bool) {
+pub(crate) fn await_identical(
+    sim: &mut Simulation,
+    partition: &PartitionId,
+    log_start: i64,
+    nodes: &[Node],
+    extent: Extent,
+) {
     let mut attempts = 1;
-    while let Some(offset) = first_difference(sim, partition, log_start, nodes, is_tiered) {
+    while let Some(offset) = first_difference(sim, partition, log_start, nodes, extent) {
         assert!(attempts < MAX_ATTEMPTS, "the replicas of {partition:?} differ at offset {offset}");
         attempts += 1;
         sim.run_for(ATTEMPT_INTERVAL);
@@ -57,7 +74,7 @@ fn first_difference(
     partition: &PartitionId,
     log_start: i64,
     nodes: &[Node],
-    is_tiered: bool,
+    extent: Extent,
 ) -> Option<i64> {
     let replicas = Vec::from_iter(nodes.iter().map(|node| read_past_holes(sim.disk(node), partition)));
     // Nothing restores the records below the log start offset.
@@ -69,10 +86,11 @@ fn first_difference(
     let first_comparable = |replica: &Replica| match &*partition.0 {
         METADATA_TOPIC | EXPIRING | TRIMMED => replica.start_offset,
         topic if topic.starts_with("__") || topic == COMPACTED => replica.active_base_offset,
-        _ if is_tiered => replica.start_offset,
+        _ if extent != Extent::Whole => replica.start_offset,
         _ => 0,
     };
     let from = replicas.iter().map(first_comparable).chain(hole_end).max().unwrap();
+    let from = if extent == Extent::Readable { from.max(log_start) } else { from };
     let batches = replicas.iter().flat_map(|replica| replica.batches.range(from..));
     let different =
         batches.filter(|(offset, batch)| replicas.iter().any(|other| other.batches.get(offset) != Some(batch)));
