@@ -10,6 +10,7 @@ use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, extended};
 use crate::cluster::sessions::BrokerSessions;
 use crate::cluster::{features, heartbeat, producer_ids, registration, unregister_broker, unregister_controller};
 use crate::configs::alter;
+use crate::configs::mirror::change_mirror;
 use crate::guarded::{GuardedRecords, GuardedView};
 use crate::limits::check_response_size;
 use crate::mirrors;
@@ -96,7 +97,7 @@ pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision
     {
         let is_alone = if resources.is_empty() { Ok(()) } else { Err(ErrorCode::INVALID_REQUEST) };
         let admitted = mirrors::authorize(&request.sender.caller).and(is_alone);
-        let decision = admitted.map(|()| mirrors::change_mirror(view, cluster_id, &change, validate_only, rng));
+        let decision = admitted.map(|()| change_mirror(view, cluster_id, &change, validate_only, rng));
         return encode_or_reject(request, decision);
     }
     if let Some(handler) = guarded_handler(request.key) {

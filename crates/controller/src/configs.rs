@@ -1,6 +1,7 @@
 //! Dynamic configs.
 
 pub(crate) mod alter;
+pub(crate) mod mirror;
 
 use milena_config::broker::DynamicConfig;
 use milena_config::{BrokerConfig, Overrides, hidden};

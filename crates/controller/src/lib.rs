@@ -12,8 +12,8 @@
 //! | `partitions` | leader elections, ISR changes, reassignments, replica directories |
 //! | `topics` | topic creation and deletion, replica placement |
 //! | `mutations` | the quota on created and deleted partitions |
-//! | `configs`, `config_records` | dynamic configs |
-//! | `mirrors` | the settings of mirrors, and the states and leader epochs of their topics |
+//! | `configs`, `config_records` | dynamic configs, and the changes of mirrors |
+//! | `mirrors` | the states and leader epochs of mirrored topics, and the nodes that support them |
 //! | `security` | ACLs, client quotas, SCRAM credentials, delegation tokens |
 //! | `guarded` | the state and the records of the APIs that authorize each resource |
 //! | `view`, `limits`, `error`, `duplicates` | what all handlers share |

@@ -41,7 +41,7 @@ pub(crate) fn check_broker(image: &Image, request: &BrokerRegistrationRequest<'_
 }
 
 /// The topics that have the key `milena.mirror`.
-pub(super) fn topics(image: &Image) -> impl Iterator<Item = (&str, TopicMirror)> {
+pub(crate) fn topics(image: &Image) -> impl Iterator<Item = (&str, TopicMirror)> {
     let topics = image.configs().iter().filter(|(resource, _)| resource.kind == ConfigResourceType::TOPIC);
     topics.filter_map(|(resource, configs)| Some((&*resource.name, TopicMirror::of(configs)?)))
 }

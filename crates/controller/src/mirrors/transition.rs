@@ -29,18 +29,18 @@ const MAX_GAP: i64 = 1 << 41;
 const MAX_CUTS: usize = 16;
 
 /// A topic before a change.
-pub(super) struct Current {
-    pub(super) value: Option<TopicMirror>,
+pub(crate) struct Current {
+    pub(crate) value: Option<TopicMirror>,
     /// The highest leader epoch of its partitions.
-    pub(super) epoch: LeaderEpoch,
-    pub(super) is_halted: bool,
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) is_halted: bool,
 }
 
 /// A topic after a change.
-pub(super) struct Next {
-    pub(super) value: Option<TopicMirror>,
+pub(crate) struct Next {
+    pub(crate) value: Option<TopicMirror>,
     /// The new leader epoch of all partitions. It fences the appends in flight, and ends all halts.
-    pub(super) epoch: Option<LeaderEpoch>,
+    pub(crate) epoch: Option<LeaderEpoch>,
 }
 
 /// The state of a topic that `mirror` creates.
@@ -58,7 +58,7 @@ pub(crate) fn first_epoch(topic: Option<&TopicMirror>) -> LeaderEpoch {
 }
 
 /// `mirror` is the one that the change names. Its name is empty if there is none.
-pub(super) fn next(current: Current, mirror: &Mirror, change: &TopicChange<'_>) -> Result<Next, ApiError> {
+pub(crate) fn next(current: Current, mirror: &Mirror, change: &TopicChange<'_>) -> Result<Next, ApiError> {
     use State::{Copying, Following, Frozen, Promoted, Promoting};
     check_not_internal(&change.name)?;
     let state = current.value.as_ref().map(|value| value.state);
@@ -117,7 +117,7 @@ fn promote(current: &Current, origin: Origin, change: &TopicChange<'_>) -> Resul
 }
 
 /// A partition's cuts after one more. `is_in_sync`: all replicas are in the ISR, so none has yet to apply the oldest cut.
-pub(super) fn with_cut(mut cuts: Vec<Cut>, new: Cut, is_in_sync: bool) -> Result<Vec<Cut>, ApiError> {
+pub(crate) fn with_cut(mut cuts: Vec<Cut>, new: Cut, is_in_sync: bool) -> Result<Vec<Cut>, ApiError> {
     // The new cut covers all older epochs, and so every cut at a later offset.
     cuts.retain(|cut| cut.offset < new.offset);
     cuts.push(new);

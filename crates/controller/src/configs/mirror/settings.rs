@@ -7,8 +7,9 @@ use milena_metadata::{Image, validate_topic_name};
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, MirrorSetting};
 
-use super::{invalid, refused, set};
+use super::set;
 use crate::error::{ApiError, config_error, truncated};
+use crate::mirrors::{invalid, refused};
 use crate::view::View;
 
 /// Each mirror takes threads and connections on every broker.

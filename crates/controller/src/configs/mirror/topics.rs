@@ -11,9 +11,10 @@ use milena_protocol::extended::incremental_alter_configs_request::{
 };
 use milena_types::{LeaderEpoch, Offset};
 
-use super::transition::{self, Current, Next};
-use super::{config_conflict, config_records, invalid, set, stale, support};
+use super::{config_records, set};
 use crate::error::{ApiError, config_error};
+use crate::mirrors::transition::{self, Current, Next};
+use crate::mirrors::{config_conflict, invalid, stale, support};
 use crate::partitions::rollback::with_epoch;
 use crate::view::{Records, View};
 
