@@ -148,7 +148,9 @@ impl Dumper<'_> {
 
     /// Records an offset gap before this record.
     fn check_consecutive(&mut self, offset: i64, findings: &mut Findings) {
-        if offset != self.last.wrapping_add(1) {
+        // A segment's first offset counts, as in Kafka's output. Kafka has no cut files.
+        let begins_cut = self.last == -1 && self.path.extension().is_some_and(|suffix| suffix == "cut");
+        if offset != self.last.wrapping_add(1) && !begins_cut {
             entry_for(&mut findings.gaps, self.path).insert(self.last, offset);
         }
         self.last = offset;
@@ -311,4 +313,28 @@ fn control(record: &Record<'_>, out: &mut dyn Write) -> Result<()> {
 /// Control records are encoded in version 0, regardless of their own version field.
 fn decoded<'a, M: Message<'a>>(value: &'a [u8]) -> Result<M> {
     M::decode(&mut Reader::new(value), 0).context(M::NAME)
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_records::BatchBuilder;
+
+    use super::*;
+
+    #[test]
+    fn the_first_offset_of_a_cut_file_is_no_gap() {
+        let mut batch = BatchBuilder::new();
+        batch.push(0, None, Some(b"value"), &[]);
+        let batch = batch.build().unwrap();
+        let bytes = [7_i64, 9].map(|offset| [&offset.to_be_bytes()[..], &batch[8..]].concat()).concat();
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options { deep: true, contents: false, metadata: false, max_bytes: i32::MAX };
+        for (name, after_gaps) in [("7.log", vec![7, 9]), ("7.log.1.cut", vec![9])] {
+            let path = dir.path().join(name);
+            std::fs::write(&path, &bytes).unwrap();
+            let mut findings = Findings::default();
+            dump(&path, &options, &Parser::ClusterMetadata, &mut Vec::new(), &mut findings).unwrap();
+            assert_eq!(Vec::from_iter(findings.gaps.remove(0).1.into_values()), after_gaps, "{name}");
+        }
+    }
 }
