@@ -33,7 +33,8 @@ use self::groups::Pass;
 use self::local::Target;
 use self::notices::{Kind, Notices};
 use self::progress::{Progress, Reading};
-use self::source::{GroupReading, Source};
+use self::source::{Ends, GroupReading, Source};
+use self::view::ByTopic;
 use crate::context::{Context, SourceError};
 
 const MIN_PAUSE: Duration = Duration::from_secs(1);
@@ -69,6 +70,7 @@ struct Memory {
     groups: groups::Copier,
     stranded: stranded::Counter,
     progress: Progress,
+    ends: ByTopic<Ends>,
     /// It waits for its records. A newer one would never be reached by a mirror that lags.
     pending: Option<(Reading, GroupReading)>,
     held_back_by: String,
@@ -119,6 +121,7 @@ impl Rounds<'_> {
         if let Some(mut groups) = groups {
             items += groups.items();
             groups.narrow(&cluster, &view);
+            groups.advance_drained(&self.memory.ends, &ends);
             self.memory.pending = Some((self.memory.progress.reading(started_ms, missing), groups));
         }
         self.advance().await;
@@ -129,6 +132,7 @@ impl Rounds<'_> {
         self.memory.configs.copy(mirror, &source, &cluster, target, notices).await;
         self.memory.acls.copy(mirror, &source, target, notices).await;
         self.memory.stranded.count(&source, target, &view, &ends).await;
+        self.memory.ends = ends;
         Ok(items + self.memory.acls.count())
     }
 

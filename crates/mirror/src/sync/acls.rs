@@ -64,7 +64,11 @@ impl Copier {
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    return notices.add(Kind::AclsFailed, "", format_args!("the source's mirrors are unknown: {error}"));
+                    return notices.add(
+                        Kind::AclsFailed,
+                        "",
+                        format_args!("the source's mirrors are unknown: {error}"),
+                    );
                 }
             }
             let change =

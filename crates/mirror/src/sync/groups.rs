@@ -84,8 +84,9 @@ impl Copier {
                 }
             }
             history.record(offsets, pass.limits, pass.started_ms, result.is_ok());
+            let activity = if group.is_share { "acknowledges records" } else { "has offsets in an open transaction" };
             for (name, as_of_ms) in history.unstable(offsets, pass.limits) {
-                delays.add(name, as_of_ms, || format!("group {id:?} has offsets in an open transaction of the source"));
+                delays.add(name, as_of_ms, || format!("group {id:?} {activity} at the source"));
             }
             self.histories.insert(group.clone(), history);
             self.known.insert(group.clone());

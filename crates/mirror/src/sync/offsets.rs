@@ -32,14 +32,32 @@ pub(super) struct Position {
     pub offset: i64,
     pub metadata: String,
     pub error: ErrorCode,
+    /// Whether a share partition has no lag.
+    pub is_drained: bool,
 }
 
 impl Position {
     pub(super) fn new(offset: i64, metadata: Option<&str>, error_code: i16) -> Self {
-        Self { offset, metadata: metadata.unwrap_or_default().to_owned(), error: ErrorCode(error_code) }
+        Self {
+            offset,
+            metadata: metadata.unwrap_or_default().to_owned(),
+            error: ErrorCode(error_code),
+            is_drained: false,
+        }
     }
 
-    /// Whether a transaction is about to replace it.
+    /// A coordinator keeps the start offset from before the last acknowledgement. Without lag, the true one lies between
+    /// the end offsets that were read before and after it.
+    pub(super) fn advance_if_drained(&mut self, before: Option<i64>, after: Option<i64>) {
+        if self.is_drained && self.error.is_none() && self.offset >= 0 {
+            self.offset = self.offset.max(before.min(after).unwrap_or(0));
+            if Some(self.offset) < after {
+                self.error = ErrorCode::UNSTABLE_OFFSET_COMMIT;
+            }
+        }
+    }
+
+    /// Whether the true offset may be higher, as when a transaction is about to replace it.
     pub(super) fn is_unstable(&self) -> bool {
         self.error == ErrorCode::UNSTABLE_OFFSET_COMMIT
     }
@@ -96,8 +114,12 @@ pub(super) fn share_offsets(response: &DescribeShareGroupOffsetsResponse<'_>) ->
     check(group.error_code)?;
     let mut offsets = Offsets::new();
     for topic in &group.topics {
-        let all =
-            topic.partitions.iter().map(|it| (it.partition_index, Position::new(it.start_offset, None, it.error_code)));
+        let all = topic.partitions.iter().map(|it| {
+            (
+                it.partition_index,
+                Position { is_drained: it.lag == 0, ..Position::new(it.start_offset, None, it.error_code) },
+            )
+        });
         offsets.entry((*topic.topic_name).into()).or_default().extend(all);
     }
     Ok(offsets)
@@ -108,6 +130,23 @@ mod tests {
     use milena_protocol::{Message, Writer};
 
     use super::*;
+
+    #[test]
+    fn a_share_partition_without_lag_starts_at_an_end_that_was_read_before() {
+        let cases = [
+            (true, 2, Some(5), 5, false),
+            (true, 2, Some(4), 4, true),
+            (true, 2, Some(9), 5, false),
+            (true, 2, None, 2, true),
+            (true, -1, Some(5), -1, false),
+            (false, 2, Some(5), 2, false),
+        ];
+        for (is_drained, start, before, offset, is_unstable) in cases {
+            let mut position = Position { is_drained, ..Position::new(start, None, 0) };
+            position.advance_if_drained(before, Some(5));
+            assert_eq!((position.offset, position.is_unstable()), (offset, is_unstable), "{start}, {before:?}");
+        }
+    }
 
     #[test]
     fn the_request_for_all_offsets_fits_every_version() {

@@ -10,10 +10,10 @@ use milena_protocol::messages::{FindCoordinatorRequest, ListGroupsRequest};
 use milena_protocol::{ApiKey, ErrorCode};
 use tokio::time::timeout;
 
-use super::{Cluster, Source, TIMEOUT};
+use super::{Cluster, Ends, Source, TIMEOUT};
 use crate::context::SourceError;
 use crate::sync::offsets::{self, FIRST_BATCHED_VERSION, Group, LAST_FETCH_VERSION, Offsets, Position, positions};
-use crate::sync::view::View;
+use crate::sync::view::{ByTopic, View};
 
 /// Limit on the groups that one broker is asked for at a time, in one request or in pipelined ones.
 const MAX_GROUPS: usize = 100;
@@ -47,6 +47,17 @@ impl GroupReading {
         let mut coordinators = cluster.topics.get(OFFSETS_TOPIC).into_iter().flat_map(|topic| &topic.leaders);
         if cluster.brokers != self.brokers || coordinators.any(|(leader, _)| !self.brokers.contains(leader)) {
             self.gap.get_or_insert_with(|| "some groups of the source may have no coordinator".to_owned());
+        }
+    }
+
+    /// Takes the end offsets from before and after the reading.
+    pub(in crate::sync) fn advance_drained(&mut self, before: &ByTopic<Ends>, after: &ByTopic<Ends>) {
+        let shared = self.groups.iter_mut().filter(|(group, _)| group.is_share);
+        for (name, partitions) in shared.flat_map(|(_, offsets)| offsets).flatten() {
+            for (index, position) in partitions {
+                let end = |ends: &ByTopic<Ends>| Some(ends.get(name)?.get(*index as usize)?.ok()?.offset);
+                position.advance_if_drained(end(before), end(after));
+            }
         }
     }
 
