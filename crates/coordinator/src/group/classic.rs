@@ -127,6 +127,11 @@ impl ClassicGroup {
         Self::new(id, None)
     }
 
+    /// Whether it has only ever had offsets, as a group that a mirror has copied.
+    pub(super) fn is_simple(&self) -> bool {
+        self.is_empty() && !self.is_recorded()
+    }
+
     /// Whether the group has a record in the log. A simple group has none.
     pub(super) fn is_recorded(&self) -> bool {
         self.protocol_type.is_some() || self.state_since.is_some()

@@ -89,6 +89,8 @@ impl Groups {
             return self.groups.require::<ConsumerGroup>(id).map(|_| ConsumerGroup::default());
         }
         match self.group(id) {
+            // A member that arrives from a mirror's source joins again. GROUP_ID_NOT_FOUND would be fatal to it.
+            Some(classic) if !joins && classic.is_simple() => Err(ErrorCode::UNKNOWN_MEMBER_ID.into()),
             _ if !joins => {
                 Err(GroupError::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Consumer group {id} not found.")))
             }

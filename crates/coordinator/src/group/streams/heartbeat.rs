@@ -5,6 +5,7 @@ use std::sync::Arc;
 use milena_config::group_key::{
     STREAMS_INITIAL_REBALANCE_DELAY_MS, STREAMS_NUM_STANDBY_REPLICAS, STREAMS_RACK_AWARE_ASSIGNMENT_TAGS,
 };
+use milena_protocol::ErrorCode;
 use milena_protocol::messages::StreamsGroupMetadataValue;
 use milena_protocol::messages::streams_group_metadata_value::LastAssignmentConfig;
 
@@ -47,6 +48,8 @@ impl Groups {
             None if joins => {}
             // An application that moves from the classic protocol keeps its offsets.
             Some(Group::Classic(classic)) if joins && classic.is_empty() => records.remove(&group_key(id)),
+            // A member that arrives from a mirror's source joins again. GROUP_ID_NOT_FOUND would be fatal to it.
+            Some(Group::Classic(classic)) if classic.is_simple() => return Err(ErrorCode::UNKNOWN_MEMBER_ID.into()),
             _ => self.groups.require::<StreamsGroup>(id).map(drop)?,
         }
         let mut new = StreamsGroup::default();

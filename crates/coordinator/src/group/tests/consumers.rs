@@ -431,3 +431,12 @@ fn a_failed_write_leaves_the_consumer_group_unchanged() {
     assert_eq!(harness.runtime.engine().len(), 0);
     assert_eq!((one.send_heartbeat(&mut harness), one.owned.len()), (ErrorCode::NONE, 2));
 }
+
+#[test]
+fn a_member_from_another_cluster_is_unknown_to_a_group_that_has_only_offsets() {
+    let mut harness = with_partitions(1);
+    commit(&mut harness, commit_request("", -1, "t", &[(0, 5, "")]), 8);
+    let member = Consumer::new("m");
+    let moved = ConsumerGroupHeartbeatRequest { member_epoch: 5, ..member.request() };
+    assert_eq!(send(&mut harness, moved).error_code, ErrorCode::UNKNOWN_MEMBER_ID.0);
+}

@@ -232,3 +232,11 @@ fn the_reports_of_a_member_are_bounded() {
     request.active_tasks = Some(vec![TaskIds { subtopology_id: "0".into(), partitions: vec![0; 100_001].into() }]);
     assert_eq!(send(harness, &request), Err(ErrorCode::INVALID_REQUEST));
 }
+
+#[test]
+fn a_thread_from_another_cluster_is_unknown_to_a_group_that_has_only_offsets() {
+    let mut harness = with_topics();
+    commit(&mut harness, commit_request("", -1, "t", &[(0, 5, "")]), 8);
+    assert_eq!(heartbeat(&mut harness, "a1", 5).err(), Some(ErrorCode::UNKNOWN_MEMBER_ID));
+    assert!(heartbeat(&mut harness, "a1", 0).is_ok());
+}
