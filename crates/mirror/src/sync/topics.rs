@@ -106,7 +106,11 @@ fn new_topics(
             continue;
         }
         if exists(name) {
-            notices.add(Kind::TopicExists, name, "a topic of this name exists here; exclude, delete or rejoin it");
+            notices.add(
+                Kind::TopicExists,
+                name,
+                "it exists here; exclude it, or rejoin it if the source has the original",
+            );
         } else {
             names.push(Arc::clone(name));
         }
