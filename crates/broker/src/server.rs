@@ -234,14 +234,10 @@ impl Broker {
             Fetchers::new(Arc::clone(&storage), Arc::clone(&replicas), live, move || registered.broker_epoch());
         let creates = Arc::clone(&auto_topics);
         let create = Box::new(move |name| creates.create_internal(name));
+        let coordinators =
+            Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids.clone(), create);
         let mut components = Components {
-            coordinators: Coordinators::new(
-                &env,
-                Arc::clone(&metadata),
-                Arc::clone(&replicas),
-                producer_ids.clone(),
-                create,
-            ),
+            coordinators,
             schemas: Schemas(setup.schemas),
             readers: env.pool("reader", 1),
             workers: env.pool("worker", bound.reactors()),
