@@ -217,7 +217,7 @@ groups:
         annotations:
           summary: 'Mirror {{ $labels.mirror }} has been paused for an hour. Its source may delete records before they are copied.'
       - alert: MilenaMirrorSkippedOffsets
-        expr: sum by (job, mirror, topic) (increase(milena_mirror_skipped_offsets_total[1h])) > 0
+        expr: sum by (job, mirror, topic) ((milena_mirror_skipped_offsets_total unless milena_mirror_skipped_offsets_total offset 1h) or increase(milena_mirror_skipped_offsets_total[1h])) > 0
         labels: {severity: warning}
         annotations:
           summary: 'Mirror {{ $labels.mirror }} has skipped offsets of {{ $labels.topic }} that its source no longer had.'

@@ -90,21 +90,22 @@ fn mirror_alerts(prometheus: &Prometheus, source: &mut Server, target: &Server) 
 /// Evaluates the alerts that take minutes on given series, which have a sample each minute.
 fn slow_mirror_alerts(dir: &Path, rules: &Path) -> Result<()> {
     let series = [
-        ("complete_age_seconds", "behind", "0+60x20"),
-        ("complete_age_seconds", "paused", "0+60x20"),
-        ("complete_age_seconds", "current", "1+0x20"),
-        ("paused", "behind", "0+0x20"),
-        ("paused", "paused", "1+0x20"),
-        ("skipped_offsets_total", "behind", "0 7+0x19"),
-        ("skipped_offsets_total", "current", "7+0x20"),
+        ("complete_age_seconds", "behind", "0+60x80"),
+        ("complete_age_seconds", "paused", "0+60x80"),
+        ("complete_age_seconds", "current", "1+0x80"),
+        ("paused", "behind", "0+0x80"),
+        ("paused", "paused", "1+0x80"),
+        ("skipped_offsets_total", "behind", "0+0x69 7+0x10"),
+        ("skipped_offsets_total", "restarted", "_x70 7+0x10"),
+        ("skipped_offsets_total", "current", "7+0x80"),
     ];
     let series = series.map(|(name, mirror, values)| {
         json!({"series": format!(r#"milena_mirror_{name}{{mirror="{mirror}"}}"#), "values": values})
     });
-    let firing = ["Behind", "SkippedOffsets"]
-        .map(|name| json!({"labels": format!(r#"{{alertname="MilenaMirror{name}",mirror="behind"}}"#), "value": 1}));
+    let firing = [("Behind", "behind"), ("SkippedOffsets", "behind"), ("SkippedOffsets", "restarted")]
+        .map(|(name, mirror)| json!({"labels": format!(r#"{{alertname="MilenaMirror{name}",mirror="{mirror}"}}"#), "value": 1}));
     let query = r#"sum by (alertname, mirror) (ALERTS{alertstate="firing"})"#;
-    let check = json!({"expr": query, "eval_time": "20m", "exp_samples": firing});
+    let check = json!({"expr": query, "eval_time": "80m", "exp_samples": firing});
     let test = json!({"interval": "1m", "input_series": series, "promql_expr_test": [check]});
     fs::write(dir.join("rules-test.yml"), json!({"rule_files": [rules], "tests": [test]}).to_string())?;
     system::run(Command::new("promtool").args(["test", "rules", "rules-test.yml"]).current_dir(dir))

@@ -26,7 +26,7 @@ pub(super) async fn follow(context: &Context, moved: &Notify) {
         let starts: Vec<(Offset, _)> = context.status.assigned().into_iter().filter_map(with_start).collect();
         let mut delay = Delay::default();
         while !starts.is_empty() {
-            let has_source = context.status.unreachable.lock().is_none();
+            let has_source = context.status.source_problem().is_none();
             if delay.is_over(completeness(context, &client).await, has_source) {
                 break;
             }

@@ -1,5 +1,10 @@
 //! The metrics of mirrors. Each leader reports its own partitions, so dashboards add the brokers up.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use milena_config::mirror::{State, TopicMirror};
+use milena_metadata::Image;
 use milena_metrics::{Collector, Exposition, Labels};
 
 use super::Mirrors;
@@ -24,7 +29,7 @@ impl Collector for Mirrors {
         let Some((host, listed)) = self.list().filter(|(_, listed)| !listed.is_empty()) else { return };
         let mut all = Families::default();
         for (status, syncs_since) in listed {
-            all.add(&status, syncs_since, host.env.now_ms());
+            all.add(&status, &states(&host.metadata.image(), &status.mirror().name), syncs_since, host.env.now_ms());
         }
         for (name, help, samples) in [
             ("milena_mirror_lag_offsets", "Offsets that only the source has. Absent while unknown.", all.lag),
@@ -42,8 +47,17 @@ impl Collector for Mirrors {
     }
 }
 
+/// Of all the mirror's topics, also those that other brokers lead.
+fn states(image: &Image, mirror: &str) -> BTreeMap<Arc<str>, State> {
+    let states = image.topics().iter().filter_map(|topic| {
+        let TopicMirror { state, origin } = TopicMirror::of(image.configs().topic(&topic.name)?)?;
+        (origin?.mirror == mirror).then(|| (Arc::clone(&topic.name), state))
+    });
+    states.collect()
+}
+
 impl Families {
-    fn add(&mut self, status: &Status, syncs_since: Option<i64>, now_ms: i64) {
+    fn add(&mut self, status: &Status, states: &BTreeMap<Arc<str>, State>, syncs_since: Option<i64>, now_ms: i64) {
         let mirror = status.mirror();
         let labels = || Labels::new("mirror", &mirror.name);
         let assigned = status.assigned();
@@ -58,7 +72,7 @@ impl Families {
             self.skipped.push((labels().with("topic", topic), totals.skipped_offsets.get().cast_signed()));
         }
         // After the promotion, the source is expected to go away.
-        let needs_source = !mirror.is_promoted || !assigned.is_empty();
+        let needs_source = !mirror.is_promoted || states.values().any(|state| state.is_copied());
         self.down.push((labels(), (needs_source && status.source_problem().is_some()).into()));
         self.paused.push((labels(), (needs_source && mirror.is_paused).into()));
         let Some(started_ms) = syncs_since else { return };
@@ -67,7 +81,40 @@ impl Families {
             let complete_ms = sync.as_ref().map(|sync| sync.complete_as_of_ms).filter(|ms| *ms >= 0);
             self.age.push((labels(), (now_ms - complete_ms.unwrap_or(started_ms)).max(0) / 1000));
         }
-        let stranded = sync.iter().flat_map(|sync| &sync.topics).map(|topic| topic.stranded_offsets.max(0));
-        self.stranded.push((labels(), stranded.sum()));
+        let counted =
+            sync.iter().flat_map(|sync| &sync.topics).map(|topic| topic.stranded_offsets).filter(|it| *it >= 0);
+        let stranded = counted.clone().sum();
+        if stranded > 0 || counted.count() >= states.values().filter(|state| **state == State::Promoted).count() {
+            self.stranded.push((labels(), stranded));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_config::mirror::Mirror;
+    use milena_protocol::extended::describe_log_dirs_response::{SyncStatus, SyncedTopic};
+
+    use super::*;
+
+    #[test]
+    fn a_promoted_mirror_reports_only_what_is_known_and_still_matters() {
+        for (state, counted, stranded, age) in [
+            (State::Promoted, -1, None, None),
+            (State::Promoted, 0, Some(0), None),
+            (State::Promoted, 4, Some(4), None),
+            (State::Following, -1, Some(0), Some(9)),
+        ] {
+            let status = Status::new(Mirror { is_promoted: true, ..Default::default() });
+            let topics = vec![SyncedTopic { stranded_offsets: counted, ..Default::default() }];
+            *status.sync.lock() = Some(SyncStatus { topics, ..Default::default() });
+            let mut all = Families::default();
+            all.add(&status, &[("t".into(), state)].into(), Some(1000), 10_000);
+            assert_eq!(
+                [all.stranded, all.age].map(|it| it.first().map(|it| it.1)),
+                [stranded, age],
+                "{state:?} {counted}"
+            );
+        }
     }
 }
