@@ -10,12 +10,12 @@ use milena_testkit::server::Server;
 use milena_testkit::wait::poll;
 
 use super::{Bench, Topic, print_threads};
-use crate::bench::rounds::{digits, median, summary};
+use crate::bench::rounds::{digits, summary};
 use crate::bench::{field, now_ms, pid};
 
 const TOPIC_PARTITIONS: i32 = 100;
 const SETTLE_S: i32 = 5;
-const IDLE_S: i32 = 15;
+const IDLE_S: i32 = 40;
 /// NOT_LEADER_OR_FOLLOWER and NOT_ENOUGH_REPLICAS, which producers retry.
 const RETRIABLE: [i64; 2] = [6, 19];
 
@@ -38,8 +38,10 @@ pub(super) fn idle(bench: &Bench<'_>) -> Result<()> {
     for (label, pointer, factor) in [("% of a core", "/server_cores", 100.0), ("resident MiB", "/rss_mib", 1.0)] {
         let [plain, target, source] = [(&without, 0), (&with, 0), (&with, 1)]
             .map(|(rounds, process)| rounds.iter().map(move |round| field(&round[process], pointer) * factor));
-        let added = digits(median(target.clone()) - median(plain.clone()));
-        let [plain, target, source] = [plain, target, source].map(summary);
+        // The mean, because the mirror works in bursts.
+        let [plain, target, source] = [plain, target, source].map(|it| it.sum::<f64>() / f64::from(bench.args.rounds));
+        let added = digits(target - plain);
+        let [plain, target, source] = [plain, target, source].map(digits);
         println!(
             "  {label}, {partitions} partitions, target - no mirror: {target} - {plain} = {added}; source: {source}"
         );
