@@ -277,12 +277,15 @@ impl ClusterView {
         }
         let load = async { Ok(Report::read_metadata(&self.admin.within(NOTE_TIMEOUT)).await?) };
         let report = self.cached(&self.shared.mirror_states, Box::pin(load)).await.ok()?;
-        let topic = report.topics.get(name)?;
-        match (topic.state, &topic.origin) {
-            (State::Promoted, _) => None,
-            (State::Frozen, _) | (_, None) => Some(format!("Topic {name} is frozen, so its producers wait.")),
-            (_, Some(it)) => Some(format!("Topic {name} is read-only until it is promoted in mirror {}.", it.mirror)),
+        read_only_note(&report, name)
+    }
+
+    /// The same before a write, which can wait longer and must not rely on the cache.
+    pub(crate) async fn write_refusal(&self, name: &str) -> Option<String> {
+        if self.status.is_denied() {
+            return None;
         }
+        read_only_note(&Report::read_metadata(&self.admin.within(PART_TIMEOUT)).await.ok()?, name)
     }
 
     /// The offsets of the topics' partitions that have a leader.
@@ -314,4 +317,13 @@ pub(crate) fn topic_sum(figures: &PerPartition, topic: &Topic) -> Option<i64> {
 /// The sum of the known lags, if there are any.
 pub(crate) fn total_lag(partitions: &[PartitionLag]) -> Option<i64> {
     partitions.iter().any(|partition| partition.lag.is_some()).then(|| groups::total_lag(partitions))
+}
+
+fn read_only_note(report: &Report, name: &str) -> Option<String> {
+    let topic = report.topics.get(name)?;
+    match (topic.state, &topic.origin) {
+        (State::Promoted, _) => None,
+        (State::Frozen, _) | (_, None) => Some(format!("Topic {name} is frozen, so its producers wait.")),
+        (_, Some(it)) => Some(format!("Topic {name} is read-only until it is promoted in mirror {}.", it.mirror)),
+    }
 }

@@ -90,7 +90,7 @@ async fn produce(cx: &Context, page: &ProducePage<'_>) -> Result<Response> {
         None => (cx.topic().await?, None),
     };
     // The producer would retry until the page times out.
-    if let Some(note) = cx.cluster().read_only_note(&topic.name).await {
+    if let Some(note) = cx.cluster().write_refusal(&topic.name).await {
         return Err(PageError::invalid(note));
     }
     let chosen = cx.params.has("partition").then(|| named_partition(cx, &topic)).transpose()?;
