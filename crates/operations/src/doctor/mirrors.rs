@@ -74,7 +74,9 @@ impl<'a> MirrorCheck<'a> {
             self.copying(report);
         } else if self.findings.all.is_empty() {
             let advice = "Once no producer can reach the source, remove the mirror with `milena mirror delete MIRROR`.";
-            self.add(Level::Note, "is promoted", advice);
+            let is_counted = self.topics.iter().all(|topic| topic.sync.stranded_offsets.is_some());
+            let unknown = if is_counted { "" } else { "The source could not be checked for later records. " };
+            self.add(Level::Note, "is promoted", &format!("{unknown}{advice}"));
         }
     }
 
