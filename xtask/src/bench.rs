@@ -21,9 +21,9 @@ mod validation;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::{cache, oracle};
 use serde_json::Value;
@@ -342,6 +342,22 @@ fn temp_dir(args: &Args) -> Result<tempfile::TempDir> {
         .prefix("milena-bench-")
         .disable_cleanup(args.keep_data)
         .tempdir_in(std::path::absolute(root)?)?)
+}
+
+/// Measures each selected cell in a new directory. A failed cell stops no other.
+fn run_cells<C>(args: &Args, cells: &[(&str, C)], measure: impl Fn(&str, &C, &Path) -> Result<()>) -> Result<()> {
+    let names = named_cells(args, &Vec::from_iter(cells.iter().map(|(name, _)| *name)))?;
+    let mut failed = Vec::new();
+    for (name, cell) in cells.iter().filter(|(name, _)| names.is_empty() || names.contains(name)) {
+        let started = Instant::now();
+        if let Err(error) = measure(name, cell, temp_dir(args)?.path()) {
+            eprintln!("{name} failed: {error:#}");
+            failed.push(*name);
+        }
+        eprintln!("  {name} took {:.0?}", started.elapsed());
+    }
+    ensure!(failed.is_empty(), "these cells have failures: {}", failed.join(", "));
+    Ok(())
 }
 
 /// The names in `--cells`, which must be among `known`.

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use milena_system_tests::monitoring::{SOURCE_CLUSTER_ID, milena};
@@ -18,7 +17,7 @@ use milena_testkit::wait::wait_for;
 use milena_testkit::{ready, requests};
 use serde_json::{Value, json};
 
-use super::{Args, figures, kbench, load, named_cells, temp_dir};
+use super::{Args, figures, kbench, load, run_cells};
 
 type Cell = fn(&Bench<'_>) -> Result<()>;
 
@@ -38,25 +37,15 @@ struct Bench<'a> {
     dir: PathBuf,
 }
 
-/// Prints each cell's figures as soon as it is measured. A failed cell stops no other.
+/// Prints each cell's figures as soon as it is measured.
 pub(super) fn run(args: &Args) -> Result<()> {
     ensure!(args.rounds > 0 && args.fill_scale > 0.0, "--rounds and --fill-scale must be above 0");
-    let names = named_cells(args, &CELLS.map(|(name, _)| name))?;
     let kbench = &kbench(args)?;
     let milena = &super::milena(args)?;
-    let mut failed = Vec::new();
-    for (name, cell) in CELLS.into_iter().filter(|(name, _)| names.is_empty() || names.contains(name)) {
-        let started = Instant::now();
-        let dir = temp_dir(args)?;
+    run_cells(args, &CELLS, |name, cell, dir| {
         println!("{name}:");
-        if let Err(error) = cell(&Bench { args, kbench, milena, dir: dir.path().to_owned() }) {
-            eprintln!("{name} failed: {error:#}");
-            failed.push(name);
-        }
-        eprintln!("  {name} took {:.0?}", started.elapsed());
-    }
-    ensure!(failed.is_empty(), "these cells have failures: {}", failed.join(", "));
-    Ok(())
+        cell(&Bench { args, kbench, milena, dir: dir.to_owned() })
+    })
 }
 
 impl Bench<'_> {

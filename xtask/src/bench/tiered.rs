@@ -6,9 +6,9 @@ mod s3;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use milena_system_tests::tiered::topic::{EARLIEST_LOCAL, LAST_TIERED, Topic};
 use milena_testkit::batch::Batch;
 use milena_testkit::server::Server;
@@ -16,7 +16,7 @@ use milena_testkit::wait::poll;
 use serde_json::Value;
 
 use super::rounds::summary;
-use super::{Args, figures, kbench, now_ms, pid};
+use super::{Args, figures, kbench, now_ms, pid, run_cells};
 
 /// Takes a new directory.
 type Cell = fn(&Bench<'_>, &Path) -> Result<()>;
@@ -40,28 +40,11 @@ struct Filled {
     segment_bytes: Vec<u64>,
 }
 
-/// Prints each cell's figures as soon as it is measured. A failed cell stops no other.
+/// Prints each cell's figures as soon as it is measured.
 pub(super) fn run(args: &Args) -> Result<()> {
     ensure!(args.rounds > 0, "--rounds must be at least 1");
-    let known = CELLS.map(|(name, _)| name);
-    let names = args.cells.as_ref().map_or(known.into(), |names| Vec::from_iter(names.split(',')));
-    if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
-        bail!("no cell named {unknown}; the cells are {}", known.join(", "));
-    }
     let bench = Bench { args, kbench: kbench(args)? };
-    let root = std::path::absolute(args.dir.clone().unwrap_or_else(std::env::temp_dir))?;
-    std::fs::create_dir_all(&root)?;
-    let mut failed = Vec::new();
-    for (name, cell) in CELLS.into_iter().filter(|(name, _)| names.contains(name)) {
-        let started = Instant::now();
-        if let Err(error) = cell(&bench, tempfile::tempdir_in(&root)?.path()) {
-            eprintln!("{name} failed: {error:#}");
-            failed.push(name);
-        }
-        eprintln!("  {name} took {:.0?}", started.elapsed());
-    }
-    ensure!(failed.is_empty(), "these cells have failures: {}", failed.join(", "));
-    Ok(())
+    run_cells(args, &CELLS, |_, cell, dir| cell(&bench, dir))
 }
 
 impl Bench<'_> {
