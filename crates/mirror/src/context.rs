@@ -37,6 +37,8 @@ pub(crate) enum SourceError {
     File { path: String, source: Box<dyn std::error::Error + Send + Sync> },
     #[error("the address leads to the cluster {found:?}, but the source is {expected:?}")]
     OtherCluster { found: String, expected: String },
+    #[error("another broker of the source does not list this partition's leader")]
+    Unlisted,
 }
 
 /// A client's connections belong to one runtime, so each thread has a context of its own.

@@ -78,8 +78,9 @@ pub(super) struct Copier {
     pub due: Instant,
     /// Since when the source's metadata lacks it.
     pub missing_since: Option<Instant>,
+    /// Whether to ask all brokers for the leader, because one may have old metadata.
+    pub is_misled: bool,
     failures: u32,
-    is_rejected: bool,
     phase: Phase,
     log_end: Offset,
     has_records: bool,
@@ -98,8 +99,8 @@ impl Copier {
             route: Route::default(),
             due: Instant::now(),
             missing_since: None,
+            is_misled: false,
             failures: 0,
-            is_rejected: false,
             phase: Phase::Probing,
             log_end: Offset::ZERO,
             has_records: false,
@@ -116,11 +117,6 @@ impl Copier {
             return Err(AppendError::NotLeader.into());
         }
         if partition.high_watermark() < partition.log_end_offset() { Err(Failure::Uncommitted) } else { Ok(()) }
-    }
-
-    /// Whether it is time to ask more than one broker for the leader.
-    pub(super) fn is_misled(&self) -> bool {
-        self.is_rejected && self.failures.is_multiple_of(PERSISTENT_FAILURES)
     }
 
     /// Joins a session. The source's log may have changed meanwhile, so the first fetch repeats the last records.
@@ -333,7 +329,8 @@ impl Copier {
     pub(super) fn fail(&mut self, failure: &Failure) {
         self.due = Instant::now() + MIN_BACKOFF * (1 << self.failures.min(MAX_DOUBLINGS));
         self.failures = self.failures.saturating_add(1);
-        self.is_rejected = matches!(failure, Failure::Unreachable(_) | Failure::Source(_));
+        self.is_misled |= self.failures.is_multiple_of(PERSISTENT_FAILURES)
+            && matches!(failure, Failure::Unreachable(_) | Failure::Source(_));
         let partition = &self.assignment.partition;
         let problem = match failure {
             Failure::Unreachable(text) => Problem::Unreachable(Arc::clone(text)),

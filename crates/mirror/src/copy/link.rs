@@ -41,7 +41,10 @@ pub(super) async fn run(context: &Context, queues: &Queues, leader: Leader) {
     let inbox = queues.inboxes.borrow_mut().remove(&leader);
     if let Err(error) = ended {
         let failure = Failure::Unreachable(error.to_string().into());
-        partitions.take_all().chain(inbox.into_iter().flatten()).for_each(|copier| queues.fail(copier, &failure));
+        for mut copier in partitions.take_all().chain(inbox.into_iter().flatten()) {
+            copier.is_misled |= matches!(error, SourceError::Unlisted);
+            queues.fail(copier, &failure);
+        }
     }
 }
 
@@ -139,6 +142,9 @@ impl<'a> Link<'a> {
         let env = &self.context.host.env;
         let mut limit = MIN_FETCH_BYTES;
         loop {
+            if self.queues.unlisted.borrow_mut().remove(self.leader) {
+                return Err(SourceError::Unlisted);
+            }
             self.update_partitions();
             if self.partitions.copiers.is_empty() {
                 return Ok(());

@@ -2,7 +2,7 @@
 //! leader's link to take it.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::Notify;
 
@@ -23,6 +23,8 @@ pub(super) struct Queues {
     pub has_waiting: Notify,
     /// A leader has an entry while its link runs.
     pub inboxes: RefCell<BTreeMap<Leader, Vec<Copier>>>,
+    /// The leaders whose links must end, because the source may have replaced them.
+    pub unlisted: RefCell<BTreeSet<Leader>>,
     /// Changes when the links must look for revoked assignments.
     pub generation: Cell<u64>,
     pub halted: Notify,

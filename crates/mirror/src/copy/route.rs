@@ -24,6 +24,7 @@ use crate::context::{Context, RELOAD_INTERVAL, SourceError, metadata_request};
 const RELIABLE_EPOCHS: i16 = 9;
 /// A broker's metadata can lag, so a topic counts as gone only if all brokers lack it after this time.
 const GONE_AFTER: Duration = Duration::from_secs(5);
+const WATCH_INTERVAL: Duration = Duration::from_secs(3);
 const TICK: Duration = Duration::from_millis(50);
 
 /// Runs until it is dropped.
@@ -40,7 +41,7 @@ pub(super) async fn run(context: &Context, queues: &Queues) {
         }
     };
     let router = Router { context, queues, new_leaders };
-    tokio::join!(biased; router.run(), run_links);
+    tokio::join!(biased; router.run(), router.watch_leaders(), run_links);
 }
 
 struct Router<'a> {
@@ -78,6 +79,33 @@ impl Router<'_> {
         }
     }
 
+    /// A leader that is cut off from its own cluster keeps answering, without new records. The other brokers then stop
+    /// listing it, so they are asked in turn.
+    async fn watch_leaders(&self) {
+        for turn in 0.. {
+            sleep(WATCH_INTERVAL).await;
+            let mut leaders = BTreeSet::from_iter(self.queues.inboxes.borrow().keys().cloned());
+            if !leaders.is_empty()
+                && let Ok(Some(view)) = timeout(GONE_AFTER, self.view_in_turn(turn)).await
+            {
+                leaders.retain(|leader| !view.lists(leader));
+                *self.queues.unlisted.borrow_mut() = leaders;
+            }
+        }
+    }
+
+    async fn view_in_turn(&self, turn: usize) -> Option<View> {
+        let client = self.context.client().ok()?;
+        let request = metadata_request([]);
+        let ask = async |target| {
+            let reply = client.call(target, &request).once().reply().await.ok()?;
+            self.view(&reply.decode().ok()?, reply.version()).ok().filter(|view| !view.brokers.is_empty())
+        };
+        let brokers = ask(Target::Any).await?.brokers;
+        let id = *brokers.keys().nth(turn % brokers.len())?;
+        ask(Target::Broker(id)).await
+    }
+
     fn take_due(&self) -> Vec<Copier> {
         let now = Instant::now();
         let due = Vec::from_iter(self.queues.waiting.borrow_mut().extract_if(.., |copier| copier.due <= now));
@@ -100,7 +128,7 @@ impl Router<'_> {
         let first = self.view(&reply.decode()?, reply.version())?;
         let is_overdue = |copier: &Copier| copier.missing_since.is_some_and(|since| since.elapsed() >= GONE_AFTER);
         let mut others = Vec::new();
-        if due.iter().any(|copier| is_overdue(copier) || copier.is_misled()) {
+        if due.iter().any(|copier| is_overdue(copier) || copier.is_misled) {
             others = join_all(first.brokers.values().map(|broker| self.view_of(&client, broker, &request))).await;
         }
         for mut copier in due.drain(..) {
@@ -109,7 +137,10 @@ impl Router<'_> {
             let find = |view: &View| view.find(&partition.topic.name, partition.index, assignment.source_id);
             let answers =
                 others.iter().map(|view| view.as_ref().map_or(Err(ErrorCode::BROKER_NOT_AVAILABLE.into()), find));
-            match answers.fold(find(&first), better) {
+            copier.is_misled = false;
+            let views = others.iter().flatten();
+            let listings = |leader: &Leader| views.clone().filter(|view| view.lists(leader)).count();
+            match answers.fold(find(&first), |one, other| better(one, other, listings)) {
                 Ok((leader, route)) => {
                     copier.missing_since = None;
                     copier.route = route;
@@ -153,10 +184,14 @@ impl Router<'_> {
 
 type Found = Result<(Leader, Route), Failure>;
 
-/// Of two brokers' answers, the latest leader. A halt needs both.
-fn better(one: Found, other: Found) -> Found {
-    let rank =
-        |found: &Found| (!matches!(found, Err(Failure::Halt(_))), found.as_ref().ok().map(|(_, route)| route.epoch));
+/// Of two brokers' answers, the latest leader, or without epochs the one that more brokers list. A halt needs both.
+fn better(one: Found, other: Found, listings: impl Fn(&Leader) -> usize) -> Found {
+    let rank = |found: &Found| {
+        (
+            !matches!(found, Err(Failure::Halt(_))),
+            found.as_ref().ok().map(|(leader, route)| (route.epoch, listings(leader))),
+        )
+    };
     if rank(&other) > rank(&one) { other } else { one }
 }
 
@@ -191,6 +226,10 @@ impl View {
         Self { brokers: brokers.collect(), topics: topics.collect() }
     }
 
+    fn lists(&self, leader: &Leader) -> bool {
+        self.brokers.values().any(|(host, port)| *host == leader.host && *port == leader.port)
+    }
+
     fn find(&self, topic: &str, index: i32, expected_id: Option<Uuid>) -> Found {
         // A broker that has just started knows neither brokers nor topics.
         let topic =
@@ -222,11 +261,25 @@ mod tests {
     }
 
     fn outcome(views: &[&View], index: i32) -> Result<String, Option<Halt>> {
-        match views.iter().map(|view| view.find("t", index, Some(Uuid::ONE))).reduce(better).unwrap() {
+        let listings = |leader: &Leader| views.iter().filter(|view| view.lists(leader)).count();
+        match views
+            .iter()
+            .map(|view| view.find("t", index, Some(Uuid::ONE)))
+            .reduce(|one, other| better(one, other, listings))
+            .unwrap()
+        {
             Ok((leader, _)) => Ok(leader.host),
             Err(Failure::Halt(halt)) => Err(Some(halt)),
             Err(_) => Err(None),
         }
+    }
+
+    #[test]
+    fn without_epochs_a_leader_that_only_lists_itself_loses() {
+        let cut_off = view(ErrorCode::NONE, None, 1, -1);
+        let mut current = view(ErrorCode::NONE, None, 2, -1);
+        current.brokers.remove(&1);
+        assert_eq!(outcome(&[&cut_off, &current, &cut_off], 0), Ok("two".to_owned()));
     }
 
     #[test]
