@@ -44,7 +44,7 @@ impl Copier {
             operation: ANY,
             permission_type: ANY,
         };
-        let acls = match source.call(milena_client::Target::Any, &request).read(|response| copied(&response)).await {
+        let acls = match source.call(source.any(), &request).read(|response| copied(&response)).await {
             Ok(acls) => acls,
             Err(error) => {
                 let needs = "it needs an authorizer, and the login Describe on the cluster";
@@ -85,7 +85,7 @@ impl Copier {
 async fn mirror_settings(source: &Source<'_>) -> Result<Overrides, Error> {
     let query = MirrorQuery { include_metadata: true, ..Default::default() };
     let request = DescribeLogDirsRequest { topics: Some(Vec::new()), mirrors: Some(query), ..Default::default() };
-    let read = source.call(milena_client::Target::Any, &request).versions(FIRST_REPORT_VERSION..).read(|response| {
+    let read = source.call(source.any(), &request).versions(FIRST_REPORT_VERSION..).read(|response| {
         let settings = response.mirrors.iter().flat_map(|report| &report.settings);
         Ok(settings.map(|it| (it.name.to_string(), it.value.to_string())).collect())
     });

@@ -31,7 +31,9 @@ impl Source<'_> {
         let mut requests = BTreeMap::<i32, Vec<ListOffsetsTopic<'_>>>::new();
         let all = view.iter().map(|(name, local)| {
             let leaders = cluster.original(local).map_or(&[][..], |topic| &topic.leaders);
-            for (partition_index, &(leader, epoch)) in (0..).zip(leaders).filter(|(_, (leader, _))| *leader >= 0) {
+            for (partition_index, &(leader, epoch)) in
+                (0..).zip(leaders).filter(|(_, (leader, _))| cluster.brokers.contains(leader))
+            {
                 let current_leader_epoch = if cluster.has_reliable_epochs { epoch } else { -1 };
                 let partition = ListOffsetsPartition { partition_index, current_leader_epoch, timestamp: LATEST };
                 let topics = requests.entry(leader).or_default();

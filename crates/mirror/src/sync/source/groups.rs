@@ -10,6 +10,7 @@ use milena_protocol::messages::{FindCoordinatorRequest, ListGroupsRequest};
 use milena_protocol::{ApiKey, ErrorCode};
 use tokio::time::timeout;
 
+use super::cluster::Members;
 use super::{Cluster, Ends, Source, TIMEOUT};
 use crate::context::SourceError;
 use crate::sync::offsets::{self, FIRST_BATCHED_VERSION, Group, LAST_FETCH_VERSION, Offsets, Position, positions};
@@ -44,6 +45,10 @@ impl GroupReading {
             offsets.retain(|name, _| view.get(name).is_some_and(|topic| topic.state.is_copied()));
         }
         self.groups.retain(|_, offsets| !offsets.as_ref().is_ok_and(Offsets::is_empty));
+        if cluster.brokers != self.brokers {
+            // A coordinator may have been deposed, or be the only one to know that a leader was.
+            self.groups.clear();
+        }
         let mut coordinators = cluster.topics.get(OFFSETS_TOPIC).into_iter().flat_map(|topic| &topic.leaders);
         if cluster.brokers != self.brokers || coordinators.any(|(leader, _)| !self.brokers.contains(leader)) {
             self.gap.get_or_insert_with(|| "some groups of the source may have no coordinator".to_owned());
@@ -76,9 +81,10 @@ impl Source<'_> {
         filter: &NameFilter,
         known: &BTreeSet<Group>,
     ) -> Result<GroupReading, SourceError> {
-        let brokers = self.metadata(false).await?.brokers;
+        let Members { responding: brokers, silent } = self.members().await?;
+        let gap = silent.first().map(|id| format!("the source's broker {id} does not respond"));
         let listed = join_all(brokers.iter().map(async |id| (*id, self.groups_at(*id, filter).await))).await;
-        let mut reading = GroupReading { brokers, ..Default::default() };
+        let mut reading = GroupReading { brokers, gap, ..Default::default() };
         for (id, fetched) in listed {
             match fetched {
                 Ok(fetched) => reading.add(fetched),
@@ -142,7 +148,7 @@ impl Source<'_> {
     /// Asks a group's coordinator, which is looked up anew: the cached one may be gone.
     async fn fetch_unlisted(&self, group: &Group) -> Result<Fetched, Error> {
         let request = FindCoordinatorRequest { key: group.id.as_str().into(), ..Default::default() };
-        let call = self.call(Target::Any, &request).versions(..=LAST_SINGLE_LOOKUP_VERSION);
+        let call = self.call(self.any(), &request).versions(..=LAST_SINGLE_LOOKUP_VERSION);
         let target = Target::Broker(call.read(|it| check(it.error_code, None).map(|()| it.node_id)).await?);
         self.fetch(target, std::slice::from_ref(group), self.fetch_version(target).await?).await
     }
