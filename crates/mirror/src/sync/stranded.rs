@@ -110,7 +110,8 @@ fn promotion(topic: &LocalTopic) -> Option<(Uuid, LeaderEpoch)> {
 fn stranded(promotion_offsets: &[Option<i64>], ends: &Ends) -> Option<i64> {
     let mut counts = ends.iter().enumerate().map(|(index, end)| {
         let copied = promotion_offsets.get(index).copied().unwrap_or(Some(0))?;
-        Some((end.ok()?.offset - copied).max(0))
+        // A log that has forgotten the promotion gives its start, which may be above the source's end.
+        Some(end.ok()?.offset - copied).filter(|count| *count >= 0)
     });
     let sum = counts.clone().flatten().fold(0, i64::saturating_add);
     (sum > 0 || counts.all(|count| count.is_some())).then_some(sum)
@@ -133,6 +134,7 @@ mod tests {
         let cases = [
             (&[Some(5), Some(5)][..], [Some(5), Some(5)], Some(0)),
             (&[Some(5), Some(5)], [Some(8), Some(1)], Some(3)),
+            (&[Some(5), Some(5_000)], [Some(5), Some(150)], None),
             (&[Some(5)], [Some(6), Some(2)], Some(3)),
             (&[Some(5), None], [Some(5), Some(9)], None),
             (&[Some(5), Some(5)], [Some(5), None], None),
