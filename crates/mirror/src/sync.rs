@@ -172,6 +172,7 @@ impl Rounds<'_> {
         let view = self.target.view();
         let Memory { progress, stranded, groups, acls, held_back_by, .. } = &self.memory;
         let is_over = !view.is_empty() && !view.values().any(|topic| topic.state.is_copied());
+        let cause = self.target.denial(&view).or_else(|| (!is_over).then(|| notices::clipped(held_back_by)));
         let topics = view.values().map(|topic| SyncedTopic {
             name: topic.name.to_string().into(),
             stranded_offsets: stranded.of(topic).unwrap_or(-1),
@@ -179,7 +180,7 @@ impl Rounds<'_> {
         });
         let status = SyncStatus {
             complete_as_of_ms: progress.complete_as_of_ms().unwrap_or(-1),
-            held_back_by: if is_over { "".into() } else { notices::clipped(held_back_by).into() },
+            held_back_by: cause.unwrap_or_default().into(),
             groups: groups.known().len().try_into().unwrap_or(i32::MAX),
             acls: acls.count().try_into().unwrap_or(i32::MAX),
             notices: self.notices.report(),

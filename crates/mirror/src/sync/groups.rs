@@ -75,10 +75,16 @@ impl Copier {
                 Ok(None) => {}
                 Ok(Some((kind, detail))) => notices.add(*kind, id, detail),
                 Err(error) => {
+                    let is_denied = matches!(
+                        error,
+                        RpcError::Code(ErrorCode::GROUP_AUTHORIZATION_FAILED | ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+                    );
+                    let remedy =
+                        if is_denied { "allow the brokers' principal Read on it and its topics" } else { REMEDY };
                     notices.add(
                         Kind::GroupFailed,
                         id,
-                        format_args!("its offsets are not committed: {error}; {REMEDY}"),
+                        format_args!("its offsets are not committed: {error}; {remedy}"),
                     );
                     offsets.keys().for_each(|name| delays.add(name, None, || format!("group {id:?} fails: {error}")));
                 }

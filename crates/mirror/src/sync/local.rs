@@ -27,12 +27,15 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit on the topics of one change. Each may have a dozen records.
 const MAX_CHANGED: usize = 400;
 const DESCRIBE_LOG_DIRS_VERSION: i16 = 4;
+const RIGHT: &str = "allow the brokers' principal Describe on this cluster";
 
 pub(super) struct Target<'a> {
     pub context: &'a Context,
     client: TopicClient,
     /// With the metadata that it was built from. Comparing unchanged metadata takes constant time.
     view: RefCell<(Configs, Topics, Rc<View>)>,
+    /// The brokers that have denied the last request for a report.
+    deniers: RefCell<BTreeSet<BrokerId>>,
 }
 
 /// A partition as its leader reports it.
@@ -51,7 +54,7 @@ pub(super) type Logs = ByTopic<Vec<Option<Log>>>;
 impl<'a> Target<'a> {
     pub(super) fn new(context: &'a Context) -> Self {
         let client = TopicClient::new(&context.host.env, &context.host.metadata, "mirror-sync", Route::Listener);
-        Self { context, client, view: RefCell::default() }
+        Self { context, client, view: RefCell::default(), deniers: RefCell::default() }
     }
 
     pub(super) fn view(&self) -> Rc<View> {
@@ -97,13 +100,32 @@ impl<'a> Target<'a> {
         let query = MirrorQuery { name: name.into(), include_partitions: true, ..Default::default() };
         let request = DescribeLogDirsRequest { mirrors: Some(query), ..Default::default() };
         let responses = join_all(leaders.iter().map(|id| self.call(*id, &request, DESCRIBE_LOG_DIRS_VERSION))).await;
-        for report in responses.iter().flatten().filter_map(|response| response.decode().ok()?.mirrors) {
+        for (id, response) in leaders.iter().zip(&responses) {
+            let Some(response) = response.as_ref().ok().and_then(|it| it.decode().ok()) else { continue };
+            if response.error_code != ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0 {
+                self.deniers.borrow_mut().remove(id);
+            } else if self.deniers.borrow_mut().insert(*id) {
+                tracing::error!(
+                    mirror = name,
+                    broker = id.0,
+                    "a broker denies its report, so no offset is copied and no promotion ends; {RIGHT}"
+                );
+            }
+            let Some(report) = response.mirrors else { continue };
             report.mirrors.iter().filter(|it| it.name == name).for_each(|it| add_logs(&mut logs, view, &it.topics));
         }
         if has_local {
             add_logs(&mut logs, view, &self.context.status.copied_topics());
         }
         logs
+    }
+
+    /// Why a leader's partitions have no report, if only the user can end that.
+    pub(super) fn denial(&self, view: &View) -> Option<String> {
+        let read_only = view.values().filter(|it| it.state.is_copied() || it.state == State::Promoting);
+        let leads =
+            |id: &&BrokerId| read_only.clone().flat_map(|it| &it.leaders).any(|(leader, _)| *leader == Some(**id));
+        self.deniers.borrow().iter().find(leads).map(|id| format!("broker {id} denies its report; {RIGHT}"))
     }
 
     /// Applies independent changes, and returns the topics whose change has failed. One that another change has
