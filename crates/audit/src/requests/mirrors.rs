@@ -47,7 +47,7 @@ fn topic_action(topic: &TopicChange<'_>) -> &'static str {
         Some(Some(State::Frozen)) => "mirror.freeze",
         Some(Some(State::Copying)) => "mirror.rejoin",
         Some(Some(State::Promoting)) => "mirror.promote",
-        Some(None) => "mirror.unfreeze",
+        Some(None) if topic.state.as_deref() == Some("") => "mirror.unfreeze",
         None if !topic.halts.is_empty() => "mirror.halt",
         _ => "mirror.update",
     }
@@ -87,4 +87,48 @@ fn acl(acl: &CopiedAcl<'_>) -> Value {
         "operation": names::operation(acl.operation),
         "permission": names::permission(acl.permission_type),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_of_change_has_its_action() {
+        for (is_new, is_deleted, settings, action) in [
+            (true, false, 1, Some("mirror.create")),
+            (false, false, 1, Some("mirror.alter")),
+            (false, true, 0, Some("mirror.delete")),
+            (false, false, 0, None),
+        ] {
+            let settings = vec![Default::default(); settings];
+            assert_eq!(mirror_action(&MirrorChange { is_new, is_deleted, settings, ..Default::default() }), action);
+        }
+        for (state, halts, action) in [
+            (Some("frozen"), 0, "mirror.freeze"),
+            (Some(""), 0, "mirror.unfreeze"),
+            (Some("copying"), 0, "mirror.rejoin"),
+            (Some("following"), 0, "mirror.update"),
+            (Some("promoting"), 0, "mirror.promote"),
+            (Some("promoted"), 0, "mirror.update"),
+            (Some("unknown"), 0, "mirror.update"),
+            (None, 1, "mirror.halt"),
+            (None, 0, "mirror.update"),
+        ] {
+            let halts = vec![Default::default(); halts];
+            assert_eq!(
+                topic_action(&TopicChange { state: state.map(Into::into), halts, ..Default::default() }),
+                action
+            );
+        }
+    }
+
+    #[test]
+    fn a_copied_acl_is_written_with_the_names_of_its_codes() {
+        let copied =
+            CopiedAcl { resource_type: 3, pattern_type: 4, operation: 8, permission_type: 2, ..Default::default() };
+        let shown = acl(&copied);
+        let names = ["resource_type", "pattern_type", "operation", "permission"].map(|key| shown[key].clone());
+        assert_eq!(names, ["group", "prefixed", "describe", "deny"]);
+    }
 }
