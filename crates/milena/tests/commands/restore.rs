@@ -2,6 +2,7 @@
 
 mod drills;
 mod faults;
+mod mirrored;
 
 use std::collections::BTreeSet;
 use std::fs;
