@@ -78,7 +78,8 @@ pub(super) fn changed(
 fn check_name(image: &Image, change: &MirrorChange<'_>, exists: bool) -> Result<(), ApiError> {
     let name = &*change.name;
     let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
-    if !exists && !((1..=MAX_NAME_LENGTH).contains(&name.len()) && name.chars().all(is_legal)) {
+    let is_valid = (1..=MAX_NAME_LENGTH).contains(&name.len()) && name.chars().all(is_legal);
+    if !exists && !is_valid {
         return Err(invalid(format!("A mirror's name has 1 to {MAX_NAME_LENGTH} ASCII letters, digits, '_' and '-'.")));
     }
     let count = || image.configs().cluster().map_or(0, |cluster| Mirror::all(cluster).len());
