@@ -7,7 +7,7 @@ use milena_cli::commands::{self, DRY_RUN};
 use milena_cli::connect;
 use milena_cli::output::{Output, escape, print_error};
 use milena_operations::mirror::{Settings, Wait, key};
-use milena_operations::{abbreviate, throttle, time};
+use milena_operations::{throttle, time};
 use serde_json::{Value, json};
 
 /// The flags that select what a mirror copies.
@@ -79,7 +79,11 @@ impl Execution {
 }
 
 pub(super) fn with_progress(limit: Duration) -> Wait {
-    Wait::new(limit).with_listener(|pending| print_error(&format!("waiting: {}\n", escape(&abbreviate(pending)))))
+    Wait::new(limit).with_listener(|pending| match pending {
+        [] => {}
+        [only] => print_error(&format!("waiting: {}\n", escape(only))),
+        [first, others @ ..] => print_error(&format!("waiting: {} (and {} more)\n", escape(first), others.len())),
+    })
 }
 
 /// Ends the output of a change: with its one document, or below the tables with `result`.

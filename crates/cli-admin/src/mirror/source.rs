@@ -12,6 +12,9 @@ use milena_config::mirror::{CLIENT_KEYS, check_client};
 use milena_operations::mirror::{MirrorError, Report, Settings, key};
 use milena_security::{Protocol, inline_stores};
 
+const LIBRDKAFKA_ADVICE: &str = "--from-config takes the settings of Kafka's Java client, not librdkafka's. Give the \
+                                 login with sasl.mechanism and sasl.jaas.config, as docs/mirroring.md shows under Logins";
+
 #[derive(clap::Args)]
 pub(super) struct SourceFlags {
     /// The source's bootstrap servers [default: those of --from-config, or of the mirror]
@@ -38,6 +41,9 @@ impl SourceFlags {
         let read =
             connect::without_units(path.as_deref().map(connect::properties_in).transpose()?.unwrap_or_default())?;
         let mut properties: Overrides = read.into_iter().map(|(key, value)| (key, value.trim().to_owned())).collect();
+        if properties.contains_key("sasl.username") && !properties.contains_key("sasl.jaas.config") {
+            return Err(usage!("{LIBRDKAFKA_ADVICE}"));
+        }
         let address = self.from.clone().or(properties.remove(SERVERS_KEY)).filter(|address| !address.is_empty());
         Ok(Source { address, has_file: path.is_some(), properties })
     }

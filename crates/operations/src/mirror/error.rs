@@ -13,7 +13,7 @@ pub enum MirrorError {
     #[error("the source: {0}")]
     Source(Error),
     /// A broker or the controller has ignored the request.
-    #[error("this cluster has no mirroring; all of its brokers and controllers must run this release of Milena")]
+    #[error("this cluster has no mirroring; connect to the target, whose nodes must all run this release of Milena")]
     Unsupported,
     /// There is no such mirror or topic.
     #[error("{0}")]

@@ -101,6 +101,7 @@ fn backlog(topic: &TopicReport) -> Option<String> {
             Some(problem) => format!("the lag of topic {name} is unknown: {problem}"),
             None => format!("the lag of topic {name} is unknown"),
         },
+        Some(0) if topic.state == State::Copying => format!("topic {name} is not marked as following yet"),
         Some(lag) if topic.state == State::Copying => format!("topic {name} is still copying, with a lag of {lag}"),
         _ if !sync.growing.is_empty() => format!("the source still takes writes in {}", named(&sync.growing)),
         _ if !sync.in_transaction.is_empty() => {
@@ -170,7 +171,7 @@ mod tests {
             (|_, topic| topic.sync.quiet_since_ms = None, "no record for 5 s in t"),
             (|_, topic| topic.sync.growing = vec![1], "still takes writes in t-1"),
             (|_, topic| topic.sync.in_transaction = vec![0], "open transaction in t-0"),
-            (|_, topic| topic.state = State::Copying, "still copying"),
+            (|_, topic| topic.state = State::Copying, "not marked as following"),
             (|_, topic| topic.partitions[1].source_end = Some(8), "a lag of 1"),
             (|_, topic| topic.partitions[1].is_current = false, "unknown"),
             (|_, topic| topic.partitions[0] = PartitionReport::default(), "unknown"),
