@@ -174,6 +174,9 @@ fn advice(error: &Error) -> Option<&'static str> {
         Error::Timeout { last: Some(last), .. } if last.code() == Some(E::KAFKA_STORAGE_ERROR) => {
             return Some("A broker's disk is full or has failed. `milena doctor` names it, and the remedy.");
         }
+        Error::Timeout { last: Some(last), .. } if last.code() == Some(E::NOT_ENOUGH_REPLICAS) => {
+            return Some("`milena topic describe` shows the replicas in sync, and whether the topic is read-only.");
+        }
         Error::Authentication { .. } => {
             return Some("Check security.protocol and the sasl.* settings in --command-config.");
         }

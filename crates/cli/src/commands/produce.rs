@@ -2,11 +2,14 @@
 
 mod job;
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use milena_client::Admin;
+use milena_operations::mirror;
 use regex_lite::Regex;
 
 use crate::connect::{self, run_client};
@@ -133,12 +136,24 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         let defaults =
             Defaults { keyed: &keyed, encoders: &encoders, headers: &headers, partition: arguments.partition };
         let job = Job::new(&topic, defaults, &producer, max_request_size(connection.properties()), sink)?;
-        let outcome = arguments.read(&job).await;
+        let outcome = tokio::select! {
+            outcome = arguments.read(&job) => outcome,
+            never = warn_if_read_only(client.admin(), &job, arguments.topic.clone()) => match never {},
+        };
         let result = job.close(arguments.at.output(), outcome).await;
         // Every record has already completed, so a short timeout is enough.
         producer.close(Duration::from_secs(1)).await;
         result
     })
+}
+
+/// Asks only once a record is overdue, because the brokers log a denial for a user who may only write.
+async fn warn_if_read_only(admin: Admin, job: &Job<'_>, topic: String) -> Infallible {
+    job.stalled().await;
+    for (topic, reason) in mirror::read_only(&admin, &[topic]).await.unwrap_or_default() {
+        warn(&format!("topic {topic} is read-only ({reason}); the records wait for up to delivery.timeout.ms"));
+    }
+    std::future::pending().await
 }
 
 impl Arguments {

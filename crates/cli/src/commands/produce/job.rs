@@ -30,6 +30,8 @@ const PROGRESS_INTERVAL: u64 = 256;
 /// How long a transaction waits for a signal after its input ends. Ctrl-C also kills the writer of a pipe, and the EOF
 /// may arrive before the signal.
 const LATE_SIGNAL_TIMEOUT: Duration = Duration::from_millis(100);
+/// For how long no record must be acknowledged before the command looks for the cause.
+const STALL_TIME: Duration = Duration::from_secs(2);
 
 /// The format of input lines.
 pub(crate) enum LineFormat {
@@ -139,6 +141,17 @@ impl<'j> Job<'j> {
 
     fn check(&self, partition: Option<i32>) -> Result<()> {
         partition.map_or(Ok(()), |partition| check_partition(self.topic, partition))
+    }
+
+    /// Returns when records have waited for a while, and none was written.
+    pub(crate) async fn stalled(&self) {
+        loop {
+            let Totals { sent, written, .. } = *self.totals.borrow();
+            tokio::time::sleep(STALL_TIME).await;
+            if sent > written && self.totals.borrow().written == written {
+                return;
+            }
+        }
     }
 
     /// Sends each line of standard input.
