@@ -92,9 +92,11 @@ fn explain(error: MirrorError) -> Result<ExitCode> {
         }
         MirrorError::Target(error) => return Err(error.into()),
         MirrorError::NotFound(message) => return Err(NotFound(message).into()),
-        MirrorError::Refused(obstacles) => return Err(Multiple(obstacles).into()),
+        MirrorError::Refused(obstacles) => return Err(Multiple(shortened(obstacles)).into()),
         MirrorError::Unsupported => return Err(error.into()),
-        MirrorError::TimedOut { outcome, pending } => (TIMED_OUT, format!("--wait has run out; {outcome}"), pending),
+        MirrorError::TimedOut { outcome, pending } => {
+            (TIMED_OUT, format!("--wait has run out; {outcome}"), shortened(pending))
+        }
         MirrorError::Source(ref cause) => {
             let cause = if let Error::Partition { cause, .. } = cause { cause } else { cause };
             (
@@ -107,4 +109,13 @@ fn explain(error: MirrorError) -> Result<ExitCode> {
     let lines = [headline].into_iter().chain(details.iter().map(|detail| format!("  {detail}")));
     print_error(&failure::text(&Multiple(lines.collect()).into()));
     Ok(code.into())
+}
+
+fn shortened(mut lines: Vec<String>) -> Vec<String> {
+    const MAX_LINES: usize = 20;
+    if lines.len() > MAX_LINES {
+        let rest = lines.split_off(MAX_LINES);
+        lines.push(format!("and {} more", rest.len()));
+    }
+    lines
 }

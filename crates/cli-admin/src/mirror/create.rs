@@ -51,7 +51,7 @@ impl Create {
         plan.warnings.iter().for_each(|warning| warn(warning));
         MirrorError::check(&plan.obstacles)?;
         if self.execution.execute {
-            create::execute(target, &plan, &mut self.execution.wait()).await?;
+            self.execution.run(async |wait| create::execute(target, &plan, wait).await).await?;
         }
         let document = json!({
             "mirror": name,

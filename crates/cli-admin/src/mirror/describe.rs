@@ -6,7 +6,7 @@ use anyhow::Result;
 use milena_cli::output::{Output, Table, warn};
 use milena_client::Admin;
 use milena_config::secrets::HIDDEN;
-use milena_operations::mirror::{Mirror, MirrorReport, Report, State, TopicReport, key, promote};
+use milena_operations::mirror::{Mirror, MirrorReport, Report, State, SyncReport, TopicReport, key, promote};
 use milena_operations::{abbreviate, time};
 use serde_json::{Map, Value, json};
 
@@ -74,7 +74,7 @@ impl Describe {
             output.note(&format!("  {key}={}", value.replace('\n', ",")));
         }
         if topics.iter().any(|topic| topic.state.is_copied()) {
-            output.note(&completeness(mirror));
+            output.note(&completeness(mirror, mirror.sync.as_ref().and_then(|sync| sync.complete_as_of_ms)));
         }
         output.table(&topic_table(output, &topics));
         if self.partitions {
@@ -120,7 +120,7 @@ fn topic_table(output: Output, topics: &[&TopicReport]) -> Table {
     for topic in topics {
         table.row([
             json!(topic.name),
-            json!(topic.state.name()),
+            state(output, topic),
             json!(topic.partitions.len()),
             lag(output, topic.lag(), topic.state.is_copied()),
             json!(topic.halts().count()),
@@ -159,7 +159,8 @@ fn problems(topic: &TopicReport) -> impl Iterator<Item = String> {
     let error = running.find_map(|(index, it)| Some(format!("{name}-{index}: {}", it.problem.as_ref()?)));
     let remedy = topic.halts().next().map(|_| {
         format!(
-            "  `rejoin --topic {name}` follows the source again, and `promote --force --topic {name}` keeps this copy"
+            "  `rejoin --topic {name}` follows the source again if that has the topic, \
+             `promote --force --topic {name}` keeps this copy, and `milena topic delete {name}` discards it"
         )
     });
     topic.halts().map(move |(index, reason)| format!("{name}-{index} has halted: {reason}")).chain(remedy).chain(error)
@@ -182,8 +183,8 @@ pub(super) fn setting(name: &str, value: &str) -> Value {
 }
 
 /// The line with "complete as of".
-pub(super) fn completeness(mirror: &MirrorReport) -> String {
-    let sync = mirror.sync.clone().unwrap_or_default();
+pub(super) fn completeness(mirror: &MirrorReport, complete_as_of_ms: Option<i64>) -> String {
+    let sync = SyncReport { complete_as_of_ms, ..mirror.sync.clone().unwrap_or_default() };
     let time = match sync.complete_as_of_ms.zip(sync.age_ms()) {
         Some((ms, age_ms)) => format!("{}, {} s ago", time::format(ms), age_ms / 1000),
         None => "an unknown time".to_owned(),
@@ -192,6 +193,11 @@ pub(super) fn completeness(mirror: &MirrorReport) -> String {
         "complete as of {time}{}",
         sync.held_back_by.map(|cause| format!("; held back: {cause}")).unwrap_or_default()
     )
+}
+
+/// A topic keeps its state during a halt. In a table, that would look healthy.
+pub(super) fn state(output: Output, topic: &TopicReport) -> Value {
+    json!(if output.is_table() && topic.halts().next().is_some() { "halted" } else { topic.state.name() })
 }
 
 /// In a table, a dash could be read as no lag.

@@ -23,21 +23,24 @@ pub(super) struct Freeze {
 impl Freeze {
     pub(super) async fn run(&self, admin: &Admin, output: Output) -> Result<()> {
         let steps = if self.execution.execute {
-            freeze::execute(admin, &self.topic, self.undo, &mut self.execution.wait()).await?
+            self.execution.run(async |wait| freeze::execute(admin, &self.topic, self.undo, wait).await).await?
         } else {
             freeze::plan(admin, &self.topic, self.undo).await?
         };
         let wanted = if self.undo { "writable" } else { State::Frozen.name() };
         let mut table = Table::new(["topic", "old", "new"]);
-        for step in &steps {
+        for step in steps.iter().filter(|step| step.is_changed || !self.undo) {
             let old = step.state.filter(|state| *state != State::Promoted).map_or("writable", State::name);
             table.row([json!(step.topic.name), json!(old), json!(if step.is_changed { wanted } else { old })]);
         }
-        if output.is_table() {
+        if self.undo && !steps.iter().any(|step| step.is_changed) {
+            output.note("none of these topics is frozen");
+        } else if output.is_table() {
             output.table(&table);
         }
         let count = table.column("new").filter(|state| *state == wanted).count();
-        let result = format!("{} {wanted}", counted(count as u64, "topic is", "topics are"));
+        let verb = if self.undo { "unfrozen" } else { "frozen" };
+        let result = format!("{} {verb}", counted(count as u64, "topic", "topics"));
         conclude(output, json!({ "topics": table.value() }), self.execution.execute, &result);
         Ok(())
     }

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use milena_cli::commands::{self, DRY_RUN};
 use milena_cli::connect;
 use milena_cli::output::{Output, escape, print_error};
-use milena_operations::mirror::{Settings, Wait, key};
+use milena_cli::signal::Signal;
+use milena_operations::mirror::{MirrorError, Settings, Wait, key};
 use milena_operations::{throttle, time};
 use serde_json::{Value, json};
 
@@ -73,8 +74,14 @@ pub(super) struct Execution {
 }
 
 impl Execution {
-    pub(super) fn wait(&self) -> Wait {
-        with_progress(self.wait)
+    /// Runs a change until it is complete or a signal arrives.
+    pub(super) async fn run<T>(&self, change: impl AsyncFnOnce(&mut Wait) -> Result<T, MirrorError>) -> Result<T> {
+        let mut wait = with_progress(self.wait);
+        let signal = tokio::select! {
+            signal = Signal::shutdown_requested() => signal,
+            outcome = change(&mut wait) => return Ok(outcome?),
+        };
+        bail!("{} received; {}", signal.name(), wait.outcome)
     }
 }
 

@@ -8,7 +8,7 @@ use milena_operations::mirror::promote::{self, Promotion};
 use milena_operations::mirror::{MirrorReport, Report, State, TopicReport};
 use serde_json::json;
 
-use super::describe::{completeness, lag};
+use super::describe::{completeness, lag, state};
 use super::options::{Execution, conclude, topic_pattern};
 
 #[derive(clap::Args)]
@@ -39,13 +39,17 @@ impl Promote {
         let mut table = Table::new(["topic", "state", "partitions", "last_known_lag"]);
         for it in &topics {
             let lag = lag(output, it.last_known_lag(), it.state.is_copied());
-            table.row([json!(it.name), json!(it.state.name()), json!(it.partitions.len()), lag]);
+            table.row([json!(it.name), state(output, it), json!(it.partitions.len()), lag]);
         }
         let given_up = Vec::from_iter(topics.iter().copied().filter(|topic| self.force && topic.state.is_copied()));
         let aborted = transactions(&given_up);
+        // The mirror's own time leaves out halted partitions.
+        let complete_ms = topics.iter().filter(|it| it.state.is_copied()).map(|it| it.sync.complete_as_of_ms).min();
         if output.is_table() {
             output.table(&table);
-            output.note(&completeness(mirror));
+            if let Some(ms) = complete_ms {
+                output.note(&completeness(mirror, ms));
+            }
             if aborted.column("topic").next().is_some() {
                 output.note("these transactions will be aborted:");
                 output.table(&aborted);
@@ -55,7 +59,7 @@ impl Promote {
         let mut pending = promotion.pending(&report)?;
         let mut promoted = 0;
         if self.execution.execute {
-            let report = promote::execute(admin, &promotion, &mut self.execution.wait()).await?;
+            let report = self.execution.run(async |wait| promote::execute(admin, &promotion, wait).await).await?;
             promoted = promotion.select(&report)?.iter().filter(|topic| topic.state == State::Promoted).count();
             pending.clear();
             let began_ms = mirror.sync.as_ref().map_or(report.now_ms, |sync| sync.now_ms);
@@ -68,7 +72,7 @@ impl Promote {
             "mirror": self.mirror,
             "forced": self.force,
             "gap": gap,
-            "complete_as_of_ms": mirror.sync.as_ref().and_then(|sync| sync.complete_as_of_ms),
+            "complete_as_of_ms": complete_ms.flatten(),
             "topics": table.value(),
             "aborted_transactions": aborted.value(),
             "pending": pending,

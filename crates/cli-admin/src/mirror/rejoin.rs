@@ -31,7 +31,8 @@ impl Rejoin {
         let name = &self.mirror;
         let source = self.source.connect(target, name, at).await?;
         let plan = if self.execution.execute {
-            let executed = rejoin::execute(target, &source, name, &self.topic, &mut self.execution.wait()).await;
+            let executed =
+                self.execution.run(async |wait| rejoin::execute(target, &source, name, &self.topic, wait).await).await;
             if executed.is_err() {
                 warn_of_frozen_topics(target).await;
             }

@@ -18,6 +18,11 @@ fn mirror(target: &Server, source: &Server) {
     run(target, "mirror describe m --wait 1m");
 }
 
+/// Waits for the first line on standard error.
+fn error_line(child: &mut Child) -> String {
+    BufReader::new(child.stderr.as_mut().unwrap()).lines().next().unwrap().unwrap()
+}
+
 fn records(server: &Server, topic: &str) -> String {
     run(server, &format!("consume {topic} --from beginning -e --committed"))
 }
@@ -37,8 +42,9 @@ fn a_migration_changes_nothing_without_execute_and_each_step_can_be_repeated() {
     assert_eq!((&plan["groups"], &plan["executed"]), (&json!(["g"]), &json!(false)));
     assert!(plan["topics"][0]["not_copied"].is_null() && plan["topics"][1]["not_copied"].is_string(), "{plan}");
     assert_eq!(run_json(&target, "mirror list"), json!([]));
-    mirror(&target, &source);
-    assert_eq!(group(&target, "g").0, 1);
+    run(&target, &format!("{create} --execute"));
+    await_output(&target, "mirror describe m --wait 0s", 3, "taken is not copied");
+    await_output(&target, "mirror list", 0, "following");
     assert_output(&target, &format!("{create} --execute"), 0, "exists already");
     assert_output(&target, &format!("{create} --topic t --execute"), 1, "exists with other settings");
     assert_output(&target, "mirror delete m --execute", 1, "POLICY_VIOLATION");
@@ -55,6 +61,7 @@ fn a_migration_changes_nothing_without_execute_and_each_step_can_be_repeated() {
     for _ in 0..2 {
         assert_output(&target, "mirror promote m --execute", 0, "1 topic is promoted");
     }
+    assert_eq!(group(&target, "g").0, 1);
     produce(&target, "t", "four\n");
     produce(&source, "t", "stranded\n");
     assert_eq!(records(&target, "t"), "one\ntwo\nthree\nfour\n");
@@ -120,6 +127,9 @@ fn a_topic_that_the_source_has_replaced_differs_until_it_rejoins() {
     source.kill().unwrap();
     await_output(&target, "mirror list -o json", 0, r#""lag": null"#);
     assert_output(&target, "mirror promote m --execute --wait 0s", 3, "nothing was changed");
+    let mut promotion = command(&target, "mirror promote m --execute").spawn().unwrap();
+    assert!(error_line(&mut promotion).starts_with("waiting: "));
+    assert!(terminate(promotion).stderr.ends_with(b"SIGTERM received; nothing was changed\n"));
     assert_output(&target, "mirror promote m --force --execute", 0, "may have more records");
 }
 
@@ -160,11 +170,14 @@ fn a_frozen_topic_takes_writes_again_after_an_undo() {
     let server = server();
     topic(&server, "t", 1, "");
     assert_output(&server, "mirror freeze --topic t,none --execute", 4, "matches `none`");
-    assert_output(&server, "mirror freeze --topic * --execute", 0, "1 topic is frozen");
+    assert_output(&server, "mirror freeze --topic * --execute", 0, "1 topic frozen");
     assert_output(&server, "mirror list", 0, "frozen topics: t");
     assert_eq!(run_json(&server, "topic describe t")[0]["read_only"], "frozen");
+    let mut producer = command(&server, "produce t").stdin(Stdio::piped()).spawn().unwrap();
+    producer.stdin.take().unwrap().write_all(b"one\n").unwrap();
+    assert!(error_line(&mut producer).contains("read-only (frozen)"));
     run(&server, "mirror freeze --topic t --undo --execute");
-    produce(&server, "t", "one\n");
+    assert!(finish(producer).status.success());
 }
 
 #[test]

@@ -199,6 +199,7 @@ fn drops_tombstones_soon(configs: &Overrides) -> bool {
 /// Creates the mirror, and waits until its topics exist and the brokers have reached the source.
 pub async fn execute(target: &Admin, plan: &Plan, wait: &mut Wait) -> Result<(), MirrorError> {
     MirrorError::check(&plan.obstacles)?;
+    wait.outcome = "the mirror may exist; run the command again";
     if let Err(error) = send(target, plan.change(), false).await {
         // After a lost response, the retry finds the mirror.
         let report = Report::read(target).await.unwrap_or_default();
@@ -207,6 +208,6 @@ pub async fn execute(target: &Admin, plan: &Plan, wait: &mut Wait) -> Result<(),
         }
     }
     wait.restart();
-    let outcome = "the mirror exists, and the brokers keep trying";
-    wait.until(target, outcome, |report, _| Ok(plan.pending(report))).await.map(drop)
+    wait.outcome = "the mirror exists, and the brokers keep trying";
+    wait.until(target, |report, _| Ok(plan.pending(report))).await.map(drop)
 }

@@ -31,13 +31,12 @@ pub async fn execute(
     is_undo: bool,
     wait: &mut Wait,
 ) -> Result<Vec<Step>, MirrorError> {
+    wait.outcome = "the topics may have changed; run the command again";
     wait.restart();
     loop {
         match send(target, patterns, is_undo, false).await {
             Ok((steps, offset)) => return wait.applied(target, offset).await.map(|_| steps),
-            Err(error) if error.is_stale() => {
-                wait.pause("some topics may have changed", vec![error.to_string()]).await?
-            }
+            Err(error) if error.is_stale() => wait.pause(vec![error.to_string()]).await?,
             Err(error) => return Err(error),
         }
     }

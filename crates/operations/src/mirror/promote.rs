@@ -56,30 +56,32 @@ impl Promotion {
 /// Promotes the topics, and returns once they take writes. Unless it is forced, it first waits until nothing is missing.
 pub async fn execute(target: &Admin, promotion: &Promotion, wait: &mut Wait) -> Result<Report, MirrorError> {
     let began = Instant::now();
-    let mut outcome = "nothing was changed";
+    wait.outcome = "nothing was changed";
     wait.restart();
     loop {
         let pending = |report: &Report, requested| readiness::pending(promotion, report, Some(requested - began));
-        let report = wait.until(target, outcome, pending).await?;
+        let report = wait.until(target, pending).await?;
         if promotion.is_stored(&report)? {
             break;
         }
-        outcome = "the promotion may be stored; run the command again";
+        wait.outcome = "the promotion may be stored; run the command again";
         match promotion.store(target, &report).await {
             Ok(_) => break,
-            Err(error) if error.is_stale() => wait.pause(outcome, vec![error.to_string()]).await?,
+            Err(error) if error.is_stale() => wait.pause(vec![error.to_string()]).await?,
             Err(error) => return Err(error),
         }
     }
     wait.restart();
     let unsealed = |report: &Report, _| Ok(promotion.select(report)?.into_iter().filter_map(unsealed).collect());
-    wait.until(target, "the promotion is stored, and the brokers will finish it", unsealed).await
+    wait.outcome = "the promotion is stored, and the brokers will finish it";
+    wait.until(target, unsealed).await
 }
 
 /// Waits until the records and group offsets that the source has now are here.
 pub async fn await_complete(target: &Admin, name: &str, wait: &mut Wait) -> Result<Report, MirrorError> {
     let began = Instant::now();
-    wait.until(target, "the copy is not complete", |report, at| readiness::incomplete(report, name, at - began)).await
+    wait.outcome = "the copy is not complete";
+    wait.until(target, |report, at| readiness::incomplete(report, name, at - began)).await
 }
 
 fn unsealed(topic: &TopicReport) -> Option<String> {

@@ -131,6 +131,7 @@ pub async fn execute(
             freeze::execute(target, &plan.writable, false, wait).await?;
             continue;
         }
+        wait.outcome = "the rejoin is unfinished; run the command again";
         // Such a transaction could still commit group offsets.
         let open = abbreviate(plan.partitions.iter().filter(|it| it.is_in_transaction).map(|it| &it.partition));
         let pending = if open.is_empty() {
@@ -142,7 +143,7 @@ pub async fn execute(
         } else {
             format!("a transaction of this cluster is open in {open}; see `milena txn list`")
         };
-        wait.pause("the topics are frozen", vec![pending]).await?;
+        wait.pause(vec![pending]).await?;
     }
 }
 

@@ -10,10 +10,14 @@ use super::{MirrorError, Report};
 
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
+const MIN_NOTIFY_INTERVAL: Duration = Duration::from_secs(3);
+const MAX_NOTIFY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Limits each wait of a command.
 #[derive(Debug)]
 pub struct Wait {
+    /// The state in which a timeout or an interruption would now leave the cluster.
+    pub outcome: &'static str,
     limit: Duration,
     started: Instant,
     listener: fn(&[String]),
@@ -21,15 +25,18 @@ pub struct Wait {
 }
 
 impl Wait {
-    /// The time between two calls of the listener.
-    const NOTIFY_INTERVAL: Duration = Duration::from_secs(3);
-
     /// A wait that starts now.
     pub fn new(limit: Duration) -> Self {
-        Self { limit, started: Instant::now(), listener: |_| {}, last_notified: Instant::now() }
+        Self {
+            outcome: "nothing was changed",
+            limit,
+            started: Instant::now(),
+            listener: |_| {},
+            last_notified: Instant::now(),
+        }
     }
 
-    /// Passes the pending conditions to `listener` every few seconds.
+    /// Passes the pending conditions to `listener` at growing intervals.
     #[must_use]
     pub fn with_listener(self, listener: fn(&[String])) -> Self {
         Self { listener, ..self }
@@ -40,12 +47,12 @@ impl Wait {
     }
 
     /// Sleeps until the next poll, or fails if the time is up.
-    pub(super) async fn pause(&mut self, outcome: &'static str, pending: Vec<String>) -> Result<(), MirrorError> {
+    pub(super) async fn pause(&mut self, pending: Vec<String>) -> Result<(), MirrorError> {
         let elapsed = self.started.elapsed();
         if elapsed >= self.limit {
-            return Err(MirrorError::TimedOut { outcome, pending });
+            return Err(MirrorError::TimedOut { outcome: self.outcome, pending });
         }
-        if self.last_notified.elapsed() >= Self::NOTIFY_INTERVAL {
+        if self.last_notified.elapsed() >= (elapsed / 2).clamp(MIN_NOTIFY_INTERVAL, MAX_NOTIFY_INTERVAL) {
             self.last_notified = Instant::now();
             (self.listener)(&pending);
         }
@@ -57,7 +64,6 @@ impl Wait {
     pub(super) async fn until(
         &mut self,
         target: &Admin,
-        outcome: &'static str,
         pending: impl Fn(&Report, Instant) -> Result<Vec<String>, MirrorError>,
     ) -> Result<Report, MirrorError> {
         loop {
@@ -72,7 +78,7 @@ impl Wait {
                 }
                 Err(error) => return Err(error.into()),
             };
-            self.pause(outcome, conditions).await?;
+            self.pause(conditions).await?;
         }
     }
 
@@ -83,6 +89,6 @@ impl Wait {
             let behind = report.metadata_offsets.iter().filter(|(_, applied)| **applied < offset).map(|(id, _)| id);
             Ok(behind.chain(&report.unresponsive).map(|id| format!("broker {id} has not confirmed it")).collect())
         };
-        self.until(target, "the change is stored", pending).await
+        self.until(target, pending).await
     }
 }

@@ -23,20 +23,17 @@ pub(super) fn pending(
     let mut topics = promotion.select(report)?;
     topics.retain(|topic| topic.state.is_copied());
     let selection = filter(&promotion.topics);
-    let notices = |kind: &str| {
-        Vec::from_iter(mirror.notices().iter().filter(|it| it.kind == kind && selection.matches(&it.resource)))
-    };
+    let failed = mirror.notices().iter().filter(|it| it.kind == "topic-failed" && selection.matches(&it.resource));
     MirrorError::check(&obstacles(mirror, &topics))?;
     let mut pending = source_problems(mirror);
     let Some(sync) = &mirror.sync else { return Ok(pending) };
     let began_ms = elapsed.map(|elapsed| began_ms(sync, elapsed));
-    let taken = notices("topic-exists").into_iter().filter(|notice| !notice.resource.is_empty());
-    pending.extend(taken.map(|notice| {
-        let remedy = "`rejoin` it, or leave it out with `alter --exclude`";
-        format!("topic {} is not copied, because it exists here; {remedy}", notice.resource)
-    }));
-    pending
-        .extend(notices("topic-failed").iter().map(|notice| format!("topic {}: {}", notice.resource, notice.detail)));
+    if !pending.is_empty() {
+        pending.push("if the source is lost, `promote --force` fails over without it".to_owned());
+        return Ok(pending);
+    }
+    pending.extend(taken_names(mirror, &promotion.topics));
+    pending.extend(failed.map(|notice| format!("topic {}: {}", notice.resource, notice.detail)));
     pending.extend(topics.iter().filter_map(|topic| backlog(topic)));
     let unconfirmed = abbreviate(topics.iter().filter(|topic| !is_quiet(topic, began_ms)).map(|topic| &topic.name));
     if pending.is_empty() && !unconfirmed.is_empty() {
@@ -59,6 +56,7 @@ pub(super) fn incomplete(report: &Report, name: &str, elapsed: Duration) -> Resu
     }
     MirrorError::check(&obstacles(mirror, &topics))?;
     let mut pending = source_problems(mirror);
+    pending.extend(taken_names(mirror, &[]));
     pending.extend(topics.into_iter().filter(|topic| topic.state == State::Copying).filter_map(backlog));
     pending.extend(
         mirror.sync.iter().filter(|sync| sync.complete_as_of_ms < Some(began_ms(sync, elapsed))).map(held_back),
@@ -76,7 +74,10 @@ fn obstacles(mirror: &MirrorReport, topics: &[&TopicReport]) -> Vec<String> {
     let paused = mirror.settings.is_paused.then(|| format!("mirror {name} is paused; `resume` it first"));
     let halts = topics.iter().filter_map(|topic| {
         let (index, reason) = topic.halts().next()?;
-        Some(format!("{}-{index} has halted, so it needs `rejoin` or `promote --force`: {reason}", topic.name))
+        Some(format!(
+            "{}-{index} has halted, so it needs `rejoin`, `promote --force` or its deletion: {reason}",
+            topic.name
+        ))
     });
     paused.into_iter().chain(halts).collect()
 }
@@ -85,6 +86,14 @@ fn obstacles(mirror: &MirrorReport, topics: &[&TopicReport]) -> Vec<String> {
 fn source_problems(mirror: &MirrorReport) -> Vec<String> {
     let silent = mirror.sync.is_none().then(|| "no broker has reported on the group offsets".to_owned());
     mirror.problems().chain(silent).collect()
+}
+
+fn taken_names(mirror: &MirrorReport, patterns: &[String]) -> Vec<String> {
+    let selection = filter(patterns);
+    let names = mirror.notices().iter().filter(|it| it.kind == "topic-exists").map(|it| &it.resource);
+    let selected = names.filter(|name| !name.is_empty() && selection.matches(name));
+    let remedy = "`rejoin` it, or leave it out with `alter --exclude`";
+    selected.map(|name| format!("topic {name} is not copied, because it exists here; {remedy}")).collect()
 }
 
 fn held_back(sync: &SyncReport) -> String {
