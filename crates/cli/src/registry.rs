@@ -69,7 +69,13 @@ fn connect_to(listener: &str, broker_host: &str, cluster_id: &str, given: &Prope
     // Credentials go to an address that the user has not named only if its certificate is verified.
     let settings = built_in(&url, if url.starts_with("https:") { given.clone() } else { Properties::new() });
     // Behind a port mapping, the address can belong to another registry.
-    ensure!(open(&settings)?.cluster_id()? == cluster_id, "{url} is the registry of another cluster");
+    let served_id = match open(&settings)?.cluster_id() {
+        Err(error @ SchemaError::Rejected(_)) if !url.starts_with("https:") => {
+            return Err(anyhow!(error).context("a login is sent over plain HTTP only to a URL that you name"));
+        }
+        other => other?,
+    };
+    ensure!(served_id == cluster_id, "{url} is the registry of another cluster");
     Ok(settings)
 }
 
