@@ -73,14 +73,14 @@ impl Describe {
         for (key, value) in settings(mirror) {
             output.note(&format!("  {key}={}", value.replace('\n', ",")));
         }
-        if topics.iter().any(|topic| topic.state.is_copied()) {
+        if topics.iter().any(|topic| topic.state.is_copied() || topic.state == State::Promoting) {
             output.note(&completeness(mirror, mirror.sync.as_ref().and_then(|sync| sync.complete_as_of_ms)));
         }
         output.table(&topic_table(output, &topics));
         if self.partitions {
             output.table(&partition_table(output, &topics));
         }
-        let notices = mirror.notices().iter().map(|it| format!("{} {}: {}", it.kind, it.resource, it.detail));
+        let notices = mirror.notices().iter().map(ToString::to_string);
         mirror
             .problems()
             .chain(topics.into_iter().flat_map(problems))

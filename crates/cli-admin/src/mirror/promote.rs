@@ -120,6 +120,6 @@ fn warn_of_losses(mirror: &MirrorReport, topics: &[&TopicReport]) {
         it.partitions.iter().any(|partition| partition.leader.is_none())
     });
     for notice in mirror.notices().iter().filter(|notice| notice.kind.ends_with("-failed")) {
-        warn(&format!("{}: {}", notice.resource, notice.detail));
+        warn(&notice.to_string());
     }
 }

@@ -1,6 +1,7 @@
 //! The state of mirrors, from a tagged field of DescribeLogDirs.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -272,6 +273,13 @@ impl MirrorReport {
     }
 }
 
+impl fmt::Display for Notice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, resource, detail } = self;
+        if resource.is_empty() { write!(f, "{kind}: {detail}") } else { write!(f, "{kind} {resource}: {detail}") }
+    }
+}
+
 impl SyncReport {
     fn new(now_ms: i64, sync: &wire::SyncStatus<'_>) -> Self {
         let notice = |notice: &wire::SyncNotice<'_>| Notice {
@@ -405,4 +413,67 @@ fn known(value: i64) -> Option<i64> {
 
 fn text(value: &str) -> Option<String> {
     (!value.is_empty()).then(|| value.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A broker that has topic `t` in `state`, and leads one of its two partitions. Its id is also its lag and its times.
+    fn broker(
+        id: i32,
+        metadata_offset: i64,
+        state: &str,
+        partition: i32,
+        leader_epoch: i32,
+    ) -> (i32, wire::MirrorReport<'static>) {
+        let key = wire::TopicKey {
+            name: "milena.mirror".into(),
+            value: format!("{state} mirror=m foreign=0..1 cluster=c").into(),
+        };
+        let led = wire::CopiedPartition {
+            partition,
+            leader_epoch,
+            source_end_offset: id.into(),
+            is_current: true,
+            ..Default::default()
+        };
+        let synced = wire::SyncedTopic { name: "t".into(), complete_as_of_ms: id.into(), ..Default::default() };
+        let status = wire::MirrorStatus {
+            name: "m".into(),
+            topics: vec![wire::CopiedTopic { name: "t".into(), partitions: vec![led] }],
+            sync: Some(wire::SyncStatus { topics: vec![synced], ..Default::default() }),
+            ..Default::default()
+        };
+        let report = wire::MirrorReport {
+            now_ms: id.into(),
+            metadata_offset,
+            settings: vec![wire::MirrorKey { name: "milena.mirror.m.source.cluster.id".into(), value: "c".into() }],
+            topics: vec![wire::MirrorTopic { name: "t".into(), topic_id: Uuid::ONE, partitions: 2, keys: vec![key] }],
+            mirrors: vec![status],
+            ..Default::default()
+        };
+        (id, report)
+    }
+
+    #[test]
+    fn the_newest_metadata_and_leaders_win_and_a_missing_leader_makes_the_lag_unknown() {
+        let brokers = [
+            broker(1, 7, "copying", 0, 1),
+            broker(2, 9, "following", 0, 3),
+            broker(4, 8, "copying", 0, 2),
+            broker(8, 8, "copying", 1, 1),
+        ];
+        for (responding, lag) in [(4, Some(2 + 8)), (3, None)] {
+            let report = Report::merge(&brokers[..responding]);
+            let mirror = &report.mirrors["m"];
+            assert_eq!(report.state_of(mirror), "following");
+            assert_eq!(report.lag_of(mirror), lag);
+            // Both times must be from one clock.
+            assert_eq!(
+                [mirror.sync.as_ref().map(|it| it.now_ms), report.topics["t"].sync.complete_as_of_ms],
+                [Some(1); 2]
+            );
+        }
+    }
 }
