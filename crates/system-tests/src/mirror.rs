@@ -12,6 +12,7 @@ mod manual;
 mod migration;
 mod programs;
 mod records;
+mod rights;
 mod site;
 mod standby;
 
@@ -20,7 +21,7 @@ use crate::parts::Part;
 use lab::Lab;
 
 /// The jobs of the step `mirror`, the longest first.
-pub const PARTS: [Part; 13] = [
+pub const PARTS: [Part; 14] = [
     Part::new("handback", Full, |it| Lab::run(it, &[handback::kafka_replaces_each_node])),
     Part::new("streams", Full, |it| Lab::run(it, &[applications::streams])),
     Part::new("renamed", Full, |it| Lab::run(it, &[groups::move_by_name])),
@@ -33,5 +34,6 @@ pub const PARTS: [Part; 13] = [
     Part::new("migration", Quick, |it| Lab::run(it, &[migration::follow_manual])),
     Part::new("standby", Quick, |it| Lab::run(it, &[standby::follow_manual])),
     Part::new("foreign", Quick, |it| Lab::run(it, &foreign::CHECKS)),
+    Part::new("rights", Quick, |it| Lab::run(it, &[rights::brokers_need_no_further_acl])),
     Part::new("lints", Quick, |_| programs::lint()),
 ];

@@ -4,25 +4,28 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use milena_testkit::batch::{Batch, Codec};
-use milena_testkit::oracle;
 use milena_testkit::server::Server;
 use milena_testkit::wait::poll;
+use milena_testkit::{oracle, system};
 use serde_json::json;
 
 use super::lab::Lab;
+use super::migration::{grant_login, start_source};
 use super::records::{Log, batch};
 use super::site::Site;
+use crate::security::fixtures::Fixtures;
 use crate::security::responses::{int, items};
 use crate::storage::now;
 
 /// A topic, its `message.format.version`, and the magic byte of that format.
 const FORMATS: [(&str, &str, u8); 2] = [("format-0", "0.9.0", 0), ("format-1", "0.10.2", 1)];
 
-/// Kafka 2.8 with ZooKeeper.
+/// Kafka 2.8 with ZooKeeper, and with the manual's login.
 pub(super) fn legacy(lab: &Lab) -> Result<()> {
-    let (_zookeeper, options) = lab.zookeeper(&oracle::ensure_legacy_jars()?)?;
-    let (kafka, source) = lab.start(options)?;
-    let (mut server, target) = lab.start(lab.milena("target"))?;
+    system::need("openssl")?;
+    let fixtures = Fixtures::create()?;
+    let (_zookeeper, kafka, source) = start_source(lab, &fixtures, &oracle::ensure_legacy_jars()?)?;
+    let (mut server, target) = lab.start(fixtures.configure(lab.milena("target"), "authorizer open", &[])?)?;
     let timestamp = now()?;
     let write_codecs = |log: Log<'_>| {
         // The old formats have no zstd.
@@ -33,7 +36,7 @@ pub(super) fn legacy(lab: &Lab) -> Result<()> {
         let segment = fs::read(kafka.data_dir().join(format!("{topic}-0/{:020}.log", 0)))?;
         ensure!(segment[16] == magic, "Kafka has stored {topic} in format {}", segment[16]);
     }
-    target.mirror(source.addr)?;
+    grant_login(&kafka, target)?.step("Create the mirror")?;
     FORMATS.iter().try_for_each(|(topic, ..)| target.log(topic).await_offsets(&(0..12)))?;
     // This restarts the target, which then compares its converted batches with the old ones.
     follow_changes(source, target, &mut server)?;
@@ -48,7 +51,7 @@ pub(super) fn legacy(lab: &Lab) -> Result<()> {
         let copied = target.log(topic).records()?;
         ensure!(expected.eq(copied.iter().cloned()), "{topic} is {}", json!(copied));
     }
-    target.run("mirror verify old --topic format-* --topic orders")?;
+    target.run("mirror verify old --from-config old.properties --topic format-* --topic orders")?;
     target.run("mirror promote old --topic format-* --topic orders --execute")?;
     ensure!(target.log("format-0").write("moved")? == 24, "the promotion has taken offsets");
     Ok(())

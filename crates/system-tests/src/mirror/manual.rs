@@ -19,7 +19,7 @@ pub(super) struct Manual<'a> {
 impl<'a> Manual<'a> {
     /// Reads a section, with these replacements.
     pub(super) fn open(lab: &'a Lab, heading: &str, replacements: &[(impl AsRef<str>, String)]) -> Result<Self> {
-        let page = fs::read_to_string(cache::repository().join("docs/mirroring.md"))?;
+        let page = page()?;
         let section = page.split("\n## ").find(|it| it.lines().next() == Some(heading));
         let section = section.with_context(|| format!("the manual has no section `{heading}`"))?;
         let mut section = Regex::new(r"--wait \w+")?.replace_all(section, "--wait 2m").into_owned();
@@ -54,6 +54,17 @@ impl<'a> Manual<'a> {
         ensure!(self.steps.is_empty(), "the test has left out {:?}", self.steps);
         Ok(())
     }
+}
+
+fn page() -> Result<String> {
+    Ok(fs::read_to_string(cache::repository().join("docs/mirroring.md"))?)
+}
+
+/// The arguments of the manual's command that prints the stranded records.
+pub(super) fn print_stranded(common_end: i64) -> Result<String> {
+    let page = page()?;
+    let line = page.lines().find_map(|line| line.trim().strip_prefix("milena ")?.strip_suffix(" > stranded.jsonl"));
+    Ok(line.context("the manual saves no stranded records")?.replace("COMMON-END", &common_end.to_string()))
 }
 
 /// Writes `ca.crt`, and `USER.properties` with a PLAIN login over TLS.

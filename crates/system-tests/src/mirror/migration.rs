@@ -1,7 +1,11 @@
 //! The manual's migration of a running transactional application, from Kafka 3.9 with ZooKeeper.
 
+use std::path::Path;
+
 use anyhow::{Context, Result, ensure};
-use milena_testkit::wait::poll;
+use milena_testkit::server::Server;
+use milena_testkit::server::process::Process;
+use milena_testkit::wait::{poll, wait_for};
 use milena_testkit::{oracle, system};
 
 use super::lab::Lab;
@@ -20,20 +24,12 @@ const AUDIT: &str = "consume orders-billed --group audit --committed --exit -X a
 pub(super) fn follow_manual(lab: &Lab) -> Result<()> {
     system::need("openssl")?;
     let fixtures = Fixtures::create()?;
-    let (_zookeeper, options) = lab.zookeeper(&oracle::ensure_oldest_jars()?)?;
-    let options = fixtures.configure(options.listener("TEST"), "mirror p12", &["admin".to_owned()])?;
-    let (kafka, source) = lab.start(options.set("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer"))?;
+    let (_zookeeper, kafka, source) = start_source(lab, &fixtures, &oracle::ensure_oldest_jars()?)?;
     let (server, target) = lab.start(fixtures.configure(lab.milena("target"), "authorizer open", &[])?)?;
-    write_login(lab, &fixtures, "admin")?;
-    source.set_password("mirror", "mirror-secret")?;
     TOPICS.iter().try_for_each(|topic| source.create(topic, "--partitions 3").map(drop))?;
     let mut application = start(source, &[0])?;
 
-    let old = kafka.listener("TEST")?;
-    let addresses = [("old-1:9092", old.to_string()), ("new-1:9092", format!("{} --timeout 120", target.addr))];
-    let mut manual = Manual::open(lab, "Migrate a cluster", &addresses)?;
-    manual.step("Give the mirror a login")?;
-    Site { lab, addr: old }.await_output("group list --command-config old.properties", "billing")?;
+    let mut manual = grant_login(&kafka, target)?;
     manual.step("Create the mirror")?;
     manual.step("Wait for the copy")?;
     poll("the first bill", || source.values(TOPICS[1]), |values| !values.is_empty())?;
@@ -65,6 +61,26 @@ pub(super) fn follow_manual(lab: &Lab) -> Result<()> {
     expect_once("the group", &audited, total)?;
     ensure!(!(server.log() + &lab.transcript()?).contains("mirror-secret"), "the password is in a log");
     manual.finish()
+}
+
+/// Starts ZooKeeper, and a broker with the users `admin` and `mirror`.
+pub(super) fn start_source<'a>(lab: &'a Lab, fixtures: &Fixtures, libs: &Path) -> Result<(Process, Server, Site<'a>)> {
+    let (zookeeper, options) = lab.zookeeper(libs)?;
+    let options = fixtures.configure(options.listener("TEST"), "mirror p12", &["admin".to_owned()])?;
+    let (kafka, source) = lab.start(options.set("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer"))?;
+    write_login(lab, fixtures, "admin")?;
+    source.set_password("mirror", "mirror-secret")?;
+    Ok((zookeeper, kafka, source))
+}
+
+/// Runs the manual's first step, which writes `old.properties`. Returns the other steps.
+pub(super) fn grant_login<'a>(kafka: &Server, target: Site<'a>) -> Result<Manual<'a>> {
+    let old = kafka.listener("TEST")?;
+    let addresses = [("old-1:9092", old.to_string()), ("new-1:9092", format!("{} --timeout 120", target.addr))];
+    let mut manual = Manual::open(target.lab, "Migrate a cluster", &addresses)?;
+    manual.step("Give the mirror a login")?;
+    wait_for("the login", || Site { addr: old, ..target }.run("topic list --command-config old.properties"))?;
+    Ok(manual)
 }
 
 /// Starts the application, and waits until it has aborted a transaction and committed one.

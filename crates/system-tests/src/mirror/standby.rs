@@ -4,9 +4,10 @@ use anyhow::{Result, ensure};
 use milena_testkit::server::Server;
 use milena_testkit::system;
 use milena_testkit::wait::poll;
+use serde_json::Value;
 
 use super::lab::Lab;
-use super::manual::{Manual, write_login};
+use super::manual::{Manual, print_stranded, write_login};
 use super::site::Site;
 use crate::cluster::logs::files;
 use crate::security::fixtures::Fixtures;
@@ -52,6 +53,8 @@ pub(super) fn follow_manual(lab: &Lab) -> Result<()> {
     west.create("returns", "")?.write("r")?;
 
     east_node.start()?;
+    let stranded: Value = east.run(&print_stranded(3)?)?.parse()?;
+    ensure!(stranded["value"] == "stranded", "{stranded}");
     manual.step("Rejoin")?;
     expect_saved(east, &east_node)?;
     east.expect_offset("billing", "orders", 2)?;
