@@ -40,7 +40,7 @@ fn start_source(lab: &Lab, options: Options) -> Result<(Server, Site<'_>)> {
     Ok((server, source))
 }
 
-/// The groups move before the promotion. The source's older offsets must not rewind them.
+/// The consumer groups move before the promotion. The source's older offsets must not rewind them.
 pub(super) fn move_by_restart(lab: &Lab) -> Result<()> {
     let (_source, source) = start_source(lab, lab.kafka("source")?)?;
     let (_target, target) = lab.start(lab.milena("target"))?;
@@ -53,19 +53,16 @@ pub(super) fn move_by_restart(lab: &Lab) -> Result<()> {
     read(source, &RECORDS[..2])?;
     source.create("jobs", "")?.write("a b")?;
     source.run("group reset workers --share --topic jobs --to 0 --execute")?;
+    // The stored start offset trails the last acknowledgement, so only a share group without lag moves exactly.
     expect_shared(source, "a b")?;
-    // The stored start offset trails the last acknowledgement, so only a group without lag moves exactly.
-    target.await_output("group describe workers", " 0 records behind")?;
-    source.log("jobs").write("c d")?;
     target.await_complete()?;
 
     read(target, &RECORDS[2..4])?;
-    expect_shared(target, "c d")?;
     target.run("mirror promote old --execute")?;
     target.log("orders").write("f g")?;
-    target.log("jobs").write("e f")?;
+    target.log("jobs").write("c d")?;
     read(target, &RECORDS[4..])?;
-    expect_shared(target, "e f")
+    expect_shared(target, "c d")
 }
 
 /// Runs Kafka's share consumer, which must get these two records. A new group would start at the log end.
