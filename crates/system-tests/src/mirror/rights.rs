@@ -1,4 +1,4 @@
-//! The target's brokers are not super users, and have only the ACLs that the manual lists for a broker.
+//! The target's brokers are not super users, and have only the ACLs that the manual lists for them.
 
 use anyhow::{Result, ensure};
 use milena_testkit::cluster::{CONTROLLER_ID, Cluster};
@@ -12,8 +12,8 @@ use crate::security::fixtures::Fixtures;
 
 /// The nodes are anonymous. They can start because a resource without ACLs is open, and these close all resources.
 const ACLS: [&str; 2] = [
-    "User:ANONYMOUS --operation ClusterAction --operation Create --cluster",
-    "User:admin --operation All --topic * --group *",
+    "User:ANONYMOUS --operation ClusterAction --operation Create --operation Describe --cluster",
+    "User:ANONYMOUS --operation Read --topic * --group *",
 ];
 /// One in each partition of `__consumer_offsets`.
 const GROUPS: [&str; 3] = ["a", "b", "c"];
