@@ -1,11 +1,12 @@
 //! The way back after a failover.
 
-use milena_sim::{Crash, LinkFault, Simulation};
+use milena_sim::{Crash, LinkFault, Simulation, run};
+use milena_testkit::each_seed;
 
 use super::link::Link;
 use super::operator::Command;
 use super::producers::OpenTransaction;
-use super::site::cut_records;
+use super::site::{Site, cut_records};
 use super::{A_WHILE, TOPIC, await_value, with_sites};
 use crate::topology::Node;
 
@@ -125,5 +126,53 @@ fn stranded_writes_are_reported_across_restarts_until_their_cluster_has_rejoined
         await_stranded(sim, 2);
         rejoin(sim, link.reversed());
         await_stranded(sim, 0);
+    });
+}
+
+/// Each node of the target loses its power in one of its next disk operations, and the command is run again.
+fn lose_power_during(sim: &mut Simulation, link: Link<'_>, command: Command, max_steps: u64) {
+    let nodes = link.target.nodes;
+    for node in nodes {
+        let step = sim.disk(node).steps() + 1 + sim.random_below(max_steps);
+        sim.disk(node).crash_at(Some(step));
+    }
+    let host = link.spawn(sim, command);
+    let crashed = |sim: &Simulation| nodes.iter().find(|node| sim.disk(node).has_crashed());
+    while sim.run_at_most(A_WHILE / 2, |sim| crashed(sim).is_some()) {
+        let node = crashed(sim).unwrap();
+        sim.crash_node_now(node, Crash::PowerLoss);
+        sim.start_node(node);
+    }
+    nodes.iter().for_each(|node| sim.disk(node).crash_at(None));
+    _ = sim.join(host);
+    link.target.await_full_isr(sim);
+    link.run(sim, command);
+}
+
+#[test]
+fn a_power_loss_at_any_step_of_a_cut_or_a_promotion_leaves_the_same_logs() {
+    each_seed(2, |seed| {
+        run(seed, |sim| {
+            let size = if seed % 3 == 0 { 3 } else { 1 };
+            let a = &Site::start(sim, 0, size, "log.flush.interval.messages=1");
+            let b = &Site::start(sim, 1, 1, "");
+            let link = Link { source: a, target: b };
+            let back = link.reversed();
+            link.follow(sim, "a b", &[]);
+            fail_over(sim, link, "c", "x y z");
+            let _transaction = OpenTransaction::begin(sim, b, "open");
+            a.write(sim, TOPIC, "d");
+            back.run(sim, Command::Create(&[]));
+            lose_power_during(sim, back, Command::Rejoin(&[TOPIC]), 100);
+            back.await_equal(sim, TOPIC);
+            a.nodes.iter().for_each(|node| assert_eq!(cut_words(sim, node), "c d", "{node}"));
+
+            lose_power_during(sim, back, Command::Force { gap: 100 }, 40);
+            a.write(sim, TOPIC, "new");
+            assert_eq!(a.words(sim, TOPIC), "a b x y z new");
+            // The copy, the gap, a marker each for the open transaction and the first producer, and the new record.
+            assert_eq!(a.ends(sim, TOPIC), [6 + 100 + 2 + 1]);
+            a.check_replicas(sim);
+        });
     });
 }
