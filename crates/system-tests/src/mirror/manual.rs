@@ -60,10 +60,12 @@ fn page() -> Result<String> {
     Ok(fs::read_to_string(cache::repository().join("docs/mirroring.md"))?)
 }
 
-/// The arguments of the manual's command that prints the stranded records.
+/// The arguments of the manual's command that prints the stranded records, without its address.
 pub(super) fn print_stranded(common_end: i64) -> Result<String> {
     let page = page()?;
-    let line = page.lines().find_map(|line| line.trim().strip_prefix("milena ")?.strip_suffix(" > stranded.jsonl"));
+    let line = page
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("milena -b east-1:9092 ")?.strip_suffix(" > stranded.jsonl"));
     Ok(line.context("the manual saves no stranded records")?.replace("COMMON-END", &common_end.to_string()))
 }
 
