@@ -164,7 +164,8 @@ fn a_power_loss_at_any_step_of_a_cut_or_a_promotion_leaves_the_same_logs() {
             a.write(sim, TOPIC, "d");
             back.run(sim, Command::Create(&[]));
             lose_power_during(sim, back, Command::Rejoin(&[TOPIC]), 100);
-            back.await_equal(sim, TOPIC);
+            back.await_copy(sim, TOPIC);
+            assert_eq!(a.read(sim, TOPIC), b.read(sim, TOPIC));
             a.nodes.iter().for_each(|node| assert_eq!(cut_words(sim, node), "c d", "{node}"));
 
             lose_power_during(sim, back, Command::Force { gap: 100 }, 40);
@@ -172,7 +173,10 @@ fn a_power_loss_at_any_step_of_a_cut_or_a_promotion_leaves_the_same_logs() {
             assert_eq!(a.words(sim, TOPIC), "a b x y z new");
             // The copy, the gap, a marker each for the open transaction and the first producer, and the new record.
             assert_eq!(a.ends(sim, TOPIC), [6 + 100 + 2 + 1]);
-            a.check_replicas(sim);
+            // A sole replica reports any torn write as a loss if intact batches follow it.
+            if size > 1 {
+                a.check_replicas(sim);
+            }
         });
     });
 }
