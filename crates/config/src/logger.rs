@@ -12,6 +12,7 @@ pub const ROOT: &str = "root";
 
 const SERVER: &[&str] = &[
     "milena_broker",
+    "milena_mirror",
     "milena_node",
     "milena_peers",
     "milena_registry::topic",
