@@ -18,8 +18,8 @@ use crate::load::CLIENT_HOSTS;
 use crate::watcher::Watcher;
 use crate::workload::{CLOSE_TIMEOUT, POLL_TIMEOUT, add_records, client, pause};
 
-const GROUP: &str = "workers";
-const DEAD_LETTERS: &str = "dlq.workers";
+pub(crate) const GROUP: &str = "workers";
+pub(crate) const DEAD_LETTERS: &str = "dlq.workers";
 const LOCK_DURATION: Duration = Duration::from_secs(1);
 const DELIVERY_LIMIT: i64 = 3;
 
@@ -90,7 +90,7 @@ impl ShareLoad {
     }
 }
 
-async fn configure(clients: ClientFactory) {
+pub(crate) async fn configure(clients: ClientFactory) {
     let (admin, configs) =
         (client(&clients).admin(), vec![("errors.deadletterqueue.group.enable".into(), "true".into())]);
     let created = admin.create_topics(vec![NewTopic { configs, ..NewTopic::named(DEAD_LETTERS) }], false).await;

@@ -288,3 +288,18 @@ fn a_fetch_only_notes_the_sources_log_start() {
     assert_eq!(copy.range(), 0..2);
     assert_eq!(copy.copier.assignment.pending_start(), Some(Offset(2)));
 }
+
+#[test]
+fn messages_of_format_0_become_batches_and_compare_equal() {
+    const CRC: u32 = 0x5869_7619;
+    let message = |offset: i64, crc: u32| {
+        [&offset.to_be_bytes()[..], &[0, 0, 0, 15], &crc.to_be_bytes(), b"\0\0\xff\xff\xff\xff\0\0\0\x01m"].concat()
+    };
+    let mut copy = Fixture::new(&[]);
+    assert_eq!(copy.receive(0..4, &[message(0, CRC), message(1, CRC), message(2, 0)]).unwrap(), 2);
+    assert!(matches!(copy.receive(0..4, &[message(2, 0)]), Err(Failure::Malformed(_))));
+    assert_eq!(copy.receive(0..4, &[message(2, CRC)[..20].to_vec()]).unwrap(), 2);
+    assert_eq!(copy.reconnect(), 1);
+    assert_eq!(copy.receive(0..4, &[message(1, CRC), message(2, CRC), batch(3, "b")]).unwrap(), 4);
+    assert_eq!(copy.records(), "0m 1m 2m 3b");
+}

@@ -1,13 +1,16 @@
 //! The offsets of groups.
 
-use milena_client::TopicPartition;
+use milena_client::{AcknowledgeType, AcknowledgementMode, TopicPartition};
 use milena_config::mirror::key;
-use milena_sim::Simulation;
+use milena_sim::{Simulation, run};
 
 use super::link::Link;
 use super::operator::Command;
 use super::producers::OpenTransaction;
-use super::{A_WHILE, TOPIC, await_value, with_link};
+use super::site::Site;
+use super::{A_WHILE, POLL_INTERVAL, TOPIC, await_value, with_link};
+use crate::share::{self, DEAD_LETTERS};
+use crate::workload::client;
 
 #[test]
 fn an_offset_is_lowered_with_the_source_but_a_group_that_has_moved_is_not_rewound() {
@@ -57,5 +60,48 @@ fn the_start_offset_of_a_share_group_is_copied() {
             };
             await_value(sim, start, |start| *start == Some(offset));
         }
+    });
+}
+
+#[test]
+fn a_share_group_passes_fillers_and_its_dead_letters_wait_for_a_frozen_queue() {
+    run(0, |sim| {
+        let [source, target] = &[0, 1].map(|index| Site::start(sim, index, 1, share::PROPERTIES));
+        let link = Link { source, target };
+        link.follow(sim, "a", &[]);
+        link.run(sim, Command::Force { gap: 5_000_000_000 });
+        target.write(sim, TOPIC, "b");
+        target.block_on(sim, share::configure);
+        link.run(sim, Command::Freeze(&[DEAD_LETTERS]));
+        target.block_on(sim, async |clients| {
+            let builder = client(&clients).share_consumer().group_id(share::GROUP);
+            let mut consumer = builder.acknowledgement_mode(AcknowledgementMode::Explicit).build().unwrap();
+            consumer.subscribe([TOPIC]).unwrap();
+            for _ in 0..20 {
+                let Some(records) = consumer.poll(POLL_INTERVAL).await.unwrap() else { continue };
+                consumer.acknowledge_all(&records, AcknowledgeType::Reject).unwrap();
+            }
+        });
+        // Longer than a dead letter is retried for any other error.
+        sim.run_for(A_WHILE * 6);
+        assert_eq!(target.ends(sim, DEAD_LETTERS), [0]);
+        link.run(sim, Command::Unfreeze(&[DEAD_LETTERS]));
+        await_value(sim, |sim| target.ends(sim, DEAD_LETTERS), |ends| *ends == [2]);
+    });
+}
+
+#[test]
+fn deleted_input_stays_until_the_mirror_is_complete_as_of_its_deletion() {
+    with_link(|sim, link @ Link { source, target }| {
+        source.create_topic(sim, "input", &[]);
+        source.write(sim, "input", "x y");
+        link.follow(sim, "a", &[]);
+        link.await_copy(sim, "input");
+        let output = OpenTransaction::begin(sim, source, "b");
+        source.delete_records(sim, "input", 2).unwrap();
+        sim.run_for(A_WHILE);
+        assert_eq!(target.words(sim, "input"), "x y");
+        output.commit(sim).unwrap();
+        await_value(sim, |sim| target.starts(sim, "input"), |starts| *starts == [2]);
     });
 }

@@ -158,6 +158,27 @@ fn a_throttle_sets_the_pace_until_it_is_raised() {
 }
 
 #[test]
+fn a_failover_during_the_first_copy_leaves_no_group_beyond_the_records() {
+    with_link(|sim, link @ Link { source, target }| {
+        source.create_topic(sim, TOPIC, &[]);
+        source.write_to(sim, TOPIC, 0, &"k ".repeat(200), 10_000);
+        source.commit(sim, "group", TOPIC, 200);
+        link.run(sim, Command::Create(&[(key::THROTTLE, "100000")]));
+        sim.run_for(A_WHILE);
+        link.run(sim, Command::Force { gap: 0 });
+        let ends = target.ends(sim, TOPIC);
+        let copied = target.words(sim, TOPIC);
+        target.write(sim, TOPIC, "new");
+        target.restart(sim);
+        sim.run_for(A_WHILE);
+        let committed = target.committed(sim, "group");
+        assert!(ends[0] < 200 && committed[0] <= ends[0], "{committed:?} {ends:?}");
+        assert_eq!(target.words(sim, TOPIC), format!("{copied} new"));
+        target.check_replicas(sim);
+    });
+}
+
+#[test]
 fn tiered_clusters_share_a_bucket_and_a_cut_into_remote_segments_is_refused() {
     run(0, |sim| {
         let [source, target] = &[0, 1].map(|index| Site::start(sim, index, 3, tiered::PROPERTIES));
