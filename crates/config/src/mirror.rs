@@ -11,6 +11,8 @@ pub use topic::{Cut, Origin, Promotion, State, TOPIC_KEY, TopicMirror, cut_key, 
 use crate::Overrides;
 use crate::error::AlterError;
 
+/// The most offsets that a copy or a promotion may skip. Each 2^31 of them take a segment.
+pub const MAX_GAP: i64 = 1 << 41;
 /// The cluster-wide key with the next producer id before the first mirror raised it.
 pub const PRODUCER_ID_FLOOR_KEY: &str = "milena.mirrors.producer.id.floor";
 

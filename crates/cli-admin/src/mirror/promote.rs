@@ -3,6 +3,7 @@
 use anyhow::Result;
 use milena_cli::output::{Output, Table, counted, warn};
 use milena_client::Admin;
+use milena_config::mirror::MAX_GAP;
 use milena_operations::abbreviate;
 use milena_operations::mirror::promote::{self, Promotion};
 use milena_operations::mirror::{MirrorReport, Report, State, TopicReport};
@@ -22,7 +23,7 @@ pub(super) struct Promote {
     #[arg(long)]
     force: bool,
     /// Leaves this many offsets of each partition unused, for consumers that store their own and are ahead of the copy.
-    #[arg(long, value_name = "N", requires = "force", value_parser = clap::value_parser!(i64).range(0..=1 << 41))]
+    #[arg(long, value_name = "N", requires = "force", value_parser = clap::value_parser!(i64).range(0..=MAX_GAP))]
     gap: Option<i64>,
     #[command(flatten)]
     execution: Execution,

@@ -11,7 +11,7 @@
 
 use std::ops::Range;
 
-use milena_config::mirror::{Cut, Mirror, Origin, Promotion, State, TopicMirror};
+use milena_config::mirror::{Cut, MAX_GAP, Mirror, Origin, Promotion, State, TopicMirror};
 use milena_metadata::{is_internal, stepped_epoch};
 use milena_protocol::Uuid;
 use milena_protocol::extended::create_topics_request::MirroredTopic;
@@ -23,8 +23,6 @@ use crate::error::ApiError;
 
 /// Clients ignore a lower leader epoch than they have seen, so a copy starts this far ahead of its source.
 const EPOCH_LEAD: i32 = 100_000;
-/// What 1,024 filler batches cover.
-const MAX_GAP: i64 = 1 << 41;
 /// Limit on the cuts of one partition.
 const MAX_CUTS: usize = 16;
 

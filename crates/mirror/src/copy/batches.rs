@@ -4,6 +4,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 
+use milena_config::mirror::MAX_GAP;
 use milena_records::{
     AnyBatch, Batch, BatchBuilder, BatchError, BatchMut, BuildError, Compressor, Decompressor, RebuildError,
     RecordError, add_sequence, any_batches, batches,
@@ -12,7 +13,7 @@ use milena_replica::partition::push_fillers;
 use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
 use milena_types::{LeaderEpoch, Offset};
 
-use super::continuity::{Digest, MAX_GAP};
+use super::continuity::Digest;
 
 /// Conversions and fillers end at this size. The next fetch gets the rest again.
 const MAX_REWRITTEN_BYTES: usize = 32 << 20;

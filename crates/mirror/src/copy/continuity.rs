@@ -3,11 +3,8 @@
 
 use std::ops::Range;
 
-use milena_replica::partition::MAX_FILLER_OFFSETS;
+use milena_config::mirror::MAX_GAP;
 use milena_types::Offset;
-
-/// The widest gap that is filled.
-pub(super) const MAX_GAP: i64 = 1024 * MAX_FILLER_OFFSETS;
 
 /// Why a partition stops copying.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_config::mirror::MAX_GAP;
 use milena_log::LogError;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::fetcher::FetchPosition;
@@ -17,7 +18,7 @@ use milena_types::{LeaderEpoch, Offset};
 use tokio::time::Instant;
 
 use super::batches::{self, Checked, Malformed};
-use super::continuity::{self, Halt, MAX_GAP, Phase, Reading, Recovery};
+use super::continuity::{self, Halt, Phase, Reading, Recovery};
 use super::tail;
 use crate::status::{Assignment, Problem};
 

@@ -2,14 +2,13 @@
 
 use std::ops::Range;
 
+use milena_config::mirror::MAX_GAP;
 use milena_log::ProducerState;
 use milena_records::{BatchBuilder, BatchMut, EndTransaction, NO_PRODUCER_EPOCH, TimestampType};
 use milena_types::{LeaderEpoch, Offset};
 
 /// The offsets of one filler. Their number must fit 32 bits, like that of any batch's records.
 pub const MAX_FILLER_OFFSETS: i64 = i32::MAX as i64;
-/// Limit on a promotion's gap. Each whole filler takes a segment.
-const MAX_GAP: i64 = 1024 << 31;
 const NO_COORDINATOR_EPOCH: i32 = -1;
 
 /// Appends batches without records that take up `offsets`. They have no timestamp, so they affect neither lookups by time
