@@ -4,6 +4,7 @@ Arguments: the bootstrap servers, the topic, a group protocol that is ignored, a
 """
 
 import itertools
+import logging
 import os
 import sys
 import threading
@@ -44,6 +45,8 @@ COORDINATOR_ERRORS = {
 
 stopping = threading.Event()
 slowdown = 1
+# By producer.
+unacknowledged: dict[str, set[str]] = {}
 
 
 def report(name: str, event: str) -> None:
@@ -81,8 +84,10 @@ def new_consumer(name: str) -> Consumer:
 
 def send(producer: Producer, name: str, transaction: int, sequence: int) -> None:
     value = f"{name}:{transaction}:{sequence}"
+    unacknowledged.setdefault(name, set()).add(value)
 
     def on_delivery(error: KafkaError | None, message: Message) -> None:
+        unacknowledged[name].discard(value)
         report(name, f"error {error}" if error else f"ack {message.partition()} {message.offset()} {value}")
 
     producer.produce(TOPIC, value.encode(), partition=sequence % PARTITIONS, on_delivery=on_delivery)
@@ -112,8 +117,24 @@ def checked(partitions: list[TopicPartition]) -> list[TopicPartition]:
     return partitions
 
 
+def renumbering_logger(name: str) -> logging.Logger:
+    """If a request overtakes a rejected one, librdkafka resends all unacknowledged records in a new epoch."""
+
+    def note(line: logging.LogRecord) -> bool:
+        if line.getMessage().endswith("in-flight requests: skipped sequence numbers"):
+            for value in unacknowledged[name]:
+                report(name, f"renumber {value}")
+        return True
+
+    logger = logging.Logger(name)
+    logger.addFilter(note)
+    logger.addHandler(logging.StreamHandler())
+    return logger
+
+
 def produce(name: str) -> None:
-    producer = new_producer({"enable.idempotence": True, "compression.type": "zstd"})
+    logs = {"debug": "eos", "logger": renumbering_logger(name)}
+    producer = new_producer({"enable.idempotence": True, "compression.type": "zstd", **logs})
     for sequence in itertools.count():
         send(producer, name, 0, sequence)
         producer.poll(0)

@@ -65,7 +65,7 @@ pub fn expect_none(violations: Vec<Violation>) -> anyhow::Result<()> {
 #[must_use]
 pub fn check(history: &[Entry], records: &Records) -> Vec<Violation> {
     let mut violations = Vec::new();
-    check_order(records, &mut violations);
+    check_order(records, history, &mut violations);
     check_events(history, records, &mut violations);
     check_visibility(history, &mut violations);
     violations
@@ -75,19 +75,28 @@ pub fn check(history: &[Entry], records: &Records) -> Vec<Violation> {
 #[must_use]
 pub fn check_copy(source: &Records, copy: &Records) -> Vec<Violation> {
     let mut violations = Vec::new();
-    check_order(copy, &mut violations);
+    check_order(copy, &[], &mut violations);
     for id in BTreeSet::from_iter(source.values()).symmetric_difference(&copy.values().collect()) {
         violations.push((Anomaly::InexactCopy, format!("{id} is in only one of the topics")));
     }
     violations
 }
 
-fn check_order(records: &Records, violations: &mut Vec<Violation>) {
+fn check_order(records: &Records, history: &[Entry], violations: &mut Vec<Violation>) {
+    let mut renumbered = BTreeMap::<_, usize>::new();
+    for entry in history {
+        if let Event::Renumber(id) = &entry.event {
+            *renumbered.entry(id).or_default() += 1;
+        }
+    }
     let mut seen = BTreeSet::new();
     let mut last_sequences = BTreeMap::new();
     for (position, id) in records {
         if !seen.insert(id) {
-            violations.push((Anomaly::DuplicateWrite, format!("{id} is again at {position}")));
+            match renumbered.get_mut(id) {
+                Some(times @ 1..) => *times -= 1,
+                _ => violations.push((Anomaly::DuplicateWrite, format!("{id} is again at {position}"))),
+            }
         } else if let Some(last) = last_sequences.insert((position.partition, &id.producer), id.sequence)
             && last > id.sequence
         {

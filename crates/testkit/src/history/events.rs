@@ -54,6 +54,8 @@ pub enum Event {
     /// A write to this partition was acknowledged without an offset. librdkafka does so when a batch timed out and a
     /// later one of the same producer succeeded.
     ImplicitAck(usize, RecordId),
+    /// The producer sends an unacknowledged record again in a new epoch, so no broker can tell that it is a duplicate.
+    Renumber(RecordId),
     /// A write failed with this error, which says that it was not written.
     Reject(RecordId, String),
     /// A `read_committed` consumer received a record.
@@ -96,6 +98,7 @@ fn parse_event(text: &str) -> Result<Event> {
         ["ack", partition, "None", value] => Event::ImplicitAck(partition.parse()?, RecordId::parse(value)?),
         ["ack", partition, offset, value] => Event::Ack(position(partition, offset)?, RecordId::parse(value)?),
         ["read", partition, offset, value] => Event::Read(position(partition, offset)?, RecordId::parse(value)?),
+        ["renumber", value] => Event::Renumber(RecordId::parse(value)?),
         ["send", value] => Event::Send(RecordId::parse(value)?),
         ["reject", value, ref words @ ..] => Event::Reject(RecordId::parse(value)?, words.join(" ")),
         ["unknown-commit", number] => Event::UnknownCommit(number.parse()?),

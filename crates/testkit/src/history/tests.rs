@@ -61,6 +61,14 @@ fn a_record_stored_twice_is_a_duplicate() {
 }
 
 #[test]
+fn a_record_may_be_stored_once_more_for_each_time_that_its_producer_renumbered_it() {
+    let with = |more: &[&str]| anomalies(&format!("{HISTORY}\nplain renumber plain:0:1"), &[&LOG[..], more].concat());
+    assert_eq!(with(&["plain:0:1"]), []);
+    assert_eq!(with(&["plain:0:1", "plain:0:1"]), [Anomaly::DuplicateWrite]);
+    assert_eq!(with(&[LOG[0]]), [Anomaly::DuplicateWrite]);
+}
+
+#[test]
 fn swapped_records_are_reordered() {
     assert_eq!(anomalies(HISTORY, &[&LOG[..], &["plain:0:3", "plain:0:2"]].concat()), [Anomaly::ReorderedWrite]);
 }
