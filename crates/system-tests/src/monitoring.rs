@@ -102,7 +102,7 @@ fn slow_mirror_alerts(dir: &Path, rules: &Path) -> Result<()> {
     let series = series.map(|(name, mirror, values)| {
         json!({"series": format!(r#"milena_mirror_{name}{{mirror="{mirror}"}}"#), "values": values})
     });
-    let firing = [("Behind", "behind"), ("SkippedOffsets", "behind"), ("SkippedOffsets", "restarted")]
+    let firing = [("Behind", "behind"), ("Paused", "paused"), ("SkippedOffsets", "behind"), ("SkippedOffsets", "restarted")]
         .map(|(name, mirror)| json!({"labels": format!(r#"{{alertname="MilenaMirror{name}",mirror="{mirror}"}}"#), "value": 1}));
     let query = r#"sum by (alertname, mirror) (ALERTS{alertstate="firing"})"#;
     let check = json!({"expr": query, "eval_time": "80m", "exp_samples": firing});
