@@ -81,15 +81,20 @@ impl<'a> Replies<'a> {
         self.count_reply();
     }
 
-    /// Stops serving and reading frames until `deadline`. Earlier replies are still sent. It is not a reply, and the
-    /// service need not have taken a frame.
-    pub fn mute_until(&mut self, deadline: tokio::time::Instant) {
-        let unmuted = async move {
-            tokio::time::sleep_until(deadline).await;
+    /// Stops serving and reading frames until `done` completes. Earlier replies are still sent. It is not a reply, and
+    /// the service need not have taken a frame.
+    pub fn hold_until(&mut self, done: impl Future<Output = ()> + 'static) {
+        let resumed = async move {
+            done.await;
             Reply::none()
         };
-        self.queue.push(later::future(unmuted), Pipelining::Hold);
+        self.queue.push(later::future(resumed), Pipelining::Hold);
         self.gate.shut();
+    }
+
+    /// [Holds](Self::hold_until) the connection until `deadline`.
+    pub fn mute_until(&mut self, deadline: tokio::time::Instant) {
+        self.hold_until(tokio::time::sleep_until(deadline));
     }
 
     /// Stops `timer` when the latest reply is ready to send.

@@ -62,8 +62,8 @@ struct Job {
 }
 
 impl Job {
-    /// Defers the responses until the job is dropped. Later requests of the connection wait, so that their batches do
-    /// not overtake these.
+    /// Defers the responses until the job is dropped. Later requests of the connection wait as long, so that their
+    /// batches do not overtake these. They do not wait for the commit.
     fn new(
         frames: &[&mut [u8]],
         plan: Plan,
@@ -76,8 +76,10 @@ impl Job {
         let requests = plan.requests.len();
         let responder = Responder::new(Plan::default(), replies.claim(plan.size()), session, state);
         let plan = Arc::new(Mutex::new(plan));
+        let locked = Arc::clone(&plan);
+        replies.hold_until(async move { drop(locked.lock().await) });
         for request in 0..requests {
-            replies.later(Rc::clone(&responder).respond_after_job(request, Arc::clone(&plan)), Pipelining::Hold);
+            replies.later(Rc::clone(&responder).respond_after_job(request, Arc::clone(&plan)), Pipelining::Continue);
         }
         let plan = plan.try_lock_owned().expect("no response is polled before the handler has returned");
         Self { frames, plan, state: Arc::clone(state), catch_up: CatchUp::NotNeeded, _claim }
