@@ -38,6 +38,17 @@ pub trait ObjectStore: fmt::Display + Send + Sync {
     /// Discards the unfinished uploads below `directory` that began before `before_ms`, and returns their number.
     fn abort_uploads<'a>(&'a self, directory: &'a str, before_ms: i64) -> Pending<'a, usize>;
 
+    /// Uploads a short-lived object for which writes wait: in one request, in the default storage class, and with a
+    /// budget that only such objects have.
+    fn put_transient<'a>(&'a self, key: &'a str, pieces: Vec<Bytes>) -> Pending<'a, ()> {
+        self.put(key, Body::Bytes(pieces.concat().into()))
+    }
+
+    /// As [`get`](Self::get), with the budget of [`put_transient`](Self::put_transient).
+    fn get_transient<'a>(&'a self, key: &'a str, range: Range<u64>) -> Pending<'a, Download> {
+        self.get(key, range)
+    }
+
     /// For a probe: uploads a small object with the requests of a large one, without waiting behind other uploads.
     fn put_multipart<'a>(&'a self, key: &'a str, bytes: Bytes) -> Pending<'a, ()> {
         self.put(key, Body::Bytes(bytes))

@@ -24,9 +24,10 @@ const MAX_IDLE_BYTES: usize = 17 << 20;
 
 /// The idle buffers, oldest first.
 #[derive(Clone, Default)]
-pub(crate) struct Buffers(Arc<Mutex<VecDeque<Vec<u8>>>>);
+pub struct Buffers(Arc<Mutex<VecDeque<Vec<u8>>>>);
 
-pub(crate) struct Buffer {
+/// Memory that returns to its pool.
+pub struct Buffer {
     bytes: Vec<u8>,
     len: usize,
     pool: Buffers,
@@ -45,7 +46,7 @@ impl Buffers {
     }
 
     /// A buffer with any content.
-    pub(crate) fn take(&self, len: usize) -> Buffer {
+    pub fn take(&self, len: usize) -> Buffer {
         if len < MIN_POOLED_BYTES {
             return Buffer { bytes: vec![0; len], len, pool: self.clone() };
         }
@@ -71,7 +72,8 @@ impl Buffer {
         }
     }
 
-    pub(crate) fn freeze(self) -> Bytes {
+    /// Shares the content.
+    pub fn freeze(self) -> Bytes {
         Bytes::from_owner(self)
     }
 }

@@ -23,9 +23,9 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use milena_io::objects::{Body, Download, ObjectInfo, ObjectStore, Pending};
-use object_store::PutMode;
 use object_store::list::PaginatedListOptions;
 use object_store::path::Path;
+use object_store::{PutMode, PutOptions};
 use tokio::sync::Semaphore;
 
 use crate::bucket::{Bucket, Provider};
@@ -89,6 +89,13 @@ impl CloudStore {
         self.spawn(|backend| backend.put(path, bytes.into(), PutMode::Create)).await
     }
 
+    async fn download(&self, budget: &Semaphore, key: &str, range: Range<u64>) -> io::Result<Download> {
+        let path = self.path(key)?;
+        let _turn = budget.acquire().await;
+        let buffer = self.buffers.for_download(&range);
+        self.spawn(|backend| backend.get(path, range, buffer)).await
+    }
+
     /// A page of a listing, and the token of the next one.
     async fn page(&self, directory: &str, page_token: Option<String>) -> io::Result<(Vec<ObjectInfo>, Option<String>)> {
         let prefix = Some(format!("{}{directory}", self.bucket.prefix)).filter(|prefix| !prefix.is_empty());
@@ -131,12 +138,22 @@ impl ObjectStore for CloudStore {
     }
 
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Pending<'a, Download> {
+        Box::pin(self.download(&self.budgets.downloads, key, range))
+    }
+
+    fn put_transient<'a>(&'a self, key: &'a str, pieces: Vec<Bytes>) -> Pending<'a, ()> {
         Box::pin(async move {
             let path = self.path(key)?;
-            let _turn = self.budgets.downloads.acquire().await;
-            let buffer = self.buffers.for_download(&range);
-            self.spawn(|backend| backend.get(path, range, buffer)).await
+            let _turn = self.budgets.transient.acquire().await;
+            let put = |backend: Arc<Backend>| async move {
+                backend.api.put_opts(&path, pieces.into_iter().collect(), PutOptions::default()).await.map_err(io_error)
+            };
+            self.spawn(put).await.map(drop)
         })
+    }
+
+    fn get_transient<'a>(&'a self, key: &'a str, range: Range<u64>) -> Pending<'a, Download> {
+        Box::pin(self.download(&self.budgets.transient, key, range))
     }
 
     fn delete<'a>(&'a self, key: &'a str) -> Pending<'a, ()> {

@@ -80,9 +80,13 @@ impl DirectoryStore {
         self.unless_stalled(self.start(budget, work).await?).await?
     }
 
+    fn download<'a>(&'a self, budget: &'a Budget, key: String, range: Range<u64>) -> Pending<'a, Download> {
+        let buffer = self.root.buffers.for_download(&range);
+        Box::pin(self.run(budget, move |root| root.read(&key, range, buffer)))
+    }
+
     /// Hands the body to a thread in pieces, so that a stall is noticed and a dropped upload ends soon.
-    async fn upload(&self, key: String, body: Body, existing: Existing) -> io::Result<()> {
-        let budget = self.budgets.of_upload(&body);
+    async fn upload(&self, budget: &Budget, key: String, body: Body, existing: Existing) -> io::Result<()> {
         let _turn = budget.turns.acquire().await;
         let (sender, mut receiver) = mpsc::channel(1);
         let mut next = move || receiver.blocking_recv();
@@ -123,17 +127,24 @@ impl fmt::Display for DirectoryStore {
 
 impl ObjectStore for DirectoryStore {
     fn put<'a>(&'a self, key: &'a str, body: Body) -> Pending<'a, ()> {
-        Box::pin(self.upload(key.to_owned(), body, Existing::Replace))
+        Box::pin(self.upload(self.budgets.of_upload(&body), key.to_owned(), body, Existing::Replace))
     }
 
     fn create<'a>(&'a self, key: &'a str, bytes: Bytes) -> Pending<'a, ()> {
-        Box::pin(self.upload(key.to_owned(), Body::Bytes(bytes), Existing::Keep))
+        Box::pin(self.upload(&self.budgets.others, key.to_owned(), Body::Bytes(bytes), Existing::Keep))
     }
 
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Pending<'a, Download> {
-        let key = key.to_owned();
-        let buffer = self.root.buffers.for_download(&range);
-        Box::pin(self.run(&self.budgets.downloads, move |root| root.read(&key, range, buffer)))
+        self.download(&self.budgets.downloads, key.to_owned(), range)
+    }
+
+    fn put_transient<'a>(&'a self, key: &'a str, pieces: Vec<Bytes>) -> Pending<'a, ()> {
+        let body = Body::Stream(stream::iter(pieces).map(Ok).boxed());
+        Box::pin(self.upload(&self.budgets.transient, key.to_owned(), body, Existing::Replace))
+    }
+
+    fn get_transient<'a>(&'a self, key: &'a str, range: Range<u64>) -> Pending<'a, Download> {
+        self.download(&self.budgets.transient, key.to_owned(), range)
     }
 
     fn delete<'a>(&'a self, key: &'a str) -> Pending<'a, ()> {

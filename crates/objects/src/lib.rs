@@ -19,6 +19,7 @@ mod workers;
 mod xml;
 
 pub use bucket::{Bucket, Provider};
+pub use buffers::{Buffer, Buffers};
 pub use directory::Directory;
 pub use error::{OpenError, is_unreadable, with_key};
 pub use key::check_prefix;

@@ -103,6 +103,14 @@ impl<S: ListOwned> ObjectStore for LongKeys<S> {
         Box::pin(async move { self.store.get(&self.stored(key).await?, range).await })
     }
 
+    fn put_transient<'a>(&'a self, key: &'a str, pieces: Vec<Bytes>) -> Pending<'a, ()> {
+        Box::pin(async move { self.store.put_transient(&self.stored(key).await?, pieces).await })
+    }
+
+    fn get_transient<'a>(&'a self, key: &'a str, range: Range<u64>) -> Pending<'a, Download> {
+        Box::pin(async move { self.store.get_transient(&self.stored(key).await?, range).await })
+    }
+
     fn delete<'a>(&'a self, key: &'a str) -> Pending<'a, ()> {
         Box::pin(async move { self.store.delete(&self.stored(key).await?).await })
     }

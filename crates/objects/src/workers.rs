@@ -29,12 +29,13 @@ pub(crate) fn part_ranges(size: u64) -> impl Iterator<Item = Range<u64>> {
 pub(crate) struct Budgets<T> {
     pub(crate) downloads: T,
     uploads: T,
+    pub(crate) transient: T,
     pub(crate) others: T,
 }
 
 impl<T> Budgets<T> {
     pub(crate) fn new(budget: fn(usize) -> T) -> Self {
-        Self { downloads: budget(64), uploads: budget(4), others: budget(16) }
+        Self { downloads: budget(64), uploads: budget(4), transient: budget(128), others: budget(16) }
     }
 
     pub(crate) fn of_upload(&self, body: &Body) -> &T {
