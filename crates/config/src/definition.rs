@@ -119,10 +119,10 @@ pub fn broker() -> &'static Catalog {
     &CATALOG
 }
 
-/// Topic keys. Those of schema validation are internal, so that a topic without them is described as in Kafka.
+/// Topic keys. Those that Kafka lacks are internal, so that a topic without them is described as in Kafka.
 pub fn topic() -> &'static Catalog {
     static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
-        Catalog::new("topic", &[include_str!("../data/topic.tsv"), include_str!("../data/topic_schemas.tsv")])
+        Catalog::new("topic", &[include_str!("../data/topic.tsv"), include_str!("../data/topic_milena.tsv")])
     });
     &CATALOG
 }

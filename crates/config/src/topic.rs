@@ -183,6 +183,7 @@ topic_config! {
     message_timestamp_before_max_ms: i64 = "message.timestamp.before.max.ms";
     message_timestamp_type: TimestampType = "message.timestamp.type";
     milena_key_payload_validation: bool = "milena.key.payload.validation";
+    milena_relay_enable: bool = "milena.relay.enable";
     milena_value_payload_validation: bool = "milena.value.payload.validation";
     min_cleanable_dirty_ratio: f64 = "min.cleanable.dirty.ratio";
     min_compaction_lag_ms: i64 = "min.compaction.lag.ms";

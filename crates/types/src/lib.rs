@@ -1,10 +1,11 @@
 //! Offsets, epochs and broker ids as distinct types, so that one cannot be passed for another; the conditions of replicas;
-//! the characters that output must escape.
+//! the routes of replication; the characters that output must escape.
 //!
 //! The wire and disk formats hold plain integers, with -1 for "none". Convert at that boundary, with `from_wire` and
 //! `to_wire` where the value may be absent.
 
 mod condition;
+mod route;
 mod text;
 
 use std::fmt;
@@ -16,6 +17,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use bytemuck::TransparentWrapper;
 
 pub use condition::Condition;
+pub use route::Route;
 pub use text::needs_escape;
 
 macro_rules! newtype {

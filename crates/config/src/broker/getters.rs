@@ -127,6 +127,10 @@ getters! {
     milena_log_min_free_bytes: i64 = "milena.log.min.free.bytes";
     milena_log_scrubber_bytes_per_second: i64 = "milena.log.scrubber.bytes.per.second";
     milena_log_stall_timeout: Duration = "milena.log.stall.timeout.ms";
+    milena_relay_buffer_bytes: i32 = "milena.relay.buffer.bytes";
+    milena_relay_linger: Duration = "milena.relay.linger.ms";
+    milena_relay_min_bytes: i32 = "milena.relay.min.bytes";
+    milena_relay_retention: Duration = "milena.relay.retention.ms";
     milena_remote_backup_interval: Duration = "milena.remote.backup.interval.ms";
     milena_remote_cache_bytes: i64 = "milena.remote.cache.bytes";
     milena_remote_instance_credentials_enable: bool = "milena.remote.instance.credentials.enable";
