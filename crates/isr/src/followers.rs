@@ -149,6 +149,11 @@ impl Followers {
         follower.exclusion.is_some()
     }
 
+    /// Whether this process of a broker is kept out of ISRs.
+    pub fn is_excluded(&self, id: BrokerId, epoch: BrokerEpoch) -> bool {
+        self.0.get(&id).is_some_and(|follower| follower.epoch == Some(epoch) && follower.exclusion.is_some())
+    }
+
     /// Records the response to a Fetch, and whether it has committed records. Returns the flag to set whenever the
     /// follower takes bytes of it.
     pub fn on_response(&mut self, id: BrokerId, is_copying: bool) -> Option<&Arc<AtomicBool>> {

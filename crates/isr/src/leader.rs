@@ -32,6 +32,8 @@ pub struct FollowerFetch {
     pub offset: Offset,
     /// Its log start offset.
     pub log_start: Offset,
+    /// If it asks for the relay, the offset from which records are still kept from it.
+    pub released: Option<Offset>,
 }
 
 /// The ISR that a leader asks the controller for.
@@ -155,10 +157,13 @@ impl Leader {
         let FollowerFetch { id, offset, .. } = fetch;
         assert!(offset <= log.log_end, "follower {id} is ahead of its leader: {offset} > {}", log.log_end);
         let follower = self.followers.iter_mut().find(|follower| follower.id == id).expect("the caller has checked");
-        let previous = follower.last_fetch.replace(LastFetch { fetch, at: now, leader_end: log.log_end });
+        // The relay always holds the end of a busy log, but only for members of the ISR.
+        let released = fetch.released.filter(|_| self.isr.contains(&id));
+        let leader_end = released.map_or(log.log_end, |released| released.min(log.log_end));
+        let previous = follower.last_fetch.replace(LastFetch { fetch, at: now, leader_end });
         // On a busy partition a follower is always behind, but it has caught up with the time of its previous fetch.
         let reached = previous.filter(|previous| offset >= previous.leader_end).map(|previous| previous.at);
-        follower.caught_up_at = follower.caught_up_at.max(if offset == log.log_end { Some(now) } else { reached });
+        follower.caught_up_at = follower.caught_up_at.max(if offset >= leader_end { Some(now) } else { reached });
         let may_join = fetch.is_eligible && !self.isr.contains(&id) && !follower.is_lost;
         follower.is_joining = may_join && follower.is_within_lag(log.log_end, now, max_lag);
         // The previous leader may have committed records that are above this one's high watermark.
@@ -196,6 +201,12 @@ impl Leader {
             self.propose(&self.isr.iter().copied().filter(|id| !lagging.contains(id)).collect::<Vec<_>>());
         }
         shrinks
+    }
+
+    /// Each follower, and whether it is in the ISR and has asked for the relay in its last fetch.
+    pub fn relay_use(&self) -> impl Iterator<Item = (BrokerId, bool)> + Clone {
+        let has_asked = |follower: &Follower| follower.last_fetch.is_some_and(|last| last.fetch.released.is_some());
+        self.followers.iter().map(move |it| (it.id, has_asked(it) && self.is_in_sync(it.id)))
     }
 
     /// The followers that lack records.

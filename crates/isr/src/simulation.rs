@@ -244,7 +244,14 @@ impl Cluster {
         } else {
             let is_eligible = metadata.active[to] && broker_epoch == metadata.epochs[to];
             let (broker_epoch, log_start) = (Some(broker_epoch), Offset(0));
-            let fetch = FollowerFetch { id: id(to), broker_epoch, is_eligible, offset: offset(from), log_start };
+            let fetch = FollowerFetch {
+                id: id(to),
+                broker_epoch,
+                is_eligible,
+                offset: offset(from),
+                log_start,
+                released: None,
+            };
             let log = LogOffsets { high_watermark: offset(broker.high_watermark), log_end: offset(broker.log.len()) };
             leader.on_fetch(fetch, log, self.now, MAX_LAG);
             let records = broker.log[from..].iter().copied().take(self.rng.usize(1..40)).collect();

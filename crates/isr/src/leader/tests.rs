@@ -10,7 +10,14 @@ fn leader(isr: &[i32]) -> Leader {
 
 fn request(id: i32, offset: i64) -> FollowerFetch {
     let (broker_epoch, offset) = (Some(BrokerEpoch(100 + i64::from(id))), Offset(offset));
-    FollowerFetch { id: BrokerId(id), broker_epoch, is_eligible: true, offset, log_start: Offset(id.into()) }
+    FollowerFetch {
+        id: BrokerId(id),
+        broker_epoch,
+        is_eligible: true,
+        offset,
+        log_start: Offset(id.into()),
+        released: None,
+    }
 }
 
 fn fetch(leader: &mut Leader, request: FollowerFetch, [high_watermark, log_end]: [i64; 2], seconds: u64) -> bool {

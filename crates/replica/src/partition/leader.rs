@@ -202,7 +202,8 @@ mod tests {
         let partition = partition_of("t", 1, 0);
         partition.apply_leadership(&led_by(2, EPOCH + 1, &[1, 2, 3])).unwrap();
         let (offset, log_start, _truncating) = (Offset(0), Offset(0), partition.log());
-        let fetch = FollowerFetch { id: BrokerId(3), broker_epoch: None, is_eligible: true, offset, log_start };
+        let fetch =
+            FollowerFetch { id: BrokerId(3), broker_epoch: None, is_eligible: true, offset, log_start, released: None };
         let recorded = partition.record_follower_fetch(fetch, FetchEpochs::default(), Duration::ZERO, Duration::MAX);
         assert_eq!(recorded.err(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }

@@ -117,6 +117,6 @@ pub fn append(partition: &Arc<Partition>, timestamps: &[i64]) -> CommitTicket {
 /// Records a fetch of follower `id`, whose log is `log_start..offset`.
 pub fn follower_fetch(partition: &Partition, id: i32, offset: i64, log_start: i64) -> FetchRecorded {
     let (id, offset, log_start) = (BrokerId(id), Offset(offset), Offset(log_start));
-    let fetch = FollowerFetch { id, broker_epoch: None, is_eligible: true, offset, log_start };
+    let fetch = FollowerFetch { id, broker_epoch: None, is_eligible: true, offset, log_start, released: None };
     partition.record_follower_fetch(fetch, FetchEpochs::default(), Duration::ZERO, Duration::MAX).unwrap()
 }

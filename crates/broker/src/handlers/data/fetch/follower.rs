@@ -64,7 +64,14 @@ pub(super) fn record_progress(fetch: &Fetch, state: &FetchState, config: &Broker
         let Ok(partition) = &slot.partition else { return };
         let stays_out = |well| partition.does_without(id, |isr| can_spare(image.cluster(), partition, isr, id, well));
         let is_eligible = is_eligible && !substitutes.as_deref().is_some_and(stays_out);
-        let fetch = FollowerFetch { id, broker_epoch, is_eligible, offset: slot.offset, log_start: slot.log_start };
+        let fetch = FollowerFetch {
+            id,
+            broker_epoch,
+            is_eligible,
+            offset: slot.offset,
+            log_start: slot.log_start,
+            released: None,
+        };
         let recorded = match is_stale {
             true => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             false => partition.record_follower_fetch(fetch, slot.epochs(), now, max_lag),
