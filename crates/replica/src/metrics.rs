@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use milena_metrics::{Collector, Counter, Distribution, Exposition, Histogram, Labels, Striped, Window};
+use milena_types::Route;
 use parking_lot::Mutex;
 
 /// How long a reader for monitoring waits for locks, because a write to a failing disk can hold one for minutes.
@@ -69,10 +70,13 @@ const TRAFFIC: [(&str, &str, Samples); 9] = [
     ("failedfetchrequests", "Partitions that failed in a request.", Samples::ByTopic),
 ];
 
+pub(crate) const FIRST_ROUTE: usize = TRAFFIC.len();
+const COUNTS: usize = FIRST_ROUTE + Route::ALL.len();
+
 /// The partitions of a topic share these counters, so the counts outlast a reassignment.
-pub(crate) type TopicTraffic = Striped<[Counter; TRAFFIC.len()]>;
-/// Indexed by [`Traffic`].
-pub type TrafficCounts = [u64; TRAFFIC.len()];
+pub(crate) type TopicTraffic = Striped<[Counter; COUNTS]>;
+/// Indexed by [`Traffic`]. The bytes of each [`Route`] follow.
+pub type TrafficCounts = [u64; COUNTS];
 
 /// The counters of all replicas.
 #[derive(Default)]
@@ -143,6 +147,13 @@ impl Collector for ReplicaMetrics {
             }
             if samples != Samples::Total {
                 topics.iter().for_each(|(labels, counts)| family.sample(labels, counts[index]));
+            }
+        }
+        let mut family =
+            out.counter("milena_replication_cross_rack_bytes_total", "Record bytes for followers in other racks.");
+        for (labels, counts) in topics.iter().filter(|(_, counts)| counts[FIRST_ROUTE..].iter().any(|it| *it > 0)) {
+            for (route, bytes) in Route::ALL.iter().zip(&counts[FIRST_ROUTE..]) {
+                family.sample(&labels.with("route", route.name()), bytes);
             }
         }
         for (name, help, counter) in [

@@ -14,6 +14,7 @@ mod loss;
 mod mirror;
 mod offsets;
 mod read;
+mod relay;
 mod remote_check;
 mod resume;
 mod role;
@@ -50,6 +51,7 @@ pub use future::FutureReplica;
 pub use leader::{FetchEpochs, FetchRecorded};
 pub use mirror::{MAX_FILLER_OFFSETS, push_fillers};
 pub use read::{FetchedSlice, Isolation};
+pub use relay::{AppendedRange, FULL_OBJECT_BYTES, PendingObject, RelayQueue, Relayed, StoredRange};
 pub use remote_check::RemoteCheck;
 pub use role::leadership;
 pub use signal::Signal;
@@ -101,6 +103,7 @@ pub struct Partition {
     mirror: mirror::MirrorFlags,
     offsets: offsets::PublishedOffsets,
     tail: uncommitted::UncommittedTail,
+    relay: relay::RelayState,
     held_leadership: remote_check::HeldLeadership,
     durable_log_start: tiering::DurableLogStart,
     /// The log was emptied because it diverged from the leader's in its remote range.
@@ -153,6 +156,7 @@ impl Partition {
             mirror: mirror::MirrorFlags::new(),
             offsets: offsets::PublishedOffsets::new(&mut log, high_watermark),
             tail: uncommitted::UncommittedTail::new(),
+            relay: relay::RelayState::new(settings.has_relay),
             held_leadership: remote_check::HeldLeadership::default(),
             durable_log_start: tiering::DurableLogStart::new(),
             has_diverged_remotely: AtomicBool::new(false),
@@ -268,7 +272,7 @@ impl Partition {
         admit: impl FnOnce(&Log) -> Result<(), AppendError>,
         append: impl FnOnce(&mut Log, LeaderEpoch) -> Result<T, LogError>,
     ) -> Result<(T, CommitTicket), AppendError> {
-        let (appended, ticket, after) = {
+        let (appended, ticket, is_held, after) = {
             let mut log = self.log.lock();
             if self.is_retired() {
                 return Err(LogError::Poisoned { dir: log.dir().to_owned() }.into());
@@ -283,15 +287,16 @@ impl Partition {
             self.check_checkpoints(&log)?;
             directory.check_space(writer, &self.topic.name, bytes)?;
             let appended = append(&mut log, leader_epoch).inspect_err(|error| self.append_failed(&log, error))?;
+            let is_held = self.has_relay() && self.relay_append(&log, bytes, matches!(writer, Writer::Cluster));
             self.offsets.publish_end(&log);
             let ticket = CommitTicket { leader_epoch, end_offset: log.log_end_offset() };
-            (appended, ticket, self.after_append(&mut log))
+            (appended, ticket, is_held, self.after_append(&mut log))
         };
         self.request_flushes(&after);
         self.append_succeeded();
         if after.moved {
             self.waiters.wake();
-        } else {
+        } else if !is_held {
             self.waiters.wake_for(Interest::Append);
         }
         if self.role.high_watermark_limit() < ticket.end_offset {
@@ -347,6 +352,10 @@ impl Partition {
             }
             let before = self.settings.swap(Arc::clone(&settings));
             self.publish_read_only();
+            if before.has_relay != settings.has_relay {
+                self.reset_relay(&log);
+                self.waiters.wake();
+            }
             (before, log.flushed_to() < log.log_end_offset())
         };
         if before.log.tiered && !settings.log.tiered {

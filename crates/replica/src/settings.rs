@@ -15,6 +15,8 @@ pub use mirror::MirrorSettings;
 
 /// Limit on the decompressed size of a batch, unless `max.message.bytes` is larger.
 pub const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
+/// The brokers write these topics with Produce requests. They have no schemas and no relay.
+const OWN_TOPICS: [&str; 2] = ["_schemas", "__remote_log_metadata"];
 
 /// The broker's configuration, which is replaced when a dynamic setting changes.
 pub type LiveConfig = Arc<ArcSwap<BrokerConfig>>;
@@ -38,6 +40,8 @@ pub struct PartitionSettings {
     pub leader_throttled: ThrottledReplicas,
     /// `follower.replication.throttled.replicas`.
     pub follower_throttled: ThrottledReplicas,
+    /// `milena.relay.enable`.
+    pub has_relay: bool,
     /// Set if the topic is frozen, or is or was a mirror.
     pub mirror: Option<Arc<MirrorSettings>>,
 }
@@ -130,6 +134,7 @@ impl PartitionSettings {
             allows_unclean_election: config.unclean_leader_election_enable,
             leader_throttled: config.leader_replication_throttled_replicas,
             follower_throttled: config.follower_replication_throttled_replicas,
+            has_relay: config.milena_relay_enable && !is_internal(topic) && !OWN_TOPICS.contains(&topic),
             mirror: MirrorSettings::of(overrides).map(Arc::new),
         })
     }
@@ -164,8 +169,7 @@ fn record_rules(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> Rec
 
 fn schema_rules(config: &TopicConfig, topic: &str) -> Box<[SchemaRule]> {
     let max_message_bytes = usize::try_from(config.max_message_bytes).unwrap_or(0);
-    // The brokers write these topics with Produce requests, and without schemas.
-    if ["_schemas", "__remote_log_metadata"].contains(&topic) {
+    if OWN_TOPICS.contains(&topic) {
         return Box::default();
     }
     let rule = |is_key: bool, checks_id: bool, checks_payload: bool, strategy: SubjectStrategy| {

@@ -180,6 +180,12 @@ impl Sub for Offset {
 pub struct AtomicOffset(AtomicI64);
 
 impl AtomicOffset {
+    /// Raises it to at least `offset`.
+    #[inline]
+    pub fn fetch_max(&self, offset: Offset, order: Ordering) {
+        self.0.fetch_max(offset.0, order);
+    }
+
     /// Starts at `offset`.
     pub const fn new(offset: Offset) -> Self {
         Self(AtomicI64::new(offset.0))

@@ -10,7 +10,7 @@ use milena_runtime::{Env, Task, ThreadPool};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-use super::{Partition, Uncommitted};
+use super::{Partition, RelayQueue, Uncommitted};
 use crate::metrics::ReplicaMetrics;
 use crate::millis::millis;
 
@@ -32,6 +32,8 @@ pub struct Flusher {
     pub(super) metrics: Arc<ReplicaMetrics>,
     /// Here for the same reason.
     pub uncommitted: Arc<Uncommitted>,
+    /// Likewise.
+    pub relay: RelayQueue,
     /// Partitions with unflushed records that are subject to `flush.ms`.
     watched: Mutex<Vec<Arc<Partition>>>,
     /// Partitions whose flush could not open a file, by topic id and index.
@@ -51,6 +53,7 @@ impl Flusher {
             env: env.clone(),
             metrics: env.metrics().register(Arc::default()),
             uncommitted: Arc::default(),
+            relay: RelayQueue::default(),
             watched: Mutex::default(),
             retries: Mutex::default(),
             resume_points: Mutex::default(),

@@ -181,6 +181,10 @@ impl Partition {
         };
         if moved {
             self.waiters.wake_for(Interest::Commit);
+            if self.is_relaying() {
+                // The followers' consumers would otherwise wait for the next object.
+                self.waiters.wake_for(Interest::Append);
+            }
             self.notify_commit_listeners();
         }
         Some(result)

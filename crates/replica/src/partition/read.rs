@@ -1,6 +1,8 @@
 //! Locates the records for a read. Lookups that may touch the disk run on a view of the log, without its lock. A view
 //! does not have all segments, so a miss falls back to the log.
 
+use std::ops::Range;
+
 use milena_log::{AbortedTxn, Log, LogError, LogView, Slice, TailBudget};
 use milena_types::Offset;
 use parking_lot::MutexGuard;
@@ -63,6 +65,7 @@ impl Partition {
     ///
     /// # Errors
     /// [`LogError::OffsetOutOfRange`] outside of the log.
+    #[inline]
     pub fn read(
         &self,
         offset: Offset,
@@ -70,8 +73,21 @@ impl Partition {
         at_least_one: bool,
         isolation: Isolation,
     ) -> Result<Option<FetchedSlice>, LogError> {
+        self.read_range(offset..self.readable_to(isolation), max_bytes, at_least_one, isolation)
+    }
+
+    /// As [`read`](Self::read), for a part of the visible records.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn read_range(
+        &self,
+        Range { start: offset, end }: Range<Offset>,
+        max_bytes: usize,
+        at_least_one: bool,
+        isolation: Isolation,
+    ) -> Result<Option<FetchedSlice>, LogError> {
         self.check_online()?;
-        let end = self.readable_to(isolation);
         let end = if self.has_damage() { self.end_before_damage(offset, end, isolation)? } else { end };
         let params = ReadParams { offset, max_bytes, end, at_least_one, isolation };
         let mut found = self.find(&params).inspect_err(|error| self.note_error(error))?;

@@ -101,6 +101,7 @@ impl Partition {
             let has_led = self.role.is_leader.swap(transition == Transition::Leader, Ordering::Release);
             self.role.leader_epoch.store(leadership.leader_epoch.0, Ordering::Release);
             self.publish_read_only();
+            self.reset_relay(log);
             self.expire_copied_producers(log);
             if has_led && transition == Transition::Follower {
                 self.on_leadership_ended();

@@ -3,9 +3,10 @@
 use std::sync::atomic::Ordering;
 
 use milena_log::Appended;
+use milena_types::Route;
 
 use super::Partition;
-use crate::metrics::{ReplicaMetrics, Traffic};
+use crate::metrics::{FIRST_ROUTE, ReplicaMetrics, Traffic};
 
 impl Partition {
     /// The counters of all replicas of this broker.
@@ -41,6 +42,17 @@ impl Partition {
         let sent = if is_follower { Traffic::ReplicationBytesOut } else { Traffic::BytesOut };
         counters[sent as usize].add(bytes as u64);
         counters[Traffic::Fetches as usize].add(1);
+    }
+
+    /// Counts the records for a follower in another rack.
+    #[inline]
+    pub fn count_cross_rack(&self, route: Route, bytes: usize) {
+        self.traffic.local()[FIRST_ROUTE + route as usize].add(bytes as u64);
+    }
+
+    /// The sum of those counts in the partition's topic.
+    pub fn cross_rack_bytes(&self, route: Route) -> u64 {
+        self.traffic.iter().map(|counters| counters[FIRST_ROUTE + route as usize].get()).sum()
     }
 
     /// Counts a request that has failed for this partition.

@@ -14,7 +14,7 @@ use super::signal::Signal;
 pub enum Interest {
     /// The high watermark advances, or a flush ends.
     Commit,
-    /// The log end offset advances.
+    /// A follower has something to fetch.
     Append,
 }
 

@@ -126,7 +126,8 @@ fn append_group(
                 part.append_time = batch.accepted.append_time.unwrap_or(-1);
                 part.log_start_offset = partition.log_start_offset().0;
                 let acknowledge = || partition.acknowledge(ticket) == Some(Ok(()));
-                let is_done = is_committed || (!part.awaits_isr && *is_acknowledged.get_or_insert_with(acknowledge));
+                let is_done = is_committed
+                    || (!part.awaits_commit(&partition, ticket) && *is_acknowledged.get_or_insert_with(acknowledge));
                 part.ticket = (!is_done).then_some(ticket);
             }
             for (index, why) in appended.rejected {

@@ -182,6 +182,7 @@ fn check_part<'f>(
         Ok(batch) => {
             part.batch.end = part.batch.start + batch.size();
             part.awaits_isr = acks == -1;
+            part.awaits_leader = acks == 1;
             if !(-1..=1).contains(&acks) {
                 part.fail(ErrorCode::INVALID_REQUIRED_ACKS, None);
             } else if is_internal(&partition.topic.name) {

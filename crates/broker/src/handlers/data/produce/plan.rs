@@ -168,6 +168,8 @@ pub(super) struct ProducePart {
     pub log_start_offset: i64,
     /// Whether the request has acks=all.
     pub awaits_isr: bool,
+    /// Whether it has acks=1.
+    pub awaits_leader: bool,
     /// Set while the batch is appended but may not be acknowledged yet.
     pub ticket: Option<CommitTicket>,
     /// The guard that the log requires to start a transaction in the partition.
@@ -193,10 +195,17 @@ impl ProducePart {
             base_offset: -1,
             log_start_offset: -1,
             awaits_isr: false,
+            awaits_leader: false,
             ticket: None,
             guard: None,
             replaced: false,
         }
+    }
+
+    /// Whether the batch is acknowledged only once it is committed.
+    #[inline]
+    pub(super) fn awaits_commit(&self, partition: &Partition, ticket: CommitTicket) -> bool {
+        self.awaits_isr || (self.awaits_leader && partition.is_delayed_by_relay(ticket))
     }
 
     /// Whether the outcome is final. The part fails if it can no longer be committed, the worker never processed it, or
@@ -206,7 +215,11 @@ impl ProducePart {
             self.fail(ErrorCode::REQUEST_TIMED_OUT, None);
         }
         let Some((partition, ticket)) = self.partition.as_ref().zip(self.ticket) else { return true };
-        let status = if self.awaits_isr { partition.commit_status(ticket) } else { partition.acknowledge(ticket) };
+        let status = if self.awaits_commit(partition, ticket) {
+            partition.commit_status(ticket)
+        } else {
+            partition.acknowledge(ticket)
+        };
         match status {
             None if is_late && partition.write_status(ticket).is_some() => {
                 self.fail(ErrorCode::REQUEST_TIMED_OUT, None)

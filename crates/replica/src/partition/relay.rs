@@ -1,0 +1,193 @@
+//! A leader's side of the relay. Appended records are kept from the followers in other racks until they are in the object
+//! store, and those followers then get pointers to them. Losing this state only sends the records directly.
+
+mod queue;
+mod spans;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use milena_log::{Log, LogError};
+use milena_protocol::extended::fetch_response::RelayPointer;
+use milena_types::{AtomicOffset, BrokerId, Offset, Route};
+use parking_lot::Mutex;
+
+use super::{CommitTicket, Partition};
+pub use queue::{AppendedRange, FULL_OBJECT_BYTES, PendingObject, RelayQueue};
+pub use spans::{Relayed, StoredRange};
+use spans::{Span, Spans};
+
+/// The size of the batch that ends a transaction.
+const MARKER_BYTES: usize = 78;
+
+pub(super) struct RelayState {
+    /// `milena.relay.enable`. It changes under the log's lock.
+    is_enabled: AtomicBool,
+    /// The objects may lack records below this offset.
+    gap_end: AtomicOffset,
+    /// Lock it after the role.
+    spans: Mutex<Spans>,
+}
+
+impl RelayState {
+    pub(super) fn new(is_enabled: bool) -> Self {
+        Self { is_enabled: is_enabled.into(), gap_end: AtomicOffset::new(Offset::ZERO), spans: Mutex::default() }
+    }
+}
+
+impl Partition {
+    /// Whether the topic has the relay.
+    #[inline]
+    pub fn has_relay(&self) -> bool {
+        self.relay.is_enabled.load(Ordering::Relaxed)
+    }
+
+    /// Whether it has the relay, and uploads do not pause.
+    #[inline]
+    pub fn is_relaying(&self) -> bool {
+        self.has_relay() && self.flusher.relay.is_open()
+    }
+
+    /// Forgets what is held, once a new leader epoch or setting is published. The caller wakes the waiters.
+    pub(super) fn reset_relay(&self, log: &Log) {
+        self.relay.is_enabled.store(self.settings().has_relay, Ordering::Relaxed);
+        self.relay.gap_end.store(log.log_end_offset(), Ordering::Relaxed);
+        *self.relay.spans.lock() = Spans::default();
+    }
+
+    /// Adds an append to the open object, before its end is published. Returns whether all followers wait for that object.
+    pub(super) fn relay_append(self: &Arc<Self>, log: &Log, bytes: usize, is_marker: bool) -> bool {
+        let offsets = self.log_end_offset()..log.log_end_offset();
+        let mut state = self.state.lock();
+        let Some(leader) = state.leading().filter(|_| !offsets.is_empty()) else { return false };
+        let queue = &self.flusher.relay;
+        let mut spans = self.relay.spans.lock();
+        let mut objects = queue.objects.lock();
+        let is_restorable = is_copied(log);
+        if !is_restorable || objects.is_empty() {
+            self.note_relay_gap(offsets.end);
+        }
+        let Some(open) = objects.back_mut() else {
+            spans.bypass = Route::UploadFailed;
+            return false;
+        };
+        // The producer's next transaction waits for a marker, and nothing commits under min ISR.
+        let is_urgent = is_marker && spans.last_in(&open.object, offsets.start).is_none_or(|last| !last.is_held);
+        let may_hold = !is_urgent && !self.role.is_under_min_isr() && !queue.is_shutting_down();
+        let followers = leader.relay_use().filter_map(|(id, is_relayed)| (is_relayed && may_hold).then_some(id));
+        let is_held = followers.clone().next().is_some();
+        if !is_held {
+            spans.bypass = if is_urgent { Route::Small } else { Route::CatchUp };
+            if !is_restorable {
+                return false;
+            }
+        }
+        let bytes = bytes.max(MARKER_BYTES);
+        let is_first = open.ranges.is_empty();
+        match spans.last_in(&open.object, offsets.start).filter(|last| last.is_held == is_held) {
+            Some(last) => {
+                let range = &mut open.ranges[last.index];
+                last.offsets.end = offsets.end;
+                range.offsets.end = offsets.end;
+                range.bytes += bytes;
+                range.is_restorable |= is_restorable;
+            }
+            None => {
+                let object = Arc::clone(&open.object);
+                let span = Span { offsets: offsets.clone(), object, index: open.ranges.len(), is_held };
+                spans.push(span, self.high_watermark());
+                open.ranges.push(AppendedRange {
+                    partition: Arc::clone(self),
+                    epoch: self.leader_epoch(),
+                    previous_epoch: log.epoch_for_offset(offsets.start - 1),
+                    offsets,
+                    bytes,
+                    followers: followers.collect(),
+                    is_restorable,
+                });
+            }
+        }
+        open.bytes += bytes;
+        if is_first {
+            open.opened_at = self.flusher.monotonic();
+            queue.changed.notify_one();
+        }
+        if open.bytes >= FULL_OBJECT_BYTES {
+            queue::open_next(&mut objects);
+            queue.changed.notify_one();
+        }
+        is_held && leader.relay_use().all(|(_, is_relayed)| is_relayed)
+    }
+
+    /// The first offset that a relayed follower at `offset` cannot have yet.
+    pub fn released_offset(&self, offset: Offset) -> Offset {
+        self.log_end_offset().min(self.relay.spans.lock().released(offset))
+    }
+
+    /// What a relayed follower gets for `offset`. Its pointers are added to `pointers`.
+    pub fn relayed(&self, follower: BrokerId, offset: Offset, pointers: &mut Vec<RelayPointer>) -> Relayed {
+        // Loaded first, because an append has its span before it is published.
+        let log_end = self.log_end_offset();
+        if offset >= log_end {
+            return Relayed::Held;
+        }
+        if self.flusher.relay.is_shutting_down() {
+            return Relayed::Direct(log_end, Route::CatchUp);
+        }
+        let found = self.relay.spans.lock().lookup(follower, offset, |span, range, position| {
+            pointers.push(RelayPointer {
+                topic_id: self.topic.id,
+                partition: self.index,
+                first_offset: span.offsets.start.0,
+                object: span.object.number,
+                position: position.cast_signed(),
+                length: range.length.cast_signed(),
+                checksum: range.checksum.cast_signed(),
+            });
+        });
+        if let Relayed::Direct(end, route) = found { Relayed::Direct(end.min(log_end), route) } else { found }
+    }
+
+    /// Whether acks=1 waits for the commit, because the relay delays these records. A planned change of the leader would
+    /// otherwise lose a linger's worth of acknowledged ones.
+    #[inline]
+    pub fn is_delayed_by_relay(&self, ticket: CommitTicket) -> bool {
+        self.has_relay()
+            && !self.role.is_under_min_isr()
+            && self.relay.spans.lock().has_delayed(self.high_watermark()..ticket.end_offset)
+    }
+
+    /// Notes that records below `end` are in no object.
+    pub fn note_relay_gap(&self, end: Offset) {
+        self.relay.gap_end.fetch_max(end, Ordering::Relaxed);
+    }
+
+    /// The base offset of a tiered leader's active segment, and whether the objects lack some of its records. `None` if
+    /// it is empty. It waits for the log's lock.
+    pub fn relayed_segment(&self) -> Option<(Offset, bool)> {
+        let log = Some(self.log.lock()).filter(|log| self.is_leader() && is_copied(log))?;
+        let base = log.segment_base_offsets().last().filter(|base| *base < log.log_end_offset())?;
+        Some((base, base < self.relay.gap_end.load(Ordering::Relaxed)))
+    }
+
+    /// Rolls the segment with this base offset, if it is still the active one of a leader.
+    ///
+    /// # Errors
+    /// Those of the log.
+    pub fn roll_segment(self: &Arc<Self>, base: Offset) -> Result<(), LogError> {
+        let mut log = self.log.lock();
+        if self.is_retired() || !self.is_leader() {
+            return Ok(());
+        }
+        self.check_online()?;
+        log.roll_below(base + 1, self.flusher.now_ms()).inspect_err(|error| self.note_error(error))?;
+        drop(log);
+        self.flush_finished_soon();
+        Ok(())
+    }
+}
+
+/// Whether the log's segments are copied to tiered storage.
+fn is_copied(log: &Log) -> bool {
+    log.config().tiering.is_some_and(|tiering| !tiering.copy_disabled)
+}

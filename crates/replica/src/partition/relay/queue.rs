@@ -1,0 +1,136 @@
+//! Collects the appends of all relayed partitions into the broker's next objects. It has offsets, and no records.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use milena_types::{BrokerId, LeaderEpoch, Offset, Route};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::spans::{Object, StoredRange};
+use crate::partition::{Interest, Partition};
+
+/// An object is closed before its linger ends once it has this many bytes of records.
+pub const FULL_OBJECT_BYTES: usize = 4 << 20;
+
+/// Consecutive records that a leader has appended in one epoch.
+#[derive(Clone)]
+pub struct AppendedRange {
+    /// The log that has them.
+    pub partition: Arc<Partition>,
+    /// Their leader epoch.
+    pub epoch: LeaderEpoch,
+    /// That of the record before them.
+    pub previous_epoch: Option<LeaderEpoch>,
+    /// Their offsets.
+    pub offsets: Range<Offset>,
+    /// An upper bound of their size.
+    pub bytes: usize,
+    /// The followers that wait for them.
+    pub followers: Vec<BrokerId>,
+    /// Whether a restore needs them.
+    pub is_restorable: bool,
+}
+
+/// The ranges of one object. Dropping it releases their records.
+pub struct PendingObject {
+    pub(super) object: Arc<Object>,
+    pub(super) ranges: Vec<AppendedRange>,
+    pub(super) bytes: usize,
+    /// The time of the first append, on the monotonic clock.
+    pub opened_at: Duration,
+}
+
+impl PendingObject {
+    fn new(number: i64) -> Self {
+        let object = Arc::new(Object { number, ..Object::default() });
+        Self { object, ranges: Vec::new(), bytes: 0, opened_at: Duration::ZERO }
+    }
+
+    /// Each object has the number after the previous one's.
+    pub fn number(&self) -> i64 {
+        self.object.number
+    }
+
+    /// In the order of their first appends.
+    pub fn ranges(&self) -> &[AppendedRange] {
+        &self.ranges
+    }
+
+    /// Gives the followers the place of each range, or else the records. Only the first call counts. It takes no log's lock.
+    pub fn release(&self, outcome: Result<Vec<StoredRange>, Route>) {
+        if self.object.outcome.set(outcome).is_ok() {
+            let held = self.ranges.iter().filter(|range| !range.followers.is_empty());
+            held.for_each(|range| range.partition.waiters.wake_for(Interest::Append));
+        }
+    }
+}
+
+impl Drop for PendingObject {
+    fn drop(&mut self) {
+        self.release(Err(Route::UploadFailed));
+    }
+}
+
+/// The objects that wait for the uploader. Lock it after a partition's spans.
+#[derive(Default)]
+pub struct RelayQueue {
+    /// The open one is last. Empty while the queue takes no appends.
+    pub(super) objects: Mutex<VecDeque<PendingObject>>,
+    is_open: AtomicBool,
+    is_shutting_down: AtomicBool,
+    /// An object has got its first range, or is full.
+    pub changed: Notify,
+}
+
+impl RelayQueue {
+    /// Takes appends from now on. The queue must be closed.
+    pub fn open(&self, first_number: i64) {
+        self.objects.lock().push_back(PendingObject::new(first_number));
+        self.is_open.store(true, Ordering::Relaxed);
+    }
+
+    /// Takes no more appends, and returns the objects that it has.
+    pub fn close(&self) -> VecDeque<PendingObject> {
+        self.is_open.store(false, Ordering::Relaxed);
+        std::mem::take(&mut self.objects.lock())
+    }
+
+    /// Whether it takes appends.
+    pub fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Relaxed)
+    }
+
+    /// Holds no records from now on, and releases those of `partitions`.
+    pub fn begin_shutdown<'p>(&self, partitions: impl Iterator<Item = &'p Arc<Partition>>) {
+        self.is_shutting_down.store(true, Ordering::Relaxed);
+        partitions.filter(|it| it.has_relay()).for_each(|it| it.waiters.wake_for(Interest::Append));
+    }
+
+    pub(super) fn is_shutting_down(&self) -> bool {
+        self.is_shutting_down.load(Ordering::Relaxed)
+    }
+
+    /// When the oldest object is due, on the monotonic clock.
+    pub fn due(&self, linger: Duration) -> Option<Duration> {
+        let objects = self.objects.lock();
+        let oldest = objects.front().filter(|oldest| !oldest.ranges.is_empty())?;
+        Some(if objects.len() > 1 { Duration::ZERO } else { oldest.opened_at + linger })
+    }
+
+    /// Takes the oldest object, which may be empty.
+    pub fn take(&self) -> Option<PendingObject> {
+        let mut objects = self.objects.lock();
+        if objects.len() == 1 {
+            open_next(&mut objects);
+        }
+        objects.pop_front()
+    }
+}
+
+pub(super) fn open_next(objects: &mut VecDeque<PendingObject>) {
+    objects.extend(objects.back().map(|last| PendingObject::new(last.number() + 1)));
+}
