@@ -109,18 +109,19 @@ impl Publisher {
 
     fn update_fetchers(&self, image: &Image, delta: &Delta, configures_broker: bool) {
         let before = self.metadata.image();
-        let changes_listeners = |id: &BrokerId| {
-            before.cluster().broker(*id).map(|it| &it.listeners) != image.cluster().broker(*id).map(|it| &it.listeners)
+        let has_moved = |id: &BrokerId| {
+            let [old, new] =
+                [before.cluster(), image.cluster()].map(|it| it.broker(*id).map(|it| (&it.listeners, &it.rack)));
+            old != new
         };
-        if configures_broker || delta.brokers.iter().any(changes_listeners) || !delta.features.is_empty() {
+        if configures_broker || delta.brokers.iter().any(has_moved) || !delta.features.is_empty() {
             return self.fetchers.update_all(image);
         }
-        let deleted = delta
-            .topics
-            .deleted
-            .iter()
-            .flat_map(|(id, topic)| (0..).zip(&topic.partitions).map(|(index, _)| (*id, index)));
-        self.fetchers.update(image, deleted.chain(changed_partitions(delta)));
+        // A topic's settings choose its fetcher.
+        let configured = delta.configs.iter().filter(|resource| resource.kind == ConfigResourceType::TOPIC);
+        let topics = delta.topics.deleted.values().chain(configured.filter_map(|it| image.topics().get(&it.name)));
+        let whole = topics.flat_map(|topic| (0..).zip(&topic.partitions).map(|(index, _)| (topic.id, index)));
+        self.fetchers.update(image, whole.chain(changed_partitions(delta)));
     }
 
     fn publish_broker_config(&self, image: &Image) {

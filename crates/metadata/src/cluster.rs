@@ -128,6 +128,12 @@ impl Cluster {
         self.brokers.get(&id).is_some_and(|b| b.is_active())
     }
 
+    /// Whether both brokers have a rack, and these differ.
+    pub fn crosses_racks(&self, one: BrokerId, other: BrokerId) -> bool {
+        let rack = |id| self.broker(id)?.rack.as_deref().filter(|rack| !rack.is_empty());
+        rack(one).is_some_and(|one| rack(other).is_some_and(|other| one != other))
+    }
+
     /// Whether an ISR is safe enough without broker `id`: the rest has `min_isr` members and at least two, and spans two
     /// racks if it would with that broker.
     pub fn can_spare(&self, isr: &[BrokerId], id: BrokerId, min_isr: usize) -> bool {

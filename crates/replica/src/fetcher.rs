@@ -6,6 +6,7 @@ mod followed;
 mod fork;
 mod inbox;
 mod offsets;
+mod relay;
 mod remote;
 mod session;
 mod settings;
@@ -25,11 +26,12 @@ pub use crate::partition::follower::FetchPosition;
 use crate::replicas::Replicas;
 use crate::settings::LiveConfig;
 use crate::storage::Storage;
-use inbox::{Assignment, Inbox};
+use inbox::{Assignment, Inboxes};
+pub use relay::{RelayMode, RelayStore, RelayedRecords};
 pub use remote::{RemoteStateFuture, RemoteTier};
 pub use session::FetchSession;
 use session::PartitionId;
-use task::{Context, Fetcher};
+use task::Context;
 
 /// The fetchers of a broker.
 pub struct Fetchers {
@@ -54,7 +56,7 @@ struct Running {
 
 struct FetcherHandle {
     endpoint: Endpoint,
-    inbox: Arc<Inbox>,
+    inboxes: Arc<Inboxes>,
     partitions: usize,
     /// Dropping it stops the fetcher.
     _task: Task,
@@ -64,6 +66,7 @@ struct FetcherHandle {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Placement {
     fetcher: FetcherId,
+    is_relayed: bool,
     leader_epoch: LeaderEpoch,
     /// Identifies the replica: one that is removed and added again is another.
     sequence: usize,
@@ -93,8 +96,13 @@ impl Fetchers {
         self.context.remote_tier.get_or_init(|| remote_tier);
     }
 
-    /// Applies the broker's settings, the metadata version and the leaders' addresses, and then updates all partitions.
-    /// Call it first, and when one of these changes or a directory fails.
+    /// Lets followers use the relay. Call it before the first update.
+    pub fn set_relay_store(&self, store: Arc<dyn RelayStore>) {
+        self.context.relay_store.get_or_init(|| store);
+    }
+
+    /// Applies the broker's settings, the metadata version and the leaders' addresses and racks, and then updates all
+    /// partitions. Call it first, and when one of these changes or a directory fails.
     pub fn update_all(&self, image: &Image) {
         let mut running = self.running.lock();
         let Some(running) = running.as_mut() else { return };
@@ -139,7 +147,7 @@ impl Fetchers {
     fn place_all(&self, running: &mut Running, image: &Image, ids: impl IntoIterator<Item = PartitionId>) {
         ids.into_iter().for_each(|id| self.place(running, image, id));
         running.fetchers.retain(|_, fetcher| fetcher.partitions > 0);
-        running.fetchers.values().for_each(|fetcher| fetcher.inbox.notify());
+        running.fetchers.values().for_each(|fetcher| fetcher.inboxes.notify());
     }
 
     fn place(&self, running: &mut Running, image: &Image, id: PartitionId) {
@@ -147,7 +155,10 @@ impl Fetchers {
             let spread = usize::from(id.0.as_bytes()[15]) + id.1.unsigned_abs() as usize;
             let fetcher = (leader, spread % running.fetchers_per_leader);
             let (leader_epoch, sequence) = (assignment.leader_epoch, assignment.partition.sequence);
-            (Placement { fetcher, leader_epoch, sequence }, assignment)
+            let is_relayed = assignment.partition.has_relay()
+                && self.context.relay_store.get().is_some()
+                && image.cluster().crosses_racks(self.context.node_id, leader);
+            (Placement { fetcher, is_relayed, leader_epoch, sequence }, assignment)
         });
         if running.placements.get(&id) == wanted.as_ref().map(|(placement, _)| placement) {
             return;
@@ -155,13 +166,13 @@ impl Fetchers {
         if let Some(old) = running.placements.remove(&id) {
             let fetcher = running.fetchers.get_mut(&old.fetcher).expect("a fetcher with partitions is kept");
             fetcher.partitions -= 1;
-            fetcher.inbox.put(id, None);
+            fetcher.inboxes.of(old.is_relayed).put(id, None);
         }
         if let Some((placement, assignment)) = wanted
             && let Some(fetcher) = self.fetcher(running, image, placement.fetcher, id)
         {
             fetcher.partitions += 1;
-            fetcher.inbox.put(id, Some(assignment));
+            fetcher.inboxes.of(placement.is_relayed).put(id, Some(assignment));
             running.placements.insert(id, placement);
         }
     }
@@ -208,15 +219,15 @@ impl Fetchers {
     }
 
     fn start(&self, id: FetcherId, endpoint: Endpoint, alive: mpsc::Sender<()>) -> std::io::Result<FetcherHandle> {
-        let inbox = Arc::new(Inbox::default());
-        let parts = (Arc::clone(&self.context), endpoint.clone(), Arc::clone(&inbox));
+        let inboxes = Arc::new(Inboxes::default());
+        let parts = (Arc::clone(&self.context), endpoint.clone(), Arc::clone(&inboxes));
         let name = format!("fetcher-{}-{}", id.1, id.0);
         let task = self.context.storage.env().spawn_networked(&name, move |shutdown| async move {
-            let (context, endpoint, inbox) = parts;
-            shutdown.unless_requested(Fetcher::new(context, id, endpoint, inbox).run()).await;
+            let (context, endpoint, inboxes) = parts;
+            shutdown.unless_requested(task::run(context, id, endpoint, &inboxes)).await;
             drop(alive);
         })?;
-        Ok(FetcherHandle { endpoint, inbox, partitions: 0, _task: task })
+        Ok(FetcherHandle { endpoint, inboxes, partitions: 0, _task: task })
     }
 }
 

@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use milena_log::{EpochEnd, FetchedBatches, LogError};
-use milena_protocol::ErrorCode;
-use milena_protocol::messages::fetch_response::PartitionData;
+use milena_protocol::extended::fetch_response::PartitionData;
+use milena_protocol::{ErrorCode, Records};
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
@@ -227,6 +228,24 @@ impl FollowedPartitions {
             return self.receive_probe(id, data, now_ms, round);
         }
         self.apply(id, from, data, data.records.map_or(&[], |records| records.bytes()), now_ms, round);
+    }
+
+    /// Applies a partition of a response once for each of its downloaded `pieces`, while they continue the log.
+    pub(super) fn receive_relayed(
+        &mut self,
+        id: PartitionId,
+        data: &PartitionData<'_>,
+        pieces: &[(Offset, Bytes)],
+        now_ms: i64,
+        round: &mut Round,
+    ) {
+        // After an error or a diverging epoch, the records are ignored and the position stays.
+        for (offset, records) in pieces {
+            if self.session.position(id).is_none_or(|from| from.offset != *offset) {
+                break;
+            }
+            self.receive(id, &PartitionData { records: Some(Records::Bytes(records)), ..data.clone() }, now_ms, round);
+        }
     }
 
     /// `records` are those of the response that follow the log's end, which is at `from`.

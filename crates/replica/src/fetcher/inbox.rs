@@ -22,6 +22,20 @@ pub(super) struct Assignment {
 /// The last change of each partition; `None` removes it.
 type Changes = BTreeMap<PartitionId, Option<Assignment>>;
 
+/// Those of a thread's direct fetcher and its relay fetcher.
+#[derive(Default)]
+pub(super) struct Inboxes([Inbox; 2]);
+
+impl Inboxes {
+    pub(super) fn of(&self, is_relay: bool) -> &Inbox {
+        &self.0[usize::from(is_relay)]
+    }
+
+    pub(super) fn notify(&self) {
+        self.0.iter().for_each(Inbox::notify);
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Inbox {
     changes: Mutex<Changes>,
@@ -29,12 +43,12 @@ pub(super) struct Inbox {
 }
 
 impl Inbox {
-    /// Queues a change. Call [`notify`](Self::notify) after the last one.
+    /// Queues a change. Call [`Inboxes::notify`] after the last one.
     pub(super) fn put(&self, id: PartitionId, assignment: Option<Assignment>) {
         self.changes.lock().insert(id, assignment);
     }
 
-    pub(super) fn notify(&self) {
+    fn notify(&self) {
         if self.has_assignment() {
             self.changed.raise();
         }

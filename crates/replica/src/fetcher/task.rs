@@ -1,22 +1,26 @@
 //! One fetcher's loop: it sends a Fetch request, applies the response, and repeats.
 
+use std::cell::Cell;
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicI16, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
 use milena_isr::ReplicationQuota;
 use milena_metadata::{Endpoint, MetadataVersion};
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::FetchRequest;
-use milena_protocol::messages::fetch_request::ReplicaState;
+use milena_protocol::extended::fetch_request::ReplicaState;
+use milena_protocol::extended::{FetchRequest, FetchResponse};
 use milena_rpc::{Peer, Response, RpcError};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::followed::{FollowedPartitions, PartitionError, Round};
-use super::inbox::Inbox;
+use super::inbox::{Inbox, Inboxes};
 use super::offsets::{EARLIEST, LATEST, LeaderOffsets, TieredStart};
+use super::relay::{RelayMode, RelayStore, RelayedRecords};
 use super::remote::{Downloads, RemoteTier, Restart};
 use super::settings::{Failures, FetchSettings, fetch_version};
 use crate::partition::Partition;
@@ -27,8 +31,12 @@ use crate::storage::{Storage, TruncationRequest};
 
 /// How long a new partition waits for the pending response, before the request is abandoned with its connection.
 const ABANDON_AFTER: Duration = Duration::from_millis(10);
+/// The pause after a request without partitions has failed. The leader does not count it as late.
+const POLL_BACKOFF: Duration = Duration::from_millis(100);
 /// From this Fetch version on, a follower sends its broker epoch (KIP-903).
 const REPLICA_STATE_VERSION: i16 = 15;
+/// The epoch of a request without a session.
+const SESSIONLESS: i32 = -1;
 
 type BrokerEpochSource = Box<dyn Fn() -> Option<BrokerEpoch> + Send + Sync>;
 
@@ -39,6 +47,7 @@ pub(super) struct Context {
     pub config: LiveConfig,
     pub node_id: BrokerId,
     pub remote_tier: OnceLock<Arc<dyn RemoteTier>>,
+    pub relay_store: OnceLock<Arc<dyn RelayStore>>,
     broker_epoch: BrokerEpochSource,
     fetch_version: AtomicI16,
     quota: ReplicationQuota,
@@ -58,6 +67,7 @@ impl Context {
             config,
             node_id,
             remote_tier: OnceLock::new(),
+            relay_store: OnceLock::new(),
             broker_epoch,
             fetch_version,
             quota: ReplicationQuota::default(),
@@ -77,33 +87,68 @@ impl Context {
     }
 }
 
-pub(super) struct Fetcher {
+/// Runs the direct fetcher and the relay fetcher of one thread, until it is dropped.
+pub(super) async fn run(context: Arc<Context>, id: (BrokerId, usize), endpoint: Endpoint, inboxes: &Inboxes) {
+    let has_relayed = Cell::new(false);
+    let run =
+        |is_relay| Fetcher::new(Arc::clone(&context), id, endpoint.clone(), inboxes, is_relay, &has_relayed).run();
+    if context.relay_store.get().is_none() {
+        return run(false).await;
+    }
+    let relay = async {
+        inboxes.of(true).assigned().await;
+        run(true).await;
+    };
+    // In this order, the direct fetcher sees each change of `has_relayed` without a wake-up of its own.
+    tokio::join!(biased; relay, run(false));
+}
+
+struct Fetcher<'t> {
     context: Arc<Context>,
     settings: FetchSettings,
     leader: BrokerId,
     endpoint: Endpoint,
     peer: Peer,
-    inbox: Arc<Inbox>,
+    inbox: &'t Inbox,
+    /// Set in a relay fetcher.
+    store: Option<Arc<dyn RelayStore>>,
+    /// Whether the relay fetcher of this thread fetches any partition.
+    has_relayed: &'t Cell<bool>,
     followed: FollowedPartitions,
     downloads: Downloads,
 }
 
-impl Fetcher {
-    pub(super) fn new(
+impl<'t> Fetcher<'t> {
+    fn new(
         context: Arc<Context>,
         (leader, number): (BrokerId, usize),
         endpoint: Endpoint,
-        inbox: Arc<Inbox>,
+        inboxes: &'t Inboxes,
+        is_relay: bool,
+        has_relayed: &'t Cell<bool>,
     ) -> Self {
         let settings = FetchSettings::new(&context.config.load());
         let connector = context.storage.env().broker_connector(settings.socket);
-        let peer = Peer::new(connector, format!("broker-{}-fetcher-{number}", context.node_id), settings.timeout);
+        let kind = if is_relay { "relay" } else { "fetcher" };
+        let peer = Peer::new(connector, format!("broker-{}-{kind}-{number}", context.node_id), settings.timeout);
         let followed = FollowedPartitions::new(context.node_id, leader, settings.max_backoff);
-        Self { context, settings, leader, endpoint, peer, inbox, followed, downloads: Downloads::default() }
+        let store = context.relay_store.get().filter(|_| is_relay).cloned();
+        Self {
+            context,
+            settings,
+            leader,
+            endpoint,
+            peer,
+            inbox: inboxes.of(is_relay),
+            store,
+            has_relayed,
+            followed,
+            downloads: Downloads::default(),
+        }
     }
 
     /// Runs until it is dropped.
-    pub(super) async fn run(mut self) {
+    async fn run(mut self) {
         let (mut round, mut failures, leader) = (Round::default(), Failures::default(), self.leader);
         loop {
             for (id, assignment) in self.inbox.take() {
@@ -114,8 +159,11 @@ impl Fetcher {
             self.followed.resume_due(&mut round.truncations);
             self.truncate(&mut round);
             self.followed.throttle(|| self.context.quota.is_exceeded(self.context.storage.env().monotonic()));
+            if self.store.is_some() {
+                self.has_relayed.set(!self.followed.session.is_empty());
+            }
             if self.followed.session.is_empty() {
-                self.pause(self.followed.next_due()).await;
+                Box::pin(self.idle()).await;
                 continue;
             }
             let fetched = self.fetch(&mut round).await;
@@ -132,6 +180,25 @@ impl Fetcher {
                     self.pause(Some(Instant::now() + backoff)).await;
                 }
             }
+        }
+    }
+
+    /// Waits for a partition to fetch. The leader judges a broker by its direct fetcher, so that one keeps polling while
+    /// the relay fetcher works.
+    async fn idle(&mut self) {
+        let has_relayed = self.has_relayed;
+        if has_relayed.get() {
+            let max_wait = self.max_wait();
+            let sent_at = Instant::now();
+            let request = FetchRequest { session_epoch: SESSIONLESS, ..FetchRequest::default() };
+            // The relay fetcher reports failures. A Kafka leader responds at once.
+            let is_served = self.send(request, RelayMode::Idle, Some(max_wait)).await.is_ok();
+            return self.pause(Some(sent_at + if is_served { max_wait } else { max_wait.min(POLL_BACKOFF) })).await;
+        }
+        tokio::select! {
+            biased;
+            () = self.pause(self.followed.next_due()) => {}
+            () = poll_fn(|_| if has_relayed.get() { Poll::Ready(()) } else { Poll::Pending }) => {}
         }
     }
 
@@ -152,11 +219,24 @@ impl Fetcher {
 
     /// Sends one request and applies its response, except for the truncations.
     async fn fetch(&mut self, round: &mut Round) -> Result<(), RpcError> {
-        let Some(response) = self.send().await? else {
+        // The first request of a session does not wait, so that a series of metadata changes can't stop replication.
+        let max_wait = (!self.followed.session.is_new()).then(|| self.max_wait());
+        let mode = match &self.store {
+            None => RelayMode::Off,
+            Some(store) if store.is_usable(self.leader) => RelayMode::Pointers,
+            Some(_) => RelayMode::Fallback,
+        };
+        let request = self.followed.session.request(self.settings.partition_max_bytes);
+        let Some(response) = self.send(request, mode, max_wait).await? else {
             self.followed.session.restart();
             return Ok(());
         };
-        self.receive(&response, round)?;
+        let decoded = response.decode()?;
+        let relayed = match &self.store {
+            Some(store) if !decoded.pointers.is_empty() => Some(store.download(self.leader, &decoded.pointers).await),
+            _ => None,
+        };
+        self.receive(decoded, relayed, round)?;
         drop(response);
         for (partition, leader_epoch) in round.flushing.drain(..) {
             if let Err(error) = partition.wait_for_flush(leader_epoch).await {
@@ -170,15 +250,22 @@ impl Fetcher {
         }
     }
 
-    /// Returns `None` if the request was abandoned for a new partition. The first request of a session does not wait for
-    /// records and is never abandoned, so that a series of metadata changes can't stop replication.
-    async fn send(&mut self) -> Result<Option<Response<FetchRequest<'static>>>, RpcError> {
-        let (is_first, version) = (self.followed.session.is_new(), self.context.fetch_version.load(Ordering::Relaxed));
+    fn max_wait(&self) -> Duration {
         let until_due = self.followed.next_due().map(|due| due.saturating_duration_since(Instant::now()));
-        let max_wait =
-            if is_first { Duration::ZERO } else { self.settings.max_wait.min(until_due.unwrap_or(Duration::MAX)) };
-        let mut request = self.followed.session.request(self.settings.partition_max_bytes);
-        request.max_wait_ms = i32::try_from(max_wait.as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
+        self.settings.max_wait.min(until_due.unwrap_or(Duration::MAX))
+    }
+
+    /// Returns `None` if the request was abandoned for a new partition. One that does not wait never is.
+    async fn send(
+        &mut self,
+        mut request: FetchRequest<'static>,
+        mode: RelayMode,
+        max_wait: Option<Duration>,
+    ) -> Result<Option<Response<FetchRequest<'static>>>, RpcError> {
+        let version = self.context.fetch_version.load(Ordering::Relaxed);
+        request.relay = mode as i8;
+        request.max_wait_ms =
+            i32::try_from(max_wait.unwrap_or_default().as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
         (request.min_bytes, request.max_bytes) = (self.settings.min_bytes, self.settings.response_max_bytes);
         let replica_id = self.context.node_id.0;
         if version >= REPLICA_STATE_VERSION {
@@ -194,15 +281,20 @@ impl Fetcher {
         let response = tokio::select! {
             biased;
             response = self.peer.call(&self.endpoint.host, self.endpoint.port, &request, version) => Some(response),
-            () = abandoned, if !is_first => None,
+            () = abandoned, if max_wait.is_some() => None,
             never = self.downloads.drive(), if !self.downloads.is_idle() => match never {},
         };
         request.recycle();
         response.transpose()
     }
 
-    fn receive(&mut self, response: &Response<FetchRequest<'static>>, round: &mut Round) -> Result<(), RpcError> {
-        let (response, env) = (response.decode()?, self.context.storage.env());
+    fn receive(
+        &mut self,
+        response: FetchResponse<'_>,
+        relayed: Option<RelayedRecords>,
+        round: &mut Round,
+    ) -> Result<(), RpcError> {
+        let env = self.context.storage.env();
         if response.error_code != ErrorCode::NONE.0 {
             self.peer.note_outcome(false);
             return Err(ErrorCode(response.error_code).into());
@@ -215,7 +307,11 @@ impl Fetcher {
         (round.throttled_bytes, round.has_appended) = (0, false);
         for topic in &response.responses {
             for data in &topic.partitions {
-                self.followed.receive((topic.topic_id, data.partition_index), data, now_ms, round);
+                let id = (topic.topic_id, data.partition_index);
+                match relayed.as_ref().and_then(|relayed| relayed.get(&id)) {
+                    Some(pieces) => self.followed.receive_relayed(id, data, pieces, now_ms, round),
+                    None => self.followed.receive(id, data, now_ms, round),
+                }
             }
         }
         response.recycle();
