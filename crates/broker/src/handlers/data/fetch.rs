@@ -9,6 +9,7 @@
 mod context;
 mod follower;
 mod read;
+mod relay;
 mod remote;
 mod reply;
 mod sessions;
@@ -141,9 +142,9 @@ fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) ->
 /// Decodes a request, and records a follower's progress.
 fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, RequestError> {
     let config = state.metadata.config();
-    let fetch = context::open(call, state, &config)?;
+    let mut fetch = context::open(call, state, &config)?;
     call.session.is_replica.store(fetch.follower.is_some(), Ordering::Relaxed);
-    follower::record_progress(&fetch, state, &config);
+    follower::record_progress(&mut fetch, state, &config);
     Ok(fetch)
 }
 

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use milena_acl::Operation;
 use milena_log::EpochEnd;
-use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use milena_protocol::extended::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use milena_protocol::{ApiKey, ErrorCode, Uuid, reused};
 use milena_remote::read::RemoteReads;
 use parking_lot::{Mutex, MutexGuard};
@@ -19,6 +19,7 @@ use milena_api::request_log::LoggedRequest;
 use milena_api::{Call, Header, RequestError, Session};
 use milena_config::BrokerConfig;
 use milena_config::effect::RACK_AWARE_SELECTOR;
+use milena_replica::fetcher::RelayMode;
 use milena_replica::millis::millis;
 use milena_replica::partition::{Isolation, Partition, TopicIdentity};
 use milena_replica::replicas::HostedTopic;
@@ -62,6 +63,10 @@ pub(super) struct Fetch {
     pub isolation: i8,
     /// The fetching replica; `None` for a consumer.
     pub follower: Option<Follower>,
+    /// How a follower uses the relay.
+    pub relay: RelayMode,
+    /// Whether the follower is in another rack.
+    pub crosses_racks: bool,
     /// It comes from another broker's repair.
     pub is_repair: bool,
     /// Whether a follower may serve it.
@@ -112,6 +117,12 @@ impl Fetch {
             true => partition.consumers_diverging_epoch(last_fetched, offset),
             false => partition.diverging_epoch(last_fetched, offset),
         }
+    }
+
+    /// Whether the relay decides what the follower gets of a partition. One that is not in the ISR catches up directly.
+    #[inline]
+    pub(super) fn is_relayed(&self, slot: &Slot) -> bool {
+        self.relay == RelayMode::Pointers && slot.is_in_sync
     }
 
     pub(super) fn is_consumer(&self) -> bool {
@@ -207,6 +218,8 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState, config: &BrokerConfig) -
         min_bytes: i64::from(request.min_bytes.min(max_bytes)),
         max_bytes: i64::from(max_bytes),
         isolation: request.isolation_level,
+        relay: if replica >= 0 && broker.is_some() { RelayMode::from_wire(request.relay) } else { RelayMode::Off },
+        crosses_racks: false,
         follower: BrokerId::from_wire(replica)
             .zip(broker)
             .map(|(id, broker)| Follower::new(broker, id, BrokerEpoch::from_wire(request.replica_state.replica_epoch))),

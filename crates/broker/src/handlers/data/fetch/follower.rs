@@ -8,6 +8,7 @@ use milena_config::BrokerConfig;
 use milena_isr::FollowerFetch;
 use milena_net::Outgoing;
 use milena_protocol::ErrorCode;
+use milena_replica::fetcher::RelayMode;
 use milena_replica::partition::Partition;
 use milena_types::{BrokerEpoch, BrokerId};
 
@@ -32,7 +33,7 @@ const LARGE_RESPONSE_BYTES: usize = 16 << 10;
 /// The sender of a replica Fetch.
 #[derive(Clone, Copy)]
 pub(super) struct Follower {
-    id: BrokerId,
+    pub id: BrokerId,
     broker_epoch: Option<BrokerEpoch>,
 }
 
@@ -43,11 +44,13 @@ impl Follower {
 }
 
 /// Records the offsets of a request from a follower, which may advance high watermarks and expand ISRs.
-pub(super) fn record_progress(fetch: &Fetch, state: &FetchState, config: &BrokerConfig) {
+pub(super) fn record_progress(fetch: &mut Fetch, state: &FetchState, config: &BrokerConfig) {
     let Some(Follower { id, broker_epoch }) = fetch.follower else { return };
     let image = state.metadata.image(&fetch.client.caller);
     let now = state.clock.monotonic();
     let registered = image.cluster().broker(id);
+    fetch.crosses_racks = registered.is_some_and(|broker| broker.rack.is_some())
+        && image.cluster().crosses_racks(id, state.metadata.node().id);
     let max_lag = config.replica_lag_time_max();
     // A request from before the follower's restart says nothing about its log now.
     let is_stale = registered.zip(broker_epoch).is_some_and(|(broker, epoch)| epoch < broker.epoch);
@@ -58,20 +61,19 @@ pub(super) fn record_progress(fetch: &Fetch, state: &FetchState, config: &Broker
     let substitutes = registered.filter(|_| !is_stale).and_then(|broker| {
         state.failover.lease().on_follower(now);
         let mut followers = state.failover.followers.lock();
-        followers.on_fetch(id, broker.epoch, fetch.max_wait).then(|| followers.well())
+        let is_excluded = match fetch.relay.is_evidence() {
+            true => followers.on_fetch(id, broker.epoch, fetch.max_wait),
+            false => followers.is_excluded(id, broker.epoch),
+        };
+        is_excluded.then(|| followers.well())
     });
     let record = |slot: &mut Slot| {
         let Ok(partition) = &slot.partition else { return };
         let stays_out = |well| partition.does_without(id, |isr| can_spare(image.cluster(), partition, isr, id, well));
         let is_eligible = is_eligible && !substitutes.as_deref().is_some_and(stays_out);
-        let fetch = FollowerFetch {
-            id,
-            broker_epoch,
-            is_eligible,
-            offset: slot.offset,
-            log_start: slot.log_start,
-            released: None,
-        };
+        let released = (fetch.relay == RelayMode::Pointers).then(|| partition.released_offset(slot.offset));
+        let fetch =
+            FollowerFetch { id, broker_epoch, is_eligible, offset: slot.offset, log_start: slot.log_start, released };
         let recorded = match is_stale {
             true => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             false => partition.record_follower_fetch(fetch, slot.epochs(), now, max_lag),
@@ -83,6 +85,7 @@ pub(super) fn record_progress(fetch: &Fetch, state: &FetchState, config: &Broker
             partition.note_resumed_fetch(id, slot.offset, slot.max_bytes);
         }
         let is_in_sync = recorded.is_ok_and(|recorded| recorded.is_in_sync);
+        slot.is_in_sync = is_in_sync;
         slot.is_throttled = is_exceeded && !is_in_sync && is_listed_as_throttled(partition, state);
         slot.follower_error = recorded.err();
         if !is_in_sync {
@@ -110,6 +113,7 @@ fn is_listed_as_throttled(partition: &Partition, state: &FetchState) -> bool {
 /// a delay is the follower's.
 pub(super) fn note_response(
     follower: Follower,
+    relay: RelayMode,
     slots: &mut [Slot],
     reads: &[PartitionRead],
     state: &FetchState,
@@ -119,7 +123,7 @@ pub(super) fn note_response(
     let mut throttled_bytes = 0;
     for (slot, read) in slots.iter_mut().zip(reads) {
         bytes += read.len();
-        let is_empty = read.len() == 0 && read.error == ErrorCode::NONE && !read.is_redirected();
+        let is_empty = !read.has_records() && read.error == ErrorCode::NONE && !read.is_redirected();
         slot.idle_rounds = if is_empty { slot.idle_rounds.saturating_add(1) } else { 0 };
         if read.partition.as_ref().is_some_and(|partition| is_listed_as_throttled(partition, state)) {
             throttled_bytes += read.len() as u64;
@@ -127,6 +131,9 @@ pub(super) fn note_response(
     }
     if throttled_bytes > 0 {
         state.quota.record(throttled_bytes, state.clock.monotonic());
+    }
+    if !relay.is_evidence() {
+        return;
     }
     let is_large = bytes >= LARGE_RESPONSE_BYTES;
     let lacks_committed = |slot: &Slot| slot.partition.as_ref().is_ok_and(|it| slot.offset < it.high_watermark());

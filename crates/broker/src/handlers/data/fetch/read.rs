@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use milena_log::{AbortedTxn, EpochEnd, LogError, Slice};
+use milena_protocol::extended::fetch_response::RelayPointer;
 use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, reused};
-use milena_types::BrokerId;
+use milena_replica::fetcher::RelayMode;
+use milena_types::{BrokerId, Offset, Route};
 
 use super::context::{Fetch, RemoteUse, SessionUse};
+use super::relay;
 use super::sessions::Slot;
-use milena_replica::partition::{FetchedSlice, Partition};
+use milena_replica::partition::{FetchedSlice, Partition, Relayed};
 
 /// The read result of one partition.
 pub(super) struct PartitionRead {
@@ -33,6 +36,8 @@ pub(super) struct PartitionRead {
     pub aborted: Vec<AbortedTxn>,
     /// The partition does not exist. This is known without reading, and does not end the wait.
     pub unknown: bool,
+    /// The route of the records, if the relay has chosen it.
+    pub route: Option<Route>,
 }
 
 impl PartitionRead {
@@ -49,6 +54,7 @@ impl PartitionRead {
             partition: None,
             aborted: Vec::new(),
             unknown,
+            route: None,
         }
     }
 
@@ -71,6 +77,11 @@ impl PartitionRead {
         self.diverging.is_some() || self.preferred_replica.is_some()
     }
 
+    /// Whether it has records, or pointers to them.
+    pub(super) fn has_records(&self) -> bool {
+        self.slice.is_some() || self.route == Some(Route::Store)
+    }
+
     /// Bytes of records.
     pub(super) fn len(&self) -> usize {
         self.slice.as_ref().map_or(0, |slice| slice.len)
@@ -90,6 +101,8 @@ pub(super) enum ReadSource {
 pub(super) struct Read {
     /// One for each slot.
     pub partitions: Reused<PartitionRead>,
+    /// The records that the follower downloads.
+    pub pointers: Vec<RelayPointer>,
     bytes: i64,
     /// A partition has a result other than records that the client must get at once.
     pub ends_wait: bool,
@@ -120,7 +133,11 @@ impl Read {
 
 /// Whether a [`read`] is certain to find nothing that completes the fetch. It costs a few loads for each partition.
 pub(super) fn must_wait(fetch: &Fetch) -> bool {
-    if fetch.min_bytes <= 0 || fetch.max_wait.is_zero() || !fetch.closer_brokers.is_empty() {
+    if fetch.min_bytes <= 0
+        || fetch.max_wait.is_zero()
+        || !fetch.closer_brokers.is_empty()
+        || fetch.relay == RelayMode::Pointers
+    {
         return false;
     }
     let isolation = fetch.isolation();
@@ -160,9 +177,10 @@ pub(super) fn read(fetch: &Fetch, source: ReadSource) -> Read {
 fn read_slots(slots: &[Slot], fetch: &Fetch, source: ReadSource) -> Read {
     let mut read = Read {
         partitions: reused!(PartitionRead),
+        pointers: Vec::new(),
         bytes: 0,
         ends_wait: false,
-        nothing_to_wait_for: true,
+        nothing_to_wait_for: fetch.relay != RelayMode::Idle,
         wants_disk: false,
     };
     read.partitions.reserve(slots.len());
@@ -181,6 +199,9 @@ fn read_slots(slots: &[Slot], fetch: &Fetch, source: ReadSource) -> Read {
         read.partitions.push(PartitionRead::new(ErrorCode::NONE, false));
         let part = read.partitions.last_mut().expect("one was just added");
         read_slot(part, slot, fetch, left, read.bytes == 0);
+        if fetch.is_relayed(slot) {
+            read.ends_wait |= read_relayed(part, slot, fetch, left, read.bytes == 0, &mut read.pointers);
+        }
         read.nothing_to_wait_for &= part.unknown;
         if part.error != ErrorCode::NONE {
             read.ends_wait |= !part.unknown;
@@ -195,7 +216,36 @@ fn read_slots(slots: &[Slot], fetch: &Fetch, source: ReadSource) -> Read {
             left = (left - len).max(0);
         }
     }
+    if !read.pointers.is_empty() {
+        relay::keep_oldest_objects(&mut read.pointers);
+    }
     read
+}
+
+/// Adds the released records of a partition, or pointers to them. Returns whether the follower must get the response now.
+#[inline(never)]
+fn read_relayed(
+    read: &mut PartitionRead,
+    slot: &Slot,
+    fetch: &Fetch,
+    left: i64,
+    at_least_one: bool,
+    pointers: &mut Vec<RelayPointer>,
+) -> bool {
+    let (Ok(partition), Some(follower)) = (&slot.partition, fetch.follower) else { return false };
+    if read.error != ErrorCode::NONE || read.is_redirected() {
+        return false;
+    }
+    match partition.relayed(follower.id, slot.offset, pointers) {
+        Relayed::Held => {}
+        Relayed::Stored => read.route = Some(Route::Store),
+        Relayed::Direct(end, route) => {
+            read.route = Some(route);
+            read_records(read, partition, slot, fetch, end, left, at_least_one)
+                .unwrap_or_else(|error| read.fail(error));
+        }
+    }
+    read.route == Some(Route::Store) || (read.high_watermark > slot.sent_high_watermark && partition.is_relaying())
 }
 
 fn read_slot(read: &mut PartitionRead, slot: &Slot, fetch: &Fetch, left: i64, at_least_one: bool) {
@@ -247,17 +297,30 @@ fn read_partition(
         }
         return read_remote(read, partition, slot, fetch, left, at_least_one);
     }
-    let isolation = fetch.isolation();
-    if slot.offset >= partition.readable_to(isolation) || slot.is_throttled {
+    let end = partition.readable_to(fetch.isolation());
+    if slot.offset >= end || slot.is_throttled || fetch.is_relayed(slot) {
         return Ok(());
     }
+    read_records(read, partition, slot, fetch, end, left, at_least_one)
+}
+
+#[inline(always)]
+fn read_records(
+    read: &mut PartitionRead,
+    partition: &Arc<Partition>,
+    slot: &Slot,
+    fetch: &Fetch,
+    end: Offset,
+    left: i64,
+    at_least_one: bool,
+) -> Result<(), ErrorCode> {
     // Kafka rejects a negative limit only when it starts to read.
     let limit = i64::from(slot.max_bytes).min(left);
     let limit = usize::try_from(limit).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     if limit == 0 && !at_least_one {
         return Ok(());
     }
-    match partition.read(slot.offset, limit, at_least_one, isolation) {
+    match partition.read_range(slot.offset..end, limit, at_least_one, fetch.isolation()) {
         Ok(found) => read.set_records(partition, found),
         // The local segment may just have been deleted.
         Err(LogError::OffsetOutOfRange { .. }) => return read_remote(read, partition, slot, fetch, left, at_least_one),

@@ -13,10 +13,10 @@ use tokio::time::Instant;
 use milena_io::FileExt;
 use milena_log::{AbortedTxn, Slice, TailBudget};
 use milena_net::{FileOwner, FileRange, Outgoing};
-use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use milena_protocol::messages::fetch_response::{
+use milena_protocol::extended::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use milena_protocol::extended::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
-    PartitionData,
+    PartitionData, RelayPointer,
 };
 use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, Gap, Records, Writer, reused};
@@ -25,7 +25,7 @@ use super::context::{FIRST_TOPIC_ID_VERSION, Fetch, SessionUse};
 use super::read::{PartitionRead, Read};
 use super::sessions::{FetchSessions, Slot};
 use super::success::{self, Content};
-use super::{FetchState, follower};
+use super::{FetchState, follower, relay};
 use crate::handlers::data::leader_hints::{LeaderHints, LeaderLookup};
 use milena_api::{Call, RequestError, is_failure, write_response};
 use milena_replica::metrics::Traffic;
@@ -74,10 +74,10 @@ pub(super) fn respond(
     let session_id = session_id(fetch, partitions.len(), &state.sessions);
     let listed = select_slots(partitions.slots(), &read.partitions, incremental);
     let content = Content { fetch, session_id, slots: partitions.slots(), reads: &read.partitions, listed: &listed };
-    let gaps = if success::applies(&content) {
+    let gaps = if success::applies(&content) && read.pointers.is_empty() {
         put_success(&content, &copied, out)?
     } else {
-        put_message(&content, &copied, state, out)?
+        put_message(&content, &copied, &read.pointers, state, out)?
     };
     let large = listed.iter().filter(|&&at| copied.ranges[at].is_none()).map(|&at| &read.partitions[at]);
     let large = large.filter_map(|read| read.slice.as_ref().zip(read.partition.as_ref()));
@@ -88,7 +88,10 @@ pub(super) fn respond(
         }
     }
     if let Some(follower) = fetch.follower {
-        follower::note_response(follower, partitions.slots(), &read.partitions, state, out);
+        follower::note_response(follower, fetch.relay, partitions.slots(), &read.partitions, state, out);
+        if fetch.crosses_racks {
+            relay::count(fetch.relay, partitions.slots(), read);
+        }
     }
     if incremental && read.has_records() {
         partitions.rotate(|at| read.partitions[at].len() > 0);
@@ -114,13 +117,14 @@ fn put_success(content: &Content<'_>, copied: &Copied, out: &mut Outgoing) -> Re
 fn put_message(
     &Content { fetch, session_id, slots, reads, listed }: &Content<'_>,
     copied: &Copied,
+    pointers: &[RelayPointer],
     state: &FetchState,
     out: &mut Outgoing,
 ) -> Result<Reused<Gap>, RequestError> {
     let failed = listed.iter().filter(|&&at| is_failure(reads[at].error));
     failed.flat_map(|&at| &slots[at].partition).for_each(|partition| partition.count_failure(Traffic::FailedFetches));
     let responses = topics(fetch, slots, listed, reads, copied);
-    let mut response = FetchResponse { session_id, responses, ..Default::default() };
+    let mut response = FetchResponse { session_id, responses, pointers: pointers.to_vec(), ..Default::default() };
     if fetch.version >= FIRST_LEADER_VERSION && reads.iter().any(|read| is_misdirected(read.error)) {
         let caller = &fetch.client.caller;
         let leaders = LeaderLookup {
@@ -214,7 +218,7 @@ fn select_slots(slots: &mut [Slot], reads: &[PartitionRead], incremental: bool) 
     let mut listed = reused!(usize);
     for (at, (slot, read)) in slots.iter_mut().zip(reads).enumerate() {
         let moved = slot.sent_high_watermark != read.high_watermark || slot.sent_log_start != read.log_start;
-        let changed = moved || read.len() > 0 || read.error != ErrorCode::NONE || read.is_redirected();
+        let changed = moved || read.has_records() || read.error != ErrorCode::NONE || read.is_redirected();
         if changed || !incremental {
             (slot.sent_high_watermark, slot.sent_log_start) = (read.high_watermark, read.log_start);
             listed.push(at);
@@ -406,7 +410,7 @@ mod tests {
                 let mut direct = Outgoing::new();
                 put_success(&content, &copied, &mut direct).unwrap();
                 let mut generated = Outgoing::new();
-                put_message(&content, &copied, &state, &mut generated).unwrap();
+                put_message(&content, &copied, &[], &state, &mut generated).unwrap();
                 assert_eq!(direct.bytes, generated.bytes, "v{version}");
             }
         }

@@ -49,6 +49,8 @@ pub(crate) struct Slot {
     pub log_start: Offset,
     /// Why a follower's progress was not recorded.
     pub follower_error: Option<ErrorCode>,
+    /// Whether a follower was in the ISR when its progress was recorded.
+    pub is_in_sync: bool,
     /// Whether a follower gets no records in this round.
     pub is_throttled: bool,
     /// How many responses in a row had nothing for a follower in the ISR.
@@ -71,6 +73,7 @@ impl Slot {
             sent_log_start: -1,
             log_start: Offset(-1),
             follower_error: None,
+            is_in_sync: false,
             is_throttled: false,
             idle_rounds: 0,
             forgotten: false,
