@@ -304,6 +304,7 @@ impl Broker {
     pub async fn stop(self) -> Result<StoppedBroker, BrokerError> {
         let Self { server, mut components, .. } = self;
         components.monitor.set_state(BrokerState::PendingControlledShutdown);
+        components.storage.flusher().relay.begin_shutdown(components.replicas.topics().partitions());
         if components.has_active_peer() {
             // The outcome stays, and is checked below.
             _ = components.controlled_shutdown().await;
@@ -353,6 +354,7 @@ impl Components {
         self.tiering = Tiering::open(&self.metadata, &self.storage, &self.replicas, &self.channel, &self.producer_ids)?;
         if let Some(tiering) = &self.tiering {
             self.fetchers.set_remote_tier(tiering.manager.reader().clone());
+            self.fetchers.set_relay_store(tiering.relay.clone());
         }
         self.has_logs = true;
         self.monitor.set_state(BrokerState::Recovery);

@@ -14,6 +14,7 @@ pub mod quota;
 pub mod read;
 pub mod rebuild;
 pub mod rehearsal;
+pub mod relay;
 pub mod report;
 pub mod segment;
 pub mod settings;

@@ -22,6 +22,7 @@ use tokio::sync::{SetOnce, watch};
 use crate::backup_writer::BackupWriter;
 use crate::catalog::Catalog;
 use crate::manager::{Host, RemoteLogManager};
+use crate::relay::Relay;
 use crate::settings::{Settings, SettingsError};
 use client::MetadataTopic;
 use consumer::Consumer;
@@ -31,6 +32,8 @@ use snapshots::Snapshots;
 pub struct Tiering {
     /// The parts that handlers and replica fetchers use.
     pub manager: Arc<RemoteLogManager>,
+    /// Replication through the store.
+    pub relay: Arc<Relay>,
     client: Arc<MetadataTopic>,
     channel: Arc<ControllerChannel>,
     images: watch::Sender<Image>,
@@ -59,6 +62,7 @@ impl Tiering {
         };
         let manager = Arc::new(RemoteLogManager::new(settings, host, catalog)?);
         Ok(Some(Self {
+            relay: Relay::new(metadata, storage, replicas, manager.store()),
             manager,
             client,
             channel: Arc::clone(channel),
@@ -74,6 +78,7 @@ impl Tiering {
         self.tasks.push(self.manager.reader().start()?);
         self.tasks.push(self.start_catalog()?);
         self.tasks.push(self.start_lifecycle()?);
+        self.tasks.extend(self.relay.start()?);
         if let Some(interval) = self.manager.settings().backup_interval {
             self.tasks.push(BackupWriter::start(
                 &self.client.env,
