@@ -6,6 +6,7 @@ mod backlog;
 mod backoff;
 mod download;
 mod object;
+mod rolls;
 mod sweep;
 mod upload;
 
@@ -117,7 +118,7 @@ impl Relay {
         let uploads = self.env.spawn("relay", |shutdown| async move { upload::run(&relay, &shutdown).await })?;
         let relay = Arc::clone(self);
         let upkeep = self.env.spawn("relay-upkeep", |shutdown| async move {
-            shutdown.unless_requested(sweep::run(&relay)).await;
+            shutdown.unless_requested(async { tokio::join!(biased; rolls::run(&relay), sweep::run(&relay)) }).await;
         })?;
         Ok([uploads, upkeep])
     }
