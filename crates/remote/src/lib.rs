@@ -16,6 +16,7 @@ pub mod rebuild;
 pub mod rehearsal;
 pub mod relay;
 pub mod report;
+pub mod retry;
 pub mod segment;
 pub mod settings;
 pub mod tiering;

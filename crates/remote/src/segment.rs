@@ -1,10 +1,12 @@
 //! The description of a remote segment, as `__remote_log_metadata` records it.
 
-use std::fmt;
 use std::sync::Arc;
+use std::{fmt, io};
 
-use milena_log::EpochEntry;
+use milena_io::Rng;
+use milena_log::{EpochEntry, SegmentExport};
 use milena_protocol::Uuid;
+use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
 
 /// A partition of one incarnation of a topic.
@@ -64,4 +66,29 @@ pub struct RemoteSegment {
     pub broker: BrokerId,
     /// The time of the latest state.
     pub event_timestamp_ms: i64,
+}
+
+impl RemoteSegment {
+    /// An unfinished copy of a local segment, with a new id.
+    pub(crate) fn new_copy(
+        partition: TopicIdPartition,
+        export: &SegmentExport,
+        broker: BrokerId,
+        env: &Env,
+    ) -> io::Result<Self> {
+        Ok(Self {
+            partition,
+            id: Uuid::random(|bytes| env.rng().fill(bytes)),
+            start_offset: export.base_offset,
+            last_offset: export.end_offset - 1,
+            max_timestamp_ms: export.max_timestamp_ms,
+            size: export.size.try_into().map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?,
+            epochs: export.epochs.clone(),
+            txn_index_empty: export.txn_index.as_ref().is_none_or(Vec::is_empty),
+            custom_metadata: None,
+            state: SegmentState::CopyStarted,
+            broker,
+            event_timestamp_ms: env.now_ms(),
+        })
+    }
 }

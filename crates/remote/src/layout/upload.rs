@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use milena_io::objects::Body;
 use milena_io::{File, background};
-use milena_log::ExportCheck;
+use milena_log::{ExportCheck, SegmentExport};
 use milena_records::layout::{ATTRIBUTES_AT, CODEC_MASK, MAGIC, MAGIC_AT};
 use parking_lot::Mutex;
 
@@ -22,6 +22,7 @@ use crate::segment::RemoteSegment;
 const MAX_WRITTEN_CHUNKS: u32 = 1 << 16;
 
 /// The files of a rolled segment. See [`IndexKind`].
+#[derive(Clone)]
 pub struct SegmentData {
     /// The log. Only the size that the segment's metadata states is uploaded.
     pub log: Arc<dyn File>,
@@ -37,6 +38,20 @@ pub struct SegmentData {
     pub txn_index: Option<Bytes>,
     /// Verifies the log after its upload. The copy then outlives all replicas, so it must not have later damage.
     pub check: Option<Arc<ExportCheck>>,
+}
+
+impl From<SegmentExport> for SegmentData {
+    fn from(export: SegmentExport) -> Self {
+        Self {
+            log: export.file,
+            offset_index: export.offset_index.into(),
+            time_index: export.time_index.into(),
+            producer_snapshot: export.producer_snapshot.into(),
+            leader_epochs: export.epoch_checkpoint.into(),
+            txn_index: export.txn_index.map(Into::into),
+            check: Some(export.check.into()),
+        }
+    }
 }
 
 impl SegmentData {

@@ -14,6 +14,7 @@ use milena_protocol::Uuid;
 use milena_remote::backup::{Backup, Backups, TopicBackup};
 use milena_remote::layout::{Layout, SegmentStore, is_lasting};
 use milena_remote::ownership::{Claim, Ownership};
+use milena_remote::retry::retry;
 use milena_remote::settings::Settings;
 use milena_runtime::Env;
 
@@ -204,23 +205,6 @@ impl Bucket {
             *highest = key.partition.partition.max(*highest);
         }
         Ok(topics)
-    }
-}
-
-/// Repeats a request for `patience` while the store is busy or down. Its argument is true in the last attempt.
-pub(crate) async fn retry<T>(patience: Duration, request: impl AsyncFn(bool) -> io::Result<T>) -> io::Result<T> {
-    use io::ErrorKind::{NotConnected, Other, ResourceBusy, TimedOut};
-    let mut waited = Duration::ZERO;
-    let mut first_failure = None::<Instant>;
-    loop {
-        let is_last = waited >= patience;
-        match request(is_last).await {
-            Err(error) if !is_last && matches!(error.kind(), NotConnected | Other | ResourceBusy | TimedOut) => {}
-            result => return result,
-        }
-        let since = first_failure.get_or_insert_with(Instant::now);
-        tokio::time::sleep((waited / 4).max(POLL_INTERVAL)).await;
-        waited = since.elapsed();
     }
 }
 

@@ -14,8 +14,9 @@ use milena_client::{Admin, CommittedOffset, Error, TopicPartition};
 use milena_protocol::ErrorCode;
 use milena_remote::backup::GroupKind;
 use milena_remote::ownership::Claim;
+use milena_remote::retry::retry;
 
-use super::bucket::{Bucket, retry};
+use super::bucket::Bucket;
 use super::plan::{Action, Plan, TopicPlan};
 use super::settings::alter;
 use super::target::{POLL_INTERVAL, Target};

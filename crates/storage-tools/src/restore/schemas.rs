@@ -10,9 +10,10 @@ use milena_metadata::SCHEMAS_TOPIC;
 use milena_protocol::Uuid;
 use milena_remote::backup::{Backup, SchemaRecord};
 use milena_remote::layout::is_lasting;
+use milena_remote::retry::retry;
 use serde_json::Value;
 
-use super::bucket::{Bucket, retry};
+use super::bucket::Bucket;
 use super::target::{POLL_INTERVAL, Target};
 
 /// The part of a backup, for the marker that it was restored.

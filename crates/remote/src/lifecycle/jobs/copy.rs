@@ -1,15 +1,11 @@
 //! Copies rolled segments to the store.
 
-use std::io;
 use std::time::Duration;
 
-use milena_io::Rng;
 use milena_log::{LocalSegment, SegmentExport};
-use milena_protocol::Uuid;
 use tokio::time::{Instant, sleep};
 
 use super::{Context, JobError, Result, SUPERSEDED};
-use crate::layout::SegmentData;
 use crate::lifecycle::survey::Candidate;
 use crate::metrics::{Activity, Meter};
 use crate::segment::{RemoteSegment, SegmentState};
@@ -97,20 +93,7 @@ impl Context<'_> {
 
     /// Records a new copy, or resumes this broker's unfinished copy of the same bytes. A retry thus writes no record.
     async fn start_copy(&self, export: &SegmentExport) -> Result<RemoteSegment> {
-        let segment = RemoteSegment {
-            partition: self.id.clone(),
-            id: Uuid::random(|bytes| self.env().rng().fill(bytes)),
-            start_offset: export.base_offset,
-            last_offset: export.end_offset - 1,
-            max_timestamp_ms: export.max_timestamp_ms,
-            size: export.size.try_into().map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?,
-            epochs: export.epochs.clone(),
-            txn_index_empty: export.txn_index.as_ref().is_none_or(Vec::is_empty),
-            custom_metadata: None,
-            state: SegmentState::CopyStarted,
-            broker: self.resources.broker,
-            event_timestamp_ms: self.env().now_ms(),
-        };
+        let segment = RemoteSegment::new_copy(self.id.clone(), export, self.resources.broker, self.env())?;
         for known in
             self.segments()?.iter_from(segment.last_offset).take_while(|it| it.start_offset <= export.base_offset)
         {
@@ -125,16 +108,7 @@ impl Context<'_> {
     }
 
     async fn finish_copy(&self, mut segment: RemoteSegment, export: SegmentExport) -> Result {
-        let data = SegmentData {
-            log: export.file,
-            offset_index: export.offset_index.into(),
-            time_index: export.time_index.into(),
-            producer_snapshot: export.producer_snapshot.into(),
-            leader_epochs: export.epoch_checkpoint.into(),
-            txn_index: export.txn_index.map(Into::into),
-            check: Some(export.check.into()),
-        };
-        segment.custom_metadata = self.parts.store.upload(&segment, data).await?;
+        segment.custom_metadata = self.parts.store.upload(&segment, export.into()).await?;
         let size = segment.custom_metadata.as_deref().map_or(0, <[u8]>::len);
         if size > self.parts.config.load().remote_log_metadata_custom_metadata_max_bytes() as usize {
             return Err(JobError::CustomMetadataTooLarge(size));
