@@ -16,7 +16,7 @@
 
 mod aborted;
 mod batches;
-mod buffer;
+pub(crate) mod buffer;
 mod cache;
 mod error;
 mod fetch;

@@ -8,6 +8,7 @@ mod download;
 mod object;
 mod rolls;
 mod sweep;
+pub mod tail;
 mod upload;
 
 use std::collections::BTreeMap;

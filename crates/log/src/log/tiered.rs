@@ -1,5 +1,6 @@
 //! The log's side of tiered storage (KIP-405): how much of it is copied, and whether its own history can be trusted.
 
+mod build;
 mod export;
 mod restart;
 
@@ -7,6 +8,7 @@ use milena_io::OpenMode;
 use milena_records::EndTransaction;
 use milena_types::{LeaderEpoch, Offset};
 
+pub use build::SegmentBuilder;
 pub use export::{ExportCheck, SegmentExport, export_segment, repair_snapshot};
 pub use restart::{ProducerReplay, RemoteState};
 

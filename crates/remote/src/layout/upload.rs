@@ -49,7 +49,7 @@ impl From<SegmentExport> for SegmentData {
             producer_snapshot: export.producer_snapshot.into(),
             leader_epochs: export.epoch_checkpoint.into(),
             txn_index: export.txn_index.map(Into::into),
-            check: Some(export.check.into()),
+            check: export.check.map(Arc::new),
         }
     }
 }

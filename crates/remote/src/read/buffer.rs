@@ -11,7 +11,7 @@ use milena_io::File;
 
 /// Pieces that are read as one sequence of bytes.
 #[derive(Debug, Default)]
-pub(super) struct Buffer(pub Vec<Bytes>);
+pub(crate) struct Buffer(pub Vec<Bytes>);
 
 impl Buffer {
     pub(super) fn len(&self) -> usize {
@@ -58,7 +58,7 @@ impl Buffer {
     }
 
     /// A read-only file, whose size is included in `total` for as long as it lives.
-    pub(super) fn into_file(self, total: &Arc<AtomicUsize>) -> Arc<dyn File> {
+    pub(crate) fn into_file(self, total: &Arc<AtomicUsize>) -> Arc<dyn File> {
         total.fetch_add(self.len(), Ordering::Relaxed);
         Arc::new(BufferFile { buffer: self, total: Arc::clone(total) })
     }

@@ -47,8 +47,8 @@ pub struct SegmentExport {
     pub producer_snapshot: Vec<u8>,
     /// The leader epochs from the log start offset to `end_offset`.
     pub epoch_checkpoint: Vec<u8>,
-    /// Run it after the upload of `file`.
-    pub check: ExportCheck,
+    /// Run it after the upload of `file`, unless that is in memory.
+    pub check: Option<ExportCheck>,
 }
 
 /// Finds damage that an exported file has suffered since the export, and that its upload may therefore have.
@@ -187,7 +187,7 @@ impl SegmentView {
             end_offset,
             max_timestamp_ms: timestamp_or_modified(&self.files, &self.segment, indexes.newest.timestamp)?,
             epochs,
-            check: ExportCheck { view: self.clone(), file: Arc::clone(&file) },
+            check: Some(ExportCheck { view: self.clone(), file: Arc::clone(&file) }),
             file,
             size: indexes.size,
             offset_index: indexes.offsets,

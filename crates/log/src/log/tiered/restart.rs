@@ -16,9 +16,9 @@ use crate::text::{bad, replace_file};
 /// What a log needs in order to continue after a remote segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemoteState {
-    next_offset: Offset,
-    epochs: EpochCache,
-    producers: Vec<ProducerState>,
+    pub(super) next_offset: Offset,
+    pub(super) epochs: EpochCache,
+    pub(super) producers: Vec<ProducerState>,
 }
 
 impl RemoteState {

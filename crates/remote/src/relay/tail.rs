@@ -1,0 +1,145 @@
+//! The records after a partition's last remote segment, which a restore takes from the relay's objects.
+
+mod chain;
+mod export;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use milena_io::objects::ObjectInfo;
+use milena_log::RemoteState;
+use milena_metadata::PartitionId;
+use milena_protocol::Uuid;
+use milena_types::{LeaderEpoch, Offset};
+
+use super::object::{self, Entry};
+use crate::layout::{SegmentStore, is_lasting};
+use crate::rehearsal;
+use crate::retry::retry;
+pub use export::Exported;
+
+/// The indexes that are read at a time.
+const CONCURRENCY: usize = 64;
+/// Enough for the index of 500 partitions.
+const FIRST_READ_BYTES: u64 = 32 << 10;
+/// The size at which a tail is cut into segments.
+const SEGMENT_BYTES: u32 = 64 << 20;
+
+/// A range, and the object that has it.
+#[derive(Default)]
+struct Located {
+    entry: Entry,
+    key: Arc<str>,
+    uploaded_ms: i64,
+}
+
+/// The records that continue one partition. It is empty until [`find`] has run.
+#[derive(Default)]
+pub struct Tail {
+    start: Offset,
+    /// That of the newest segment. No earlier leader continues the log.
+    last_epoch: Option<LeaderEpoch>,
+    /// The state at `start`, unless the log begins there.
+    state: Option<RemoteState>,
+    ranges: Vec<Located>,
+    /// Where the records end that a gap cuts off.
+    pub unreachable_end: Option<Offset>,
+}
+
+impl Tail {
+    /// The tail of a log that starts at `log_start`, and whose newest segment ends in `state`.
+    pub fn after(log_start: Offset, state: Option<RemoteState>) -> Self {
+        let last_epoch = state.as_ref().and_then(|state| Some(state.epochs().last()?.epoch));
+        let state = state.filter(|state| state.next_offset() > log_start);
+        Self { start: state.as_ref().map_or(log_start, RemoteState::next_offset), last_epoch, state, ..Self::default() }
+    }
+
+    /// Its offsets.
+    pub fn offsets(&self) -> std::ops::Range<Offset> {
+        self.start..self.ranges.last().map_or(self.start, |last| last.entry.offsets.end)
+    }
+
+    /// The leader epoch of its last record.
+    pub fn epoch(&self) -> Option<LeaderEpoch> {
+        self.ranges.last().map(|last| last.entry.epoch)
+    }
+
+    /// About the size of each of its segments, and the time of that one's last upload.
+    pub fn segments(&self) -> Vec<(u32, i64)> {
+        let mut segments = Vec::<(u32, i64)>::new();
+        for range in &self.ranges {
+            let (size, _) = segments.pop_if(|(size, _)| *size < SEGMENT_BYTES).unwrap_or_default();
+            segments.push((size.saturating_add(range.entry.length), range.uploaded_ms));
+        }
+        segments
+    }
+
+    fn choose(&mut self) {
+        let newest = |ranges: &[Located]| ranges.iter().map(|it| (it.entry.epoch, it.entry.offsets.end)).max();
+        let seen = newest(&self.ranges);
+        let last_epoch = self.last_epoch.filter(|_| self.state.is_some());
+        self.ranges = chain::follow(self.start, last_epoch, std::mem::take(&mut self.ranges));
+        self.unreachable_end = seen.filter(|_| seen > newest(&self.ranges)).map(|(_, end)| end);
+    }
+}
+
+/// The objects of the cluster with this [incarnation](crate::ownership::incarnation).
+///
+/// # Errors
+/// The store's, once they have lasted for `patience`.
+pub async fn list(store: &SegmentStore, cluster: Uuid, patience: Duration) -> io::Result<Vec<ObjectInfo>> {
+    retry(patience, async |_| store.objects().list(&super::directory(store, cluster)).try_collect().await).await
+}
+
+/// Fills the tails from the indexes of `objects`, and calls `progress` for each. Returns the faults of the unreadable ones.
+///
+/// # Errors
+/// The store's, once they have lasted for `patience`.
+pub async fn find(
+    store: &SegmentStore,
+    objects: Vec<ObjectInfo>,
+    tails: Vec<(PartitionId, &mut Tail)>,
+    patience: Duration,
+    mut progress: impl FnMut(),
+) -> io::Result<Vec<io::Error>> {
+    let mut tails = BTreeMap::from_iter(
+        tails.into_iter().map(|((topic, index), tail)| ((rehearsal::original(topic), index), tail)),
+    );
+    let read =
+        async |object: ObjectInfo| (retry(patience, async |_| read_index(store, &object.key).await).await, object);
+    let mut indexes = stream::iter(objects).map(read).buffer_unordered(CONCURRENCY);
+    let mut faults = Vec::new();
+    while let Some((index, object)) = indexes.next().await {
+        progress();
+        let key = Arc::from(object.key);
+        let index = index.or_else(|error| match error.kind() {
+            // It has expired since the listing.
+            io::ErrorKind::NotFound => Ok(Vec::new()),
+            _ if is_lasting(&error) => {
+                faults.push(milena_objects::with_key(error, &key));
+                Ok(Vec::new())
+            }
+            _ => Err(error),
+        });
+        for entry in index? {
+            let Some(tail) = tails.get_mut(&entry.partition) else { continue };
+            if entry.offsets.end > tail.start && Some(entry.epoch) >= tail.last_epoch {
+                tail.ranges.push(Located { entry, key: Arc::clone(&key), uploaded_ms: object.modified_ms });
+            }
+        }
+    }
+    tails.into_values().for_each(Tail::choose);
+    Ok(faults)
+}
+
+async fn read_index(store: &SegmentStore, key: &str) -> io::Result<Vec<Entry>> {
+    let mut start = store.objects().get(key, 0..FIRST_READ_BYTES).await?.bytes;
+    let end = object::index_end(key, &start)?;
+    if end > start.len() {
+        start = store.objects().get(key, 0..end as u64).await?.bytes;
+    }
+    object::decode(key, &start)
+}

@@ -1,0 +1,107 @@
+//! Chooses the ranges that continue a log. Objects also have records that never committed, so the ranges form a tree, whose
+//! branches are leader epochs. The result is always a prefix of a log that some leader had.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use milena_types::{LeaderEpoch, Offset};
+
+use super::Located;
+
+/// The consecutive ranges of one leader epoch that can be reached from the start.
+#[derive(Default)]
+struct Branch {
+    offsets: Range<Offset>,
+    parent: Option<LeaderEpoch>,
+    ranges: Vec<Located>,
+}
+
+/// The ranges of the latest leader's log from `start` up to the first gap, with their offsets cut to what it had.
+/// `last_epoch` is that of the record before `start`, unless the log begins there.
+pub(super) fn follow(start: Offset, last_epoch: Option<LeaderEpoch>, mut ranges: Vec<Located>) -> Vec<Located> {
+    ranges.sort_by_key(|range| (range.entry.epoch, range.entry.offsets.start));
+    let root = || Branch { offsets: start..start, ..Branch::default() };
+    let mut branches = BTreeMap::from_iter(last_epoch.map(|epoch| (epoch, root())));
+    for mut range in ranges {
+        let entry = &mut range.entry;
+        let first = entry.offsets.start;
+        let has_previous = |epoch: &LeaderEpoch| {
+            let Some(Branch { offsets, .. }) = branches.get(epoch).filter(|_| *epoch < entry.epoch) else {
+                return false;
+            };
+            offsets.contains(&first.saturating_add(-1)) || (Some(*epoch) == last_epoch && first == start)
+        };
+        if let parent @ Some(_) = entry.previous_epoch.filter(has_previous) {
+            branches.entry(entry.epoch).or_insert(Branch { offsets: first..first, parent, ranges: Vec::new() });
+        } else if last_epoch.is_none() && entry.offsets.contains(&start) {
+            branches.entry(entry.epoch).or_insert_with(root);
+        }
+        if let Some(branch) = branches.get_mut(&entry.epoch).filter(|it| entry.offsets.contains(&it.offsets.end)) {
+            entry.offsets.start = std::mem::replace(&mut branch.offsets.end, entry.offsets.end);
+            branch.ranges.push(range);
+        }
+    }
+    let mut chain = Vec::new();
+    let mut end = Offset::MAX;
+    let mut next = branches.pop_last().map(|(_, latest)| latest);
+    while let Some(branch) = next {
+        for mut range in branch.ranges.into_iter().rev().filter(|range| range.entry.offsets.start < end) {
+            range.entry.offsets.end = range.entry.offsets.end.min(end);
+            chain.push(range);
+        }
+        end = branch.offsets.start;
+        next = branch.parent.and_then(|parent| branches.remove(&parent));
+    }
+    chain.reverse();
+    chain
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::relay::object::Entry;
+
+    /// A range is `PREVIOUS_EPOCH>EPOCH:START-END`.
+    fn parse(text: &str) -> Located {
+        let numbers = Vec::from_iter(text.split(['>', ':', '-']).map(|it| it.parse().unwrap_or(-1)));
+        let entry = Entry {
+            previous_epoch: LeaderEpoch::from_wire(numbers[0]),
+            epoch: LeaderEpoch(numbers[1]),
+            offsets: Offset(numbers[2].into())..Offset(numbers[3].into()),
+            ..Entry::default()
+        };
+        Located { entry, ..Located::default() }
+    }
+
+    #[test]
+    fn the_tail_follows_the_latest_leader_up_to_the_first_gap() {
+        for (case, last_epoch, ranges, expected) in [
+            ("no objects", 1, "", ""),
+            ("in any order", 1, "1>1:20-30 1>1:10-20", "1:10-20 1:20-30"),
+            ("across the segment's end", 1, "0>1:5-15", "1:10-15"),
+            ("a lost upload", 1, "1>1:10-20 1>1:21-30", "1:10-20"),
+            ("a gap at the start", 1, "1>1:11-20", ""),
+            ("a repeated range", 1, "1>1:10-20 1>1:10-20 1>1:15-25", "1:10-20 1:20-25"),
+            ("a new leader at the start", 1, "1>1:10-20 1>2:10-12", "2:10-12"),
+            ("uncommitted records", 1, "1>1:10-20 1>1:20-90 1>2:15-30", "1:10-15 2:15-30"),
+            ("a whole uncommitted range", 1, "1>1:10-20 1>1:20-90 1>2:20-30", "1:10-20 2:20-30"),
+            ("a leader whose records all were lost", 1, "1>1:10-30 1>2:20-50 1>3:25-26", "1:10-25 3:25-26"),
+            ("three leaders", 1, "1>1:10-30 1>2:20-50 2>3:25-26", "1:10-20 2:20-25 3:25-26"),
+            ("after an unknown epoch", 1, "1>1:10-20 2>3:20-30", "1:10-20"),
+            ("without a new leader's first range", 1, "1>1:10-20 2>2:20-30", "1:10-20"),
+            ("without the old leader's last range", 1, "1>1:10-20 1>2:21-30", "1:10-20"),
+            ("after an epoch that has no record there", 1, "1>1:10-20 1>2:20-30 2>3:20-25", "1:10-20 2:20-30"),
+            ("a fork inside the segment", 1, "1>2:9-20", ""),
+            ("a deposed leader", 2, "1>1:5-20 1>1:10-20 2>1:10-20", ""),
+            ("a log without history", 1, "?>2:10-20", ""),
+            ("no segment", -1, "?>0:10-20 0>1:20-30", "0:10-20 1:20-30"),
+            ("no segment, and two first leaders", -1, "?>0:10-90 0>4:8-12", "4:10-12"),
+            ("no segment, and a gap", -1, "0>0:11-20", ""),
+        ] {
+            let ranges = ranges.split_whitespace().map(parse).collect();
+            let chain = follow(Offset(10), LeaderEpoch::from_wire(last_epoch), ranges).into_iter().map(|it| it.entry);
+            let chain = Vec::from_iter(chain.map(|it| format!("{}:{}-{}", it.epoch, it.offsets.start, it.offsets.end)));
+            assert_eq!(chain.join(" "), expected, "{case}");
+        }
+    }
+}
