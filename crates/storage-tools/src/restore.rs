@@ -10,6 +10,7 @@ mod reclaim;
 mod report;
 mod schemas;
 mod settings;
+mod tail;
 mod target;
 
 use std::process::ExitCode;

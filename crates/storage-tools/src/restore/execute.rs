@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use jiff::Timestamp;
 use milena_cli::failure;
-use milena_cli::output::{Output, Progress, warn};
+use milena_cli::output::{Output, Progress};
 use milena_client::admin::{ConfigChange, ConfigResource, OffsetSpec};
 use milena_client::{Admin, CommittedOffset, Error, TopicPartition};
 use milena_protocol::ErrorCode;
@@ -19,6 +19,7 @@ use milena_remote::retry::retry;
 use super::bucket::Bucket;
 use super::plan::{Action, Plan, TopicPlan};
 use super::settings::alter;
+use super::tail;
 use super::target::{POLL_INTERVAL, Target};
 
 /// Limit on the wait for the next leader, which first reads the metadata of all its segments.
@@ -35,9 +36,20 @@ pub(crate) async fn run(plan: &mut Plan<'_>, bucket: &Bucket, target: &Target<'_
     {
         return plan.errors.push(format!("marking the rehearsal: {error}"));
     }
+    for topic in plan.topics.iter_mut().filter(|topic| topic.error.is_none() && topic.action == Action::Restore) {
+        let claimed = async {
+            claim(topic, bucket, false).await?;
+            // A later run takes the offsets from the last claim.
+            if !plan.is_rehearsal && tail::export(topic, bucket, plan.skips_unreadable).await? {
+                claim(topic, bucket, false).await?;
+            }
+            Ok(())
+        };
+        claimed.await.unwrap_or_else(|error| topic.fail(&error));
+    }
     let mut progress = Progress::new(plan.topics.len() as u64, "topics created");
     for topic in plan.topics.iter_mut().filter(|topic| topic.error.is_none()) {
-        create(topic, plan.overrides, bucket, target).await.unwrap_or_else(|error| topic.fail(&error));
+        create(topic, plan.overrides, target).await.unwrap_or_else(|error| topic.fail(&error));
         progress.add(1);
     }
     progress.end();
@@ -72,16 +84,13 @@ pub(crate) async fn run(plan: &mut Plan<'_>, bucket: &Bucket, target: &Target<'_
     }
 }
 
-async fn create(plan: &TopicPlan, overrides: &[(String, String)], bucket: &Bucket, target: &Target<'_>) -> Result<()> {
+async fn create(plan: &TopicPlan, overrides: &[(String, String)], target: &Target<'_>) -> Result<()> {
     let TopicPlan { name, topic, .. } = plan;
     match plan.action {
         Action::Skip | Action::Reclaim => return Ok(()),
         Action::Resume if overrides.is_empty() => {}
         Action::Resume => set_configs(name, overrides, target.admin).await?,
         Action::Restore | Action::CreateEmpty => {
-            if topic.is_tiered {
-                claim(plan, bucket, false).await?;
-            }
             target.create(name, topic, &topic.configs, plan.next_producer_id, false).await?;
         }
     }
@@ -93,10 +102,9 @@ async fn set_configs(topic: &str, configs: &[(String, String)], admin: &Admin) -
     alter(admin, &ConfigResource::topic(topic), &changes, false).await.context("--set")
 }
 
-pub(crate) async fn claim(plan: &TopicPlan, bucket: &Bucket, is_complete: bool) -> Result<()> {
-    let in_this_run = u32::from(is_complete && plan.action == Action::Restore);
+pub(crate) async fn claim(plan: &mut TopicPlan, bucket: &Bucket, is_complete: bool) -> Result<()> {
+    plan.claim.number += 1;
     let claim = Claim {
-        number: plan.claim.number + in_this_run + 1,
         owner: bucket.own.incarnation,
         cluster_id: bucket.own.cluster_id.clone(),
         source: plan.source,
@@ -143,7 +151,7 @@ async fn await_leaders(
 
 /// An offset outside the log would reset the group, or skip the records that take the place of the lost ones.
 async fn restore_offsets(plan: &mut TopicPlan, admin: &Admin) -> Result<()> {
-    for (kind, group, offsets) in plan.topic.group_offsets() {
+    for (kind, group, offsets) in plan.topic.clone().group_offsets() {
         let offsets = (0..).zip(&plan.extents).filter_map(|(index, extent)| {
             let (offset, metadata) = offsets.get(&index)?.clone();
             let offset = offset.min(extent.offsets.end).max(extent.offsets.start);
@@ -160,9 +168,7 @@ async fn restore_offsets(plan: &mut TopicPlan, admin: &Admin) -> Result<()> {
         };
         match result {
             Err(error) if error.code().is_some_and(|code| LASTING_ERRORS.contains(&code)) => {
-                let warning = format!("the offsets of group {group} cannot be restored: {error}");
-                warn(&format!("topic {}: {warning}", plan.name));
-                plan.warnings.push(warning);
+                plan.warn(format!("the offsets of group {group} cannot be restored: {error}"));
             }
             result => {
                 result.with_context(|| format!("setting the offsets of group {group}, which must have no members"))?

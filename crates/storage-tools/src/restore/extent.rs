@@ -12,7 +12,9 @@ use milena_protocol::Uuid;
 use milena_remote::layout::{SegmentStore, is_lasting};
 use milena_remote::lineage::{Lineage, newest};
 use milena_remote::rebuild::{self, Found, Search, Unreadable};
+use milena_remote::relay::tail::Tail;
 use milena_remote::segment::{RemoteSegment, TopicIdPartition};
+use milena_types::Offset;
 use tokio::time::{Instant, sleep};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
@@ -34,8 +36,10 @@ pub(crate) struct Extent {
     pub epochs: BTreeMap<Uuid, i32>,
     /// The producers whose state is restored.
     pub producer_ids: Vec<i64>,
-    /// The transactions whose markers were not copied.
-    pub open_transactions: usize,
+    /// See [`aborts`].
+    pub aborts: Option<String>,
+    /// The records that only the relay's objects have.
+    pub tail: Tail,
 }
 
 impl Extent {
@@ -94,12 +98,15 @@ impl Extent {
         if let Some(needed) = unreadable.iter().position(|it| !skips(&it.error)) {
             return Err(unreadable.swap_remove(needed).error);
         }
-        let mut extent = Self { offsets: log_start..log_start, log_start, unreadable, ..Self::default() };
+        let tail = Tail::after(Offset(log_start), None);
+        let mut extent = Self { offsets: log_start..log_start, log_start, unreadable, tail, ..Self::default() };
         while let Some(last) = newest(&segments).cloned() {
             match rebuild::state_after(store, &last).await {
-                Ok(_) if last.last_offset.0 < log_start => break,
                 Ok(state) => {
-                    extent = Self { last_id: last.id, ..extent.follow(&segments, &state) };
+                    if last.last_offset.0 >= log_start {
+                        extent = Self { last_id: last.id, ..extent.follow(&segments, &state) };
+                    }
+                    extent.tail = Tail::after(Offset(log_start), Some(state));
                     break;
                 }
                 Err(error) if skips(&error) => {
@@ -122,10 +129,8 @@ impl Extent {
 
     /// Follows the lineage that ends in `state`, as the partition's leader will.
     fn follow(mut self, segments: &[RemoteSegment], state: &RemoteState) -> Self {
-        for producer in state.producers() {
-            self.producer_ids.push(producer.producer_id);
-            self.open_transactions += usize::from(producer.current_txn_first_offset.is_some());
-        }
+        self.producer_ids.extend(state.producers().iter().map(|producer| producer.producer_id));
+        self.aborts = aborts(state);
         self.log_start = self.log_start.max(state.epochs().first().map_or(0, |first| first.start_offset.0));
         let lineage = Lineage::new(state.epochs(), state.next_offset());
         for segment in segments {
@@ -139,6 +144,19 @@ impl Extent {
             self.segments.push((segment.size, segment.max_timestamp_ms));
         }
         self
+    }
+
+    /// Continues with the tail. Its export shows which transactions stay open.
+    pub(crate) fn include_tail(&mut self) {
+        let offsets = self.tail.offsets();
+        if !offsets.is_empty() {
+            self.offsets.end = offsets.end.0;
+            self.segments.extend(self.tail.segments());
+            self.aborts = None;
+            // The tail replaces an upload that was cut short.
+            self.unreadable
+                .retain(|it| it.error.kind() != io::ErrorKind::NotFound || !offsets.contains(&it.start_offset));
+        }
     }
 
     /// What the partition loses, each as the rest of a sentence.
@@ -160,10 +178,11 @@ impl Extent {
         if self.unreadable.iter().any(|it| it.start_offset.0 >= end) {
             losses.push(format!("lacks the copied offsets from {end} on; new records take them"));
         }
-        if self.open_transactions > 0 {
-            let transactions = counted(self.open_transactions as u64, "transaction", "transactions");
-            losses.push(format!("aborts {transactions} whose outcome was not copied"));
+        if let Some(later) = self.tail.unreachable_end {
+            let gap = self.tail.offsets().end;
+            losses.push(format!("had reached offset {later}, but the relay's objects have a gap at {gap}"));
         }
+        losses.extend(self.aborts.clone());
         losses
     }
 
@@ -186,11 +205,22 @@ impl Extent {
     }
 }
 
+/// The loss of the transactions that are open at the end of a partition, as the rest of a sentence.
+pub(crate) fn aborts(state: &RemoteState) -> Option<String> {
+    let open = state.producers().iter().filter(|producer| producer.current_txn_first_offset.is_some()).count();
+    (open > 0)
+        .then(|| format!("aborts {} whose outcome was not copied", counted(open as u64, "transaction", "transactions")))
+}
+
+/// Whether the operator may still get an object that the store does not serve.
+pub(crate) fn is_withheld(error: &io::Error) -> bool {
+    !matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound)
+}
+
 /// Fails if a topic's losses suggest a missing right, a missing key, an archive or an outage, which the operator can still correct.
 pub(crate) fn check_unreadable(extents: &[Extent]) -> Result<()> {
     let errors = extents.iter().flat_map(|it| &it.unreadable).map(|it| &it.error);
-    let withheld =
-        Vec::from_iter(errors.filter(|it| !matches!(it.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound)));
+    let withheld = Vec::from_iter(errors.filter(|it| is_withheld(it)));
     let has_others = extents.iter().any(|it| !it.segments.is_empty());
     // A gap closes when the store serves its object again, but the ends of a log are final.
     let is_cut = |extent: &Extent| {

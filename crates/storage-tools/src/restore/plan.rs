@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use milena_cli::commands::restore::Arguments;
 use milena_cli::failure::{self, NotFound};
-use milena_cli::output::Progress;
+use milena_cli::output::{Progress, warn};
 use milena_log::counted;
 use milena_metadata::{ConfigMap, SCHEMAS_TOPIC};
 use milena_operations::abbreviate;
@@ -22,6 +22,7 @@ use super::configs::{self, REMOTE_STORAGE_ENABLE};
 use super::extent::{self, Extent};
 use super::schemas::Schemas;
 use super::settings::Missing;
+use super::tail;
 use super::target::Target;
 
 const MIN_ISR: &str = "min.insync.replicas";
@@ -75,9 +76,13 @@ impl TopicPlan {
         self.name == SCHEMAS_TOPIC && self.error.is_none() && !self.topic.is_tiered
     }
 
+    pub(crate) fn partition(&self, partition: i32) -> TopicIdPartition {
+        TopicIdPartition { topic_id: self.topic.id, partition, topic: (*self.name).into() }
+    }
+
     pub(crate) async fn read_extents(&self, bucket: &Bucket, max_epoch: i32) -> io::Result<Vec<Extent>> {
         let extents = (0..).zip(&self.topic.log_start_offsets).map(|(partition, log_start)| {
-            let partition = TopicIdPartition { topic_id: self.topic.id, partition, topic: (*self.name).into() };
+            let partition = self.partition(partition);
             Extent::read(&bucket.store, partition, *log_start, &self.claim.abandoned, max_epoch, bucket.patience)
         });
         stream::iter(extents).buffered(CONCURRENCY).try_collect().await
@@ -89,6 +94,12 @@ impl TopicPlan {
         starts.resize((highest.unsigned_abs() as usize + 1).min(MAX_PARTITIONS).max(starts.len()), 0);
     }
 
+    /// Adds a warning after the plan was printed.
+    pub(crate) fn warn(&mut self, warning: String) {
+        warn(&format!("topic {}: {warning}", self.name));
+        self.warnings.push(warning);
+    }
+
     pub(crate) fn fail(&mut self, error: &anyhow::Error) {
         self.error.get_or_insert_with(|| failure::message(error));
     }
@@ -98,6 +109,7 @@ impl TopicPlan {
 pub(crate) struct Plan<'a> {
     pub source: Option<&'a Backup>,
     pub is_rehearsal: bool,
+    pub skips_unreadable: bool,
     pub topics: Vec<TopicPlan>,
     /// The configs of `--set`, which may differ from those of an interrupted run.
     pub overrides: &'a [(String, String)],
@@ -136,15 +148,19 @@ impl<'a> Planner<'a> {
         let partitions: usize = plan.topics.iter().map(|it| it.topic.log_start_offsets.len()).sum();
         let mut progress = Progress::new(partitions as u64, "partitions examined");
         for topic in &mut plan.topics {
-            if let Err(error) = self.plan_topic(topic, plan.settings.were_restored).await {
+            self.examine(topic, plan.settings.were_restored).await.unwrap_or_else(|error| topic.fail(&error));
+            progress.add(topic.topic.log_start_offsets.len() as u64);
+        }
+        progress.end();
+        tail::find(&mut plan, self.bucket).await?;
+        for topic in plan.topics.iter_mut().filter(|topic| topic.error.is_none()) {
+            if let Err(error) = self.complete(topic).await {
                 topic.fail(&error);
             } else if topic.action == Action::Restore && !self.arguments.force && !plan.is_rehearsal {
                 let owner = self.bucket.claims.get(&topic.topic.id).map_or(topic.source, |claim| claim.owner);
                 plan.refusals.extend(self.bucket.refusal(owner));
             }
-            progress.add(topic.topic.log_start_offsets.len() as u64);
         }
-        progress.end();
         if let Some((source, topic)) = self.source.zip(plan.topics.iter_mut().find(|it| it.takes_schemas())) {
             match Schemas::plan(source, self.bucket, self.target, &mut plan.warnings).await {
                 Ok(schemas) => plan.schemas = schemas,
@@ -166,6 +182,7 @@ impl<'a> Planner<'a> {
             source: self.source,
             overrides: self.overrides,
             is_rehearsal: self.arguments.rehearse,
+            skips_unreadable: self.arguments.skip_unreadable,
             warnings,
             ..Plan::default()
         };
@@ -226,7 +243,8 @@ impl<'a> Planner<'a> {
         Ok(known)
     }
 
-    async fn plan_topic(&self, plan: &mut TopicPlan, is_repeated: bool) -> Result<()> {
+    /// Chooses the action, and finds the segments.
+    async fn examine(&self, plan: &mut TopicPlan, is_repeated: bool) -> Result<()> {
         plan.claim = self.bucket.claims.get(&plan.topic.id).map(|claim| Claim::clone(claim)).unwrap_or_default();
         plan.action = if self.arguments.rehearse && plan.topic.is_tiered {
             self.rehearsal_action(plan).await?
@@ -234,11 +252,10 @@ impl<'a> Planner<'a> {
             self.action(plan, is_repeated)?
         };
         match plan.action {
-            Action::Skip | Action::Reclaim => return Ok(()),
+            Action::Skip | Action::Reclaim => {}
             Action::Resume => {
                 let offsets = plan.claim.offsets.iter().cloned();
                 plan.extents = offsets.map(|offsets| Extent { offsets, ..Extent::default() }).collect();
-                return Ok(());
             }
             Action::CreateEmpty => self.adapt(plan),
             Action::Restore => {
@@ -250,7 +267,19 @@ impl<'a> Planner<'a> {
                     abbreviate(active)
                 );
                 self.adapt(plan);
-                self.examine(plan).await?;
+                self.read_segments(plan).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Decides how a topic is created, once its records are known.
+    async fn complete(&self, plan: &mut TopicPlan) -> Result<()> {
+        match plan.action {
+            Action::Skip | Action::Reclaim | Action::Resume => return Ok(()),
+            Action::CreateEmpty => {}
+            Action::Restore => {
+                self.continue_after_records(plan);
                 warn_of_losses(plan);
                 self.warn_of_retention(plan);
             }
@@ -338,7 +367,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    async fn examine(&self, plan: &mut TopicPlan) -> Result<()> {
+    async fn read_segments(&self, plan: &mut TopicPlan) -> Result<()> {
         // A cluster may have finished a copy after the topic was taken back from it.
         let was_taken_back = plan.claim.takes_back() && plan.claim.owner == plan.source;
         let max_epoch =
@@ -349,10 +378,18 @@ impl<'a> Planner<'a> {
             extent::check_unreadable(&plan.extents)?;
         }
         rewind_groups(plan);
+        Ok(())
+    }
+
+    /// Sets the claim, the leader epoch and the producer ids.
+    fn continue_after_records(&self, plan: &mut TopicPlan) {
         plan.claim.offsets = plan.extents.iter().map(|it| it.offsets.clone()).collect();
         plan.claim.unreadable = plan.extents.iter().flat_map(|it| &it.unreadable).map(|it| it.id).collect();
-        let last_epoch =
-            plan.extents.iter().flat_map(|it| it.epochs.values().copied()).fold(plan.topic.leader_epoch, i32::max);
+        let last_epoch = plan
+            .extents
+            .iter()
+            .flat_map(|it| it.epochs.values().copied().chain(it.tail.epoch().map(|it| it.0)))
+            .fold(plan.topic.leader_epoch, i32::max);
         plan.topic.leader_epoch = last_epoch.saturating_add(RESTORED_EPOCH_MARGIN);
 
         let mut producer_ids = plan.extents.iter().flat_map(|it| &it.producer_ids).copied();
@@ -365,7 +402,6 @@ impl<'a> Planner<'a> {
             let warning = "producers that are connected to this cluster may have the ids of old ones; restart them before they write to it";
             plan.warnings.push(warning.to_owned());
         }
-        Ok(())
     }
 
     fn warn_of_retention(&self, plan: &mut TopicPlan) {

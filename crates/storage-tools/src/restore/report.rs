@@ -14,6 +14,7 @@ use serde_json::json;
 use super::bucket::describe;
 use super::extent::Extent;
 use super::plan::{Action, Plan, TopicPlan};
+use super::tail;
 
 pub(crate) fn print_plan(plan: &Plan<'_>, output: Output) {
     if !output.is_table() {
@@ -40,6 +41,10 @@ pub(crate) fn print_plan(plan: &Plan<'_>, output: Output) {
             counted(versions as u64, "schema version", "schema versions")
         ));
     }
+    if let offsets @ 1.. = relayed_offsets(plan) {
+        let effect = if plan.is_rehearsal { "only a real restore takes" } else { "to take" };
+        output.note(&format!("{effect} from the relay's objects: {}", counted(offsets, "offset", "offsets")));
+    }
     not_restored(plan).iter().for_each(|line| output.note(&format!("not restored: {line}")));
     warnings(plan).iter().for_each(|line| output.note(&format!("warning: {line}")));
 }
@@ -61,6 +66,7 @@ pub(crate) fn finish(plan: &Plan<'_>, is_requested: bool, is_executed: bool, out
             "quotas": plan.settings.quotas.len(),
             "group_configs": plan.settings.group_configs.len(),
             "schema_versions": plan.schemas.versions(),
+            "relayed_offsets": relayed_offsets(plan),
             "not_restored": not_restored(plan),
             "warnings": warnings(plan),
             "errors": errors,
@@ -80,6 +86,10 @@ pub(crate) fn finish(plan: &Plan<'_>, is_requested: bool, is_executed: bool, out
         return Err(Multiple(errors).into());
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn relayed_offsets(plan: &Plan<'_>) -> u64 {
+    plan.topics.iter().map(tail::offsets).fold(0, u64::saturating_add)
 }
 
 fn topics(plan: &Plan<'_>) -> Table {
