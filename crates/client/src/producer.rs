@@ -213,7 +213,7 @@ impl Producer {
         if !enough {
             topic.expire();
         }
-        self.0.accumulator.put_topic(topic);
+        self.0.accumulator.put_topic(topic, &self.0.client.known());
         if enough { Ok(()) } else { Err(milena_protocol::ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into()) }
     }
 

@@ -62,7 +62,8 @@ pub use retention::DueSegments;
 pub use tail_cache::TailBudget;
 use tiered::RemoteProgress;
 pub use tiered::{
-    ExportCheck, LocalSegment, ProducerReplay, RemoteState, SegmentBuilder, SegmentExport, export_segment, repair_snapshot,
+    ExportCheck, LocalSegment, ProducerReplay, RemoteState, SegmentBuilder, SegmentExport, export_segment,
+    repair_snapshot,
 };
 pub use timestamps::TimestampOffset;
 pub use transactions::TxnMarker;

@@ -16,7 +16,7 @@ use super::delivery::{Completion, Delivery, Outcome};
 use super::partitioner::{self, Sticky};
 use super::record::Record;
 use crate::error::Error;
-use crate::metadata::Topic;
+use crate::metadata::{Metadata, Topic};
 use crate::metrics::ProducerMetrics;
 
 /// A topic's index in the accumulator, and a partition.
@@ -96,6 +96,8 @@ struct TopicState {
 struct Queue {
     batches: VecDeque<OpenBatch>,
     is_active: bool,
+    /// Whether the sticky partitioner may choose it.
+    is_eligible: bool,
 }
 
 /// The result of [`Accumulator::take_ready`].
@@ -192,7 +194,7 @@ impl Accumulator {
             return Ok((partitioner::partition_of_key(key, count), false));
         }
         let TopicState { topic, queues, sticky, .. } = topic;
-        let led = topic.partitions.iter().zip(&*queues).filter(|(partition, _)| partition.leader.is_some());
+        let led = topic.partitions.iter().zip(&*queues).filter(|(_, queue)| queue.is_eligible);
         let waiting =
             led.map(|(partition, queue)| (partition.index, if self.config.adaptive { queue.batches.len() } else { 0 }));
         let choose = || {
@@ -231,7 +233,7 @@ impl Accumulator {
     }
 
     /// Adds or updates a topic's metadata. The topic keeps its index, and removed partitions keep their batches.
-    pub(super) fn put_topic(&self, topic: Arc<Topic>) {
+    pub(super) fn put_topic(&self, topic: Arc<Topic>, cluster: &Metadata) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
         let topic_index = *state.names.entry(Arc::clone(&topic.name)).or_insert_with(|| {
@@ -243,7 +245,12 @@ impl Accumulator {
         let known = &mut state.topics[topic_index];
         let partitions = known.queues.len().max(topic.partitions.len());
         known.queues.resize_with(partitions, Queue::default);
-        known.sticky.leave_if(|partition| topic.leader(partition).is_none());
+        let is_near = |leader| cluster.broker(leader).is_some_and(|it| it.rack.as_ref() == Some(&self.config.rack));
+        let stays_near = self.config.is_rack_aware && topic.partitions.iter().filter_map(|it| it.leader).any(is_near);
+        for (partition, queue) in (0..).zip(&mut known.queues) {
+            queue.is_eligible = topic.leader(partition).is_some_and(|leader| !stays_near || is_near(leader));
+        }
+        known.sticky.leave_if(|partition| !known.queues[partition as usize].is_eligible);
         known.topic = topic;
     }
 

@@ -51,6 +51,8 @@ pub(super) struct ProducerConfig {
     pub(super) ignore_keys: bool,
     pub(super) partitioner: Option<Arc<dyn Partitioner>>,
     pub(super) adaptive: bool,
+    pub(super) is_rack_aware: bool,
+    pub(super) rack: String,
     pub(super) transactional_id: Option<String>,
     pub(super) transaction_timeout: Duration,
     pub(super) create_topics: bool,
@@ -87,6 +89,7 @@ impl ProducerConfig {
 /// | `partitioner.class` | | `RoundRobinPartitioner`, with or without its package; see [`partitioner`](Self::partitioner) for custom ones; by default the key selects the partition |
 /// | `partitioner.ignore.keys` | `false` | whether partitioning ignores keys |
 /// | `partitioner.adaptive.partitioning.enable` | `true` | whether partitions with a backlog get fewer records |
+/// | `partitioner.rack.aware`, `client.rack` | `false` | whether records without a key go to the leaders in this rack, if it has any |
 /// | `transactional.id` | | makes the producer transactional |
 /// | `transaction.timeout.ms` | 60000 | time after which the coordinator aborts an open transaction |
 #[derive(Debug, Clone)]
@@ -117,6 +120,8 @@ impl ProducerBuilder {
             ignore_keys: false,
             partitioner: None,
             adaptive: true,
+            is_rack_aware: false,
+            rack: String::new(),
             transactional_id: None,
             transaction_timeout: ms(60_000),
             create_topics: true,
@@ -205,6 +210,9 @@ impl ProducerBuilder {
     pub fn build(mut self) -> Result<Producer, Error> {
         self.settle_idempotence()?;
         let config = &mut self.config;
+        if config.is_rack_aware && config.rack.is_empty() {
+            return Err(Error::config("client.rack", "is required for partitioner.rack.aware"));
+        }
         let codec = config.compression;
         let default = if codec == Compression::Gzip { -1 } else { codec.default_level() };
         config.level = usize::try_from(codec.id()).ok().and_then(|id| self.levels[id]).unwrap_or(default);
@@ -274,6 +282,8 @@ impl ProducerBuilder {
             "partitioner.class" => config.partitioner = partitioner(key, value)?,
             "partitioner.ignore.keys" => config.ignore_keys = boolean(key, value)?,
             "partitioner.adaptive.partitioning.enable" => config.adaptive = boolean(key, value)?,
+            "partitioner.rack.aware" => config.is_rack_aware = boolean(key, value)?,
+            "client.rack" => config.rack = value.to_owned(),
             "transactional.id" if value.is_empty() => return Err(Error::config(key, "must not be empty")),
             "transactional.id" => config.transactional_id = Some(value.to_owned()),
             "transaction.timeout.ms" => config.transaction_timeout = millis(key, value)?,

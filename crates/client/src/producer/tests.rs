@@ -2,6 +2,7 @@
 //! sequences as Apache Kafka does. Despite the faults, its log must have each record once and in order.
 
 mod ambiguous;
+mod distance;
 mod transactions;
 
 use std::collections::VecDeque;
@@ -273,7 +274,8 @@ fn metadata(leaders: &[i32]) -> MetadataResponse<'static> {
         partitions: Structs::Items((0..).zip(leaders).map(partition).collect()),
         ..Default::default()
     };
-    let broker = |id| MetadataResponseBroker { node_id: id, host: "pipe".into(), port: id, ..Default::default() };
+    let broker =
+        |id| MetadataResponseBroker { node_id: id, host: "pipe".into(), port: id, rack: Some(format!("r{id}").into()) };
     MetadataResponse {
         brokers: (1..=BROKERS).map(broker).collect(),
         topics: vec![topic],

@@ -67,7 +67,7 @@ impl Sender {
                     // A recreated topic may lack partitions that have queued batches.
                     failed |= topic.partitions.len() < self.accumulator.partition_queues(topic_index);
                     failed |= topic.partitions.iter().any(|partition| partition.leader.is_none());
-                    self.accumulator.put_topic(topic);
+                    self.accumulator.put_topic(topic, &self.client.known());
                 }
                 Err(error) if error.is_retriable() => failed = true,
                 Err(error) => self.fail_topic(topic_index, &error),
@@ -114,7 +114,7 @@ impl Sender {
         let known = self.client.apply_leader_hints(hints, &endpoints);
         for (topic_index, hint) in topic_indexes.iter().zip(hints) {
             let Some(topic) = known.topic(&hint.topic.name) else { continue };
-            self.accumulator.put_topic(Arc::clone(topic));
+            self.accumulator.put_topic(Arc::clone(topic), &known);
             self.partitions.entry((*topic_index, hint.partition)).or_default().not_before = None;
         }
     }
