@@ -6,6 +6,7 @@
 
 mod accumulator;
 mod batch;
+mod batch_size;
 mod config;
 mod delivery;
 mod partitioner;

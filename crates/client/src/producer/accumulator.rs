@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use fastrand::Rng;
 use milena_records::{BATCH_OVERHEAD, BatchBuilder, Compression};
@@ -11,6 +12,7 @@ use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::batch_size::BatchSize;
 use super::config::ProducerConfig;
 use super::delivery::{Completion, Delivery, Outcome};
 use super::partitioner::{self, Sticky};
@@ -88,6 +90,7 @@ struct TopicState {
     topic: Arc<Topic>,
     queues: Vec<Queue>,
     sticky: Sticky,
+    batch_size: BatchSize,
     /// The estimated ratio of compressed to uncompressed size.
     ratio: f32,
 }
@@ -237,8 +240,13 @@ impl Accumulator {
         let mut guard = self.state.lock();
         let state = &mut *guard;
         let topic_index = *state.names.entry(Arc::clone(&topic.name)).or_insert_with(|| {
-            let new =
-                TopicState { topic: Arc::clone(&topic), queues: Vec::new(), sticky: Sticky::default(), ratio: 1.0 };
+            let new = TopicState {
+                topic: Arc::clone(&topic),
+                queues: Vec::new(),
+                sticky: Sticky::default(),
+                batch_size: BatchSize::new(self.config.batch_size, self.config.max_batch_size),
+                ratio: 1.0,
+            };
             state.topics.push(new);
             state.topics.len() - 1
         });
@@ -299,8 +307,15 @@ impl Accumulator {
             let full = queue.batches.len() > 1 || topic.ratio * size as f32 >= self.config.batch_size as f32;
             let linger_ends = first.created_at + self.config.ready_after();
             if full || starved || first.number < flush_before || linger_ends <= now {
+                let (count, size) = topic.batch_size.joinable(queue.batches.iter().map(|batch| &batch.builder));
                 if may_take(key, &topic.topic, size) {
-                    ready.batches.extend(queue.batches.pop_front());
+                    ready.batches.extend(queue.batches.drain(..count).reduce(|mut joined, next| {
+                        state.unfinished.remove(&next.number);
+                        state.used -= joined.builder.uncompressed_size() + next.builder.uncompressed_size();
+                        joined.join(next);
+                        state.used += joined.builder.uncompressed_size();
+                        joined
+                    }));
                     if let Some(next) = queue.batches.front() {
                         ready.wake_no_later_than(next.created_at + self.config.ready_after());
                     }
@@ -335,10 +350,19 @@ impl Accumulator {
         };
     }
 
-    /// Resets the estimate to no compression, after the broker rejected a batch of this topic as too large.
-    pub(super) fn reset_ratio(&self, topic_index: usize) {
-        let ratio = &mut self.state.lock().topics[topic_index].ratio;
-        *ratio = ratio.max(1.0);
+    /// Suits these topics' batches to the latency of a request.
+    pub(super) fn acknowledged(&self, topic_indexes: impl Iterator<Item = usize>, latency: Duration) {
+        let mut state = self.state.lock();
+        topic_indexes.for_each(|index| state.topics[index].batch_size.acknowledged(latency));
+    }
+
+    /// Resets the estimate to no compression, after the broker rejected a batch of this topic as too large. Returns the
+    /// size for its parts.
+    pub(super) fn rejected(&self, topic_index: usize, bytes: usize) -> usize {
+        let topic = &mut self.state.lock().topics[topic_index];
+        topic.ratio = topic.ratio.max(1.0);
+        topic.batch_size.rejected(bytes);
+        topic.batch_size.current
     }
 
     /// Registers a part of a split batch and returns its number.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use milena_records::{Batch, BatchBuilder, BatchMut, Compressor, Decompressor};
+use milena_records::{Batch, BatchBuilder, BatchMut, Compression, Compressor, Decompressor};
 use tokio::time::Instant;
 
 use super::accumulator::{Accumulator, Key, OpenBatch};
@@ -34,6 +34,20 @@ pub(super) struct SealedBatch {
     pub(super) in_doubt: bool,
     /// Whether its retry was out of sequence, so that the retry of a later batch must show whether it was written.
     pub(super) awaits_successor: bool,
+}
+
+impl OpenBatch {
+    /// Takes over the records of the partition's next batch.
+    pub(super) fn join(&mut self, next: Self) {
+        const OWN: &str = "the producer has built this batch, and it is small and uncompressed";
+        next.completion.complete(Outcome::Split([(-self.builder.count(), Arc::clone(&self.completion))].into()));
+        let bytes = next.builder.compression(Compression::None, 0).build().expect(OWN);
+        let batch = Batch::parse(&bytes).expect(OWN);
+        for record in batch.records(&mut Decompressor::new(MAX_DECOMPRESSED)).expect(OWN) {
+            let record = record.expect(OWN);
+            self.builder.push_record(self.builder.count(), record.timestamp(&batch), &record);
+        }
+    }
 }
 
 impl SealedBatch {

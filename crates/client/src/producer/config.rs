@@ -7,6 +7,7 @@ use std::time::Duration;
 use milena_records::Compression;
 
 use super::Producer;
+use super::batch_size::MAX_GROWN_BYTES;
 use super::partitioner::{Partitioner, RoundRobin};
 use crate::client::Client;
 use crate::error::Error;
@@ -39,6 +40,8 @@ pub(super) struct ProducerConfig {
     pub(super) acks: Acks,
     pub(super) linger: Duration,
     pub(super) batch_size: usize,
+    /// The size to which batches grow by themselves.
+    pub(super) max_batch_size: usize,
     pub(super) buffer_memory: usize,
     pub(super) max_block: Duration,
     pub(super) max_request_size: usize,
@@ -77,7 +80,7 @@ impl ProducerConfig {
 /// | `acks` | `all` | required acknowledgement: `all`, `1`, `0` |
 /// | `enable.idempotence` | `true` | whether retries are prevented from writing duplicates |
 /// | `linger.ms` | 5 | how long a batch waits for more records, or up to 2 ms less |
-/// | `batch.size` | 16384 | target batch size in bytes, after compression |
+/// | `batch.size` | 16384 | target batch size in bytes, after compression; unless it is set, the batches of an idempotent producer grow to at most 1 MB while acknowledgements take over 50 ms |
 /// | `buffer.memory` | 33554432 | limit on buffered records in bytes, at which [`Producer::send`] waits |
 /// | `max.block.ms` | 60000 | how long `send` waits for buffer memory and topic metadata |
 /// | `max.request.size` | 1048576 | maximum size of a record, and of a request with more than one batch |
@@ -108,6 +111,7 @@ impl ProducerBuilder {
             acks: Acks::All,
             linger: ms(5),
             batch_size: 16_384,
+            max_batch_size: 0,
             buffer_memory: 32 << 20,
             max_block: ms(60_000),
             max_request_size: 1 << 20,
@@ -148,6 +152,7 @@ impl ProducerBuilder {
     #[must_use]
     pub fn batch_size(mut self, bytes: usize) -> Self {
         self.config.batch_size = bytes;
+        self.set.insert("batch.size".to_owned());
         self
     }
 
@@ -217,6 +222,10 @@ impl ProducerBuilder {
         let default = if codec == Compression::Gzip { -1 } else { codec.default_level() };
         config.level = usize::try_from(codec.id()).ok().and_then(|id| self.levels[id]).unwrap_or(default);
         config.batch_size = config.batch_size.max(1);
+        // Without idempotence, the split of a batch that has grown too large could reorder records.
+        if config.idempotence && !self.set.contains("batch.size") {
+            config.max_batch_size = MAX_GROWN_BYTES.min(config.max_request_size);
+        }
         let shortest = config.linger + self.client.config().request_timeout;
         if config.delivery_timeout < shortest {
             if self.set.contains("delivery.timeout.ms") {

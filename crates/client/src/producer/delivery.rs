@@ -19,7 +19,8 @@ pub(super) enum Outcome {
     Written { base_offset: Option<i64>, append_time: Option<i64> },
     /// The batch failed, or its result is unknown. `records` has per-record errors, by index in the batch.
     Failed { error: Error, records: Option<Arc<FxHashMap<i32, Error>>> },
-    /// The batch was too large and was split. Each part comes with the index of its first record.
+    /// The batch was too large and was split. Each part comes with the index of its first record. A batch that was joined
+    /// to an earlier one has that as its only part, with a negative index.
     Split(Arc<[(i32, Arc<Completion>)]>),
 }
 

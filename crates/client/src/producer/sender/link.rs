@@ -20,6 +20,7 @@ use crate::producer::batch::SealedBatch;
 pub(super) struct InFlight {
     response: Pin<Box<dyn Future<Output = Result<Bytes, Error>> + Send>>,
     pub(super) version: i16,
+    pub(super) sent_at: Instant,
     pub(super) batches: Vec<(Arc<Topic>, SealedBatch)>,
     /// The throttle state of the connection that it was sent on.
     pub(super) throttle: Throttle,
@@ -69,7 +70,13 @@ impl Link {
         batches: Vec<(Arc<Topic>, SealedBatch)>,
         throttle: Throttle,
     ) {
-        self.in_flight.push_back(InFlight { response: Box::pin(response), version, batches, throttle });
+        self.in_flight.push_back(InFlight {
+            response: Box::pin(response),
+            version,
+            sent_at: Instant::now(),
+            batches,
+            throttle,
+        });
     }
 
     /// The time until which sending is paused, because the broker throttles or connecting has failed.

@@ -23,7 +23,7 @@ use crate::producer::delivery::Outcome;
 impl Sender {
     /// Handles a request's response or failure.
     pub(super) fn handle_response(&mut self, request: InFlight, result: Result<Bytes, Error>) {
-        let InFlight { version, batches, throttle, .. } = request;
+        let InFlight { version, sent_at, batches, throttle, .. } = request;
         let frame = match result {
             Ok(frame) => frame,
             Err(error) => return self.handle_unknown_result(batches, &error),
@@ -45,6 +45,7 @@ impl Sender {
         if let Some(wait) = throttle.record(&response) {
             self.accumulator.metrics.produce_throttle_time_ms.record(ms(wait));
         }
+        self.accumulator.acknowledged(topic_indexes.values().copied(), sent_at.elapsed());
         let mut results = request::results(&response, |name, id| {
             if name.is_empty() { ids.get(&id).copied() } else { topic_indexes.get(name).copied() }
         });
@@ -98,7 +99,12 @@ impl Sender {
                 let known = |number: i64| (number >= 0).then_some(number);
                 self.written(batch, known(result.base_offset), known(result.append_time));
             }
-            ErrorCode::MESSAGE_TOO_LARGE if batch.records > 1 && !batch.completion.is_done() => self.split(batch),
+            // A batch that has grown may also exceed `segment.bytes`.
+            ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE
+                if batch.records > 1 && !batch.completion.is_done() =>
+            {
+                self.split(batch)
+            }
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID if self.config.idempotence => {
                 let transactional = self.transactional.is_some();
                 let partition = self.partitions.entry(batch.key).or_default();
@@ -197,9 +203,9 @@ impl Sender {
     fn split(&mut self, batch: SealedBatch) {
         self.accumulator.metrics.batch_split_total.increment(1);
         tracing::debug!(bytes = batch.bytes.len(), "a batch is too large for the broker and is split");
-        self.accumulator.reset_ratio(batch.key.0);
+        let size = self.accumulator.rejected(batch.key.0, batch.bytes.len());
         let (key, mut sequence) = (batch.key, batch.sequence);
-        let parts = batch.split(&self.accumulator, &self.template, self.config.batch_size, &mut self.compressor);
+        let parts = batch.split(&self.accumulator, &self.template, size, &mut self.compressor);
         let partition = self.partitions.entry(key).or_default();
         match parts {
             Ok(parts) => {
