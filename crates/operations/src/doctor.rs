@@ -4,6 +4,7 @@ mod cluster;
 mod coordinators;
 mod mirrors;
 mod quorum;
+mod relay;
 mod remote;
 mod replicas;
 mod settings;

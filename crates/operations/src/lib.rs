@@ -20,6 +20,7 @@ pub mod quotas;
 pub mod rebalance;
 pub mod record_json;
 pub mod recovery;
+pub mod relay;
 pub mod reset;
 pub mod space;
 pub mod throttle;

@@ -226,7 +226,7 @@ pub(crate) async fn request<T>(
     call.await
 }
 
-fn unless_empty(text: &str) -> Option<String> {
+pub(crate) fn unless_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 

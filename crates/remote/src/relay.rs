@@ -30,6 +30,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::document;
 use crate::layout::SegmentStore;
 use crate::ownership::incarnation;
+use crate::report::shorten;
 use backoff::Backoff;
 
 /// The time after which an upload's or a download's records go directly. It includes the wait for memory.
@@ -126,7 +127,7 @@ impl Relay {
 
     /// Why uploads and why downloads pause.
     pub fn problems(&self) -> [Option<String>; 2] {
-        [&self.uploads, &self.downloads].map(|direction| direction.problem(self.env.monotonic()))
+        [&self.uploads, &self.downloads].map(|direction| direction.problem(self.env.monotonic()).map(shorten))
     }
 
     fn directory(&self) -> io::Result<String> {

@@ -162,7 +162,7 @@ pub fn with_problem(problem: String) -> Report {
     Report { problem: shorten(problem).into(), ..Default::default() }
 }
 
-fn shorten(mut text: String) -> String {
+pub(crate) fn shorten(mut text: String) -> String {
     text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
     text
 }

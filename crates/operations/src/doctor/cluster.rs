@@ -11,7 +11,9 @@ use milena_client::{Admin, Error};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::{Findings, Level, Stores, check_volume, coordinators, mirrors, quorum, remote, replicas, settings, writes};
+use super::{
+    Findings, Level, Stores, check_volume, coordinators, mirrors, quorum, relay, remote, replicas, settings, writes,
+};
 use crate::abbreviate;
 use crate::cluster_state::{
     GRANT_DESCRIBE, NEEDS_DESCRIBE, RESTORE_QUORUM, UPGRADE_QUORUM, active_controller, is_denied, lacks_majority,
@@ -144,10 +146,11 @@ async fn data(
         }
         (listed.iter().flatten().any(|group| group.kind.eq_ignore_ascii_case("share")), mirrors)
     };
-    let (factors, (has_share_groups, mirrors), open, ..) = tokio::join!(
+    let (factors, (has_share_groups, mirrors), open, relays, ..) = tokio::join!(
         replication_factors(admin, &brokers),
         groups,
         writes::check(admin, &brokers, topics, &mut of_writes),
+        Box::pin(crate::relay::Reports::read(admin, None, true)),
         coordinators::long_transactions(admin, &mut of_transactions),
         throttles(admin, topics, &mut of_throttles),
         settings::check_hidden(admin, &brokers, &mut of_settings),
@@ -160,6 +163,7 @@ async fn data(
     internal_topics(topics, registered, &factors, has_share_groups, findings);
     coordinators::hanging_transactions(&open, &mirrors, &mut of_transactions);
     findings.append([of_transactions, of_groups, of_settings, of_acls, of_mirrors]);
+    relay::check(&relays, findings);
 }
 
 /// Why an address accepts no TCP connection, if that is so.

@@ -1,7 +1,8 @@
 //! DescribeLogDirs. v2: flexible. v3: top-level error. v4: total and usable bytes. v5: cordoned directories.
 //! Milena's tagged fields request the replicas' conditions, the logs that wait for an election, the sick brokers, the
-//! traffic and the directories' growth, or a report on tiered storage or on mirrors instead.
+//! traffic and the directories' growth, or a report on tiered storage, mirrors or the relay instead.
 
+mod relay;
 mod remote;
 
 use std::borrow::Cow;
@@ -16,6 +17,7 @@ use milena_api::{frame, run_on};
 use milena_log::Log;
 use milena_mirror::Mirrors;
 use milena_net::Outgoing;
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::extended::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use milena_protocol::extended::describe_log_dirs_response::{
     BrokerTraffic, DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -36,7 +38,7 @@ use crate::handlers::services::Readers;
 use crate::log_progress::LogProgress;
 
 type State = (Arc<Replicas>, Arc<Storage>, Arc<LogProgress>, Readers, Reporters);
-type Reporters = (Option<Arc<RemoteLogManager>>, Arc<Failover>, Arc<Mirrors>);
+type Reporters = (Option<Arc<RemoteLogManager>>, Arc<Failover>, Arc<Mirrors>, Arc<MetadataCache>);
 
 /// A request for only a report is no longer, so decoding it on the reactor is cheap.
 const MAX_REPORT_REQUEST_BYTES: usize = 512;
@@ -53,12 +55,16 @@ pub(in crate::handlers) const API: Api<State> = Api::new(
 /// Runs on a reader thread, because `statvfs` can be slow and each partition's lock is taken. The conditions need
 /// neither, so they are served while a disk hangs.
 fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
-    let (_, storage, progress, Readers(readers), (remote, failover, mirrors)) = &state;
+    let (_, storage, progress, Readers(readers), (remote, failover, mirrors, _)) = &state;
     let call = request.call();
     let decoded = (call.body.len() <= MAX_REPORT_REQUEST_BYTES).then(|| call.request::<DescribeLogDirsRequest<'_>>());
-    let wanted =
-        decoded.and_then(Result::ok).map(|it| [it.include_recovery, it.remote.is_some(), it.mirrors.is_some()]);
-    let [for_recovery, for_remote, for_mirrors] = wanted.unwrap_or_default();
+    let wanted = decoded
+        .and_then(Result::ok)
+        .map(|it| [it.include_recovery, it.remote.is_some(), it.mirrors.is_some(), it.relay.is_some()]);
+    let [for_recovery, for_remote, for_mirrors, for_relay] = wanted.unwrap_or_default();
+    if for_relay {
+        return run_on(readers, request, &state, report_relay);
+    }
     if for_mirrors {
         return run_on(readers, request, mirrors, report_mirrors);
     }
@@ -98,6 +104,14 @@ fn report_mirrors(call: &Call<'_>, mirrors: &Arc<Mirrors>, out: &mut Outgoing) -
     let request: DescribeLogDirsRequest<'_> = call.request()?;
     let mirrors = request.mirrors.and_then(|query| mirrors.report(&query));
     call.respond(out, &DescribeLogDirsResponse { mirrors, ..Default::default() })
+}
+
+fn report_relay(call: &Call<'_>, state: &State, out: &mut Outgoing) -> Result<(), RequestError> {
+    let (replicas, storage, .., (.., metadata)) = state;
+    let request: DescribeLogDirsRequest<'_> = call.request()?;
+    let topics = replicas.topics();
+    let relay = request.relay.map(|query| relay::report(&query.topic, &topics, &metadata.config(), storage.env()));
+    call.respond(out, &DescribeLogDirsResponse { relay, ..Default::default() })
 }
 
 fn conditions(storage: &Storage, progress: &LogProgress) -> Vec<ReplicaCondition<'static>> {
