@@ -12,7 +12,7 @@ use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ResourceTy
 use milena_config::dynamic::definition_of;
 use serde_json::{Value, json};
 
-use super::ItemResults;
+use super::{ItemResults, relay};
 
 /// Arguments of `milena config`.
 #[derive(clap::Args)]
@@ -197,7 +197,12 @@ async fn alter(
 ) -> Result<ExitCode> {
     check_names(admin, resource, &changes).await?;
     let mut results = ItemResults::new(if dry_run { "can be changed" } else { "changed" });
+    let enables_relay =
+        changes.iter().any(|it| matches!(it, ConfigChange::Set(name, value) if relay::enables(name, value)));
     for (_, changed) in admin.alter_configs(vec![(resource.config_resource()?, changes)], dry_run).await? {
+        if enables_relay && changed.is_ok() {
+            relay::advise(admin).await;
+        }
         results.add(output, &resource.label(), changed);
     }
     Ok(results.end(output))

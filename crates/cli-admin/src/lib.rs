@@ -14,6 +14,7 @@ pub mod mirror;
 pub mod offsets;
 pub mod profile;
 pub mod quota;
+mod relay;
 pub mod schema;
 mod state_file;
 mod tiers;

@@ -13,11 +13,13 @@ use milena_client::admin::{
     TopicPartition,
 };
 use milena_operations::mirror;
+use milena_operations::relay::Reports;
 use milena_operations::{is_internal, throttle};
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
 
 use super::ItemResults;
+use crate::relay;
 use crate::tiers::{self, Tiers, is_tiered};
 
 /// Arguments of `milena topic`.
@@ -174,19 +176,29 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
     let configs = admin.describe_configs(resources, false).await?;
     let tiered = topics.iter().zip(&configs).filter(|(_, (_, configs))| configs.as_deref().is_ok_and(is_tiered));
     let tiers = Tiers::read(admin, tiered.map(|(topic, _)| topic)).await;
-    let read_only = mirror::read_only(admin, &names).await?;
+    let mut entries = configs.iter().flat_map(|(_, configs)| configs).flatten();
+    let has_relay = entries.any(|it| relay::enables(&it.name, it.value.as_deref().unwrap_or_default()));
+    let only = names.first().filter(|_| names.len() == 1).map(String::as_str);
+    let (read_only, relays) = tokio::join!(mirror::read_only(admin, &names), Reports::read(admin, only, has_relay));
+    let read_only = read_only?;
     let mut values = Vec::new();
     for (topic, (_, configs)) in topics.iter().zip(configs) {
         let mut configs = configs.with_context(|| format!("the configs of topic {}", topic.name))?;
         let partitions = partitions(topic, is_tiered(&configs).then_some(&tiers));
         configs.retain(|entry| !entry.is_default());
         let read_only = read_only.get(&topic.name).map(String::as_str);
+        let (notes, relay) = relays.traffic(&topic.name).map(|traffic| relay::describe(&traffic, &relays)).unzip();
         if output.is_table() {
             show(output, topic, &configs, &partitions, read_only);
+            notes.iter().flatten().for_each(|note| output.note(note));
+            output.note("");
         }
         let mut value = value(topic, &configs, &partitions);
         if let Some(reason) = read_only {
             value["read_only"] = json!(reason);
+        }
+        if let Some(relay) = relay {
+            value["relay"] = relay;
         }
         values.push(value);
     }
@@ -238,7 +250,6 @@ fn show(
     if let Some(error) = partitions.column("remote_error").find_map(Value::as_str) {
         output.note(&format!("tiered storage fails: {error}"));
     }
-    output.note("");
 }
 
 fn value(topic: &TopicDescription, configs: &[ConfigEntry], partitions: &Table) -> Value {
@@ -267,7 +278,13 @@ impl Create {
         }
         let topics = self.topics.iter().map(|name| NewTopic { name: name.clone(), ..topic.clone() }).collect();
         let mut results = ItemResults::new(if self.dry_run { "can be created" } else { "created" });
-        for (name, created) in admin.create_topics(topics, self.dry_run).await? {
+        let outcomes = admin.create_topics(topics, self.dry_run).await?;
+        if outcomes.iter().any(|(_, it)| it.is_ok())
+            && topic.configs.iter().any(|(name, value)| relay::enables(name, value))
+        {
+            relay::advise(admin).await;
+        }
+        for (name, created) in outcomes {
             let item = match &created {
                 Ok(created) if created.partitions >= 0 => {
                     let CreatedTopic { partitions, replication_factor, .. } = created;

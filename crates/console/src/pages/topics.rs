@@ -11,6 +11,7 @@ use milena_client::admin::{NewTopic, OffsetSpec};
 use milena_client::{Partition, Topic, TopicPartition};
 use milena_http::Response;
 use milena_operations::is_internal;
+use milena_operations::relay::{Reports, Traffic};
 use milena_operations::units;
 
 use crate::chart::Line;
@@ -145,6 +146,8 @@ struct PartitionsPage<'a> {
     cx: &'a Context,
     topic: &'a Topic,
     summary: TopicRow,
+    traffic: Option<Traffic>,
+    relays: Reports,
     rows: Vec<PartitionRow<'a>>,
     pager: Pager,
 }
@@ -159,7 +162,9 @@ struct PartitionRow<'a> {
 pub(crate) async fn partitions(cx: &Context) -> Result<Response> {
     let view = cx.cluster();
     let topics = [cx.topic().await?];
-    let (mut summary, starts, ends) = tokio::join!(
+    let admin = view.part();
+    let (relays, mut summary, starts, ends) = tokio::join!(
+        Box::pin(Reports::read(&admin, Some(&topics[0].name), false)),
         topic_rows(cx, &topics),
         view.offsets(&topics, OffsetSpec::Earliest),
         view.offsets(&topics, OffsetSpec::Latest)
@@ -172,7 +177,11 @@ pub(crate) async fn partitions(cx: &Context) -> Result<Response> {
         let [start, end, bytes] = [&starts, &ends, &sizes].map(|figures| figures.get(&key).copied());
         PartitionRow { partition, start, end, bytes }
     });
-    cx.live_page(&topic.name, &PartitionsPage { cx, topic, summary: summary.remove(0), rows: rows.collect(), pager })
+    let traffic = relays.traffic(&topic.name);
+    cx.live_page(
+        &topic.name,
+        &PartitionsPage { cx, topic, traffic, relays, summary: summary.remove(0), rows: rows.collect(), pager },
+    )
 }
 
 pub(crate) async fn create(cx: &Context) -> Result<Response> {
