@@ -140,6 +140,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} cannot copy or delete remote segments, so its disks may fill. Run milena doctor.'
+      - alert: MilenaRelayFailing
+        expr: milena_relay_failing > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The relay of {{ $labels.instance }} cannot {{ $labels.direction }}, so replication crosses zones. Run milena doctor.'
       - alert: MilenaBackupFailing
         expr: milena_remote_backup_failing > 0
         for: 10m

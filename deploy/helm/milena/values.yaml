@@ -113,6 +113,11 @@ tieredStorage:
   url: ""                 # such as s3://BUCKET/PREFIX?region=eu-west-1
   credentialsSecret: ""   # its keys become variables, such as AWS_ACCESS_KEY_ID
 
+# Replication between zones through the store, as the default of all topics. It needs rack and tieredStorage.
+# Acknowledgements then take about 0.3 s: read docs/relay.md first.
+relay:
+  enabled: false
+
 # The schema registry, on port 8081 of every broker.
 registry:
   enabled: false

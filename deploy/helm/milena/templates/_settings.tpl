@@ -9,6 +9,10 @@
 {{- end }}
 {{- /* After an outage, pods that took turns in CrashLoopBackOff would not form a majority. */}}
 initial.broker.registration.timeout.ms: 3600000
+{{- if ($.Values.relay).enabled }}
+milena.log.relay.enable: true
+replica.selector.class: org.apache.kafka.common.replica.RackAwareReplicaSelector
+{{- end }}
 {{- if $.Values.tls.enabled }}
 ssl.allow.san.changes: true
 {{- end }}

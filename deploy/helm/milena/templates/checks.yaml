@@ -9,6 +9,10 @@
 {{- fail "the release's name must start with a letter, and have at most 41 letters, digits and hyphens; or set fullnameOverride to such a name" }}
 {{- end }}
 
+{{- if and (.Values.relay).enabled (not (and .Values.rack.enabled .Values.tieredStorage.url)) }}
+{{- fail "relay.enabled needs rack.enabled and tieredStorage.url" }}
+{{- end }}
+
 {{- if and (gt (len (default list .Values.ipFamilies)) 1) (not (hasSuffix "DualStack" (default "" .Values.ipFamilyPolicy))) }}
 {{- fail "two ipFamilies need the ipFamilyPolicy PreferDualStack or RequireDualStack" }}
 {{- end }}
