@@ -23,6 +23,10 @@ pub enum Operation {
     Create,
     /// [`ObjectStore::get`].
     Get,
+    /// [`ObjectStore::put_transient`].
+    PutTransient,
+    /// [`ObjectStore::get_transient`].
+    GetTransient,
     /// [`ObjectStore::delete`].
     Delete,
     /// [`ObjectStore::list`].
@@ -44,6 +48,8 @@ pub struct Faults {
     pub lost_reply_percent: u64,
     /// The requests that wait for the next [`MemoryStore::set_faults`].
     pub hang_percent: u64,
+    /// The downloads of short-lived objects that find the object missing, shortened or changed.
+    pub spoiled_percent: u64,
     /// Limits the faults to one kind of request.
     pub only: Option<Operation>,
     /// Limits the faults to the keys with this text.
@@ -89,6 +95,15 @@ struct Bucket {
 impl Bucket {
     fn insert(&mut self, key: &str, bytes: Bytes) {
         self.objects.insert(key.to_owned(), (bytes, self.clock.now_ms()));
+    }
+
+    fn read(&mut self, key: &str, range: Range<u64>) -> io::Result<Download> {
+        let (object, _) = self.objects.get(key).ok_or(io::ErrorKind::NotFound)?;
+        let object_size = object.len() as u64;
+        let end = range.end.min(object_size);
+        let bytes = object.slice(range.start.min(end) as usize..end as usize);
+        self.downloaded_bytes += bytes.len() as u64;
+        Ok(Download { bytes, object_size })
     }
 
     fn begin_upload(&mut self, key: &str) -> u64 {
@@ -279,14 +294,31 @@ impl ObjectStore for MemoryStore {
     }
 
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Pending<'a, Download> {
-        Box::pin(self.request(Operation::Get, key, move |bucket| {
-            let (object, _) = bucket.objects.get(key).ok_or(io::ErrorKind::NotFound)?;
-            let object_size = object.len() as u64;
-            let end = range.end.min(object_size);
-            let bytes = object.slice(range.start.min(end) as usize..end as usize);
-            bucket.downloaded_bytes += bytes.len() as u64;
-            Ok(Download { bytes, object_size })
+        Box::pin(self.request(Operation::Get, key, move |bucket| bucket.read(key, range)))
+    }
+
+    fn put_transient<'a>(&'a self, key: &'a str, pieces: Vec<Bytes>) -> Pending<'a, ()> {
+        Box::pin(self.request(Operation::PutTransient, key, move |bucket| {
+            bucket.insert(key, pieces.concat().into());
+            Ok(())
         }))
+    }
+
+    fn get_transient<'a>(&'a self, key: &'a str, range: Range<u64>) -> Pending<'a, Download> {
+        Box::pin(async move {
+            let download = self.request(Operation::GetTransient, key, |bucket| bucket.read(key, range)).await?;
+            if download.bytes.is_empty() || self.below(100) >= self.faults.lock().spoiled_percent {
+                return Ok(download);
+            }
+            let mut bytes = download.bytes.to_vec();
+            let at = self.below(bytes.len() as u64) as usize;
+            match self.below(3) {
+                0 => return Err(io::ErrorKind::NotFound.into()),
+                1 => bytes.truncate(at),
+                _ => bytes[at] ^= 1,
+            }
+            Ok(Download { bytes: bytes.into(), ..download })
+        })
     }
 
     fn delete<'a>(&'a self, key: &'a str) -> Pending<'a, ()> {

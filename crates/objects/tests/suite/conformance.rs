@@ -19,6 +19,7 @@ pub(crate) async fn check(store: &dyn ObjectStore) {
     lists_and_deletes(store).await;
     reads_ranges(store).await;
     creates_once(store).await;
+    keeps_transient_objects(store).await;
     holds_the_longest_topic_name(store).await;
     uploads_large_bodies_wholly_or_not_at_all(store).await;
 }
@@ -27,6 +28,13 @@ pub(crate) async fn keys(store: &dyn ObjectStore, directory: &str) -> Vec<String
     let mut keys: Vec<_> = store.list(directory).map_ok(|object| object.key).try_collect().await.unwrap();
     keys.sort();
     keys
+}
+
+pub(crate) async fn keeps_transient_objects(store: &dyn ObjectStore) {
+    store.put_transient("transient", vec!["ab".into(), "cd".into(), pattern(PART)]).await.unwrap();
+    let download = store.get_transient("transient", 1..3).await.unwrap();
+    assert_eq!((&*download.bytes, download.object_size), (&b"bc"[..], PART as u64 + 4));
+    store.delete("transient").await.unwrap();
 }
 
 async fn lists_and_deletes(store: &dyn ObjectStore) {

@@ -17,6 +17,8 @@ async fn s3_conforms_and_names_wrong_settings_on_minio() {
     assert!(server.dir().join(BUCKET).join(ODD).join("once").exists());
     let hashing = open(&url(BUCKET, "content_md5=true&storage_class=STANDARD"), &S3_KEYS);
     hashing.put("md5", Body::Bytes(pattern(PART + 1))).await.unwrap();
+    // The server would reject this class.
+    conformance::keeps_transient_objects(&*open(&url(BUCKET, "storage_class=X"), &S3_KEYS)).await;
     let [id, secret] = S3_KEYS;
     for (url, variables, expected) in [
         (url(BUCKET, ""), [(id.0, "wrong"), secret], "access key id is wrong"),
