@@ -159,3 +159,17 @@ fn only_a_follower_that_holds_up_a_commit_is_left_behind() {
     assert!(leader.leave_behind(BrokerId(3), Offset(40), |_| true));
     assert_eq!((leader.proposal(), leader.high_watermark_limit(2)), (None, Offset(30)));
 }
+
+#[test]
+fn a_relayed_follower_lags_only_behind_the_released_offset() {
+    for (released_ahead, stays) in [(Some(10), true), (Some(11), false), (None, false)] {
+        let mut leader = leader(&[1, 2]);
+        for second in 0..100 {
+            let offset = 10 + 10 * second as i64;
+            let released = released_ahead.map(|ahead| Offset(offset + ahead));
+            fetch(&mut leader, FollowerFetch { released, ..request(2, offset) }, [offset, offset + 15], second);
+            check_lag(&mut leader, offset + 15, second);
+        }
+        assert_eq!(leader.proposal().is_none(), stays, "{released_ahead:?}");
+    }
+}

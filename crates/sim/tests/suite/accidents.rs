@@ -25,8 +25,8 @@ use milena_testkit::{each_seed, parallel, seeds};
 
 use crate::cluster::operations::await_voters;
 use crate::cluster::{LOG_DIRS, flush_lag_ms};
-use crate::tiered;
 use crate::topology::{Node, Quorum, Topology};
+use crate::{relay, tiered};
 use drills::{DRILLS, Drill, Layout};
 use files::METADATA_DIR;
 use oracle::Oracle;
@@ -160,10 +160,10 @@ impl<'a> Accidents<'a> {
     }
 }
 
-fn run_accidents(sim: &mut Simulation, seed: u64, is_tiered: bool) {
+fn run_accidents(sim: &mut Simulation, seed: u64, is_tiered: bool, overrides: &str) {
     let (name, layout, drill) = DRILLS[seed as usize % DRILLS.len()];
     sim.record(format_args!("drill: {name}"));
-    let mut cluster = Accidents::start(sim, seed, layout, is_tiered, "");
+    let mut cluster = Accidents::start(sim, seed, layout, is_tiered, overrides);
     drill(&mut cluster);
     // A later fault can repair or excuse a drill's loss, so each drill also runs alone.
     let faults = [0, 3, 6, 4, 9][(seed as usize / DRILLS.len() + usize::from(is_tiered)) % 5];
@@ -184,12 +184,20 @@ fn selected_seeds(default_count: usize) -> Vec<u64> {
 
 #[test]
 fn a_record_survives_accidents_while_one_replica_has_it() {
-    run_seeds(&selected_seeds(3 * DRILLS.len()), &DRILLS, |sim, seed| run_accidents(sim, seed, false));
+    run_seeds(&selected_seeds(3 * DRILLS.len()), &DRILLS, |sim, seed| run_accidents(sim, seed, false, ""));
 }
 
 #[test]
 fn a_record_survives_accidents_in_either_tier() {
-    run_seeds(&Vec::from_iter(seeds(DRILLS.len() as u64)), &DRILLS, |sim, seed| run_accidents(sim, seed, true));
+    run_seeds(&Vec::from_iter(seeds(DRILLS.len() as u64)), &DRILLS, |sim, seed| run_accidents(sim, seed, true, ""));
+}
+
+#[test]
+fn a_record_survives_accidents_with_the_relay() {
+    run_seeds(&Vec::from_iter(seeds(DRILLS.len() as u64)), &DRILLS, |sim, seed| {
+        run_accidents(sim, seed, true, relay::UNDER_FAULTS);
+        relay::check_used(sim);
+    });
 }
 
 fn run_seeds(seeds: &[u64], drills: &[Drill], test: fn(&mut Simulation, u64)) {
@@ -207,7 +215,7 @@ fn run_seeds(seeds: &[u64], drills: &[Drill], test: fn(&mut Simulation, u64)) {
 #[test]
 fn the_same_seed_gives_the_same_trace_of_a_recovery() {
     each_seed(3, |seed| {
-        let trace = || run_traced(seed, |sim| run_accidents(sim, seed, false));
+        let trace = || run_traced(seed, |sim| run_accidents(sim, seed, false, ""));
         assert_eq!(trace().first_difference(&trace()), None, "two runs of seed {seed} differ");
     });
 }

@@ -16,7 +16,7 @@ use crate::registry::load::RegistryLoad;
 use crate::share::{self, ShareLoad};
 use crate::topology::{Node, Quorum, Topology};
 use crate::watcher::Watcher;
-use crate::{tiered, workload};
+use crate::{relay, tiered, workload};
 
 /// The numbers of nodes, brokers and controllers. Consecutive seeds take them in turn.
 const LAYOUTS: [(usize, usize, usize); 8] =
@@ -75,7 +75,7 @@ struct Cluster<'a> {
 impl<'a> Cluster<'a> {
     /// Starts the nodes and the load. Half of the static quorums have the features of Kafka 3.9: no eligible leader
     /// replicas, and the older protocols for groups and transactions.
-    fn start(sim: &'a mut Simulation, seed: u64, tiered_topics: &'a [&str]) -> Self {
+    fn start(sim: &'a mut Simulation, seed: u64, tiered_topics: &'a [&str], overrides: &str) -> Self {
         let (nodes, brokers, controllers) = LAYOUTS[seed as usize % LAYOUTS.len()];
         let quorum = [Quorum::Static, Quorum::Dynamic, Quorum::AutoJoin][seed as usize % 3];
         let release = if quorum == Quorum::Static { sim.pick(&["3.9", "4.4"]) } else { "4.4" };
@@ -98,7 +98,7 @@ impl<'a> Cluster<'a> {
         if !tiered_topics.is_empty() {
             properties += tiered::PROPERTIES;
         }
-        topology.start(sim, &properties);
+        topology.start(sim, &(properties + overrides));
         sim.block_on(async move |clients| operations::await_voters(&clients, topology).await);
         // At most one voter is removed at a time, which leaves the majority of an odd number the same.
         sim.require_majority(controllers / 2 + 1);
@@ -124,6 +124,14 @@ impl<'a> Cluster<'a> {
             created: Default::default(),
             cleanup_writes: Default::default(),
         }
+    }
+
+    fn with_faults(mut self, count: usize) -> Self {
+        for _ in 0..count {
+            pause(self.sim, 1500);
+            self.inject_fault();
+        }
+        self
     }
 
     fn await_operation(&mut self) {
@@ -177,12 +185,15 @@ impl<'a> Cluster<'a> {
 }
 
 fn run_with_faults(sim: &mut Simulation, seed: u64, faults: usize, tiered_topics: &[&str]) -> Vec<&'static str> {
-    let mut cluster = Cluster::start(sim, seed, tiered_topics);
-    for _ in 0..faults {
-        pause(cluster.sim, 1500);
-        cluster.inject_fault();
-    }
-    cluster.finish()
+    Cluster::start(sim, seed, tiered_topics, "").with_faults(faults).finish()
+}
+
+fn run_with_relay(sim: &mut Simulation, seed: u64, faults: usize) {
+    let tiered_topics = if seed.is_multiple_of(2) { TIERED_TOPICS } else { &[PAYMENTS] };
+    let cluster = Cluster::start(sim, seed, tiered_topics, relay::UNDER_FAULTS);
+    relay::flip(cluster.sim, &workload::TOPICS);
+    cluster.with_faults(faults).finish();
+    relay::check_used(sim);
 }
 
 #[test]
@@ -209,15 +220,23 @@ fn a_cluster_loses_nothing_under_faults_of_its_nodes_and_its_object_store() {
 }
 
 #[test]
+fn a_cluster_with_the_relay_loses_nothing_under_faults() {
+    each_seed(6, |seed| run(seed, |sim| run_with_relay(sim, seed, 8)));
+}
+
+#[test]
+fn the_same_seed_gives_the_same_trace_of_the_relay() {
+    let trace = || run_traced(0, |sim| run_with_relay(sim, 0, 1));
+    assert_eq!(trace().first_difference(&trace()), None);
+}
+
+#[test]
 fn the_schema_registry_gives_out_no_id_twice_and_no_stale_version_under_faults() {
     each_seed(4, |seed| {
         run(seed, |sim| {
-            let mut cluster = Cluster::start(sim, seed, &[]);
+            let cluster = Cluster::start(sim, seed, &[], "");
             let load = RegistryLoad::start(cluster.sim, cluster.topology.brokers);
-            for _ in 0..8 {
-                pause(cluster.sim, 1500);
-                cluster.inject_fault();
-            }
+            let mut cluster = cluster.with_faults(8);
             cluster.await_full_isr();
             load.finish(cluster.sim);
         });

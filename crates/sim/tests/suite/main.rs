@@ -12,6 +12,7 @@ mod machines;
 mod mirror;
 mod reauthentication;
 mod registry;
+mod relay;
 mod repair;
 mod rollbacks;
 mod scenario;

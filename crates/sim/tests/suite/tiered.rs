@@ -43,6 +43,9 @@ pub(crate) fn disturb_store(sim: &mut Simulation, brokers: &[Node]) {
         0 => Faults::outage(),
         1 => Faults { hang_percent: 20, ..delays },
         2 | 3 => Faults { failure_percent: 10, lost_reply_percent: 10, ..delays },
+        // As for a follower with the wrong bucket.
+        4 => Faults { spoiled_percent: 100, ..delays },
+        5 => Faults { spoiled_percent: 20, ..delays },
         _ => delays,
     };
     let one = [sim.pick(brokers)];

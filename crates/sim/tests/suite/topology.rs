@@ -16,6 +16,11 @@ pub(crate) fn id(node: &str) -> i32 {
     node.strip_prefix("node-").unwrap().split('.').next().unwrap().parse().unwrap()
 }
 
+/// Properties name it as `$ZONE`.
+pub(crate) fn zone(node: &str) -> String {
+    format!("zone-{}", id(node) % 3)
+}
+
 pub(crate) fn node(id: i32) -> Node {
     NODES[id as usize - 1]
 }
@@ -68,7 +73,7 @@ impl Topology {
     pub(crate) fn start_each(&self, sim: &mut Simulation, properties: impl Fn(Node) -> String) {
         sim.record(format_args!("{self:?}"));
         for node in self.nodes {
-            sim.add_cluster_node(node, &(self.properties(node) + &properties(node)));
+            sim.add_cluster_node(node, &(self.properties(node) + &properties(node).replace("$ZONE", &zone(node))));
             sim.format_node(node, self.release, self.mode(node));
             sim.start_node(node);
         }

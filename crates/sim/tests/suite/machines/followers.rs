@@ -2,6 +2,7 @@
 
 use milena_client::TopicPartition;
 use milena_client::admin::CommittedOffset;
+use milena_objects::Faults;
 
 use super::*;
 
@@ -128,6 +129,56 @@ fn a_silent_follower_stays_if_the_isr_needs_it_or_the_operator_wants_that() {
             cluster.silence(silent, Silence::Suspended);
             cluster.sim.run_for(8 * SECOND);
             assert_eq!(cluster.watcher.partition(leader, "t").isr.contains(&id(silent)), stays, "{racks}, {setting}");
+        });
+    }
+}
+
+/// The direct fetcher has no partition of this leader, and the store takes 0.1 s for each request.
+fn with_relay(test: impl Fn(&mut Machines<'_>, [Node; 3], Acknowledged) + Sync) {
+    let properties = format!(
+        "{LONG_SESSION}{}{}rlmm.config.remote.log.metadata.topic.replication.factor=1",
+        crate::tiered::PROPERTIES,
+        crate::relay::PROPERTIES
+    );
+    on_three(&properties, |cluster| {
+        let brokers = cluster.brokers();
+        brokers.iter().for_each(|broker| cluster.sim.set_store_faults(broker, Faults::delay(SECOND / 10)));
+        cluster.create("t", &brokers);
+        let writes = cluster.write("t", Acks::All);
+        test(cluster, brokers, writes);
+        crate::relay::check_used(cluster.sim);
+    });
+}
+
+#[test]
+fn a_silent_or_limping_follower_leaves_the_isr_of_a_relayed_topic() {
+    for silence in SILENCES {
+        with_relay(|cluster, [_, silent, _], writes| {
+            cluster.silence(silent, silence);
+            let pause = writes.longest_pause(cluster.sim, 5 * SECOND);
+            assert!(pause <= 2 * SECOND, "{silence:?}: {pause:?}");
+            // After the others, it waits for the long session or for a socket's timeout, as without the relay.
+            if matches!(silence, Silence::Suspended | Silence::CutOff) {
+                assert!(cluster.heal(silent) < 20 * SECOND, "{silence:?}");
+            }
+        });
+    }
+    with_relay(|cluster, [leader, limping, _], _| {
+        cluster.sim.set_limp(limping, Some(LIMP));
+        assert!(cluster.time_until(leader, "t", |state| state.isr.len() == 2) < 15 * SECOND);
+        cluster.sim.run_for(15 * SECOND);
+        assert_eq!(cluster.watcher.partition(leader, "t").isr.len(), 2);
+    });
+}
+
+#[test]
+fn waiting_for_the_relays_store_makes_no_follower_slow_or_silent() {
+    for faults in [Faults::delay(SECOND * 19 / 20), Faults::hang()] {
+        with_relay(|cluster, [_, waiting, _], writes| {
+            let start = Instant::now();
+            cluster.sim.set_store_faults(waiting, faults.clone());
+            assert!(writes.longest_pause(cluster.sim, 25 * SECOND) > SECOND);
+            cluster.watcher.check_no_false_alarm(start, None);
         });
     }
 }

@@ -212,3 +212,20 @@ fn tiered_clusters_share_a_bucket_and_a_cut_into_remote_segments_is_refused() {
         assert_eq!(target.words(sim, TOPIC), "b c d e more new");
     });
 }
+
+#[test]
+fn a_target_with_the_relay_replicates_the_copy_and_its_promotion() {
+    run(0, |sim| {
+        let properties = [tiered::PROPERTIES, crate::relay::UNDER_FAULTS].concat();
+        let (source, target) = &(Site::start(sim, 0, 1, ""), Site::start(sim, 1, 3, &properties));
+        let link = Link { source, target };
+        link.follow(sim, "a", &[]);
+        source.write_to(sim, TOPIC, 0, "b c", 1000);
+        link.await_equal(sim, TOPIC);
+        crate::relay::check_used(sim);
+        link.run(sim, Command::Force { gap: 5_000_000_000 });
+        target.write(sim, TOPIC, "d");
+        assert_eq!(target.words(sim, TOPIC), "a b c d");
+        target.check_replicas(sim);
+    });
+}

@@ -20,7 +20,7 @@ const SETTLE: Duration = Duration::from_secs(5);
 
 fn keeps_the_remote_records(is_unclean: bool, take_down: fn(&mut Simulation), bring_back: fn(&mut Simulation)) {
     run(0, |sim| {
-        let topology = start_cluster(sim, 2, is_unclean);
+        let topology = start_cluster(sim, 2, is_unclean, "");
         let watcher = Watcher::start(sim, topology.brokers);
         let mut writes = Writes::default();
         writes.write_remote(sim);

@@ -117,9 +117,14 @@ pub(super) fn start(sim: &mut Simulation, node: Node) {
 }
 
 /// Starts a cluster whose first brokers have the topic.
-pub(super) fn start_cluster(sim: &mut Simulation, replication_factor: usize, is_unclean: bool) -> Topology {
+pub(super) fn start_cluster(
+    sim: &mut Simulation,
+    replication_factor: usize,
+    is_unclean: bool,
+    overrides: &str,
+) -> Topology {
     let topology = Topology::new(4, 3, 1, Quorum::Static);
-    topology.start(sim, &[crate::cluster::PROPERTIES, super::PROPERTIES, PROPERTIES].concat());
+    topology.start(sim, &[crate::cluster::PROPERTIES, super::PROPERTIES, PROPERTIES, overrides].concat());
     let replicas = &topology.brokers[..replication_factor];
     let configs = [("min.insync.replicas", "1"), ("unclean.leader.election.enable", &is_unclean.to_string())];
     let topic = NewTopic {
@@ -132,8 +137,8 @@ pub(super) fn start_cluster(sim: &mut Simulation, replication_factor: usize, is_
     topology
 }
 
-fn run_unclean(sim: &mut Simulation, replication_factor: usize) {
-    let topology = start_cluster(sim, replication_factor, true);
+fn run_unclean(sim: &mut Simulation, replication_factor: usize, overrides: &str) {
+    let topology = start_cluster(sim, replication_factor, true, overrides);
     let replicas = &topology.brokers[..replication_factor];
     let watcher = Watcher::start(sim, topology.brokers);
     let mut writes = Writes::default();
@@ -167,6 +172,11 @@ fn run_unclean(sim: &mut Simulation, replication_factor: usize) {
 #[test]
 fn every_offset_stays_readable_after_unclean_elections_and_lost_disks() {
     each_seed(6, |seed| {
-        run(seed, |sim| run_unclean(sim, [2, 2, 1][seed as usize % 3]));
+        run(seed, |sim| run_unclean(sim, [2, 2, 1][seed as usize % 3], ""));
     });
+}
+
+#[test]
+fn the_relay_leaves_every_offset_readable_after_unclean_elections() {
+    each_seed(2, |seed| run(seed, |sim| run_unclean(sim, 2, crate::relay::UNDER_FAULTS)));
 }

@@ -1,7 +1,7 @@
 //! What is handed to the copier, and what is withheld.
 
-use milena_io::OpenMode;
-use milena_log::{DamageKind, EpochEntry, read_file};
+use milena_io::{FileExt, OpenMode};
+use milena_log::{DamageKind, EpochEntry, SegmentBuilder, SegmentExport, read_file};
 use milena_types::LeaderEpoch;
 
 use super::*;
@@ -58,5 +58,29 @@ fn a_damaged_segment_is_not_exported() {
         node.partition.log().add_damage(Offset(3)..Offset(4), DamageKind::Missing);
         assert!(matches!(node.export(4), Err(TieringError::NotReady)));
         node.export(0).unwrap();
+    });
+}
+
+#[test]
+fn segments_that_are_built_in_memory_equal_the_exported_ones() {
+    run(|| {
+        let node = Tiered::filled(0, &[("index.interval.bytes", "4096")]);
+        let files = |it: SegmentExport| {
+            let indexes = [it.offset_index, it.time_index, it.producer_snapshot, it.epoch_checkpoint];
+            (it.base_offset..it.end_offset, it.max_timestamp_ms, it.epochs, it.size, it.txn_index, indexes)
+        };
+        let mut builder = SegmentBuilder::default();
+        for base in [0, 2, 4] {
+            let export = node.export(base).unwrap();
+            let bytes = export.file.read_all(u64::MAX).unwrap();
+            milena_records::batches(&bytes).for_each(|batch| builder.push(&batch.unwrap()).unwrap());
+            let file = |built| {
+                assert_eq!(built, bytes);
+                export.file.clone()
+            };
+            let (built, state) = builder.finish(0, file).unwrap();
+            assert_eq!(files(built), files(export));
+            builder = SegmentBuilder::after(&state);
+        }
     });
 }
