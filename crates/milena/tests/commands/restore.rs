@@ -3,6 +3,7 @@
 mod drills;
 mod faults;
 mod mirrored;
+mod relayed;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,6 +1,9 @@
 //! The pages of a tiered topic.
 
+use milena_testkit::cluster::{Cluster, Quorum};
+
 use super::*;
+use crate::nodes::assert_output;
 use crate::tiers::{create_tiered, fail_a_copy, with_store};
 
 #[test]
@@ -20,5 +23,23 @@ fn the_timeline_shows_both_tiers_and_a_failing_store_as_text() {
     site.expect("/partitions?topic=t", "Copy lag 586 KiB");
     for path in [timeline, "/doctor"] {
         assert!(site.expect(path, "/<i>").between("/<i", ">").is_empty());
+    }
+}
+
+#[test]
+fn the_routes_between_racks_and_a_missing_store_are_shown_in_the_console_and_the_commands() {
+    let node = |rack| with_authorizer().set("broker.rack", rack);
+    let cluster = Cluster::with_quorum(Quorum::Static, Vec::new(), vec![node("a"), node("b")]).unwrap();
+    let server = cluster.node(1);
+    cluster.create_topic("t", &[&[1, 2]], &[]).unwrap();
+    produce(server, "t", "a\n");
+    let routes = "0 B through the store, 69 B directly (69 B without the relay)";
+    assert_output(server, "topic describe t", 0, routes);
+    let missing = "brokers without a store replicate directly: 1, 2";
+    assert_output(server, "config set topic t milena.relay.enable=true --dry-run", 0, "default batch.size");
+    assert_output(server, "config set topic t milena.relay.enable=true", 0, missing);
+    let site = Site::standalone(server, "");
+    for (path, text) in [("/partitions?topic=t", routes), ("/partitions?topic=t", missing), ("/doctor", missing)] {
+        site.expect(path, text);
     }
 }
