@@ -25,6 +25,7 @@ const SCENARIOS: [(&str, release::Scenario); 5] = [
 
 /// Values, and a part of their output.
 const ACCEPTED: &[(&str, &str)] = &[
+    ("relay.enabled=true,rack.enabled=true,tieredStorage.url=file:///a", "--override=milena.log.relay.enable=true"),
     ("image.repository=a/b", concat!("image: \"a/b:", env!("CARGO_PKG_VERSION"))),
     ("brokers.replicas=5", "INTERNAL:SSL,CONTROLLER:SSL,CLIENT:SASL_SSL"),
     (r"config.ssl\.allow\.san\.changes=false", "--override=ssl.allow.san.changes=false"),
@@ -59,6 +60,7 @@ const ACCEPTED: &[(&str, &str)] = &[
 
 /// Values, and a part of their error.
 const REJECTED: &[(&str, &str)] = &[
+    ("relay.enabled=true,rack.enabled=true", "relay.enabled needs"),
     ("brokers.replica=5", "replica"),
     ("brokers.replicas=0", "replicas"),
     ("brokers.volumes.data.size=50", "size"),

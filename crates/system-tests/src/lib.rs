@@ -8,6 +8,7 @@ pub mod kubernetes;
 pub mod mirror;
 pub mod monitoring;
 pub mod parts;
+pub mod relay;
 pub mod security;
 mod small_disk;
 mod storage;

@@ -50,13 +50,21 @@ impl Proxy {
     /// # Errors
     /// When no port is free.
     pub fn start(server: SocketAddr, delay: Duration) -> Result<Self> {
+        Self::with_delays(server, delay, delay)
+    }
+
+    /// As [`Self::start`], with another delay for PUT requests.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn with_delays(server: SocketAddr, put_delay: Duration, delay: Duration) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let shared = Arc::<Shared>::default();
         let proxy = Self { addr: listener.local_addr()?, shared: shared.clone() };
         thread::spawn(move || {
             for client in listener.incoming().take_while(|_| !shared.lock().is_dropped).flatten() {
                 let shared = shared.clone();
-                thread::spawn(move || shared.serve(&client, &TcpStream::connect(server)?, delay));
+                thread::spawn(move || shared.serve(&client, &TcpStream::connect(server)?, put_delay, delay));
             }
         });
         Ok(proxy)
@@ -101,7 +109,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn serve(&self, client: &TcpStream, server: &TcpStream, delay: Duration) -> io::Result<()> {
+    fn serve(&self, client: &TcpStream, server: &TcpStream, put_delay: Duration, delay: Duration) -> io::Result<()> {
         client.set_nodelay(true)?;
         server.set_nodelay(true)?;
         // The client's first bytes after a response start the next request.
@@ -114,7 +122,7 @@ impl Shared {
             if has_responded.swap(false, Ordering::SeqCst) {
                 let line = bytes.split(|byte| *byte == b'\r').next().unwrap_or_default();
                 self.lock().requests.push(String::from_utf8_lossy(line).into_owned());
-                thread::sleep(delay);
+                thread::sleep(if line.starts_with(b"PUT ") { put_delay } else { delay });
             }
         };
         thread::scope(|scope| {

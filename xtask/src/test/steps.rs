@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use milena_system_tests::parts::Part;
-use milena_system_tests::{cluster, helm, kerberos, kubernetes, mirror, monitoring, parts, tiered};
+use milena_system_tests::{cluster, helm, kerberos, kubernetes, mirror, monitoring, parts, relay, tiered};
 use milena_testkit::differential::requests::check_recording;
 
 use super::Level::{Full, Nightly};
@@ -95,6 +95,9 @@ fn black_box(workspace: &Workspace) -> Vec<Job> {
         part("files", it).reads(if tests_tools { [of(TOOLS), of(APIS)].concat() } else { of(STORAGE) })
     }));
     jobs.extend(tiered::PARTS.iter().map(|it| part("tiered", it).reads(of(TIERS))));
+    jobs.extend(relay::PARTS.iter().map(|it| {
+        part("relay", it).reads(of(TIERS)).reads(of(REPLICATION)).reads(["compat", "docs/relay.md"]).lane(Alone)
+    }));
     jobs.extend(mirror::PARTS.iter().map(|it| part("mirror", it).reads(of(MIRRORS)).reads(["docs/mirroring.md"])));
     jobs.extend(
         (1..=servers::CASE_SHARDS).map(|shard| {

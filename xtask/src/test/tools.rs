@@ -11,8 +11,11 @@ use super::libtest::tail;
 use super::{Outcome, Settings};
 use crate::cargo::{LOWEST_PRIORITY, cargo, cargo_at, target_dir};
 
-pub(super) const JAVA_PROGRAMS: [&str; 2] =
-    ["compat/avro/AvroVerdicts.java", "crates/security/tests/suite/certificates/Verdicts.java"];
+pub(super) const JAVA_PROGRAMS: [&str; 3] = [
+    "compat/avro/AvroVerdicts.java",
+    "compat/relay/Clicks.java",
+    "crates/security/tests/suite/certificates/Verdicts.java",
+];
 
 /// Runs a command that passes or fails as a whole.
 pub(super) fn single(command: &mut Command) -> Result<Outcome> {
@@ -44,7 +47,8 @@ pub(super) fn scripts(_: &Settings) -> Result<Outcome> {
 
 /// Lints the Java programs that only `--full` runs. The others are linted when they are built.
 pub(super) fn java_lints(_: &Settings) -> Result<Outcome> {
-    let class_path = oracle::ensure_avro_jars()?.join("*");
+    let clients = oracle::ensure_jars()?.join(format!("kafka-clients-{}.jar", oracle::VERSION));
+    let class_path = std::env::join_paths([oracle::ensure_avro_jars()?.join("*"), clients])?;
     let classes = tempfile::tempdir()?;
     let mut javac = Command::new("javac");
     javac

@@ -163,7 +163,7 @@ impl Workload {
     }
 
     /// Stops the clients and checks their history. Returns a summary.
-    pub(super) fn finish(mut self, cluster: &Cluster) -> Result<String> {
+    pub(crate) fn finish(mut self, cluster: &Cluster) -> Result<String> {
         let history = self.stop(cluster)?;
         history::expect_none(logs::check_history(cluster, &self.topic, &history)?)?;
         for topic in INTERNAL_TOPICS {
