@@ -11,6 +11,7 @@ mod floor;
 mod memory;
 mod mirror;
 mod registry;
+mod relay;
 mod rounds;
 mod scaling;
 mod scrape;
@@ -72,6 +73,10 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with_all = ["clients", "cluster", "secure", "tiered", "crash", "servers", "out", "compare"])]
     #[arg(conflicts_with_all = ["server_cpu", "client_cpu"])]
     mirror: bool,
+    /// Measures the relay in three racks, with MinIO behind a proxy that delays it
+    #[arg(long, conflicts_with_all = ["clients", "cluster", "secure", "tiered", "crash", "mirror", "servers", "out", "compare"])]
+    #[arg(conflicts_with_all = ["server_cpu", "client_cpu"])]
+    relay: bool,
     /// With `--mirror`: the longest warm-up of MirrorMaker, in seconds
     #[arg(long, default_value_t = 70, requires = "mirror")]
     mirror_warm_limit: u64,
@@ -194,6 +199,9 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     }
     if args.tiered {
         return tiered::run(args);
+    }
+    if args.relay {
+        return relay::run(args);
     }
     if args.mirror {
         return mirror::run(args);
