@@ -55,7 +55,11 @@ impl SegmentBuilder {
     }
 
     /// Ends the segment, unless it is empty. Also returns the state after it.
-    pub fn finish(&mut self, now_ms: i64, file: impl FnOnce(Vec<u8>) -> Arc<dyn File>) -> Option<(SegmentExport, RemoteState)> {
+    pub fn finish(
+        &mut self,
+        now_ms: i64,
+        file: impl FnOnce(Vec<u8>) -> Arc<dyn File>,
+    ) -> Option<(SegmentExport, RemoteState)> {
         let mut indexes = self.indexes.take()?;
         indexes.add_time();
         let mut own_epochs = self.epochs.clone();
