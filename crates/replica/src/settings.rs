@@ -15,8 +15,9 @@ pub use mirror::MirrorSettings;
 
 /// Limit on the decompressed size of a batch, unless `max.message.bytes` is larger.
 pub const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
+const REMOTE_METADATA_TOPIC: &str = "__remote_log_metadata";
 /// The brokers write these topics with Produce requests. They have no schemas and no relay.
-const OWN_TOPICS: [&str; 2] = ["_schemas", "__remote_log_metadata"];
+const OWN_TOPICS: [&str; 2] = ["_schemas", REMOTE_METADATA_TOPIC];
 
 /// The broker's configuration, which is replaced when a dynamic setting changes.
 pub type LiveConfig = Arc<ArcSwap<BrokerConfig>>;
@@ -214,7 +215,7 @@ fn tiering_config(config: &TopicConfig) -> TieringConfig {
 }
 
 fn log_config(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> LogConfig {
-    let tiered = config.remote_storage_enable && !is_internal(topic) && topic != "__remote_log_metadata";
+    let tiered = config.remote_storage_enable && !is_internal(topic) && topic != REMOTE_METADATA_TOPIC;
     let has_tiering = tiered && broker.remote_log_storage_system_enable() && !config.cleanup_policy.compact;
     LogConfig {
         segment_bytes: u64::try_from(config.segment_bytes).unwrap_or(0),
@@ -224,7 +225,8 @@ fn log_config(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> LogCo
         segment_index_bytes: u64::try_from(config.segment_index_bytes).unwrap_or(0),
         index_interval_bytes: u64::try_from(config.index_interval_bytes).unwrap_or(0),
         compact: config.cleanup_policy.compact,
-        flush_messages: config.flush_messages,
+        // A power loss must not bring back a segment whose objects are deleted.
+        flush_messages: if topic == REMOTE_METADATA_TOPIC { 1 } else { config.flush_messages },
         flush_ms: config.flush_ms,
         delete: config.cleanup_policy.delete,
         tiered,

@@ -1,6 +1,7 @@
 //! Tiered topics in a simulated cluster, and the faults of their object store.
 
 mod behind;
+mod deleted;
 mod metadata;
 mod unclean;
 
