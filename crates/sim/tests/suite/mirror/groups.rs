@@ -73,7 +73,7 @@ fn a_share_group_passes_fillers_and_its_dead_letters_wait_for_a_frozen_queue() {
         target.write(sim, TOPIC, "b");
         target.block_on(sim, share::configure);
         link.run(sim, Command::Freeze(&[DEAD_LETTERS]));
-        target.block_on(sim, async |clients| {
+        let reject_all = async |clients: milena_sim::ClientFactory| {
             let builder = client(&clients).share_consumer().group_id(share::GROUP);
             let mut consumer = builder.acknowledgement_mode(AcknowledgementMode::Explicit).build().unwrap();
             consumer.subscribe([TOPIC]).unwrap();
@@ -81,11 +81,14 @@ fn a_share_group_passes_fillers_and_its_dead_letters_wait_for_a_frozen_queue() {
                 let Some(records) = consumer.poll(POLL_INTERVAL).await.unwrap() else { continue };
                 consumer.acknowledge_all(&records, AcknowledgeType::Reject).unwrap();
             }
-        });
+        };
+        target.block_on(sim, reject_all);
         // Longer than a dead letter is retried for any other error.
         sim.run_for(A_WHILE * 6);
         assert_eq!(target.ends(sim, DEAD_LETTERS), [0]);
         link.run(sim, Command::Unfreeze(&[DEAD_LETTERS]));
+        // The window of in-flight offsets began at the waiting letter, and ended within the fillers.
+        target.block_on(sim, reject_all);
         await_value(sim, |sim| target.ends(sim, DEAD_LETTERS), |ends| *ends == [2]);
     });
 }
