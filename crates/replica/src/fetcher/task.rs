@@ -15,6 +15,7 @@ use milena_protocol::extended::fetch_request::ReplicaState;
 use milena_protocol::extended::{FetchRequest, FetchResponse};
 use milena_rpc::{Peer, Response, RpcError};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::followed::{FollowedPartitions, PartitionError, Round};
@@ -87,11 +88,19 @@ impl Context {
     }
 }
 
+/// What the two fetchers of a thread know of each other.
+struct Pair {
+    /// Whether the relay fetcher fetches any partition.
+    has_relayed: Cell<bool>,
+    /// Its one permit is held during a wait for fsyncs. Neither sends a request meanwhile, so a hung disk silences the
+    /// broker, and a partition that changes its fetcher reports no offset too early.
+    flushing: Semaphore,
+}
+
 /// Runs the direct fetcher and the relay fetcher of one thread, until it is dropped.
 pub(super) async fn run(context: Arc<Context>, id: (BrokerId, usize), endpoint: Endpoint, inboxes: &Inboxes) {
-    let has_relayed = Cell::new(false);
-    let run =
-        |is_relay| Fetcher::new(Arc::clone(&context), id, endpoint.clone(), inboxes, is_relay, &has_relayed).run();
+    let pair = Pair { has_relayed: Cell::new(false), flushing: Semaphore::new(1) };
+    let run = |is_relay| Fetcher::new(Arc::clone(&context), id, endpoint.clone(), inboxes, is_relay, &pair).run();
     if context.relay_store.get().is_none() {
         return run(false).await;
     }
@@ -112,8 +121,7 @@ struct Fetcher<'t> {
     inbox: &'t Inbox,
     /// Set in a relay fetcher.
     store: Option<Arc<dyn RelayStore>>,
-    /// Whether the relay fetcher of this thread fetches any partition.
-    has_relayed: &'t Cell<bool>,
+    pair: &'t Pair,
     followed: FollowedPartitions,
     downloads: Downloads,
 }
@@ -125,7 +133,7 @@ impl<'t> Fetcher<'t> {
         endpoint: Endpoint,
         inboxes: &'t Inboxes,
         is_relay: bool,
-        has_relayed: &'t Cell<bool>,
+        pair: &'t Pair,
     ) -> Self {
         let settings = FetchSettings::new(&context.config.load());
         let connector = context.storage.env().broker_connector(settings.socket);
@@ -141,7 +149,7 @@ impl<'t> Fetcher<'t> {
             peer,
             inbox: inboxes.of(is_relay),
             store,
-            has_relayed,
+            pair,
             followed,
             downloads: Downloads::default(),
         }
@@ -160,7 +168,10 @@ impl<'t> Fetcher<'t> {
             self.truncate(&mut round);
             self.followed.throttle(|| self.context.quota.is_exceeded(self.context.storage.env().monotonic()));
             if self.store.is_some() {
-                self.has_relayed.set(!self.followed.session.is_empty());
+                self.pair.has_relayed.set(!self.followed.session.is_empty());
+            }
+            if self.pair.flushing.available_permits() == 0 {
+                drop(self.pair.flushing.acquire().await);
             }
             if self.followed.session.is_empty() {
                 Box::pin(self.idle()).await;
@@ -186,7 +197,7 @@ impl<'t> Fetcher<'t> {
     /// Waits for a partition to fetch. The leader judges a broker by its direct fetcher, so that one keeps polling while
     /// the relay fetcher works.
     async fn idle(&mut self) {
-        let has_relayed = self.has_relayed;
+        let has_relayed = &self.pair.has_relayed;
         if has_relayed.get() {
             let max_wait = self.max_wait();
             let sent_at = Instant::now();
@@ -238,9 +249,12 @@ impl<'t> Fetcher<'t> {
         };
         self.receive(decoded, relayed, round)?;
         drop(response);
-        for (partition, leader_epoch) in round.flushing.drain(..) {
-            if let Err(error) = partition.wait_for_flush(leader_epoch).await {
-                self.followed.fail((partition.topic.id, partition.index), &error.into());
+        if !round.flushing.is_empty() {
+            let _permit = self.pair.flushing.acquire().await;
+            for (partition, leader_epoch) in round.flushing.drain(..) {
+                if let Err(error) = partition.wait_for_flush(leader_epoch).await {
+                    self.followed.fail((partition.topic.id, partition.index), &error.into());
+                }
             }
         }
         if round.out_of_range.is_empty() && round.moved.is_empty() {

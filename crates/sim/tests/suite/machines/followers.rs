@@ -134,9 +134,9 @@ fn a_silent_follower_stays_if_the_isr_needs_it_or_the_operator_wants_that() {
 }
 
 /// The direct fetcher has no partition of this leader, and the store takes 0.1 s for each request.
-fn with_relay(test: impl Fn(&mut Machines<'_>, [Node; 3], Acknowledged) + Sync) {
+fn with_relay(overrides: &str, test: impl Fn(&mut Machines<'_>, [Node; 3], Acknowledged) + Sync) {
     let properties = format!(
-        "{LONG_SESSION}{}{}rlmm.config.remote.log.metadata.topic.replication.factor=1",
+        "{LONG_SESSION}{}{}rlmm.config.remote.log.metadata.topic.replication.factor=1\n{overrides}",
         crate::tiered::PROPERTIES,
         crate::relay::PROPERTIES
     );
@@ -153,7 +153,7 @@ fn with_relay(test: impl Fn(&mut Machines<'_>, [Node; 3], Acknowledged) + Sync) 
 #[test]
 fn a_silent_or_limping_follower_leaves_the_isr_of_a_relayed_topic() {
     for silence in SILENCES {
-        with_relay(|cluster, [_, silent, _], writes| {
+        with_relay("", |cluster, [_, silent, _], writes| {
             cluster.silence(silent, silence);
             let pause = writes.longest_pause(cluster.sim, 5 * SECOND);
             assert!(pause <= 2 * SECOND, "{silence:?}: {pause:?}");
@@ -163,7 +163,7 @@ fn a_silent_or_limping_follower_leaves_the_isr_of_a_relayed_topic() {
             }
         });
     }
-    with_relay(|cluster, [leader, limping, _], _| {
+    with_relay("", |cluster, [leader, limping, _], _| {
         cluster.sim.set_limp(limping, Some(LIMP));
         assert!(cluster.time_until(leader, "t", |state| state.isr.len() == 2) < 15 * SECOND);
         cluster.sim.run_for(15 * SECOND);
@@ -174,11 +174,20 @@ fn a_silent_or_limping_follower_leaves_the_isr_of_a_relayed_topic() {
 #[test]
 fn waiting_for_the_relays_store_makes_no_follower_slow_or_silent() {
     for faults in [Faults::delay(SECOND * 19 / 20), Faults::hang()] {
-        with_relay(|cluster, [_, waiting, _], writes| {
+        with_relay("", |cluster, [_, waiting, _], writes| {
             let start = Instant::now();
             cluster.sim.set_store_faults(waiting, faults.clone());
             assert!(writes.longest_pause(cluster.sim, 25 * SECOND) > SECOND);
             cluster.watcher.check_no_false_alarm(start, None);
         });
     }
+}
+
+#[test]
+fn a_follower_whose_fsync_hangs_leaves_the_isr_of_a_relayed_topic() {
+    with_relay("log.flush.interval.messages=1", |cluster, [_, hung, _], writes| {
+        cluster.sim.hang_fsyncs(hung, Some("t-0"));
+        let pause = writes.longest_pause(cluster.sim, 5 * SECOND);
+        assert!((SECOND..5 * SECOND / 2).contains(&pause), "{pause:?}");
+    });
 }

@@ -79,3 +79,18 @@ fn a_followers_consumer_gets_a_record_with_its_commit() {
         });
     });
 }
+
+#[test]
+fn a_switch_commits_nothing_before_a_followers_fsync() {
+    with_topic("log.flush.interval.messages=1\nmin.insync.replicas=3", |zones| {
+        let writer = zones.write(TOPIC, 1, "all");
+        zones.sim.hang_fsyncs(node(2), Some("t-0"));
+        zones.sim.run_for(SECOND);
+        let acknowledged = writer.acknowledged.borrow().len();
+        zones.admin(async |admin| switch(&admin, TOPIC, false).await).unwrap();
+        zones.sim.run_for(SECOND);
+        assert_eq!(writer.acknowledged.borrow().len(), acknowledged);
+        zones.sim.hang_fsyncs(node(2), None);
+        zones.check_log(&writer);
+    });
+}
