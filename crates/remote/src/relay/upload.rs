@@ -85,11 +85,7 @@ impl Uploader<'_> {
             // A cluster that is stopped for its restore thus loses nothing.
             uploads.extend(Some(backlog.take()).filter(|it| !it.is_empty()).map(|ranges| self.upload(pending, ranges)));
         }
-        tokio::select! {
-            biased;
-            _ = uploads.count() => {}
-            () = async { shutdown.requested().await; sleep(LATE).await } => {}
-        }
+        uploads.count().await;
     }
 
     /// The ranges to upload for an object that is due. If it would cost more than it saves, its records are released.
@@ -108,7 +104,8 @@ impl Uploader<'_> {
         let is_held = ranges.iter().any(|range| !range.followers.is_empty());
         let mut put = pin!(within(RESTORE_TIMEOUT, self.put(pending.number(), Arc::clone(&ranges))));
         let outcome = if is_held { timeout(LATE, &mut put).await.ok() } else { Some((&mut put).await) };
-        let goes_on = outcome.is_none() && ranges.iter().any(|range| range.is_restorable);
+        let is_restorable = ranges.iter().any(|range| range.is_restorable);
+        let goes_on = outcome.is_none() && is_restorable;
         let outcome = outcome.unwrap_or_else(|| Err(too_late(LATE)));
         self.relay.uploads.record(self.node_id, outcome.as_ref().err(), self.now());
         let has_failed = outcome.is_err();
@@ -118,6 +115,9 @@ impl Uploader<'_> {
             self.queue.changed.notify_one();
             if !goes_on || put.await.is_err() {
                 ranges.iter().for_each(|range| range.partition.note_relay_gap(range.offsets.end));
+                if is_restorable && !self.queue.is_open() {
+                    tracing::warn!("one of the relay's last uploads has failed, so a restore may lack its records");
+                }
             }
         }
     }

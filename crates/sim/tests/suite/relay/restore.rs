@@ -130,6 +130,7 @@ fn a_cluster_that_was_stopped_is_restored_whole() {
         let mut restores = Restores::start(sim, "milena.relay.min.bytes=262144", &[]);
         restores.writer.stop(restores.zones.sim);
         assert!(restores.loss() > SECOND);
+        restores.zones.disturb_store(&[node(1)], &Faults::delay(3 * SECOND));
         restores.zones.sim.stop_node(node(1));
         assert_eq!(restores.loss(), Duration::ZERO);
     });
