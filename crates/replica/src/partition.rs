@@ -286,7 +286,10 @@ impl Partition {
             admit(&log)?;
             self.check_checkpoints(&log)?;
             directory.check_space(writer, &self.topic.name, bytes)?;
+            // Markers and fillers are built by the append, so their size is not known yet.
+            let size_before = (bytes == 0 && self.has_relay()).then(|| log.size());
             let appended = append(&mut log, leader_epoch).inspect_err(|error| self.append_failed(&log, error))?;
+            let bytes = size_before.map_or(bytes, |before| (log.size() - before) as usize);
             let is_held = self.has_relay() && self.relay_append(&log, bytes, matches!(writer, Writer::Cluster));
             self.offsets.publish_end(&log);
             let ticket = CommitTicket { leader_epoch, end_offset: log.log_end_offset() };

@@ -17,9 +17,6 @@ pub use queue::{AppendedRange, FULL_OBJECT_BYTES, PendingObject, RelayQueue};
 pub use spans::{Relayed, StoredRange};
 use spans::{Span, Spans};
 
-/// The size of the batch that ends a transaction.
-const MARKER_BYTES: usize = 78;
-
 pub(super) struct RelayState {
     /// `milena.relay.enable`. It changes under the log's lock.
     is_enabled: AtomicBool,
@@ -82,7 +79,6 @@ impl Partition {
                 return false;
             }
         }
-        let bytes = bytes.max(MARKER_BYTES);
         let is_first = open.ranges.is_empty();
         match spans.last_in(&open.object, offsets.start).filter(|last| last.is_held == is_held) {
             Some(last) => {
