@@ -41,6 +41,8 @@ pub struct PartitionSettings {
     pub leader_throttled: ThrottledReplicas,
     /// `follower.replication.throttled.replicas`.
     pub follower_throttled: ThrottledReplicas,
+    /// Whether a follower waits for the fsyncs of `flush.messages`, which holds up its fetcher's other partitions.
+    pub follower_awaits_flush: bool,
     /// `milena.relay.enable`.
     pub has_relay: bool,
     /// Set if the topic is frozen, or is or was a mirror.
@@ -135,6 +137,7 @@ impl PartitionSettings {
             allows_unclean_election: config.unclean_leader_election_enable,
             leader_throttled: config.leader_replication_throttled_replicas,
             follower_throttled: config.follower_replication_throttled_replicas,
+            follower_awaits_flush: config.flush_messages < i64::MAX,
             has_relay: config.milena_relay_enable && !is_internal(topic) && !OWN_TOPICS.contains(&topic),
             mirror: MirrorSettings::of(overrides).map(Arc::new),
         })

@@ -142,7 +142,8 @@ impl Partition {
             log.set_needs_remote_check(false).unwrap_or_else(|error| self.note_error(&error));
         }
         let after = self.after_append(&mut log);
-        let next = (FetchPosition::of(&log, from.leader_epoch), log.config().flush_messages < i64::MAX);
+        let awaits_flush = log.config().flush_messages < i64::MAX && self.settings().follower_awaits_flush;
+        let next = (FetchPosition::of(&log, from.leader_epoch), awaits_flush);
         drop(log);
         self.request_flushes(&after);
         self.waiters.wake();
