@@ -47,6 +47,8 @@ pub struct Tail {
     ranges: Vec<Located>,
     /// Where the records end that a gap cuts off.
     pub unreachable_end: Option<Offset>,
+    /// Whether this is the last known partition of its topic, and the objects have later ones.
+    pub has_unknown_successors: bool,
 }
 
 impl Tail {
@@ -125,8 +127,11 @@ pub async fn find(
             _ => Err(error),
         });
         for entry in index? {
-            let Some(tail) = tails.get_mut(&entry.partition) else { continue };
-            if entry.offsets.end > tail.start && Some(entry.epoch) >= tail.last_epoch {
+            let of_topic = (entry.partition.0, i32::MIN)..=entry.partition;
+            let Some((partition, tail)) = tails.range_mut(of_topic).next_back() else { continue };
+            if *partition != entry.partition {
+                tail.has_unknown_successors = true;
+            } else if entry.offsets.end > tail.start && Some(entry.epoch) >= tail.last_epoch {
                 tail.ranges.push(Located { entry, key: Arc::clone(&key), uploaded_ms: object.modified_ms });
             }
         }

@@ -182,6 +182,11 @@ impl Extent {
             let gap = self.tail.offsets().end;
             losses.push(format!("had reached offset {later}, but the relay's objects have a gap at {gap}"));
         }
+        if self.tail.has_unknown_successors {
+            losses.push(
+                "is the last that is restored; later ones had records, but no backup or segment has them".to_owned(),
+            );
+        }
         losses.extend(self.aborts.clone());
         losses
     }

@@ -392,16 +392,12 @@ impl<'a> Planner<'a> {
             .fold(plan.topic.leader_epoch, i32::max);
         plan.topic.leader_epoch = last_epoch.saturating_add(RESTORED_EPOCH_MARGIN);
 
-        let mut producer_ids = plan.extents.iter().flat_map(|it| &it.producer_ids).copied();
+        let producer_ids = plan.extents.iter().flat_map(|it| &it.producer_ids).copied();
         // A client can make up any id, so the segments count only without a backup, and only up to a bound.
         let in_segments = || producer_ids.clone().filter(|id| *id < i64::MAX / 4).max().unwrap_or(0);
         let used = self.source.filter(|_| !plan.source.is_zero()).map_or_else(in_segments, |it| it.next_producer_id);
         plan.next_producer_id = (used / PRODUCER_ID_STEP + 1).saturating_mul(PRODUCER_ID_STEP);
-        let next = self.bucket.own.next_producer_id;
-        if producer_ids.any(|id| (next - next % PRODUCER_ID_STEP..next).contains(&id)) {
-            let warning = "producers that are connected to this cluster may have the ids of old ones; restart them before they write to it";
-            plan.warnings.push(warning.to_owned());
-        }
+        plan.warnings.extend(reused_ids(self.bucket, producer_ids));
     }
 
     fn warn_of_retention(&self, plan: &mut TopicPlan) {
@@ -416,6 +412,13 @@ impl<'a> Planner<'a> {
             ));
         }
     }
+}
+
+/// A warning if this cluster may have given out any of these producer ids.
+pub(crate) fn reused_ids(bucket: &Bucket, mut ids: impl Iterator<Item = i64>) -> Option<String> {
+    let next = bucket.own.next_producer_id;
+    let warning = "producers that are connected to this cluster may have the ids of old ones; restart them before they write to it";
+    ids.any(|id| (next - next % PRODUCER_ID_STEP..next).contains(&id)).then(|| warning.to_owned())
 }
 
 /// A topic of which only the objects are known.

@@ -9,7 +9,7 @@ use milena_runtime::Env;
 
 use super::bucket::Bucket;
 use super::extent::{Extent, aborts, is_withheld};
-use super::plan::{Action, Plan, TopicPlan};
+use super::plan::{Action, Plan, TopicPlan, reused_ids};
 
 /// The partitions that are exported at a time.
 const CONCURRENCY: usize = 4;
@@ -68,6 +68,10 @@ pub(crate) async fn export(plan: &mut TopicPlan, bucket: &Bucket, skips_unreadab
             plan.claim.offsets[index].end = end;
             plan.warn(format!("partition {index} lacks the offsets from {end} on: {error}"));
             is_shorter = true;
+        }
+        let producer_ids = state.iter().flat_map(|state| state.producers()).map(|producer| producer.producer_id);
+        if let Some(warning) = reused_ids(bucket, producer_ids).filter(|warning| !plan.warnings.contains(warning)) {
+            plan.warn(warning);
         }
         if let Some(loss) = state.as_ref().and_then(aborts) {
             plan.warn(format!("partition {index} {loss}"));

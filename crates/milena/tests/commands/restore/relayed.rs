@@ -76,3 +76,27 @@ fn a_tail_ends_before_an_object_that_is_missing_or_damaged() {
     write(&new, "t", "d");
     assert_eq!(read(&new, "t --from beginning -e"), "aAd");
 }
+
+#[test]
+fn a_restore_warns_of_partitions_after_the_backup_and_of_the_producer_ids_in_a_tail() {
+    let store = Store::new();
+    let mut old = store.options().start().unwrap();
+    run(&old, "topic create t -p 1 -c remote.storage.enable=true -c milena.relay.enable=true");
+    store.await_backup(false);
+    write(&old, "t", "a");
+    old.stop().unwrap();
+    let backups =
+        Vec::from_iter(store.files("+milena/backups/").into_iter().map(|path| (fs::read(&path).unwrap(), path)));
+    old.start().unwrap();
+    run(&old, "topic alter t -p 2");
+    produce(&old, "t -p 1", "b\n");
+    old.stop().unwrap();
+    store.files("+milena/backups/").iter().for_each(|path| fs::remove_file(path).unwrap());
+    backups.iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
+
+    let new = store.options().start().unwrap();
+    topic(&new, "own", 1, "takes producer id 0\n");
+    store.await_backup(false);
+    assert_output(&new, &store.restore("--force"), 0, "partition 0 is the last that is restored");
+    assert_output(&new, &store.restore("--force --execute"), 0, "may have the ids of old ones");
+}
