@@ -127,6 +127,7 @@ fn the_cli_page_shows_the_real_console_output() {
     let mut actual = String::new();
     let mut lines = documented.lines().peekable();
     let mut in_session = false;
+    let mut differences = String::new();
     while let Some(line) = lines.next() {
         actual += &format!("{line}\n");
         if line.starts_with("```") {
@@ -141,10 +142,15 @@ fn the_cli_page_shows_the_real_console_output() {
         // What differs only in ids, or in what was measured, stays as it is.
         let differs_only_in_figures = command.starts_with("milena perf ") && unmeasured(&got) == unmeasured(&shown)
             || command == "milena cluster rebalance" && without_sizes(&got) == without_sizes(&shown);
-        actual += if differs_only_in_figures || plain(&got) == plain(&shown) { &shown } else { &got };
+        if differs_only_in_figures || plain(&got) == plain(&shown) {
+            actual += &shown;
+        } else {
+            actual += &got;
+            differences += &format!("{line}\n{got}");
+        }
     }
     if std::env::var_os("UPDATE_SESSIONS").is_some() {
         std::fs::write(page(), &actual).expect("the page can be written");
     }
-    assert!(actual == documented, "docs/cli.md is out of date; regenerate it with UPDATE_SESSIONS=1:\n{actual}");
+    assert!(actual == documented, "docs/cli.md is out of date; regenerate it with UPDATE_SESSIONS=1:\n{differences}");
 }
