@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use milena_cli::commands;
 use milena_cli::connect;
 use milena_cli::failure::{NotFound, usage};
-use milena_cli::output::{Output, Table};
+use milena_cli::output::{Output, Table, warn};
 use milena_client::Admin;
 use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ResourceType};
 use milena_config::dynamic::definition_of;
@@ -199,9 +199,12 @@ async fn alter(
     let mut results = ItemResults::new(if dry_run { "can be changed" } else { "changed" });
     let enables_relay =
         changes.iter().any(|it| matches!(it, ConfigChange::Set(name, value) if relay::enables(name, value)));
-    for (_, changed) in admin.alter_configs(vec![(resource.config_resource()?, changes)], dry_run).await? {
+    for (altered, changed) in admin.alter_configs(vec![(resource.config_resource()?, changes)], dry_run).await? {
         if enables_relay && changed.is_ok() {
-            relay::advise(admin).await;
+            match relay::OWN_TOPICS.contains(&&*altered.name) {
+                true => warn("internal topics and _schemas ignore the relay's setting"),
+                false => relay::advise(admin).await,
+            }
         }
         results.add(output, &resource.label(), changed);
     }

@@ -5,6 +5,10 @@ use milena_client::Admin;
 use milena_operations::relay::{KEYS, Reports, Route, Traffic};
 use serde_json::{Map, Value, json};
 
+/// The brokers always replicate these directly.
+pub(crate) const OWN_TOPICS: [&str; 5] =
+    ["__consumer_offsets", "__remote_log_metadata", "__share_group_state", "__transaction_state", "_schemas"];
+
 /// Whether this setting turns the relay on.
 pub(crate) fn enables(name: &str, value: &str) -> bool {
     KEYS.contains(&name) && value.trim().eq_ignore_ascii_case("true")

@@ -40,14 +40,14 @@ impl Traffic {
         self.bytes[1..].iter().copied().fold(0, u64::saturating_add)
     }
 
-    /// Such as `9.00 GiB through the store, 2.00 MiB directly (2.00 MiB while a follower caught up)`.
+    /// Such as `9.00 GiB through the store, 2.00 MiB directly (2.00 MiB while uploads failed)`.
     pub fn summary(&self) -> String {
         let reasons = Route::ALL.into_iter().filter(|route| self.of(*route) > 0).filter_map(|route| {
             let reason = match route {
                 Route::Store => return None,
                 Route::Off => "without the relay",
                 Route::Small => "too small for an object",
-                Route::CatchUp => "while a follower caught up",
+                Route::CatchUp => "around a switch, an election or a catch-up",
                 Route::UploadFailed => "while uploads failed",
                 Route::DownloadFailed => "while downloads failed",
             };
@@ -127,28 +127,27 @@ impl Reports {
 
     /// The reporting brokers that `selects` accepts, unless there is none.
     pub(crate) fn named(&self, selects: impl Fn(i32, &BrokerReport) -> bool) -> Option<String> {
-        unless_empty(&abbreviate(self.brokers.iter().filter(|(id, it)| selects(**id, it)).map(|(id, _)| id)))
+        let ids = Vec::from_iter(self.brokers.iter().filter(|(id, it)| selects(**id, it)).map(|(id, _)| id));
+        let noun = if ids.len() == 1 { "broker" } else { "brokers" };
+        (!ids.is_empty()).then(|| format!("{noun} {}", abbreviate(ids)))
     }
 
     /// What keeps the records of relayed topics from going through the store, each with its remedy.
     pub fn obstacles(&self) -> Vec<(String, &'static str)> {
         let mut found = Vec::new();
         if let Some(ids) = self.named(|id, _| self.racks[&id].is_none()).filter(|_| self.racks.len() > 1) {
-            found.push((
-                format!("brokers without a rack replicate directly: {ids}"),
-                "Set broker.rack to each broker's zone.",
-            ));
+            found.push((format!("the relay needs a rack on {ids}"), "Set broker.rack to each broker's zone."));
         }
         if let Some(ids) = self.named(|_, broker| !broker.has_store) {
             let remedy = "Start all brokers with the same --remote-storage URL.";
-            found.push((format!("brokers without a store replicate directly: {ids}"), remedy));
+            found.push((format!("the relay needs a store on {ids}"), remedy));
         }
         for (at, transfers) in ["uploads", "downloads"].into_iter().enumerate() {
             let first = self.brokers.values().find_map(|broker| broker.problems[at].as_ref());
             if let Some((ids, first)) = self.named(|_, broker| broker.problems[at].is_some()).zip(first) {
                 let remedy = "Writes go on directly, at the ordinary price. Check the store and the way to it; the relay \
                               resumes by itself.";
-                found.push((format!("the relay's {transfers} fail on broker {ids}: {first}"), remedy));
+                found.push((format!("the relay's {transfers} fail on {ids}: {first}"), remedy));
             }
         }
         found

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use indicatif::HumanBytes;
+use indicatif::{HumanBytes, HumanDuration};
 use milena_config::effect::RACK_AWARE_SELECTOR;
 
 use super::{Findings, Level};
@@ -25,8 +25,9 @@ pub(super) fn check(reports: &Reports, findings: &mut Findings) {
     };
     let (direct, stored) = (sum(Traffic::direct), sum(|it| it.of(Route::Store)));
     if direct.0 > 0 || stored.0 > 0 {
+        let sample = HumanDuration(reports.brokers.values().map(|it| it.elapsed).min().unwrap_or_default());
         let message = format!(
-            "replication sends {direct} a day between racks and {stored} through the store, on average since the brokers started"
+            "replication sends {direct} a day between racks and {stored} through the store, at the mean rate of {sample}"
         );
         findings.ok(CHECK, message);
     }
@@ -34,7 +35,7 @@ pub(super) fn check(reports: &Reports, findings: &mut Findings) {
         abbreviate(gains(reports).iter().map(|(topic, bytes)| format!("{topic} ({} a day)", HumanBytes(*bytes))));
     if !gains.is_empty() {
         let advice = "If traffic between zones is billed and acknowledgements may take 0.3 s, raise the producers' batch.size \
-                      and run `milena config set topic NAME milena.relay.enable=true`. The brokers need a store.";
+                      and run `milena config set topic NAME milena.relay.enable=true`.";
         findings.add(Level::Note, CHECK, format!("these topics would gain from the relay: {gains}"), advice);
     }
     if !reports.brokers.values().flat_map(|broker| broker.topics.values()).any(|topic| topic.is_enabled) {
@@ -45,12 +46,7 @@ pub(super) fn check(reports: &Reports, findings: &mut Findings) {
     }
     if let Some(ids) = reports.named(|_, broker| !broker.has_selector).filter(|_| reports.racks.len() > 1) {
         let advice = format!("Set replica.selector.class={RACK_AWARE_SELECTOR}, and client.rack in the consumers.");
-        findings.add(
-            Level::Note,
-            CHECK,
-            format!("brokers without a replica selector serve consumers of all racks: {ids}"),
-            advice,
-        );
+        findings.add(Level::Note, CHECK, format!("consumers cross racks without a replica selector on {ids}"), advice);
     }
 }
 
@@ -116,7 +112,7 @@ mod tests {
         assert_eq!(
             messages(&reports(&[("a", 10), ("b", 50), ("tiny", 1), ("relayed", 100), ("__consumer_offsets", 9)])),
             [
-                "ok: replication sends 280.00 GiB a day between racks and 400.00 GiB through the store, on average since the brokers started",
+                "ok: replication sends 280.00 GiB a day between racks and 400.00 GiB through the store, at the mean rate of 12 hours",
                 "note: these topics would gain from the relay: b (200.00 GiB a day), a (40.00 GiB a day)",
             ]
         );
@@ -135,10 +131,10 @@ mod tests {
         assert_eq!(
             with,
             [
-                "warning: brokers without a rack replicate directly: 1",
-                "warning: brokers without a store replicate directly: 2",
+                "warning: the relay needs a rack on broker 1",
+                "warning: the relay needs a store on broker 2",
                 "warning: the relay's downloads fail on broker 1: denied",
-                "note: brokers without a replica selector serve consumers of all racks: 2",
+                "note: consumers cross racks without a replica selector on broker 2",
             ]
         );
     }

@@ -15,7 +15,7 @@ const REPORTED_FOR: Duration = Duration::from_secs(60);
 pub(super) struct Backoff {
     failures: u32,
     pub retry_at: Duration,
-    last_error: String,
+    last_error: Option<String>,
 }
 
 impl Backoff {
@@ -31,14 +31,19 @@ impl Backoff {
         self.failures = self.failures.saturating_add(1);
         let pause = |doublings| MIN_PAUSE.saturating_mul(2u32.saturating_pow(doublings)).min(MAX_PAUSE);
         self.retry_at = now + self.failures.checked_sub(MAX_FAILURES).map_or(CATCH_UP_TIME, pause);
-        self.last_error = error;
+        self.last_error = Some(error);
         self.failures == MAX_FAILURES
     }
 
     /// Goes on pausing after a failed probe. No write has waited for that, so the pause does not grow.
     pub(super) fn fail_probe(&mut self, error: String, now: Duration) {
         self.retry_at = now + MIN_PAUSE;
-        self.last_error = error;
+        self.last_error = Some(error);
+    }
+
+    /// Ends the report. The next pause is still longer, because real objects may fail again.
+    pub(super) fn pass_probe(&mut self) {
+        self.last_error = None;
     }
 
     /// Returns whether a series of pauses ends.
@@ -47,7 +52,7 @@ impl Backoff {
     }
 
     pub(super) fn problem(&self, now: Duration) -> Option<&str> {
-        self.is_paused(now.saturating_sub(REPORTED_FOR)).then_some(&self.last_error)
+        self.last_error.as_deref().filter(|_| self.is_paused(now.saturating_sub(REPORTED_FOR)))
     }
 }
 
@@ -55,7 +60,7 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    /// `f`ailures, `s`uccesses, failed `p`robes, and `w`aits for the end of the pause.
+    /// `f`ailures, `s`uccesses, failed `p`robes, passed `P`robes, and `w`aits for the end of the pause.
     #[test]
     fn three_failures_in_a_row_begin_a_pause_that_doubles() {
         for (events, pause_ms, is_reported) in [
@@ -65,6 +70,8 @@ mod tests {
             ("fffffs", 5000, true),
             ("fffw", 0, true),
             ("fffws", 0, false),
+            ("fffwP", 0, false),
+            ("fffwPf", 10_000, true),
             ("fffwf", 10_000, true),
             ("fffwfwpwp", 5000, true),
             ("fffwfwpwf", 20_000, true),
@@ -78,6 +85,7 @@ mod tests {
                     'f' => _ = backoff.fail(String::new(), now),
                     's' => _ = backoff.succeed(now),
                     'p' => backoff.fail_probe(String::new(), now),
+                    'P' => backoff.pass_probe(),
                     _ => now = backoff.retry_at,
                 }
             }

@@ -40,19 +40,27 @@ impl Rolls {
 /// Runs until it is dropped. It blocks on the logs.
 pub(super) async fn run(relay: &Relay) {
     let mut known = BTreeMap::<_, Rolls>::new();
+    let mut had_gaps = false;
     loop {
         let max_age = relay.metadata.config().milena_relay_retention() / 2;
         tokio::time::sleep(CHECK_INTERVAL.min(max_age / 10)).await;
         let mut earlier = std::mem::take(&mut known);
+        let mut gaps = 0;
         for partition in relayed_partitions(&relay.replicas.topics()) {
             let rolls = known.entry(partition.id()).or_insert(earlier.remove(&partition.id()).unwrap_or_default());
+            let Some((base, has_gap)) = partition.relayed_segment() else { continue };
             // While uploads pause, the gap is still growing.
-            if let Some((base, has_gap)) = partition.relayed_segment()
-                && rolls.is_due(base, has_gap && partition.is_relaying(), max_age, relay.env.monotonic())
-                && let Err(error) = partition.roll_segment(base)
-            {
+            if !rolls.is_due(base, has_gap && partition.is_relaying(), max_age, relay.env.monotonic()) {
+                gaps += usize::from(has_gap);
+            } else if let Err(error) = partition.roll_segment(base) {
                 tracing::warn!(%partition, %error, "a segment can't be rolled, so a restore may lack its records");
             }
+        }
+        if !std::mem::replace(&mut had_gaps, gaps > 0) && had_gaps {
+            tracing::warn!(
+                partitions = gaps,
+                "the relay's objects have gaps, so a restore lacks later records until the next roll"
+            );
         }
     }
 }

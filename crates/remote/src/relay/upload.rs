@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::assemble::assemble;
 use super::backlog::Backlog;
+use super::backoff::Backoff;
 use super::{LATE, Relay, object, relayed_partitions, too_late, within};
 use crate::ownership::incarnation;
 
@@ -144,7 +145,9 @@ impl Uploader<'_> {
             if relayed_partitions(&replicas.topics()).next().is_none() {
                 return;
             }
-            let Err(error) = within(LATE, self.send(PROBE, object::encode(&Bytes::new(), &[]).0)).await else { return };
+            let Err(error) = within(LATE, self.send(PROBE, object::encode(&Bytes::new(), &[]).0)).await else {
+                return uploads.backoff(self.node_id, Backoff::pass_probe);
+            };
             uploads.backoff(self.node_id, |backoff| backoff.fail_probe(error.to_string(), self.now()));
         }
     }

@@ -65,7 +65,7 @@ impl Partition {
             self.note_relay_gap(offsets.end);
         }
         let Some(open) = objects.back_mut() else {
-            spans.bypass = Route::UploadFailed;
+            spans.bypass = if queue.was_opened.load(Ordering::Relaxed) { Route::UploadFailed } else { Route::Off };
             return false;
         };
         // The producer's next transaction waits for a marker, and nothing commits under min ISR.

@@ -138,7 +138,7 @@ pub(super) fn outage(options: &Options) -> Result<usize> {
             clicks.await_commits(1)?;
         }
         let described = zones.milena("topic describe clicks")?;
-        ensure!(described.contains("uploads fail on broker 1, 2, 3"), "{described}");
+        ensure!(described.contains("uploads fail on brokers 1, 2, 3"), "{described}");
         ensure!(zones.cluster.node(1).log().contains("the relay's uploads fail"), "the log has no warning");
         zones.proxy.set(Mode::Up);
         clicks.expect_relayed(zones, 50)?;

@@ -28,16 +28,18 @@ fn the_timeline_shows_both_tiers_and_a_failing_store_as_text() {
 
 #[test]
 fn the_routes_between_racks_and_a_missing_store_are_shown_in_the_console_and_the_commands() {
-    let node = |rack| with_authorizer().set("broker.rack", rack);
+    let node = |rack| authorization::with_authorizer().set("super.users", "User:ANONYMOUS").set("broker.rack", rack);
     let cluster = Cluster::with_quorum(Quorum::Static, Vec::new(), vec![node("a"), node("b")]).unwrap();
     let server = cluster.node(1);
     cluster.create_topic("t", &[&[1, 2]], &[]).unwrap();
     produce(server, "t", "a\n");
     let routes = "0 B through the store, 69 B directly (69 B without the relay)";
     assert_output(server, "topic describe t", 0, routes);
-    let missing = "brokers without a store replicate directly: 1, 2";
+    let missing = "the relay needs a store on brokers 1, 2";
     assert_output(server, "config set topic t milena.relay.enable=true --dry-run", 0, "default batch.size");
     assert_output(server, "config set topic t milena.relay.enable=true", 0, missing);
+    cluster.create_topic("_schemas", &[&[1, 2]], &[]).unwrap();
+    assert_output(server, "config set topic _schemas milena.relay.enable=true --dry-run", 0, "ignore the relay");
     let site = Site::standalone(server, "");
     for (path, text) in [("/partitions?topic=t", routes), ("/partitions?topic=t", missing), ("/doctor", missing)] {
         site.expect(path, text);

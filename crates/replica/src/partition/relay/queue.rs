@@ -81,6 +81,8 @@ pub struct RelayQueue {
     /// The open one is last. Empty while the queue takes no appends.
     pub(super) objects: Mutex<VecDeque<PendingObject>>,
     is_open: AtomicBool,
+    /// Never on a broker without a store.
+    pub(super) was_opened: AtomicBool,
     is_shutting_down: AtomicBool,
     /// An object has got its first range, or is full.
     pub changed: Notify,
@@ -91,6 +93,7 @@ impl RelayQueue {
     pub fn open(&self, first_number: i64) {
         self.objects.lock().push_back(PendingObject::new(first_number));
         self.is_open.store(true, Ordering::Relaxed);
+        self.was_opened.store(true, Ordering::Relaxed);
     }
 
     /// Takes no more appends, and returns the objects that it has.
