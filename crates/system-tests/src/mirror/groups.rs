@@ -113,6 +113,10 @@ pub(super) fn move_by_name(lab: &Lab) -> Result<()> {
     // The clients have this file mounted, so it cannot be replaced.
     File::options().write(true).open(hosts)?.write_all_at(b"127.0.0.3", 0)?;
     kafka.stop()?;
+    // A member can fetch before it has joined again, but cannot commit those records.
+    for name in MEMBERS.map(group) {
+        poll("the member", || target.run(&format!("group describe {name}")), |text| text.contains("Stable, 1 member"))?;
+    }
     target.log("orders").write("f g")?;
     let finish = |(mut reader, name): (Program, String)| {
         expect_lines(&mut reader, &name, &RECORDS[5..])?;
