@@ -68,7 +68,8 @@ impl Cluster<'_> {
 
     /// Begins a fault that may overlap with any other.
     fn begin_fault(&mut self) {
-        let (node, nodes) = (self.victim(), self.topology.nodes);
+        let node = self.victim();
+        let nodes = self.topology.nodes;
         match self.sim.random_below(12) {
             0..3 => self.crash(node),
             3 => self.sim.set_suspended(node, true),

@@ -49,9 +49,12 @@ impl<'a> Restores<'a> {
     /// Restores a copy of the bucket, checks the result, and returns the age of the oldest acknowledged record that it lacks.
     fn loss(&mut self) -> Duration {
         self.note_logs();
-        let (sim, copy, now) = (&mut *self.zones.sim, MemoryStore::default(), Instant::now());
+        let sim = &mut *self.zones.sim;
+        let copy = MemoryStore::default();
+        let now = Instant::now();
         sim.store().keys().iter().for_each(|key| copy.insert(key, sim.store().object(key).unwrap()));
-        let (partition, cluster) = (self.partition.clone(), self.cluster);
+        let partition = self.partition.clone();
+        let cluster = self.cluster;
         let (batches, end) = sim.block_on(async move |_| restore(copy, &partition, cluster).await);
         assert!(self.logs.iter().any(|log| log.range(..end).eq(&batches)), "no leader had the log that ends at {end}");
         let writes = self.writer.acknowledged.borrow();
