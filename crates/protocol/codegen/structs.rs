@@ -5,8 +5,25 @@ use crate::codegen::{decode, encode, names, reuse, types};
 
 /// The messages whose codecs are compiled in the crates that use them, which may be optimized for speed. An optimized build
 /// compiles the others once, in this crate.
-const FREQUENT: [&str; 7] =
-    ["ApiVersions", "Fetch", "Metadata", "Produce", "RequestHeader", "ResponseHeader", "ShareFetch"];
+const FREQUENT: [&str; 17] = [
+    "AddPartitionsToTxn",
+    "ApiVersions",
+    "ConsumerGroupHeartbeat",
+    "EndTxn",
+    "Fetch",
+    "Heartbeat",
+    "Metadata",
+    "OffsetCommit",
+    "OffsetCommitKey",
+    "OffsetCommitValue",
+    "Produce",
+    "RequestHeader",
+    "ResponseHeader",
+    "ShareFetch",
+    "ShareUpdateValue",
+    "TransactionLogValue",
+    "WriteTxnMarkers",
+];
 
 /// The module of one message.
 pub(super) fn module(message: &Message) -> String {
