@@ -20,8 +20,23 @@ const TEXT: GeneralPurpose = GeneralPurpose::new(
 ///
 /// The order is that of the bytes. Kafka's own order compares the two halves as signed numbers: see
 /// [`Uuid::kafka_order`].
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Uuid([u8; 16]);
+
+impl Ord for Uuid {
+    /// The derived comparison calls `memcmp`, at every step of a search for a partition.
+    #[inline]
+    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        u128::from_be_bytes(self.0).cmp(&u128::from_be_bytes(other.0))
+    }
+}
+
+impl PartialOrd for Uuid {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 /// The text is not 16 bytes in base64url.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

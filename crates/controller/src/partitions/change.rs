@@ -388,7 +388,8 @@ impl<'a> PartitionChangeBuilder<'a> {
         record.replicas = changed(&self.assignment.replicas, &partition.replicas);
         record.adding_replicas = changed(&self.assignment.adding, &partition.adding_replicas);
         record.removing_replicas = changed(&self.assignment.removing, &partition.removing_replicas);
-        if image.features().metadata_version().supports_directories() {
+        let may_move = record.replicas.is_some() || self.directory.is_some();
+        if may_move && image.features().metadata_version().supports_directories() {
             let directory_of = |id: &BrokerId| match self.directory {
                 Some((broker, directory)) if broker == *id => directory,
                 _ => partition.directory_of(*id).unwrap_or_else(|| initial_directory(image.cluster(), *id)),
