@@ -55,9 +55,14 @@ impl Buffers {
         let closest = (0..idle.len()).rev().min_by_key(|at| idle[*at].len().abs_diff(size));
         let reused = closest.filter(|at| idle[*at].len() <= 2 * size).and_then(|at| idle.remove(at));
         drop(idle);
-        let mut bytes = reused.unwrap_or_else(|| Vec::with_capacity(MAPPED_BYTES));
-        bytes.reserve_exact(size.saturating_sub(bytes.len()));
-        bytes.resize(size, 0);
+        // A new mapping is zero without being written.
+        let mut bytes = reused.unwrap_or_else(|| vec![0; MAPPED_BYTES]);
+        bytes.truncate(size);
+        bytes.reserve_exact(size - bytes.len());
+        // Optimized for size, `resize` writes one byte at a time.
+        while bytes.len() < size {
+            bytes.extend_from_slice(&[0; STEP_BYTES]);
+        }
         bytes.shrink_to_fit();
         Buffer { bytes, len, pool: self.clone() }
     }
