@@ -13,8 +13,8 @@ use super::{Log, Slice};
 /// The first capacity of a cache. It doubles when the uncommitted batches need more.
 const MIN_BYTES: usize = 512;
 const MAX_BYTES: usize = 32 << 10;
-/// For a larger batch, the system call is a small part of the cost of a read.
-const MAX_BATCH_BYTES: usize = 8 << 10;
+/// The Java producer's default `batch.size`. For a larger batch, the system call is a small part of the cost of a read.
+const MAX_BATCH_BYTES: usize = 16 << 10;
 
 /// The memory that the tail caches of all logs share.
 #[derive(Debug, Clone)]

@@ -49,7 +49,7 @@ fn a_slice_gets_only_its_own_bytes_across_rolls_and_truncations() {
 fn the_cache_keeps_small_batches_until_they_are_committed() {
     let mut log = uncommitted(&LogConfig::default());
     let budget = TailBudget::new(1 << 20);
-    let slices = [100, 1000, 1000, 9000].map(|size| append_and_fetch(&mut log, size, 0, &budget));
+    let slices = [100, 1000, 1000, 17_000].map(|size| append_and_fetch(&mut log, size, 0, &budget));
     assert_eq!(slices.map(|slice| log.cached_bytes(&slice).is_some()), [false, true, true, false]);
     let committed = append_and_fetch(&mut log, 100, 0, &budget);
     log.last_stable_offset(log.log_end_offset());
