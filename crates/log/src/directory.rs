@@ -1,7 +1,6 @@
 //! A log directory: its lock, its metadata files and its partitions.
 
 use std::collections::BTreeMap;
-use std::ops::DerefMut;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -21,6 +20,8 @@ const META_PROPERTIES: &str = "meta.properties";
 const CLEAN_MARKER: &str = ".kafka_cleanshutdown";
 const REMOTE_INDEX_CACHE: &str = "remote-log-index-cache";
 pub(crate) const METADATA_PARTITION: &str = "__cluster_metadata-0";
+/// Fewer logs are closed within a moment.
+const MIN_LOGS_PER_THREAD: usize = 256;
 
 /// The offset checkpoints of a log directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -289,26 +290,22 @@ impl LogDirectory {
     ///
     /// # Errors
     /// The first failure. The caller must then not write the clean-shutdown marker.
-    pub fn close_logs<L: DerefMut<Target = Log>>(&self, logs: impl IntoIterator<Item = L>) -> Result<()> {
+    pub fn close_logs(&self, logs: &mut [&mut Log], threads: usize) -> Result<()> {
+        let begin = |log: &mut &mut Log| match log.syncs_with(&self.path) {
+            true => log.begin_close(),
+            false => log.close().map(|()| None),
+        };
         let mut result = Ok(());
         let mut closing = Vec::new();
-        for mut log in logs {
-            if !log.syncs_with(&self.path) {
-                result = result.and(log.close());
-                continue;
-            }
-            match log.begin_close() {
-                Ok(Some(begun)) => closing.push((log, begun)),
-                Ok(None) => {}
-                Err(error) => result = result.and(Err(error)),
-            }
+        for (begun, log) in map_on_threads(logs, threads, begin).into_iter().zip(logs) {
+            result = result.and(begun.map(|begun| closing.extend(begun.map(|begun| (log, begun)))));
         }
         if closing.is_empty() {
             return result;
         }
         let synced = self.sync_file_system();
-        let renamed: Vec<Result<()>> = match &synced {
-            Ok(()) => closing.iter().map(|(log, begun)| log.rename_closing(begun)).collect(),
+        let renamed = match &synced {
+            Ok(()) => map_on_threads(&mut closing, threads, |(log, begun)| log.rename_closing(begun)),
             Err(_) => Vec::new(),
         };
         let synced = synced.and_then(|()| self.sync_file_system());
@@ -316,7 +313,7 @@ impl LogDirectory {
             closing.iter().for_each(|(log, _)| log.poison());
             return result.and(Err(error));
         }
-        for ((mut log, _), renamed) in closing.into_iter().zip(renamed) {
+        for ((log, _), renamed) in closing.into_iter().zip(renamed) {
             result = result.and(log.end_close(renamed));
         }
         result
@@ -351,6 +348,19 @@ impl LogDirectory {
         let lock = self.lock.lock().take();
         lock.map_or(Ok(()), |lock| lock.release().context("unlocking", &self.path))
     }
+}
+
+/// Divides the logs among up to `threads` threads. The results have their order.
+fn map_on_threads<L: Send, T: Send>(logs: &mut [L], threads: usize, work: impl Fn(&mut L) -> T + Sync) -> Vec<T> {
+    let share = logs.len().div_ceil(threads).max(MIN_LOGS_PER_THREAD);
+    let run = |logs: &mut [L]| Vec::from_iter(logs.iter_mut().map(&work));
+    if logs.len() <= share {
+        return run(logs);
+    }
+    std::thread::scope(|scope| {
+        let running = Vec::from_iter(logs.chunks_mut(share).map(|logs| scope.spawn(|| run(logs))));
+        running.into_iter().flat_map(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
+    })
 }
 
 /// The number after `"brokerEpoch":` in the marker's JSON.

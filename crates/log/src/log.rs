@@ -116,7 +116,7 @@ pub struct Log {
     log_start_offset: Offset,
     log_end_offset: Offset,
     flushes: FlushState,
-    /// Whether a sync of the log directory's file system covers the log; `None` until that is needed.
+    /// Whether the log is on its log directory's file system, whose `syncfs` may still do nothing; `None` until that is needed.
     is_on_parent_file_system: Option<bool>,
     epochs: EpochCache,
     remote: RemoteProgress,

@@ -35,7 +35,10 @@ impl Replacement {
     pub(crate) fn write(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<Self> {
         let tmp = with_suffix(path, ".tmp");
         let file = disk.open(&tmp, OpenMode::Create).context("opening", &tmp)?;
-        file.truncate(0).context("truncating", &tmp)?;
+        // After a truncation to zero, ext4 writes the file out when it is closed.
+        if file.len().context("checking the size of", &tmp)? > 0 {
+            file.truncate(0).context("truncating", &tmp)?;
+        }
         file.write_at(content, 0).context("writing", &tmp)?;
         Ok(Self { tmp, path: path.to_owned() })
     }

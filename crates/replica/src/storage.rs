@@ -186,7 +186,9 @@ impl Storage {
             let here = topics.partitions().filter(|partition| Arc::ptr_eq(&partition.directory(), directory));
             let coming = futures.iter().filter(|future| Arc::ptr_eq(&future.directory, directory));
             let logs = here.map(|partition| partition.log()).chain(coming.map(|future| future.log()));
-            let closed = directory.files.close_logs(logs);
+            let mut locked = Vec::from_iter(logs);
+            let mut logs = Vec::from_iter(locked.iter_mut().map(|log| &mut **log));
+            let closed = directory.files.close_logs(&mut logs, self.env.cores());
             closed.inspect_err(|error| {
                 tracing::error!(path = %directory.path().display(), %error, "a log directory can't be closed");
                 directory.note_error(error);

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use crate::common::*;
 use milena_io::{Disk, Fault, FaultKind, FileExt, OpenMode, RealDisk, StepKind};
 use milena_log::{
-    Checkpoint, CheckpointOffsets, CleanMarker, DirKind, Log, LogDirectory, LogError, MetaProperties, read_topic_id,
-    write_topic_id,
+    Checkpoint, CheckpointOffsets, CleanMarker, DirKind, Log, LogDirectory, LogError, MetaProperties, OpenParams,
+    read_topic_id, write_topic_id,
 };
 use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 
@@ -155,4 +155,22 @@ fn an_append_without_descriptors_leaves_nothing_visible_and_succeeds_later() {
         assert_eq!((log.log_end_offset(), read_from(&log, 0, 1 << 20).len()), (Offset(6), 6 * sent(0).len()));
     }
     assert!(failures > 20, "{failures}");
+}
+
+#[test]
+fn threads_close_all_logs_durably_but_the_one_that_fails() {
+    let disk = disk(1);
+    let directory = LogDirectory::open(Arc::new(disk.clone()), Path::new("/data")).unwrap();
+    let path = |index| directory.path().join(format!("t-{index}"));
+    let zero = Offset::ZERO;
+    let params = OpenParams { clean: true, recovery_point: zero, log_start_offset: zero, cleaned_to: zero, now_ms: 0 };
+    let open = |index| Log::open(Arc::new(disk.clone()), &path(index), Arc::default(), params).unwrap().0;
+    let mut logs = Vec::from_iter((0..700).map(open));
+    (1..).zip(&mut logs).for_each(|(count, log)| _ = append(log, batch(count, 10, 0)));
+    disk.fail(Fault { kind: FaultKind::Io, on: StepKind::Write, path_contains: "t-400/".to_owned(), times: 1 });
+    assert!(directory.close_logs(&mut Vec::from_iter(&mut logs), 3).is_err());
+    for (index, log) in (0..).zip(&logs) {
+        let has_snapshot = disk.list_durable(&path(index)).contains(&format!("{:020}.snapshot", index + 1));
+        assert_eq!([log.recovery_point() == Offset(index + 1), has_snapshot], [index != 400; 2], "{index}");
+    }
 }

@@ -307,7 +307,7 @@ impl World {
             Operation::Restart => {
                 match self.alone {
                     true => self.log.close()?,
-                    false => self.directory.close_logs([&mut self.log])?,
+                    false => self.directory.close_logs(&mut [&mut self.log], 1)?,
                 }
                 self.flushed();
                 self.checkpoint()?;
