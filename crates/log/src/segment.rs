@@ -86,9 +86,7 @@ impl Segment {
 
     /// A segment with the current length of its `.log` file.
     pub(crate) fn load(files: &PartitionFiles, base_offset: Offset) -> Result<Self> {
-        let path = files.segment_file(base_offset, LOG);
-        let found = files.disk.metadata(&path).context("checking the size of", &path)?;
-        Ok(Self::existing(base_offset, found.map_or(0, |found| found.len)))
+        Ok(Self::existing(base_offset, file_len(files, base_offset, LOG)?))
     }
 
     /// A read-only segment backed by an open handle. It never opens a file by name.
@@ -167,6 +165,14 @@ impl Segment {
         let offsets = Index::load(files, self.base_offset)?;
         let times = Index::load(files, self.base_offset)?;
         Ok(self.indexes.get_or_init(|| Box::new(Indexes { offsets, times })))
+    }
+
+    /// The offset index for a lookup. If its file is empty, as in most idle logs, the time index is not loaded with it.
+    fn offset_index(&self, files: &PartitionFiles) -> Result<Option<&Index<OffsetEntry>>> {
+        if self.indexes.get().is_none() && file_len(files, self.base_offset, INDEX)? == 0 {
+            return Ok(None);
+        }
+        Ok(Some(&self.indexes(files)?.offsets))
     }
 
     pub(crate) fn indexes_mut(&mut self, files: &PartitionFiles) -> Result<&mut Indexes> {
@@ -309,9 +315,9 @@ impl Segment {
     /// If the index entry does not match the batch it points to, the index is ignored and the scan starts at the
     /// beginning of the segment, or after the last hole.
     pub(crate) fn locate(&self, files: &PartitionFiles, offset: Offset) -> Result<Option<Header>> {
-        let offsets = &self.indexes(files)?.offsets;
         let start = self.after_holes(offset);
-        if let Ok(Some(entry)) = offsets.floor(files, offset)
+        if let Some(offsets) = self.offset_index(files)?
+            && let Ok(Some(entry)) = offsets.floor(files, offset)
             && (start..self.size).contains(&entry.position)
         {
             let mut scan = self.scan(files, entry.position)?;
@@ -375,10 +381,9 @@ impl Segment {
         }
         let is_below = |header: &Header| header.last_offset < end;
         let mut last = None;
-        let index = &self.indexes(files)?.offsets;
-        let last_entry = match index.last() {
-            Some(entry) if entry.offset >= end => index.floor(files, end - 1)?,
-            entry => entry,
+        let last_entry = match self.offset_index(files)? {
+            Some(index) if index.last().is_some_and(|last| last.offset >= end) => index.floor(files, end - 1)?,
+            index => index.and_then(Index::last),
         };
         let at = last_entry.map(|entry| self.locate(files, entry.offset)).transpose()?.flatten();
         let mut scan = self.scan(files, at.filter(is_below).map_or(0, |header| header.position))?;
@@ -417,11 +422,7 @@ impl Segment {
         if let Some((offsets, times)) = self.index_lengths() {
             return Ok((offsets * OffsetEntry::SIZE as u64, times * TimeEntry::SIZE as u64));
         }
-        let len = |suffix| -> Result<u64> {
-            let path = files.segment_file(self.base_offset, suffix);
-            let found = files.disk.metadata(&path).context("checking the size of", &path)?;
-            Ok(found.map_or(0, |found| found.len))
-        };
+        let len = |suffix| file_len(files, self.base_offset, suffix);
         Ok((len(INDEX)?, len(TIME_INDEX)?))
     }
 
@@ -518,6 +519,13 @@ impl Segment {
         let mut suffixes = [LOG, INDEX, TIME_INDEX, TXN_INDEX].into_iter();
         suffixes.try_for_each(|suffix| remove_if_exists(files, &files.segment_file(self.base_offset, suffix)))
     }
+}
+
+/// A missing file counts as empty.
+fn file_len(files: &PartitionFiles, base_offset: Offset, suffix: &str) -> Result<u64> {
+    let path = files.segment_file(base_offset, suffix);
+    let found = files.disk.metadata(&path).context("checking the size of", &path)?;
+    Ok(found.map_or(0, |found| found.len))
 }
 
 pub(crate) fn remove_if_exists(files: &PartitionFiles, path: &Path) -> Result<()> {

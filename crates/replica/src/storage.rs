@@ -23,6 +23,7 @@ mod placement;
 mod space;
 mod strays;
 mod tiering;
+mod topic_ids;
 mod truncation;
 
 use std::collections::BTreeMap;
@@ -53,6 +54,7 @@ pub use open::{OpenReport, Opened};
 use placement::Placement;
 pub use placement::{AssignedReplica, DirectoryAssignment, EVERY_DIRECTORY};
 pub use space::SpaceReport;
+use topic_ids::TopicIds;
 pub(crate) use truncation::TruncationRequest;
 
 /// Above this many new or unflushed partitions the whole file system is synced instead, because their fsyncs would take
@@ -73,6 +75,7 @@ pub struct Storage {
     created: Created,
     deferred: DeferredReplicas,
     deletions: Deletions,
+    topic_ids: TopicIds,
     /// By the index of the directory.
     growth: Mutex<BTreeMap<usize, Growth>>,
     checkpointed: Mutex<Checkpointed>,

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use milena_log::{Checkpoint, DirKind, LogError, TopicIdMatch, first_missing_offset, match_topic_id};
+use milena_log::{Checkpoint, DirKind, LogError, TopicIdMatch, first_missing_offset};
 use milena_types::Offset;
 
 use super::checkpoints::Lines;
@@ -40,7 +40,7 @@ impl Storage {
     }
 
     fn check_log(&self, replica: &AssignedReplica, log: &FoundLog) -> Result<(), LogError> {
-        let missing = match match_topic_id(&*self.disk, &log.path, &replica.topic.id.to_string()) {
+        let missing = match self.match_topic_id(&log.path, replica.topic.id) {
             // Startup sets the directory aside.
             Ok(TopicIdMatch::Other) => Some(Offset::ZERO),
             _ => first_missing_offset(Arc::clone(&self.disk), &log.path, &replica.settings.log, log.params)?,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use milena_log::{Checkpoint, DirKind, LogError, Recovery, TopicIdMatch, match_topic_id, read_file, replace_file};
+use milena_log::{Checkpoint, DirKind, LogError, Recovery, TopicIdMatch, read_file, replace_file};
 use milena_metadata::{Delta, Image, Partition as Registration, PartitionId, PartitionSet, Topic};
 use milena_protocol::Uuid;
 use milena_protocol::extended::broker_heartbeat_request::{EpochStart, LogReport};
@@ -120,10 +120,8 @@ impl Storage {
         }
         for (topic, index, registration) in self.replicated(image) {
             let paths = on_disk.remove(&(topic.name.to_string(), index)).unwrap_or_default();
-            let topic_id = topic.id.to_string();
-            let is_missing = paths
-                .iter()
-                .all(|path| matches!(match_topic_id(&*self.disk, path, &topic_id), Ok(TopicIdMatch::Other)));
+            let is_missing =
+                paths.iter().all(|path| matches!(self.match_topic_id(path, topic.id), Ok(TopicIdMatch::Other)));
             let marks = file.replicas.entry((topic.id, index)).or_default();
             if !has_file {
                 marks.on_unknown();

@@ -6,11 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use milena_io::Disk;
-use milena_log::{
-    Checkpoint, DirKind, Log, LogError, OpenParams, PartitionDir, Recovery, ReplicaParams, TopicIdMatch,
-    match_topic_id, write_topic_id,
-};
+use milena_log::{Checkpoint, DirKind, Log, LogError, OpenParams, PartitionDir, Recovery, ReplicaParams};
 use milena_types::Offset;
 use parking_lot::Mutex;
 
@@ -119,7 +115,7 @@ impl Storage {
             let found_log = found_log.map(|found_log| self.own_log(&replica, found_log)).transpose()?.flatten();
             let futures = logs.future.remove(&name).unwrap_or_default();
             for future in &futures {
-                self.pass_failure(future.directory, correct_topic_id(&*self.disk, future, &replica.topic))?;
+                self.pass_failure(future.directory, self.correct_topic_id(future, &replica.topic))?;
             }
             let (found_log, future) = self.settle_move(&replica, found_log, futures)?;
             let is_dangling = found_log.is_none() && self.fail_dangling_links(&replica);
@@ -140,6 +136,7 @@ impl Storage {
             futures.into_iter().try_for_each(|future| self.discard_future(&name.0, name.1, future, has_source))?;
         }
         self.deletions.forget_topics();
+        self.topic_ids.forget();
         match self.forget_missing(&mut lines, &jobs) {
             Err(error) if error.is_disk_full() => {
                 lines = self.directories.iter().map(|directory| Lines::read(directory)).collect();
@@ -178,7 +175,7 @@ impl Storage {
     /// Returns `found_log` if it belongs to the replica's topic. The directory of an older topic of the same name is set
     /// aside.
     fn own_log(&self, replica: &AssignedReplica, found_log: FoundLog) -> Result<Option<FoundLog>, LogError> {
-        let own = belongs_to(&*self.disk, &found_log, &replica.topic);
+        let own = self.belongs_to(&found_log, &replica.topic);
         if self.pass_failure(found_log.directory, own)? == Some(false) {
             let aside = self.delete_or_mark_stray(&replica.topic.name, replica.index, &found_log.path);
             self.pass_failure(found_log.directory, aside)?;
@@ -408,29 +405,4 @@ fn log_recovery(log: &Path, recovery: &Recovery) {
     for kept in &recovery.kept {
         tracing::error!(file = %kept.display(), "the truncated bytes may hold valid records and are kept in this file");
     }
-}
-
-/// Whether a directory belongs to this topic rather than to an older one of the same name. A directory without a topic
-/// id, left by an old broker or a power loss, is adopted and given the id.
-fn belongs_to(disk: &dyn Disk, found_log: &FoundLog, topic: &TopicIdentity) -> Result<bool, LogError> {
-    let matched = correct_topic_id(disk, found_log, topic)?;
-    if matched == TopicIdMatch::Missing {
-        write_topic_id(disk, &found_log.path, &topic.id.to_string())?;
-    }
-    Ok(matched != TopicIdMatch::Other)
-}
-
-/// Compares a directory's topic id with this topic's, and rewrites a damaged one.
-fn correct_topic_id(disk: &dyn Disk, found_log: &FoundLog, topic: &TopicIdentity) -> Result<TopicIdMatch, LogError> {
-    let topic_id = topic.id.to_string();
-    let matched = match_topic_id(disk, &found_log.path, &topic_id)?;
-    if matched == TopicIdMatch::Damaged {
-        tracing::warn!(log = %found_log.path.display(), "partition.metadata is damaged; it is rewritten");
-        match write_topic_id(disk, &found_log.path, &topic_id) {
-            // The next start retries it.
-            Err(error) if error.is_disk_full() => {}
-            written => written?,
-        }
-    }
-    Ok(matched)
 }
