@@ -1,5 +1,7 @@
 //! Finds lagging followers, and sends the leaders' ISR changes to the controller, many in one AlterPartition request.
 
+mod summary;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -21,6 +23,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::failover::Failover;
+use summary::IsrChange;
 
 /// Limit on the partitions in one request, each of which takes a metadata record.
 const MAX_PARTITIONS: usize = 5_000;
@@ -141,17 +144,19 @@ async fn alter_partitions(
     let response: AlterPartitionResponse<'_> = response.decode()?;
     check(response.error_code)?;
     let mut outcome = Ok(());
+    let mut changes = Vec::new();
     for topic in &response.topics {
         for result in &topic.partitions {
             let id = (topic.topic_id, result.partition_index);
             let Some(submitted) = sent.get(&id) else { continue };
-            let (is_settled, error) = complete(submitted, result);
+            let (is_settled, error) = complete(submitted, result, &mut changes);
             if is_settled {
                 sent.remove(&id);
             }
             outcome = outcome.and(error);
         }
     }
+    summary::log(&changes);
     outcome.and(if sent.is_empty() { Ok(()) } else { Err(ErrorCode::UNKNOWN_SERVER_ERROR) })
 }
 
@@ -182,13 +187,14 @@ fn request(channel: &ControllerChannel, sent: &BTreeMap<PartitionId, Submitted>)
 fn complete(
     (partition, before, proposal): &Submitted,
     result: &alter_partition_response::PartitionData<'_>,
+    changes: &mut Vec<IsrChange>,
 ) -> (bool, Result<(), ErrorCode>) {
     let metrics = partition.metrics();
     metrics.isr_failures.add(u64::from(result.error_code != 0));
     match ErrorCode(result.error_code) {
         ErrorCode::NONE if result.leader_epoch == proposal.leader_epoch.0 => {
             let isr = BrokerId::list_from_wire(&result.isr).to_vec();
-            tracing::info!(%partition, from = ?before, to = ?isr, "the ISR has changed");
+            changes.push(IsrChange { partition: partition.to_string(), from: before.clone(), to: isr.clone() });
             metrics.isr_shrinks.add(u64::from(isr.len() < before.len()));
             metrics.isr_expands.add(u64::from(isr.len() > before.len()));
             let partition_epoch = PartitionEpoch(result.partition_epoch);

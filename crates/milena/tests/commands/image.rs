@@ -332,6 +332,19 @@ fn startup_after_a_kill_logs_recovery_and_truncation() {
 }
 
 #[test]
+fn the_recovery_of_many_logs_is_logged_in_few_lines() {
+    let mut server = broker();
+    let client = &mut server.client().unwrap();
+    create_topic(client, "many", 110, &[]).unwrap();
+    let batch = Batch::of(1, 1_700_000_000_000).build();
+    (0..110).for_each(|index| assert_eq!(Produce::new("many", index, &batch).call(client, 9).unwrap()["errorCode"], 0));
+    server.kill().unwrap();
+    server.start().unwrap();
+    server.stop().unwrap();
+    assert!((1..=55).contains(&server.log_tail(1000).matches("Recovered a log").count()));
+}
+
+#[test]
 fn a_restart_logs_the_number_of_loaded_commits_and_keys() {
     let mut server = broker();
     ready::all_groups(&mut server.client().unwrap()).unwrap();

@@ -14,6 +14,9 @@ use super::checkpoints::Lines;
 use super::{AssignedReplica, Directory, Storage};
 use crate::partition::{Partition, TopicIdentity};
 
+/// Of more logs than this, only a sample logs its recovery. Damage is always logged.
+const MAX_PROGRESS_LINES: usize = 100;
+
 /// Statistics of opening the partitions, for the startup report.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct OpenReport {
@@ -269,6 +272,7 @@ impl Storage {
             let done = done.fetch_add(1, Ordering::Relaxed) + 1;
             if let Ok(OpenOutcome::Open(partition, recovery)) = &opened
                 && recovery.segments_scanned > 0
+                && done.is_multiple_of(jobs.len().div_ceil(MAX_PROGRESS_LINES))
             {
                 let Recovery { segments_scanned: segments, bytes_scanned: bytes, .. } = recovery;
                 let end = partition.log().log_end_offset();
