@@ -173,7 +173,9 @@ impl FollowedPartitions {
 
     /// Returns the partitions whose delay has ended to the session. Some may need a truncation first.
     pub(super) fn resume_due(&mut self, truncations: &mut Vec<TruncationRequest>) {
-        while let Some(&(_, id)) = self.delayed.first().filter(|(until, _)| *until <= Instant::now()) {
+        while let Some(&(_, id)) = self.delayed.first().filter(|(until, _)| *until <= Instant::now())
+            && !self.session.postpones(id)
+        {
             let Some(from) = self.resume(id) else { continue };
             let Followed { partition, is_matched, .. } = self.followed(id);
             let may_diverge = !*is_matched && from.last_epoch.is_none() && partition.high_watermark() < from.offset;

@@ -60,7 +60,12 @@ impl Inbox {
 
     /// Returns when there is a new partition or leader epoch to follow. A removal is not urgent.
     pub(super) async fn assigned(&self) {
-        while !self.has_assignment() {
+        self.assigned_enough(|_| true).await;
+    }
+
+    /// The same, once the number of changes `is_enough`.
+    pub(super) async fn assigned_enough(&self, is_enough: impl Fn(usize) -> bool) {
+        while !self.has_assignment() || !is_enough(self.changes.lock().len()) {
             poll_fn(|cx| self.changed.poll(cx)).await;
         }
     }

@@ -20,6 +20,10 @@ const NO_SESSION: i32 = 0;
 /// The epoch of a full request, which replaces the session that it names.
 const FULL: i32 = 0;
 
+/// A full request may name this many partitions for each one that is its reason, and this many in any case.
+const RESTART_RATIO: usize = 8;
+const CHEAP_PARTITIONS: usize = 1000;
+
 /// The partitions to fetch, and what the leader knows of them.
 #[derive(Default)]
 pub struct FetchSession {
@@ -46,6 +50,17 @@ impl FetchSession {
     /// Whether no response has arrived since the session began or restarted.
     pub fn is_new(&self) -> bool {
         !self.is_established
+    }
+
+    /// Whether a restart is worth its cost, if it lets this many partitions begin sooner. Otherwise, creating topics
+    /// would take time in the square of their number.
+    pub(super) fn is_worth_restart(&self, partitions: usize) -> bool {
+        self.positions.len() <= CHEAP_PARTITIONS.max(partitions * RESTART_RATIO)
+    }
+
+    /// Whether a removed partition should return only after the next request, because it would restart the session.
+    pub(super) fn postpones(&self, id: PartitionId) -> bool {
+        self.epoch != FULL && self.forgotten.contains(&id) && !self.is_worth_restart(self.forgotten.len())
     }
 
     /// From where a partition is fetched.
@@ -110,6 +125,7 @@ impl FetchSession {
             }
         }
         self.changed.clear();
+        self.changed.shrink_to(CHEAP_PARTITIONS);
         FetchRequest {
             session_id: self.id,
             session_epoch: self.epoch,
@@ -163,6 +179,24 @@ mod tests {
         let partitions = request.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.partition);
         let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| topic.partitions.to_vec());
         (request.session_epoch, partitions.collect(), forgotten.collect())
+    }
+
+    #[test]
+    fn a_large_session_is_restarted_only_for_many_partitions() {
+        for (size, removed, is_postponed) in [(1000, 1, false), (9000, 1, true), (9000, 999, true), (9000, 1000, false)]
+        {
+            let mut session = FetchSession::default();
+            (0..size).for_each(|index| set(&mut session, index, 0));
+            request(&mut session);
+            session.advance(7);
+            (0..removed).for_each(|index| session.remove((Uuid::ONE, index)));
+            assert_eq!(session.postpones((Uuid::ONE, 0)), is_postponed, "{removed} of {size}");
+            request(&mut session);
+            session.advance(7);
+            assert!(!session.postpones((Uuid::ONE, 0)));
+            set(&mut session, 0, 0);
+            assert_eq!(request(&mut session), (2, vec![0], vec![]));
+        }
     }
 
     #[test]

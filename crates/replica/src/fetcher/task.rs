@@ -32,6 +32,8 @@ use crate::storage::{Storage, TruncationRequest};
 
 /// How long a new partition waits for the pending response, before the request is abandoned with its connection.
 const ABANDON_AFTER: Duration = Duration::from_millis(10);
+/// A few partitions that join a large session wait for a request of up to this long: the default `replica.fetch.wait.max.ms`.
+const MAX_JOIN_DELAY: Duration = Duration::from_millis(500);
 /// The pause after a request without partitions has failed. The leader does not count it as late.
 const POLL_BACKOFF: Duration = Duration::from_millis(100);
 /// From this Fetch version on, a follower sends its broker epoch (KIP-903).
@@ -289,7 +291,8 @@ impl<'t> Fetcher<'t> {
             request.replica_id = replica_id;
         }
         let abandoned = async {
-            self.inbox.assigned().await;
+            let ends_soon = max_wait <= Some(MAX_JOIN_DELAY);
+            self.inbox.assigned_enough(|changes| !ends_soon || self.followed.session.is_worth_restart(changes)).await;
             sleep(ABANDON_AFTER).await;
         };
         let response = tokio::select! {
