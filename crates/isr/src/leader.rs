@@ -108,7 +108,8 @@ impl Leader {
     /// Broker `id` leads from `log_end` on.
     pub(crate) fn new(id: BrokerId, leadership: &Leadership, log_end: Offset) -> Self {
         let Leadership { leader_epoch, partition_epoch, .. } = *leadership;
-        let (isr, followers) = (Vec::new(), Vec::new());
+        let isr = Vec::new();
+        let followers = Vec::with_capacity(leadership.replicas.len().saturating_sub(1));
         let mut leader =
             Self { id, leader_epoch, partition_epoch, epoch_start: log_end, isr, followers, proposal: None };
         leader.apply(leadership);

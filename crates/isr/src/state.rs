@@ -24,7 +24,8 @@ pub struct ReplicaState {
     /// `None` until the first leadership is applied.
     leader_epoch: Option<LeaderEpoch>,
     leader_id: Option<BrokerId>,
-    leading: Option<Leader>,
+    /// Boxed, because most replicas follow.
+    leading: Option<Box<Leader>>,
     /// The first of the consecutive epochs that this replica has led, up to the current one.
     leading_since: Option<LeaderEpoch>,
 }
@@ -57,7 +58,8 @@ impl ReplicaState {
             let since = self.leading_since.filter(|_| self.leader_epoch.map(LeaderEpoch::next) == Some(epoch));
             self.leading_since = (transition == Transition::Leader).then_some(since.unwrap_or(epoch));
             (self.leader_id, self.leader_epoch) = (leadership.leader, Some(epoch));
-            self.leading = (transition == Transition::Leader).then(|| Leader::new(self.id, leadership, log_end));
+            self.leading =
+                (transition == Transition::Leader).then(|| Box::new(Leader::new(self.id, leadership, log_end)));
         } else if Some(epoch) == self.leader_epoch {
             assert_eq!(leadership.leader, self.leader_id, "leader epoch {epoch} has two leaders");
             self.leading.iter_mut().for_each(|leader| leader.apply(leadership));
@@ -84,7 +86,7 @@ impl ReplicaState {
     /// This replica's state as the leader, if it is.
     #[inline]
     pub fn leading(&mut self) -> Option<&mut Leader> {
-        self.leading.as_mut()
+        self.leading.as_deref_mut()
     }
 }
 

@@ -85,7 +85,8 @@ impl Recent {
         let len = self.batches.len();
         if len == self.batches.capacity() {
             if len < MIN_BATCHES || (len < MAX_BATCHES && self.batches[len - len / 4].offset >= self.high_watermark) {
-                self.batches.reserve_exact((2 * len).clamp(MIN_BATCHES, MAX_BATCHES) - len);
+                // Most logs of a large cluster get a batch only now and then.
+                self.batches.reserve_exact(if len == 0 { 1 } else { (2 * len).clamp(MIN_BATCHES, MAX_BATCHES) - len });
             } else {
                 self.batches.pop_front();
             }
