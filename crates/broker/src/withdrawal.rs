@@ -11,7 +11,7 @@ mod tests;
 mod watchdog;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -37,6 +37,9 @@ use watchdog::Watchdog;
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
 /// A stall is seen in at least this many samples, so that a busy lock is not taken for one.
 const MIN_SAMPLES: u32 = 20;
+/// The conditions that call for a withdrawal, the gravest first.
+const CAUSES: [(Condition, Cause); 3] =
+    [(Condition::DiskFull, Cause::DiskFull), (Condition::Damaged, Cause::Damaged), (Condition::Stalled, Cause::Slow)];
 
 /// The components that a withdrawal involves.
 pub(crate) struct Withdrawal {
@@ -108,11 +111,26 @@ impl Withdrawal {
     }
 
     fn assigned<'i>(&self, image: &'i Image) -> impl Iterator<Item = (&'i Topic, i32, Replica<'i>)> {
+        let assigned = image.topics().partitions_in(PartitionSet::OnBroker(self.metadata.node.id));
+        assigned.filter_map(|(topic, index, _)| self.find(image, (topic.id, index)))
+    }
+
+    fn find<'i>(&self, image: &'i Image, (topic, index): PartitionId) -> Option<(&'i Topic, i32, Replica<'i>)> {
         let broker = self.metadata.node.id;
+        let topic = image.topics().get_by_id(topic)?;
+        let partition = topic.partition(index).filter(|it| PartitionSet::OnBroker(broker).contains(it))?;
         let elects_on_return = self.channel.compares_logs();
-        image.topics().partitions_in(PartitionSet::OnBroker(broker)).map(move |(topic, index, partition)| {
-            (topic, index, Replica { broker, partition, cluster: image.cluster(), elects_on_return })
-        })
+        Some((topic, index, Replica { broker, partition, cluster: image.cluster(), elects_on_return }))
+    }
+
+    /// The partitions that have or had a fault. A round visits no others.
+    fn suspects(&self, image: &Image, state: &State, is_any_full: bool) -> BTreeSet<PartitionId> {
+        let affects_all = is_any_full || state.watchdog.blocks_all;
+        let set = if affects_all { PartitionSet::OnBroker(self.metadata.node.id) } else { PartitionSet::Degraded };
+        let listed = image.topics().partitions_in(set).map(|(topic, index, _)| (topic.id, index));
+        let is_fault = |condition| condition == Condition::Unreachable || CAUSES.iter().any(|(it, _)| *it == condition);
+        let known = state.histories.keys().chain(&state.watchdog.blocked).copied();
+        listed.chain(known).chain(self.storage.conditions().replicas_with(is_fault)).collect()
     }
 
     /// A broker that can't follow the metadata would never serve its new partitions. Fencing prevents their election.
@@ -131,10 +149,11 @@ impl Withdrawal {
             return Vec::new();
         }
         let now = state.watchdog.now;
-        let mut before = std::mem::take(&mut state.histories);
         let is_any_full = self.storage.online().any(|directory| directory.is_full());
+        let suspects = self.suspects(image, state, is_any_full);
+        let mut before = std::mem::take(&mut state.histories);
         let mut reports = Vec::new();
-        for (topic, index, replica) in self.assigned(image) {
+        for (topic, index, replica) in suspects.into_iter().filter_map(|id| self.find(image, id)) {
             let id = (topic.id, index);
             let mut history = before.remove(&id).unwrap_or_default();
             let is_unreachable = self.check_reachability(id, &replica, &mut history, now);
@@ -165,11 +184,6 @@ impl Withdrawal {
     }
 
     fn cause(&self, id: PartitionId, watchdog: &Watchdog) -> Option<Cause> {
-        const CAUSES: [(Condition, Cause); 3] = [
-            (Condition::DiskFull, Cause::DiskFull),
-            (Condition::Damaged, Cause::Damaged),
-            (Condition::Stalled, Cause::Slow),
-        ];
         if watchdog.blocks_all || watchdog.blocked.contains(&id) {
             return Some(Cause::Blocked);
         }

@@ -6,7 +6,7 @@ mod chunks;
 use milena_protocol::Uuid;
 use milena_types::BrokerId;
 
-use crate::partition::Partition;
+use crate::partition::{Partition, directory_lost};
 use blocks::BrokerIndex;
 use chunks::ChunkedSets;
 
@@ -27,6 +27,8 @@ pub enum PartitionSet {
     Imbalanced,
     /// A reassignment is in progress.
     Reassigning,
+    /// There is an ELR, or a replica in the directory LOST.
+    Degraded,
 }
 
 impl PartitionSet {
@@ -37,13 +39,16 @@ impl PartitionSet {
             Self::Leaderless => partition.leader.is_none(),
             Self::Imbalanced => partition.leader.is_some_and(|leader| partition.replicas.first() != Some(&leader)),
             Self::Reassigning => !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty(),
+            Self::Degraded => {
+                !partition.eligible_leader_replicas.is_empty() || partition.directories.contains(&directory_lost())
+            }
         }
     }
 
     /// The sets that contain `partition` but not `other`.
     fn difference(partition: Option<&Partition>, other: Option<&Partition>) -> impl Iterator<Item = Self> {
         let sets = partition.into_iter().flat_map(|partition| {
-            let states = [Self::Leaderless, Self::Imbalanced, Self::Reassigning];
+            let states = [Self::Leaderless, Self::Imbalanced, Self::Reassigning, Self::Degraded];
             brokers(partition).map(Self::OnBroker).chain(states.into_iter().filter(|set| set.contains(partition)))
         });
         sets.filter(move |set| !other.is_some_and(|other| set.contains(other)))

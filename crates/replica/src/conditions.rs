@@ -85,6 +85,11 @@ impl Conditions {
         self.entries.lock().contains_key(&(id, condition))
     }
 
+    /// The replicas whose condition `applies`.
+    pub fn replicas_with(&self, applies: impl Fn(Condition) -> bool) -> Vec<PartitionId> {
+        self.entries.lock().keys().filter(|(_, condition)| applies(*condition)).map(|(id, _)| *id).collect()
+    }
+
     pub(crate) fn set_stray(&self, dir: &Path, condition: Option<ReplicaCondition>) {
         match condition {
             Some(condition) => self.strays.lock().insert(dir.to_owned(), condition),

@@ -86,6 +86,20 @@ fn a_write_that_hangs_on_a_leader_gives_up_all_replicated_partitions_until_it_re
 }
 
 #[test]
+fn a_round_visits_only_the_partitions_with_a_fault() {
+    let mut node = Node::new();
+    let suspects = |node: &Node| node.withdrawal.suspects(&node.withdrawal.progress.image(), &node.state, false).len();
+    assert_eq!(suspects(&node), 0);
+    // As after a restart, only the metadata knows of it.
+    node.change(2, &[2, 3], &[], directory_lost());
+    assert_eq!(suspects(&node), 1);
+    assert_eq!(node.run(1), [(0, id(101))]);
+    node.change(2, &[2, 3], &[], id(101));
+    assert_eq!(node.run(1), []);
+    assert_eq!(suspects(&node), 0);
+}
+
+#[test]
 fn a_log_that_is_always_locked_but_grows_is_not_stalled() {
     let mut node = Node::new();
     let busy = node.partition(0);

@@ -54,6 +54,7 @@ fn every_image_of_a_random_history_lists_the_partitions_that_a_scan_finds() {
         check(image, PartitionSet::Leaderless, |it| it.leader.is_none());
         check(image, PartitionSet::Imbalanced, |it| it.leader.is_some() && it.leader != it.replicas.first().copied());
         check(image, PartitionSet::Reassigning, |it| !it.adding_replicas.is_empty());
+        check(image, PartitionSet::Degraded, |it| !it.eligible_leader_replicas.is_empty());
         for id in (0..3).map(BrokerId) {
             check(image, PartitionSet::OnBroker(id), |it| {
                 it.replicas.contains(&id) || it.eligible_leader_replicas.contains(&id)
