@@ -3,12 +3,14 @@
 //! Only the controller changes the ISR. The leader proposes one change at a time (KIP-497). Until it knows the outcome,
 //! a record is committed only when the members of both the old and the proposed ISR have it.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
 use crate::followers::Behind;
 use crate::leadership::Leadership;
+use crate::session_clock::SessionClock;
 
 /// The leader's own offsets.
 #[derive(Debug, Clone, Copy)]
@@ -68,6 +70,8 @@ struct Follower {
     last_fetch: Option<LastFetch>,
     /// The last time at which it is known to have had the leader's whole log.
     caught_up_at: Option<Duration>,
+    /// Set while its fetches are not recorded, because it has the whole log.
+    parked: Option<SessionClock>,
     /// Not in the ISR, but eligible and within the lag limit. The high watermark waits for it, or it might never reach a
     /// busy leader's.
     is_joining: bool,
@@ -85,6 +89,12 @@ struct LastFetch {
 impl Follower {
     fn log_end(&self) -> Option<Offset> {
         self.last_fetch.map(|last| last.fetch.offset)
+    }
+
+    fn unpark(&mut self) {
+        if let Some(session) = self.parked.take() {
+            self.caught_up_at = self.caught_up_at.max(Some(session.get()));
+        }
     }
 
     fn is_within_lag(&self, leader_end: Offset, now: Duration, max_lag: Duration) -> bool {
@@ -128,6 +138,7 @@ impl Leader {
                     id,
                     last_fetch: None,
                     caught_up_at: None,
+                    parked: None,
                     is_joining: false,
                     is_lost: false,
                 });
@@ -158,6 +169,7 @@ impl Leader {
         let FollowerFetch { id, offset, .. } = fetch;
         assert!(offset <= log.log_end, "follower {id} is ahead of its leader: {offset} > {}", log.log_end);
         let follower = self.followers.iter_mut().find(|follower| follower.id == id).expect("the caller has checked");
+        follower.unpark();
         // The relay always holds the end of a busy log, but only for members of the ISR.
         let released = fetch.released.filter(|_| self.isr.contains(&id));
         let leader_end = released.map_or(log.log_end, |released| released.min(log.log_end));
@@ -178,6 +190,14 @@ impl Leader {
         joins
     }
 
+    /// Counts each request of a follower's session as a fetch from the log end, until the log grows or a fetch is recorded.
+    /// Returns false, and does nothing, unless the follower is in the ISR and was last recorded with this `log`.
+    pub fn park(&mut self, id: BrokerId, log: Range<Offset>, session: &SessionClock) -> bool {
+        let is_recorded = |it: &Follower| it.last_fetch.is_some_and(|it| (it.fetch.log_start..it.fetch.offset) == log);
+        let follower = self.followers.iter_mut().find(|it| it.id == id && self.isr.contains(&id) && is_recorded(it));
+        follower.map(|it| it.parked = Some(session.clone())).is_some()
+    }
+
     /// Finds the followers that lag too far. Call it regularly. `is_active` tells whether a broker is neither fenced nor
     /// shutting down. Returns whether there is a new [`proposal`](Self::proposal).
     pub fn check_lag(
@@ -189,6 +209,9 @@ impl Leader {
     ) -> bool {
         let mut lagging = Vec::new();
         for follower in &mut self.followers {
+            if follower.log_end() != Some(log_end) {
+                follower.unpark();
+            }
             if self.isr.contains(&follower.id) {
                 // A member that has not fetched from this leader yet has the whole lag limit to do so.
                 follower.caught_up_at.get_or_insert(now);

@@ -8,6 +8,7 @@ mod leader;
 mod leadership;
 mod lease;
 mod quota;
+mod session_clock;
 #[cfg(test)]
 mod simulation;
 mod state;
@@ -19,5 +20,6 @@ pub use leader::{AlterPartitionOutcome, FollowerFetch, IsrProposal, Leader, LogO
 pub use leadership::Leadership;
 pub use lease::Lease;
 pub use quota::ReplicationQuota;
+pub use session_clock::SessionClock;
 pub use state::{ReplicaState, Transition};
 pub use ticket::CommitTicket;

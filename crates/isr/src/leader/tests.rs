@@ -173,3 +173,37 @@ fn a_relayed_follower_lags_only_behind_the_released_offset() {
         assert_eq!(leader.proposal().is_none(), stays, "{released_ahead:?}");
     }
 }
+
+#[test]
+fn a_parked_follower_lags_from_its_last_request_before_the_log_has_grown() {
+    // The time of that request, whether a fetch is recorded before the next check, and when the follower leaves.
+    for (last_request, fetches_first, leaves_at) in
+        [(100, false, 131), (100, true, 131), (80, false, 111), (5, false, 101)]
+    {
+        let mut leader = leader(&[1, 2]);
+        let session = SessionClock::default();
+        fetch(&mut leader, request(2, 10), [10, 10], 0);
+        assert!(leader.park(BrokerId(2), Offset(2)..Offset(10), &session));
+        assert!(!check_lag(&mut leader, 10, 1));
+        session.set(Duration::from_secs(last_request));
+        if fetches_first {
+            fetch(&mut leader, request(2, 10), [10, 11], 101);
+        }
+        let left_at = (101..200).find(|&second| {
+            let has_left = check_lag(&mut leader, 11, second);
+            // Its other partitions go on.
+            session.set(Duration::from_secs(second));
+            has_left
+        });
+        assert_eq!(left_at, Some(leaves_at));
+    }
+}
+
+#[test]
+fn a_follower_is_not_parked_while_its_next_fetch_would_be_news() {
+    for (isr, start, end, is_parked) in [(2, 2, 10, true), (3, 2, 10, false), (2, 5, 10, false), (2, 2, 11, false)] {
+        let mut leader = leader(&[1, isr]);
+        fetch(&mut leader, request(2, 10), [10, 10], 0);
+        assert_eq!(leader.park(BrokerId(2), Offset(start)..Offset(end), &SessionClock::default()), is_parked);
+    }
+}

@@ -1,9 +1,10 @@
 //! A leader's followers and ISR. `milena_isr` decides; this module moves the high watermark accordingly.
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use milena_isr::{AlterPartitionOutcome, FollowerFetch, IsrProposal, Leader, LogOffsets};
+use milena_isr::{AlterPartitionOutcome, FollowerFetch, IsrProposal, Leader, LogOffsets, SessionClock};
 use milena_log::{Damage, DamageKind, EpochEnd, Log};
 use milena_protocol::ErrorCode;
 use milena_types::{BrokerId, LeaderEpoch, Offset};
@@ -55,6 +56,11 @@ impl Partition {
             self.waiters.wake_for(Interest::Commit);
         }
         recorded
+    }
+
+    /// See [`Leader::park`].
+    pub fn park_follower(&self, id: BrokerId, log: Range<Offset>, session: &SessionClock) -> bool {
+        self.state.lock().leading().is_some_and(|leader| leader.park(id, log, session))
     }
 
     /// Returns whether the follower's log is a prefix of this one.

@@ -23,7 +23,7 @@ const IDLE_ROUNDS: u8 = 8;
 /// The same for a new session, in which all partitions would stay for seconds. Only a follower in the ISR has a second
 /// idle round.
 const NEW_SESSION_IDLE_ROUNDS: u8 = 2;
-/// Parked partitions are recorded as fetched this many times per `replica.lag.time.max.ms`.
+/// Partitions that are not parked are recorded as fetched at least this many times per `replica.lag.time.max.ms`.
 const REFRESHES_PER_MAX_LAG: u32 = 10;
 /// While a session has progress in some partitions, the others are recorded as fetched at this interval.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(50);
@@ -93,6 +93,9 @@ pub(super) fn record_progress(fetch: &mut Fetch, state: &FetchState, config: &Br
         }
     };
     let mut partitions = fetch.partitions.lock();
+    if !is_stale {
+        partitions.note_request(now, fetch.relay);
+    }
     let interval = max_lag / REFRESHES_PER_MAX_LAG;
     let skips_unchanged = is_eligible
         && now.saturating_sub(partitions.recorded_at) < interval.min(REFRESH_INTERVAL)
@@ -102,7 +105,6 @@ pub(super) fn record_progress(fetch: &mut Fetch, state: &FetchState, config: &Br
     }
     // A slot of a follower outside the ISR never has a second idle round.
     partitions.slots().iter_mut().filter(|slot| !skips_unchanged || slot.idle_rounds <= 1).for_each(record);
-    partitions.parked_if_due(now, interval).for_each(record);
 }
 
 fn is_listed_as_throttled(partition: &Partition, state: &FetchState) -> bool {
@@ -144,10 +146,10 @@ pub(super) fn note_response(
 }
 
 /// Parks the idle partitions of a follower's session after a response.
-pub(super) fn park_idle(partitions: &mut FetchPartitions) {
+pub(super) fn park_idle(follower: Follower, partitions: &mut FetchPartitions) {
     let is_new = partitions.newest_request() < u64::from(IDLE_ROUNDS);
     let rounds = if is_new { NEW_SESSION_IDLE_ROUNDS } else { IDLE_ROUNDS };
-    partitions.park(|slot| is_idle(slot, rounds));
+    partitions.park(follower.id, |slot| is_idle(slot, rounds));
 }
 
 /// Whether the follower knows all there is to know of a partition until its waiters are woken.

@@ -96,8 +96,8 @@ pub(super) fn respond(
     if incremental && read.has_records() {
         partitions.rotate(|at| read.partitions[at].len() > 0);
     }
-    if incremental && fetch.follower.is_some() {
-        follower::park_idle(&mut partitions);
+    if incremental && let Some(follower) = fetch.follower {
+        follower::park_idle(follower, &mut partitions);
     }
     Ok(())
 }

@@ -6,8 +6,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use milena_isr::SessionClock;
 use milena_protocol::reused;
+use milena_replica::fetcher::RelayMode;
 use milena_replica::partition::{Interest, Waiter, WokenList};
+use milena_types::BrokerId;
 
 use super::{FetchPartitions, Slot, SlotKey};
 
@@ -21,8 +24,11 @@ pub(super) struct ParkedSlots {
     /// Each with its id as a waiter of its partition.
     slots: BTreeMap<SlotKey, (Slot, u64)>,
     woken: Option<Arc<WokenList>>,
-    /// When [`FetchPartitions::parked_if_due`] returned them last.
-    refreshed_at: Duration,
+    /// The time and the mode of the last request.
+    requested_at: Duration,
+    relay: RelayMode,
+    /// Shows that time to the parked partitions.
+    clock: Option<SessionClock>,
 }
 
 impl ParkedSlots {
@@ -54,12 +60,14 @@ fn leave(slot: &Slot, waiter: u64) {
 
 impl FetchPartitions {
     /// Parks the slots that are idle.
-    pub(crate) fn park(&mut self, is_idle: impl Fn(&Slot) -> bool) {
+    pub(crate) fn park(&mut self, follower: BrokerId, is_idle: impl Fn(&Slot) -> bool) {
         if self.len() < MIN_PARTITIONS || !self.slots.iter().any(&is_idle) {
             return;
         }
         let Self { slots, positions, forgotten, parked, .. } = self;
         let woken = parked.woken.get_or_insert_default();
+        let clock = parked.clock.get_or_insert_default();
+        clock.set(parked.requested_at);
         // In the order of the slots, so that the order of the waiters does not depend on a hash seed.
         let idle = positions.iter().map(|(&key, &at)| (at, key)).filter(|&(at, _)| is_idle(&slots[at]));
         let mut idle = reused!((usize, SlotKey)).with(idle);
@@ -69,7 +77,7 @@ impl FetchPartitions {
             let Ok(partition) = &slot.partition else { continue };
             let waiter = partition.waiters().join(Interest::Append, Waiter::Parked(Arc::clone(woken), key));
             // It may have changed before the waiter was added.
-            if is_idle(slot) {
+            if is_idle(slot) && partition.park_follower(follower, slot.log_start..slot.offset, clock) {
                 parked.slots.insert(key, (slot.clone(), waiter));
                 positions.remove(&key);
                 slot.forgotten = true;
@@ -99,30 +107,32 @@ impl FetchPartitions {
         let before = self.slots.len();
         // The list must be unlocked when a waiter leaves its partition.
         let keys = reused!(SlotKey).with(woken.keys.lock().drain(..));
-        for &key in keys.iter() {
-            if let Some(slot) = self.parked.take(key) {
-                self.positions.insert(key, self.slots.len());
-                // The follower may have left the ISR, so its next request must be recorded.
-                self.slots.push(Slot { idle_rounds: 0, ..slot });
-            }
-        }
+        keys.iter().for_each(|key| self.unpark(*key));
         self.slots.len() > before
     }
 
-    /// The parked slots, once per `interval`.
-    pub(crate) fn parked_if_due(&mut self, now: Duration, interval: Duration) -> impl Iterator<Item = &mut Slot> {
-        let is_due = now.saturating_sub(self.parked.refreshed_at) >= interval;
-        if is_due {
-            self.parked.refreshed_at = now;
+    /// Counts a request for the parked partitions. They return if it changes the use of the relay, which each must record.
+    pub(crate) fn note_request(&mut self, now: Duration, relay: RelayMode) {
+        self.parked.requested_at = now;
+        self.parked.clock.iter().for_each(|clock| clock.set(now));
+        if std::mem::replace(&mut self.parked.relay, relay) != relay {
+            Vec::from_iter(self.parked.slots.keys().copied()).into_iter().for_each(|key| self.unpark(key));
         }
-        is_due.then(|| self.parked.slots.values_mut()).into_iter().flatten().map(|(slot, _)| slot)
+    }
+
+    fn unpark(&mut self, key: SlotKey) {
+        if let Some(slot) = self.parked.take(key) {
+            self.positions.insert(key, self.slots.len());
+            // The follower may have left the ISR, so its next request must be recorded.
+            self.slots.push(Slot { idle_rounds: 0, ..slot });
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use milena_io::SimDisk;
-    use milena_replica::testing::partitions::topic_on;
+    use milena_replica::testing::partitions::{EPOCH, follower_fetch, led_by, topic_on};
 
     use super::super::TopicKey;
     use super::*;
@@ -131,6 +141,8 @@ mod tests {
     fn a_few_partitions_that_become_idle_after_the_others_are_parked_too() {
         let replicas = topic_on(&Arc::new(SimDisk::new(0)), &[&[&[1]]]);
         let partition = Arc::clone(replicas.topics().by_name("t").unwrap().partition(0).unwrap());
+        partition.apply_leadership(&led_by(1, EPOCH, &[1, 2])).unwrap();
+        follower_fetch(&partition, 2, 0, -1);
         let mut partitions = FetchPartitions::default();
         for index in 0..20 {
             let slot = || Slot::new(Arc::clone(&partition.topic), index, Ok(Arc::clone(&partition)));
@@ -138,12 +150,12 @@ mod tests {
         }
         for (idle_rounds, unparked) in [(0, 3), (1, 1)] {
             partitions.slots()[1..3].iter_mut().for_each(|slot| slot.idle_rounds = idle_rounds);
-            partitions.park(|slot| slot.idle_rounds > 0);
+            partitions.park(BrokerId(2), |slot| slot.idle_rounds > 0);
             assert_eq!(partitions.slots().len(), unparked);
         }
         partition.retire();
         assert!(partitions.unpark_woken());
-        partitions.park(|slot| slot.idle_rounds > 0);
+        partitions.park(BrokerId(2), |slot| slot.idle_rounds > 0);
         assert_eq!(partitions.slots().len(), 20, "a woken partition is no longer idle");
     }
 }
