@@ -89,7 +89,7 @@ impl IsrChanges {
             let image = metadata.image().clone();
             let max_lag = metadata.config().replica_lag_time_max();
             let (now, is_active) = (env.monotonic(), |id| image.cluster().is_active(id));
-            for partition in replicas.topics().partitions().filter(|partition| partition.is_leader()) {
+            for partition in replicas.active().iter().filter(|partition| partition.is_leader()) {
                 if partition.check_follower_lag(now, max_lag, is_active) {
                     self.submit(partition);
                 }

@@ -227,6 +227,11 @@ impl Leader {
         shrinks
     }
 
+    /// Whether no [check](Self::check_lag) can change anything while the log ends here and no fetch is recorded.
+    pub fn is_settled(&self, log_end: Offset) -> bool {
+        self.followers.iter().all(|it| !it.is_joining && (!self.is_in_sync(it.id) || it.log_end() == Some(log_end)))
+    }
+
     /// Each follower, and whether it is in the ISR and has asked for the relay in its last fetch.
     pub fn relay_use(&self) -> impl Iterator<Item = (BrokerId, bool)> + Clone {
         let has_asked = |follower: &Follower| follower.last_fetch.is_some_and(|last| last.fetch.released.is_some());

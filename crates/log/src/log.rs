@@ -275,6 +275,11 @@ impl Log {
         self.producers.expire(now_ms, self.config.producer_id_expiration_ms);
     }
 
+    /// Whether [`expire_producers`](Self::expire_producers) would have anything to do at this time.
+    pub fn has_expired_producers(&self, now_ms: i64) -> bool {
+        self.producers.has_expired(now_ms, self.config.producer_id_expiration_ms)
+    }
+
     /// The leader epochs and their start offsets, ascending.
     pub fn leader_epochs(&self) -> &[EpochEntry] {
         self.epochs.entries()

@@ -282,6 +282,11 @@ impl Producers {
         self.verifications.expire(now_ms, expiration_ms);
     }
 
+    pub(crate) fn has_expired(&self, now_ms: i64, expiration_ms: i64) -> bool {
+        self.all.iter().any(|(id, producer)| *id != REGISTRY_PRODUCER_ID && producer.is_expired(now_ms, expiration_ms))
+            || self.verifications.has_expired(now_ms, expiration_ms)
+    }
+
     /// Drops the completed transactions whose markers are below the high watermark.
     pub(crate) fn replicated_to(&mut self, high_watermark: Offset) {
         self.transactions.replicated_to(high_watermark);

@@ -256,7 +256,7 @@ impl Shared {
 
     /// The cleaner also applies retention to compacted logs, because it knows which ones are being cleaned.
     fn delete_old_segments(&self) {
-        for partition in self.replicas.topics().partitions().filter(|it| it.settings().log.compact) {
+        for partition in self.replicas.active().iter().filter(|it| it.settings().log.compact) {
             if !partition.directory().is_offline() && self.manager.take(partition) {
                 retention::delete_old_segments_or_log(partition, &self.storage);
                 self.manager.release(partition);

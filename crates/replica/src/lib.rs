@@ -1,6 +1,7 @@
 //! The replicas that a broker hosts: partitions with their role and high watermark, the log directories that hold them,
 //! and the background work on their logs. This crate knows no request handler.
 
+mod activity;
 pub mod checks;
 pub mod cleaner;
 pub mod conditions;

@@ -1,5 +1,6 @@
 //! Background tasks: flushes, checkpoints, retention, delayed file deletion, producer expiry, and aging the estimate of
-//! which records are in the page cache. One thread wakes once a second and runs the tasks that are due.
+//! which records are in the page cache. One thread wakes once a second and runs the tasks that are due, on the
+//! [active](crate::activity) partitions.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -114,7 +115,7 @@ impl Scheduler {
         let expiry = Timer::after(now, config.producer_id_expiration_check_interval());
         storage.flushes_in_background.store(!config.milena_log_flush_lag().is_zero(), Ordering::Relaxed);
         drop(config);
-        let needs_flush = replicas.topics().partitions().any(|partition| storage.needs_background_flush(partition));
+        let needs_flush = replicas.topics().partitions().any(|it| it.needs_background_flush(&it.log()));
         let last_flush = (!needs_flush).then_some(now);
         let [recovery_point, log_start, retention, aging] = [delay; 4].map(|delay| Timer::after(now, delay));
         let checkpoints = [high_watermark, recovery_point, log_start];
@@ -168,6 +169,7 @@ impl Scheduler {
     fn tick(&mut self) {
         let now = self.storage.env().monotonic();
         self.tick = Timer { due: now + TICK };
+        self.replicas.activity.wake_due(self.storage.env().now_ms());
         self.storage.delete_due();
         self.storage.refresh_space(&self.replicas);
         if self.reclaim.is_due(now, RECLAIM_INTERVAL) {
@@ -180,7 +182,7 @@ impl Scheduler {
         self.storage.flusher().retry();
         self.flush_if_due(now);
         if self.retention.is_due(now, self.config.load().log_retention_check_interval()) {
-            self.delete_old_segments(self.replicas.topics().partitions());
+            self.delete_old_segments(self.replicas.active().iter());
         }
         let config = self.config.load();
         let every = [
@@ -200,14 +202,25 @@ impl Scheduler {
         }
         if self.expiry.is_due(now, expiry_interval) {
             let now_ms = self.storage.env().now_ms();
-            self.replicas.topics().partitions().for_each(|partition| partition.log().expire_producers(now_ms));
+            self.replicas.active().iter().for_each(|partition| partition.log().expire_producers(now_ms));
         }
         if self.aging.is_due(now, RECENT_PERIOD) {
-            self.replicas.topics().partitions().for_each(|partition| partition.age_recent());
+            self.age_partitions();
         }
         if self.kept.is_due(now, KEPT_CHECK_INTERVAL) {
             self.check_kept_files();
             self.storage.check_strays();
+        }
+    }
+
+    fn age_partitions(&self) {
+        self.replicas.forget_removed();
+        let now_ms = self.storage.env().now_ms();
+        let flushes_in_background = self.storage.flushes_in_background.load(Ordering::Relaxed);
+        for partition in self.replicas.active().iter().filter(|it| !it.directory().is_offline()) {
+            milena_io::background::yield_if_due();
+            partition.age_recent();
+            partition.rest(now_ms, flushes_in_background);
         }
     }
 

@@ -8,6 +8,7 @@ mod flush;
 mod flusher;
 pub(crate) mod follower;
 mod future;
+mod idle;
 mod invariants;
 mod leader;
 mod loss;
@@ -40,6 +41,7 @@ use milena_protocol::ErrorCode;
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::activity::{Activity, TrackedLog};
 use crate::directory::Directory;
 use crate::floor::Writer;
 use crate::metrics::TopicTraffic;
@@ -92,7 +94,7 @@ pub struct Partition {
     /// Grows in the order in which partitions are opened, so sorting by it is deterministic.
     pub sequence: usize,
     directory: ArcSwap<Directory>,
-    log: Mutex<Log>,
+    log: TrackedLog,
     /// The future replica, while the log is moved to another directory. Lock its log after `log`.
     future: Mutex<Option<Arc<FutureReplica>>>,
     /// Held from reading a LogAppendTime until its batches are appended. Lock it before `log`.
@@ -173,7 +175,7 @@ impl Partition {
             flushes: Flushes::since(flusher.ticks_ms()),
             flusher: Arc::clone(flusher),
             listeners: Mutex::default(),
-            log: Mutex::new(log),
+            log: TrackedLog::new(log),
         }
     }
 
@@ -333,9 +335,15 @@ impl Partition {
         self.cleaned_to.store(Offset::to_wire(offset), Ordering::Release);
     }
 
-    /// The log's mutex, for callers that lock it repeatedly.
+    /// Has the periodic tasks visit the partition whenever its log has been locked.
+    pub(crate) fn register(&self, activity: &Arc<Activity>) {
+        self.log.register(activity, self.id());
+    }
+
+    /// The log's mutex, for observers and for callers that lock it repeatedly. It leaves an idle partition idle, so a caller
+    /// that has changed the log must [lock](Self::log) it once more.
     pub fn log_mutex(&self) -> &Mutex<Log> {
-        &self.log
+        self.log.untracked()
     }
 
     /// Locks the log. For infrequent operations.

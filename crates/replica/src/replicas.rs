@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use milena_metadata::MAX_NAME_LENGTH;
+use milena_metadata::PartitionId;
 use milena_protocol::{ErrorCode, Uuid};
 use rpds::HashTrieMapSync;
 use rustc_hash::FxBuildHasher;
 
+use crate::activity::Activity;
 use crate::partition::{Partition, TopicIdentity};
 
 /// A topic, with the state of each of its partitions on this broker.
@@ -131,6 +133,23 @@ impl Topics {
 #[derive(Default)]
 pub struct Replicas {
     topics: ArcSwap<Topics>,
+    pub(crate) activity: Arc<Activity>,
+}
+
+/// The partitions that were active at one moment.
+pub struct ActivePartitions {
+    ids: Vec<PartitionId>,
+    topics: Arc<Topics>,
+}
+
+impl ActivePartitions {
+    /// In the order of their ids.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Partition>> {
+        self.ids.chunk_by(|one, other| one.0 == other.0).flat_map(|ids| {
+            let topic = self.topics.by_id(ids[0].0);
+            ids.iter().filter_map(move |(_, index)| topic?.partition(*index))
+        })
+    }
 }
 
 impl Replicas {
@@ -140,13 +159,21 @@ impl Replicas {
         self.topics.load()
     }
 
+    /// The partitions that a periodic task must visit. The others are idle.
+    pub fn active(&self) -> ActivePartitions {
+        ActivePartitions { ids: self.activity.active(), topics: self.topics.load_full() }
+    }
+
+    /// Takes the removed partitions off the list of the active ones.
+    pub(crate) fn forget_removed(&self) {
+        self.activity
+            .retain(|(topic, index)| self.topics().by_id(topic).is_some_and(|it| it.partition(index).is_some()));
+    }
+
     /// Adds partitions. Only the thread that applies metadata calls this.
     pub fn add(&self, added: Vec<Arc<Partition>>) {
-        self.put(
-            added
-                .into_iter()
-                .map(|partition| (Arc::clone(&partition.topic), partition.index, HostedPartition::Online(partition))),
-        );
+        self.put(added.iter().map(|it| (Arc::clone(&it.topic), it.index, HostedPartition::Online(Arc::clone(it)))));
+        added.iter().for_each(|partition| partition.register(&self.activity));
     }
 
     /// Adds partitions whose log directory is offline. Only the thread that applies metadata calls this.

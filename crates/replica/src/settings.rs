@@ -7,9 +7,10 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use milena_config::topic::{CompressionType, SubjectStrategy, ThrottledReplicas};
 use milena_config::{BrokerConfig, Overrides, TopicConfig};
-use milena_log::{LogConfig, TieringConfig};
+use milena_log::{Cleanable, CleaningLimits, LogConfig, TieringConfig};
 use milena_metadata::{Image, is_internal};
 use milena_records::{Compression, TimestampType};
+use milena_types::Offset;
 
 pub use mirror::MirrorSettings;
 
@@ -60,6 +61,16 @@ pub struct CompactionRules {
     pub max_lag_ms: i64,
     /// How long tombstones and markers stay, ms (`delete.retention.ms`).
     pub delete_retention_ms: i64,
+}
+
+impl CompactionRules {
+    pub(crate) fn limits(&self, last_stable_offset: Offset, now_ms: i64) -> CleaningLimits {
+        CleaningLimits { last_stable_offset, min_lag_ms: self.min_lag_ms, max_lag_ms: self.max_lag_ms, now_ms }
+    }
+
+    pub(crate) fn is_due(&self, cleanable: &Cleanable) -> bool {
+        (cleanable.delay_ms > 0 && cleanable.cleanable_bytes > 0) || cleanable.ratio() > self.min_dirty_ratio
+    }
 }
 
 /// How a topic validates and stores the records of a produced batch.

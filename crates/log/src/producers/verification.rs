@@ -95,6 +95,10 @@ impl Verifications {
         }
     }
 
+    pub(super) fn has_expired(&self, now_ms: i64, expiration_ms: i64) -> bool {
+        self.0.values().any(|verification| now_ms.saturating_sub(verification.begun_ms) >= expiration_ms)
+    }
+
     pub(super) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.0.retain(|_, verification| now_ms.saturating_sub(verification.begun_ms) < expiration_ms);
     }

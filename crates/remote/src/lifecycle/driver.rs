@@ -95,8 +95,9 @@ impl<'a> Driver<'a> {
 
     /// The partitions that need an engine.
     fn scan(self, image: &Image) -> BTreeMap<TopicIdPartition, Stamp> {
-        let topics = self.parts.replicas.topics();
-        let tiered = topics.partitions().filter(|it| it.settings().log.tiering.is_some()).map(|it| TopicIdPartition {
+        // A tiered partition is never idle.
+        let active = self.parts.replicas.active();
+        let tiered = active.iter().filter(|it| it.settings().log.tiering.is_some()).map(|it| TopicIdPartition {
             topic_id: it.topic.id,
             partition: it.index,
             topic: it.topic.name.as_str().into(),

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use milena_log::{Cleanable, CleaningLimits, Log, LogError};
+use milena_log::{Cleanable, Log, LogError};
 use milena_protocol::Uuid;
 use milena_types::Offset;
 use parking_lot::Mutex;
@@ -46,7 +46,7 @@ impl CleanerManager {
             .retain(|(topic, index)| topics.by_id(*topic).is_some_and(|it| it.partition(*index).is_some()));
         let mut due_and_waiting = HashSet::new();
         let mut dirtiest: Option<LogToClean> = None;
-        for partition in topics.partitions().filter(|partition| partition.settings().log.compact) {
+        for partition in replicas.active().iter().filter(|partition| partition.settings().log.compact) {
             let id = id(partition);
             let kept = partition.directory().is_offline() || partition.is_being_copied() || partition.awaits_repair();
             if kept || known.taken.contains(&id) || known.uncleanable.contains(&id) {
@@ -123,12 +123,7 @@ impl CleanerManager {
 fn due(partition: &Partition, now_ms: i64) -> Result<Option<Cleanable>, LogError> {
     let settings = partition.settings();
     let rules = &settings.compaction;
-    let limits = CleaningLimits {
-        last_stable_offset: partition.last_stable_offset(),
-        min_lag_ms: rules.min_lag_ms,
-        max_lag_ms: rules.max_lag_ms,
-        now_ms,
-    };
+    let limits = rules.limits(partition.last_stable_offset(), now_ms);
     let cleaned_to = partition.cleaned_to();
     let cleanable = partition.read_optimistically(Log::view_of_all, |view| view.cleanable(cleaned_to, &limits)).0?;
     if cleanable.reset {
@@ -139,7 +134,5 @@ fn due(partition: &Partition, now_ms: i64) -> Result<Option<Cleanable>, LogError
         }
         partition.set_cleaned_to(Some(cleanable.first_dirty));
     }
-    let must = cleanable.delay_ms > 0 && cleanable.cleanable_bytes > 0;
-    let dirty = cleanable.ratio() > rules.min_dirty_ratio;
-    Ok((must || dirty).then_some(cleanable))
+    Ok(rules.is_due(&cleanable).then_some(cleanable))
 }

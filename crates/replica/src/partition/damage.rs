@@ -93,7 +93,7 @@ impl Partition {
         }
         cursor.set_sole_replica(!self.has_peers());
         let outlook = if self.has_peers() { "; it will be repaired" } else { "" };
-        let scrubbed = scrub(&self.log, cursor).inspect_err(|error| self.note_error(error)).ok()??;
+        let scrubbed = scrub(self.log_mutex(), cursor).inspect_err(|error| self.note_error(error)).ok()??;
         for finding in &scrubbed.findings {
             tracing::error!(partition = %self, "{finding}{outlook}");
         }
@@ -123,7 +123,7 @@ impl Partition {
 
     /// Compares the leader epochs with the batches, which the startup does only for a replicated log.
     pub(crate) fn correct_epochs(self: &Arc<Self>) {
-        if correct_epochs(&self.log, self.leader_epoch()) {
+        if correct_epochs(self.log_mutex(), self.leader_epoch()) {
             tracing::error!(partition = %self, "leader-epoch-checkpoint did not match the batches, and was corrected");
             _ = self.flush(false).inspect_err(|error| self.note_error(error));
         }

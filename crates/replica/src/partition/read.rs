@@ -146,7 +146,7 @@ impl Partition {
             return false;
         }
         // Reading the file is cheaper than waiting for an append.
-        let Some(mut log) = self.log.try_lock() else { return false };
+        let Some(mut log) = self.log_mutex().try_lock() else { return false };
         if let Some(bytes) = log.cached_bytes(slice) {
             buffer.copy_from_slice(bytes);
             return true;
@@ -204,6 +204,8 @@ impl Partition {
         view: impl Fn(&Log) -> LogView,
         read: impl FnMut(&LogView) -> T,
     ) -> (T, MutexGuard<'_, Log>) {
-        milena_log::read_optimistically(&self.log, view, read)
+        let found = milena_log::read_optimistically(self.log_mutex(), view, read);
+        self.log.note_use();
+        found
     }
 }

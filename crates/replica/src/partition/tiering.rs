@@ -175,7 +175,7 @@ impl Partition {
         if !is_durable && !self.flush(false).map_err(|error| self.tiering_error(error))? {
             return Err(TieringError::Superseded);
         }
-        let export = milena_log::export_segment(&self.log, base_offset);
+        let export = milena_log::export_segment(self.log_mutex(), base_offset);
         drop(self.lock_as_tiering_leader(seen)?);
         export.map_err(|error| self.tiering_error(error))
     }

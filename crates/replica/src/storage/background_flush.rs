@@ -29,16 +29,10 @@ struct Member {
 }
 
 impl Storage {
-    /// Whether a partition has anything for a background flush.
-    pub(crate) fn needs_background_flush(&self, partition: &Partition) -> bool {
-        let log = partition.log();
-        log.has_unsynced_records() || log.bytes_since_resume_point() >= self.flusher.min_resume_bytes()
-    }
-
     /// Queues the flushes of all logs that need one.
     pub(crate) fn flush_in_background(self: &Arc<Self>, replicas: &Replicas) {
         let mut due = vec![Vec::new(); self.directories.len()];
-        for partition in replicas.topics().partitions().filter(|partition| self.needs_background_flush(partition)) {
+        for partition in replicas.active().iter().filter(|it| it.needs_background_flush(&it.log())) {
             due[partition.directory().index()].push(Arc::clone(partition));
         }
         for (directory, due) in self.directories.iter().zip(due).filter(|(directory, _)| !directory.is_offline()) {
