@@ -34,7 +34,7 @@ pub fn write_cleaned_segments(
     }
     sizes.insert(cleaned_to, 0);
     let lines = sizes.iter().map(|(base, size)| format!("{base} {size}"));
-    replace_file(&*disk, &path, format_checkpoint(lines).as_bytes())
+    replace_file(&*disk, &path, format_checkpoint(sizes.len(), lines).as_bytes())
 }
 
 /// `None` without a valid file for this cleaner checkpoint, as after a compaction by Kafka.

@@ -150,7 +150,7 @@ impl DamageList {
             remove_if_exists(files, &path)?;
             return files.disk.sync_dir(&files.dir).context("syncing", &files.dir);
         }
-        replace_file(&*files.disk, &path, format_checkpoint(lines.into_iter()).as_bytes())
+        replace_file(&*files.disk, &path, format_checkpoint(lines.len(), lines.into_iter()).as_bytes())
     }
 
     /// Returns whether the range is new.

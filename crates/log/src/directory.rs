@@ -95,9 +95,9 @@ impl CheckpointOffsets {
     }
 
     fn format(&self) -> String {
-        let lines: Vec<String> =
-            self.iter().map(|(topic, partition, offset)| format!("{topic} {partition} {offset}")).collect();
-        format_checkpoint(lines.into_iter())
+        let count = self.0.values().map(BTreeMap::len).sum();
+        let line = |(topic, partition, offset)| std::fmt::from_fn(move |f| write!(f, "{topic} {partition} {offset}"));
+        format_checkpoint(count, self.iter().map(line))
     }
 }
 
@@ -245,6 +245,17 @@ impl LogDirectory {
             replacement.rename(disk)?;
         }
         replace_file(disk, &self.path.join(checkpoint.file_name()), &content)
+    }
+
+    /// Writes, fsyncs and removes the temporary file of a checkpoint, to find out whether the disk still works.
+    ///
+    /// # Errors
+    /// [`LogError::Io`].
+    pub fn probe_checkpoint(&self, checkpoint: Checkpoint) -> Result<()> {
+        let disk = &*self.disk;
+        let probe = Replacement::write(disk, &self.path.join(checkpoint.file_name()), b"0\n")?;
+        probe.sync(disk)?;
+        probe.discard(disk)
     }
 
     /// Creates missing checkpoints as empty files, as Kafka does at startup, and the copies of empty ones.

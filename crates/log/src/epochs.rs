@@ -67,7 +67,10 @@ impl EpochCache {
 
     /// The file's text.
     pub(crate) fn format(&self) -> String {
-        format_checkpoint(self.entries.iter().map(|entry| format!("{} {}", entry.epoch, entry.start_offset)))
+        format_checkpoint(
+            self.entries.len(),
+            self.entries.iter().map(|entry| format!("{} {}", entry.epoch, entry.start_offset)),
+        )
     }
 
     pub(crate) fn entries(&self) -> &[EpochEntry] {

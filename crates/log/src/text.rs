@@ -1,5 +1,6 @@
 //! Atomic replacement of small files, and text checkpoints: a version line, a count line and one entry per line.
 
+use std::fmt::{Display, Write};
 use std::path::{Path, PathBuf};
 
 use milena_io::{Disk, FileExt, OpenMode};
@@ -47,6 +48,10 @@ impl Replacement {
         disk.open(&self.tmp, OpenMode::Write).and_then(|file| file.sync_all()).context("syncing", &self.tmp)
     }
 
+    pub(crate) fn discard(self, disk: &dyn Disk) -> Result<()> {
+        disk.remove_file(&self.tmp).context("removing", &self.tmp)
+    }
+
     pub(crate) fn rename(&self, disk: &dyn Disk) -> Result<()> {
         disk.rename(&self.tmp, &self.path).context("renaming to", &self.path)
     }
@@ -81,12 +86,9 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 }
 
 /// The text of a checkpoint.
-pub(crate) fn format_checkpoint(entries: impl ExactSizeIterator<Item = String>) -> String {
-    let mut text = format!("0\n{}\n", entries.len());
-    for entry in entries {
-        text.push_str(&entry);
-        text.push('\n');
-    }
+pub(crate) fn format_checkpoint(count: usize, entries: impl Iterator<Item = impl Display>) -> String {
+    let mut text = format!("0\n{count}\n");
+    entries.for_each(|entry| writeln!(text, "{entry}").expect("a string takes any text"));
     text
 }
 

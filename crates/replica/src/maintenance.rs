@@ -11,6 +11,7 @@ use milena_runtime::{Shutdown, Task};
 use milena_types::Condition;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::activity::Lull;
 use crate::directory::Directory;
 use crate::partition::Partition;
 use crate::replicas::Replicas;
@@ -67,6 +68,8 @@ struct Scheduler {
     tick: Timer,
     /// For each kind of checkpoint.
     checkpoints: [Timer; 3],
+    /// The lull in which each was last written, if any.
+    checkpointed_in: [Option<Lull>; 3],
     /// For producer expiry.
     expiry: Timer,
     /// For segment retention.
@@ -126,6 +129,7 @@ impl Scheduler {
             config: live,
             tick,
             checkpoints,
+            checkpointed_in: [None; 3],
             expiry,
             retention,
             reclaim: Timer { due: now },
@@ -194,7 +198,12 @@ impl Scheduler {
         drop(config);
         for (at, (which, interval)) in every.into_iter().enumerate() {
             if self.checkpoints[at].is_due(now, interval) {
-                self.checkpoint(which);
+                let lull = self.replicas.activity.lull();
+                if lull.is_some() && lull == self.checkpointed_in[at] {
+                    self.storage.probe_checkpoint(which);
+                } else if self.checkpoint(which) {
+                    self.checkpointed_in[at] = lull;
+                }
                 if which == Checkpoint::RecoveryPoint {
                     self.storage.forget_deleted(&self.replicas);
                 }

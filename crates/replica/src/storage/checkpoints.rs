@@ -137,6 +137,15 @@ impl Storage {
         result
     }
 
+    /// Takes the place of a checkpoint that would not change, so that an idle broker still notices a failed or hung disk.
+    pub(crate) fn probe_checkpoint(&self, which: Checkpoint) {
+        let _writers = self.checkpointed.lock();
+        for directory in self.online() {
+            let _call = directory.calls.begin();
+            directory.files.probe_checkpoint(which).unwrap_or_else(|error| directory.note_error(&error));
+        }
+    }
+
     /// Treats a topic's lines like those of a deleted topic until the next checkpoint. One of its replicas was removed,
     /// and must not inherit its offsets if it is added again.
     pub(super) fn disown_lines(&self, topic: &TopicIdentity) {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use milena_protocol::Uuid;
 
+use crate::activity::Lull;
 use crate::directory::FreeSpace;
 use crate::topic::TopicIdentity;
 
@@ -29,6 +30,8 @@ pub(super) struct Growth {
     baselines: Option<[(Duration, Sizes); 2]>,
     /// The time of the last sample, and the free bytes then.
     last: Option<(Duration, u64)>,
+    /// The last sample, if no partition was active then.
+    pub(super) idle_sizes: Option<(Lull, Sizes)>,
     /// Of all topics together.
     pub(super) bytes_per_hour: i64,
     /// The topics that grow fastest, with their bytes per hour.

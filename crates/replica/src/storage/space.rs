@@ -72,12 +72,14 @@ impl Storage {
         let now = self.env.monotonic();
         let is_due = |space: &FreeSpace| self.growth.lock().entry(directory.index).or_default().is_due(now, *space);
         let Some(space) = directory.last_free_space().filter(is_due) else { return };
-        let mut sizes = Sizes::new();
-        for partition in replicas.topics().partitions().filter(|it| it.directory().index == directory.index) {
-            let (_, size) = sizes.entry(partition.topic.id).or_insert_with(|| (Arc::clone(&partition.topic), 0));
-            *size += partition.log().size();
-        }
-        self.growth.lock().entry(directory.index).or_default().record(now, space.free, sizes, directory.is_full());
+        let lull = replicas.activity.lull();
+        let known = self.growth.lock().entry(directory.index).or_default().idle_sizes.take();
+        let known = known.filter(|(then, _)| Some(*then) == lull);
+        let sizes = known.map_or_else(|| measure_topics(directory, replicas), |(_, sizes)| sizes);
+        let mut growth = self.growth.lock();
+        let growth = growth.entry(directory.index).or_default();
+        growth.idle_sizes = lull.map(|lull| (lull, sizes.clone()));
+        growth.record(now, space.free, sizes, directory.is_full());
     }
 
     /// The last estimate for each online directory. It waits for no disk.
@@ -98,6 +100,15 @@ impl Storage {
         });
         reports.collect()
     }
+}
+
+fn measure_topics(directory: &Directory, replicas: &Replicas) -> Sizes {
+    let mut sizes = Sizes::new();
+    for partition in replicas.topics().partitions().filter(|it| it.directory().index == directory.index) {
+        let (_, size) = sizes.entry(partition.topic.id).or_insert_with(|| (Arc::clone(&partition.topic), 0));
+        *size += partition.log_mutex().lock().size();
+    }
+    sizes
 }
 
 impl Collector for Storage {
