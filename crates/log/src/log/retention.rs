@@ -7,6 +7,8 @@ use crate::damage::overlap;
 use crate::error::{IoContext, LogError, Result};
 
 const UNLIMITED: i64 = -1;
+/// The appends of a shorter time may be a burst.
+const MIN_PACE_MS: i64 = 10_000;
 
 /// The number of oldest segments due for deletion, by reason. Each reason applies to the segments left by the previous
 /// one.
@@ -39,6 +41,13 @@ impl Log {
         due
     }
 
+    /// The bytes that the log will gain within this time, at the pace of its active segment.
+    pub fn expected_growth(&self, now_ms: i64, within_ms: i64) -> i64 {
+        let active = self.active();
+        let appended = active.tail().map_or(0, |tail| active.size.saturating_sub(tail.first_position));
+        appended as i64 * within_ms / now_ms.saturating_sub(self.active_since_ms).max(MIN_PACE_MS)
+    }
+
     /// Keeps a damaged segment until a later one is too old. Its newest records may be the missing ones.
     pub fn exclude_damaged(&self, mut due: DueSegments) -> DueSegments {
         let is_damaged = |at: usize| {
@@ -64,6 +73,20 @@ impl LogView {
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io) if an index or file can't be read.
     pub fn due_segments(&self, high_watermark: Offset, now_ms: i64) -> Result<DueSegments> {
+        self.due_after_growth(0, high_watermark, now_ms)
+    }
+
+    /// The first offset that retention will keep at a later time, if the log has grown by so many bytes. The active segment
+    /// counts as kept.
+    ///
+    /// # Errors
+    /// As [`due_segments`](Self::due_segments).
+    pub fn expected_start(&self, growth: i64, high_watermark: Offset, time_ms: i64) -> Result<Offset> {
+        let due = self.due_after_growth(growth, high_watermark, time_ms)?;
+        Ok(self.segments[due.count().min(self.segments.len() - 1)].base_offset)
+    }
+
+    fn due_after_growth(&self, growth: i64, high_watermark: Offset, now_ms: i64) -> Result<DueSegments> {
         let config = &self.config;
         if !config.delete || (config.tiered && config.tiering.is_none()) {
             return self.due_by(UNLIMITED, UNLIMITED, high_watermark, now_ms);
@@ -71,7 +94,8 @@ impl LogView {
         // The remote segments come first, and may have newer timestamps.
         let has_remote = self.log_start_offset < self.local_log_start_offset;
         let retention_ms = if has_remote { UNLIMITED } else { config.retention_ms };
-        self.due_by(config.retention_bytes, retention_ms, high_watermark, now_ms)
+        let retention_bytes = config.retention_bytes - growth.min(config.retention_bytes.max(0));
+        self.due_by(retention_bytes, retention_ms, high_watermark, now_ms)
     }
 
     /// As [`due_segments`](Self::due_segments), by `local.retention.*` and up to the offset `end`. It deletes no record,

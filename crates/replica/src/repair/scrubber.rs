@@ -1,6 +1,8 @@
 //! Reads the logs at a limited rate, in the order of their ids. The file `scrubber-checkpoint` in the first
 //! working log directory has the place of an unfinished pass: topic id, partition and offset.
 
+mod scope;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -12,7 +14,9 @@ use milena_types::Offset;
 use tokio::time::{Instant, sleep};
 
 use super::Context;
+use crate::activity::Lull;
 use crate::partition::Partition;
+use scope::Scope;
 
 const FILE: &str = "scrubber-checkpoint";
 /// The delay before the first pass, and between two.
@@ -24,6 +28,10 @@ const EPOCHS_PAUSE: Duration = Duration::from_millis(5);
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// The least that a step is charged, bytes, because it opens a file and may seek.
 const MIN_STEP_BYTES: u64 = 32 << 10;
+/// The most that a log is charged for its skipped bytes.
+const MAX_SKIP_CHARGE: u64 = 32 << 20;
+/// The bytes between two sleeps. A wake-up costs more than the check of a small log.
+const MAX_BURST_BYTES: u64 = 1 << 20;
 
 type Place = (PartitionId, Offset);
 
@@ -32,6 +40,10 @@ pub(super) struct Scrubber<'s> {
     /// `None` between passes.
     place: Option<Place>,
     saved: Option<Place>,
+    saved_at: Instant,
+    unpaid_bytes: u64,
+    /// The lull in which the last pass had nothing to read.
+    none_due_in: Option<Lull>,
     /// The sole replicas that are due.
     sole: BTreeSet<PartitionId>,
 }
@@ -39,7 +51,15 @@ pub(super) struct Scrubber<'s> {
 impl<'s> Scrubber<'s> {
     pub(super) fn new(context: &'s Context) -> Self {
         let place = read_place(context);
-        Self { context, place, saved: place, sole: BTreeSet::new() }
+        Self {
+            context,
+            place,
+            saved: place,
+            saved_at: Instant::now(),
+            unpaid_bytes: 0,
+            none_due_in: None,
+            sole: BTreeSet::new(),
+        }
     }
 
     pub(super) async fn run(&mut self) {
@@ -65,8 +85,8 @@ impl<'s> Scrubber<'s> {
     /// Returns when they are due again.
     fn schedule_sole_replicas(&mut self) -> Instant {
         let topics = self.context.replicas.topics();
-        let sole =
-            topics.partitions().filter(|it| !it.has_peers() && it.local_log_start_offset() < it.log_end_offset());
+        let sole = topics.partitions().filter(|it| !it.has_peers() && has_records(it));
+        self.none_due_in = None;
         self.sole = sole.map(|it| it.id()).collect();
         Instant::now() + SOLE_INTERVAL
     }
@@ -76,42 +96,67 @@ impl<'s> Scrubber<'s> {
     }
 
     async fn pass(&mut self) {
-        let context = self.context;
-        let is_due = |it: &Partition| it.has_peers() || it.has_damage() || self.sole.contains(&it.id());
-        let mut ids = Vec::from_iter(context.replicas.topics().partitions().filter(|it| is_due(it)).map(|it| it.id()));
-        ids.retain(|id| self.place.is_none_or(|(resumed, _)| *id >= resumed));
-        ids.sort_unstable();
-        let mut saved_at = Instant::now();
-        for id in ids {
-            // A log may grow faster than it is read.
-            let Some(end) = context.partition(id).map(|it| it.log_end_offset()) else { continue };
-            let start = self.place.filter(|(resumed, _)| *resumed == id).map_or(Offset::ZERO, |(_, offset)| offset);
-            if start == Offset::ZERO {
-                self.sole.remove(&id);
-            }
-            let mut cursor = ScrubCursor::at(start).in_background();
-            while cursor.offset() < end {
-                let Some(bytes) = context.partition(id).and_then(|it| it.scrub(&mut cursor)) else { break };
-                context.metrics.scrubbed_bytes.fetch_add(bytes, Ordering::Relaxed);
-                self.place = Some((id, cursor.offset()));
-                if saved_at.elapsed() >= SAVE_INTERVAL {
-                    self.save_place();
-                    saved_at = Instant::now();
-                }
-                self.throttle(bytes.max(MIN_STEP_BYTES)).await;
-            }
+        for id in self.due_partitions() {
+            self.scrub_log(id).await;
         }
         self.place = None;
-        context.metrics.passes.fetch_add(1, Ordering::Relaxed);
+        self.unpaid_bytes = 0;
+        self.context.metrics.passes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn due_partitions(&mut self) -> Vec<PartitionId> {
+        let lull = self.context.replicas.activity.lull();
+        if lull.is_some() && lull == self.none_due_in {
+            return Vec::new();
+        }
+        let is_due =
+            |it: &Partition| has_records(it) && (it.has_peers() || it.has_damage() || self.sole.contains(&it.id()));
+        let mut ids =
+            Vec::from_iter(self.context.replicas.topics().partitions().filter(|it| is_due(it)).map(|it| it.id()));
+        self.none_due_in = lull.filter(|_| ids.is_empty());
+        ids.retain(|id| self.place.is_none_or(|(resumed, _)| *id >= resumed));
+        ids.sort_unstable();
+        self.saved_at = Instant::now();
+        ids
+    }
+
+    async fn scrub_log(&mut self, id: PartitionId) {
+        let context = self.context;
+        let Some(scope) = context.partition(id).map(|it| Scope::of(&it, context.storage.env().now_ms())) else {
+            return;
+        };
+        let resumed = self.place.filter(|(resumed, _)| *resumed == id).map_or(Offset::ZERO, |(_, offset)| offset);
+        if resumed == Offset::ZERO {
+            self.sole.remove(&id);
+        }
+        let mut cursor = ScrubCursor::at(resumed.max(scope.start)).in_background();
+        let mut read = 0;
+        loop {
+            let partition = context.partition(id).filter(|it| scope.includes(it, cursor.offset()));
+            let Some(bytes) = partition.and_then(|it| it.scrub(&mut cursor)) else { break };
+            read += bytes;
+            context.metrics.scrubbed_bytes.fetch_add(bytes, Ordering::Relaxed);
+            self.place = Some((id, cursor.offset()));
+            if self.saved_at.elapsed() >= SAVE_INTERVAL {
+                self.save_place();
+                self.saved_at = Instant::now();
+            }
+            self.throttle(bytes.max(MIN_STEP_BYTES)).await;
+        }
+        if resumed == Offset::ZERO {
+            // Otherwise the next pass would begin sooner, and use up the saving.
+            self.throttle(scope.skipped_bytes(read).min(MAX_SKIP_CHARGE)).await;
+        }
     }
 
     /// Waits in steps of at most a second, so that a new rate applies soon.
-    async fn throttle(&self, mut bytes: u64) {
-        while bytes > 0 {
+    async fn throttle(&mut self, bytes: u64) {
+        self.unpaid_bytes += bytes;
+        while self.unpaid_bytes > MAX_BURST_BYTES.min(self.rate() / 4) {
             let rate = self.rate();
-            let paid = bytes.min(rate);
+            let paid = self.unpaid_bytes.min(rate);
             sleep(if rate == 0 { PAUSE } else { Duration::from_secs_f64(paid as f64 / rate as f64) }).await;
-            bytes -= paid;
+            self.unpaid_bytes -= paid;
         }
     }
 
@@ -127,6 +172,10 @@ impl<'s> Scrubber<'s> {
         }
         self.saved = self.place;
     }
+}
+
+fn has_records(partition: &Partition) -> bool {
+    partition.local_log_start_offset() < partition.log_end_offset()
 }
 
 fn path(context: &Context) -> Option<PathBuf> {
