@@ -8,4 +8,4 @@ mod plan;
 pub use self::error::MoveError;
 pub use self::execute::{Event, execute};
 pub use self::moves::{BrokerChange, BrokerLoad, Moves, PartitionChange, Proposal};
-pub use self::plan::{Goal, Measure, TooFewBrokers};
+pub use self::plan::{Brokers, Goal, Measure, Sizes, TooFewBrokers, plan};

@@ -8,22 +8,25 @@ mod leaders;
 #[cfg(test)]
 mod tests;
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::admin::TopicPartition;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::throttle::Assignment;
 
-/// How many partitions are compared for one move.
+/// How many partitions are compared for one move. Above `MANY_PARTITIONS`, it falls in proportion.
 const MAX_CANDIDATES: usize = 128;
+const MIN_CANDIDATES: usize = 16;
+const MANY_PARTITIONS: usize = 10_000;
+const MAX_MOVES_AT_ONCE: usize = 16;
 
 /// The bytes of each partition's largest replica.
-pub(super) type Sizes = BTreeMap<TopicPartition, i64>;
+pub type Sizes = BTreeMap<TopicPartition, i64>;
 
 /// The brokers of a cluster.
 #[derive(Debug, Default, Hash)]
-pub(super) struct Brokers {
+pub struct Brokers {
     /// The brokers that can take replicas. The others keep theirs, unless they are drained.
     pub available: BTreeSet<i32>,
     /// The fenced and cordoned brokers, except one that is drained.
@@ -81,31 +84,43 @@ pub struct TooFewBrokers {
 }
 
 /// Returns the new replicas of the partitions that change.
-pub(super) fn plan(
-    current: &Assignment,
-    brokers: &Brokers,
-    goal: Goal,
-    sizes: &Sizes,
-) -> Result<Assignment, TooFewBrokers> {
+pub fn plan(current: &Assignment, brokers: &Brokers, goal: Goal, sizes: &Sizes) -> Result<Assignment, TooFewBrokers> {
     let mut planner = Planner::new(current, brokers, goal);
     for index in 0..planner.partitions.len() {
         planner.fill(index)?;
         while let Some((from, to)) = planner.rack_repair(index) {
             planner.relocate(index, from, to);
         }
+        planner.is_pinned[index] = planner.fills_racks_evenly(index);
     }
     match goal {
-        Goal::Balance { by: Measure::Bytes, .. } => bytes::balance(&mut planner.partitions, brokers, sizes),
+        Goal::Balance { by: Measure::Bytes, .. } => {
+            let sizes = Vec::from_iter(current.keys().map(|name| sizes.get(name).copied().unwrap_or(0)));
+            bytes::balance(&mut planner.partitions, brokers, &sizes);
+        }
         _ => while planner.balance() {},
     }
     let Planner { mut partitions, available, .. } = planner;
     leaders::balance(&mut partitions, &available, goal);
-    Ok(partitions.into_iter().filter(Partition::is_changed).map(|it| (it.name.clone(), it.replicas)).collect())
+    partitions.retain(Partition::is_changed);
+    partitions.sort_unstable_by_key(|it| it.rank);
+    Ok(partitions.into_iter().map(|it| (it.name.clone(), it.replicas)).collect())
+}
+
+fn max_candidates(partitions: usize) -> usize {
+    (MAX_CANDIDATES * MANY_PARTITIONS / partitions.max(1)).clamp(MIN_CANDIDATES, MAX_CANDIDATES)
+}
+
+/// The moves from the fullest broker to the emptiest before they are chosen again. Neither passes the mean by them.
+fn moves_at_once(gap: i64, brokers: usize) -> usize {
+    (gap as usize / brokers).saturating_sub(1).clamp(1, MAX_MOVES_AT_ONCE)
 }
 
 struct Partition<'a> {
     name: &'a TopicPartition,
     topic: usize,
+    /// Its position in the order of the names.
+    rank: usize,
     original: &'a [i32],
     replicas: Vec<i32>,
 }
@@ -119,8 +134,8 @@ impl Partition<'_> {
 /// Counts replicas, leaders or bytes by broker.
 #[derive(Default)]
 struct Load {
-    total: BTreeMap<i32, i64>,
-    by_topic: BTreeMap<(usize, i32), i64>,
+    total: FxHashMap<i32, i64>,
+    by_topic: FxHashMap<(usize, i32), i64>,
 }
 
 impl Load {
@@ -160,12 +175,16 @@ struct Planner<'a> {
     goal: Goal,
     available: BTreeSet<i32>,
     unavailable: &'a BTreeSet<i32>,
-    racks: &'a BTreeMap<i32, String>,
+    /// The brokers of one rack have the same number.
+    racks: FxHashMap<i32, usize>,
+    one_per_rack: Vec<i32>,
     partitions: Vec<Partition<'a>>,
+    /// By partition: no replica can change its rack. Scans ask for this most often.
+    is_pinned: Vec<bool>,
     load: Load,
     /// The replicas that may leave each broker, as whether the data is there already and the partition's index. Those
     /// that are only planned come first, because moving them again costs nothing.
-    movable: BTreeMap<i32, BTreeSet<(bool, usize)>>,
+    movable: FxHashMap<i32, BTreeSet<(bool, usize)>>,
 }
 
 impl<'a> Planner<'a> {
@@ -175,19 +194,28 @@ impl<'a> Planner<'a> {
         let all: Vec<_> = current.iter().collect();
         let mut ranked = Vec::new();
         for (topic, chunk) in all.chunk_by(|one, other| one.0.topic == other.0.topic).enumerate() {
+            let first = ranked.len();
             ranked.extend(chunk.iter().enumerate().map(|(at, &(name, original))| {
-                ((at as f64 + 0.5) / chunk.len() as f64, Partition { name, topic, original, replicas: Vec::new() })
+                (
+                    (at as f64 + 0.5) / chunk.len() as f64,
+                    Partition { name, topic, rank: first + at, original, replicas: Vec::new() },
+                )
             }));
         }
         ranked.sort_by(|one, other| one.0.total_cmp(&other.0));
+        let rack_number = |rack| brokers.racks.values().position(|other| other == rack);
         let mut planner = Self {
             goal,
             available: brokers.available.iter().copied().filter(stays).collect(),
             unavailable: &brokers.unavailable,
-            racks: &brokers.racks,
+            racks: brokers.racks.iter().filter_map(|(id, rack)| Some((*id, rack_number(rack)?))).collect(),
+            one_per_rack: BTreeMap::from_iter(brokers.available.iter().map(|id| (brokers.racks.get(id), *id)))
+                .into_values()
+                .collect(),
             partitions: ranked.into_iter().map(|(_, partition)| partition).collect(),
+            is_pinned: vec![false; current.len()],
             load: Load::default(),
-            movable: BTreeMap::new(),
+            movable: FxHashMap::default(),
         };
         for index in 0..planner.partitions.len() {
             planner.partitions[index].original.iter().copied().filter(stays).for_each(|id| planner.add(index, id));
@@ -218,6 +246,11 @@ impl<'a> Planner<'a> {
     fn in_rack(&self, index: usize, broker: i32) -> usize {
         let rack = self.racks.get(&broker);
         self.partitions[index].replicas.iter().filter(|id| self.racks.get(id) == rack).count()
+    }
+
+    fn fills_racks_evenly(&self, index: usize) -> bool {
+        let replicas = self.partitions[index].replicas.len();
+        self.one_per_rack.iter().all(|&id| self.in_rack(index, id) * self.one_per_rack.len() == replicas)
     }
 
     /// The best broker for another replica.
@@ -260,38 +293,59 @@ impl<'a> Planner<'a> {
     /// Moves replicas from the fullest brokers to the emptiest, and returns whether any moved. A pair of brokers without
     /// a candidate is not scanned again in this pass.
     fn balance(&mut self) -> bool {
-        let (mut exhausted, mut moved) = (BTreeSet::new(), false);
-        let mut scans = BTreeMap::new();
-        loop {
-            let order = self.load.ascending(&self.available);
-            let pairs = order.iter().rev().filter_map(|&from| {
-                let to = *order.iter().find(|&&to| !exhausted.contains(&(from, to)))?;
-                Some((self.load.of(from) - self.load.of(to), from, to))
-            });
-            let Some((2.., from, to)) = pairs.min_by_key(|&(gap, ..)| Reverse(gap)) else { return moved };
-            match self.candidate(from, to, scans.entry((from, to)).or_default()) {
-                Some(index) => {
-                    self.relocate(index, from, to);
-                    moved = true;
-                }
-                None => _ = exhausted.insert((from, to)),
+        let mut exhausted = FxHashSet::default();
+        let mut scans = FxHashMap::default();
+        let mut moved = false;
+        while let Some((gap, from, to)) = self.widest_gap(&exhausted) {
+            for _ in 0..moves_at_once(gap, self.available.len()) {
+                let Some(index) = self.candidate(from, to, scans.entry((from, to)).or_default()) else {
+                    exhausted.extend(self.ruled_out(from, to).map(|to| (from, to)));
+                    break;
+                };
+                self.relocate(index, from, to);
+                moved = true;
             }
         }
+        moved
+    }
+
+    /// The largest difference of at least two replicas, with its source and destination.
+    fn widest_gap(&self, exhausted: &FxHashSet<(i32, i32)>) -> Option<(i64, i32, i32)> {
+        let order = Vec::from_iter(self.load.ascending(&self.available).into_iter().map(|id| (id, self.load.of(id))));
+        let mut widest = None;
+        for &(from, load) in order.iter().rev() {
+            let gaps = order.iter().map(|&(to, other)| (load - other, from, to));
+            let mut wider = gaps.take_while(|(gap, ..)| *gap > widest.map_or(1, |(widest, _, _)| widest));
+            widest = wider.find(|&(_, from, to)| !exhausted.contains(&(from, to))).or(widest);
+        }
+        widest
+    }
+
+    /// The broker `to`, which has no candidate, and the rest of its rack if the racks are the reason.
+    fn ruled_out(&self, from: i32, to: i32) -> impl Iterator<Item = i32> {
+        let mut movable = self.movable.get(&from).into_iter().flatten();
+        let is_rack = !movable.any(|&(_, index)| self.keeps_spread(index, from, to));
+        self.available
+            .iter()
+            .copied()
+            .filter(move |id| *id == to || (is_rack && self.racks.get(id) == self.racks.get(&to)))
+    }
+
+    fn keeps_spread(&self, index: usize, from: i32, to: i32) -> bool {
+        self.racks.get(&from) == self.racks.get(&to)
+            || (!self.is_pinned[index] && self.in_rack(index, to) < self.in_rack(index, from))
     }
 
     /// The best partition to move between two brokers without narrowing its spread over the racks.
     fn candidate(&self, from: i32, to: i32, scan: &mut Scan) -> Option<usize> {
-        let same_rack = self.racks.get(&from) == self.racks.get(&to);
         let is_allowed = |&(_, index): &(bool, usize)| {
             let replicas = &self.partitions[index].replicas;
-            replicas.contains(&from)
-                && !replicas.contains(&to)
-                && (same_rack || self.in_rack(index, to) < self.in_rack(index, from))
+            self.keeps_spread(index, from, to) && replicas.contains(&from) && !replicas.contains(&to)
         };
         scan.candidates.retain(is_allowed);
         let unseen = self.movable.get(&from)?.range(scan.next..).copied();
         let unseen = unseen.inspect(|&(has_data, index)| scan.next = (has_data, index + 1));
-        let room = MAX_CANDIDATES - scan.candidates.len();
+        let room = max_candidates(self.partitions.len()) - scan.candidates.len();
         scan.candidates.extend(unseen.filter(is_allowed).take(room));
         let cost =
             |&&(has_data, index): &&(bool, usize)| (has_data, self.load.skew(self.partitions[index].topic, from, to));

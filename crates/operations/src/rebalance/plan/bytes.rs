@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Brokers, Load, Partition, Sizes};
+use super::{Brokers, Load, Partition};
 
 /// Brokers count as even if they differ by at most this share of the mean load.
 const TOLERANCE_PERCENT: i64 = 5;
@@ -19,8 +19,8 @@ const PRECISION_PERCENT: i64 = 1;
 /// The most bytes that a step copies for each byte by which it lowers the larger of the two loads.
 const MAX_COPY_RATIO: i64 = 10;
 
-/// Moves replicas between the available brokers. A partition without a size stays.
-pub(super) fn balance(partitions: &mut [Partition<'_>], brokers: &Brokers, sizes: &Sizes) {
+/// Moves replicas between the available brokers. `sizes` are by rank, and a partition of size 0 stays.
+pub(super) fn balance(partitions: &mut [Partition<'_>], brokers: &Brokers, sizes: &[i64]) {
     let assigned = partitions.iter().flat_map(|it| &it.replicas);
     let ids = Vec::from_iter(assigned.chain(&brokers.available).copied().collect::<BTreeSet<_>>());
     let mut layout = Layout::new(partitions, brokers, sizes, &ids);
@@ -70,12 +70,12 @@ enum Pass {
 }
 
 impl Layout {
-    fn new(partitions: &[Partition<'_>], brokers: &Brokers, sizes: &Sizes, ids: &[i32]) -> Self {
+    fn new(partitions: &[Partition<'_>], brokers: &Brokers, sizes: &[i64], ids: &[i32]) -> Self {
         let index = |id: &i32| ids.binary_search(id).ok();
         let mut logs = Vec::new();
         let mut loads = vec![0; ids.len()];
         for (partition, it) in partitions.iter().enumerate() {
-            let size = sizes.get(it.name).copied().unwrap_or(0);
+            let size = sizes[it.rank];
             let replicas: Vec<usize> = it.replicas.iter().filter_map(index).collect();
             replicas.iter().for_each(|&broker| loads[broker] += size);
             let original = it.original.iter().filter_map(index).collect();

@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Goal, Load, MAX_CANDIDATES, Measure, Partition};
+use rustc_hash::FxHashMap;
+
+use super::{Goal, Load, Measure, Partition, max_candidates, moves_at_once};
 
 /// Reorders replicas. A drain reorders only the partitions that it changes anyway.
 pub(super) fn balance(partitions: &mut [Partition<'_>], available: &BTreeSet<i32>, goal: Goal) {
@@ -25,8 +27,10 @@ pub(super) fn balance(partitions: &mut [Partition<'_>], available: &BTreeSet<i32
         }
     }
     while let Some(path) = graph.load.ascending(available).into_iter().rev().find_map(|id| graph.path(id, available)) {
-        for (from, to) in path {
-            let candidates = graph.edges[&from][&to].iter().copied().take(MAX_CANDIDATES);
+        let gap = graph.load.of(path[path.len() - 1].0) - graph.load.of(path[0].1);
+        let widths = path.iter().map(|(from, to)| graph.edges[from][to].len());
+        for (from, to) in path.repeat(widths.fold(moves_at_once(gap, available.len()), usize::min)) {
+            let candidates = graph.edges[&from][&to].iter().copied().take(max_candidates(partitions.len()));
             let index = candidates.min_by_key(|&index| graph.load.skew(partitions[index].topic, from, to));
             let index = index.expect("a path has no empty edge");
             let partition = &mut partitions[index];
@@ -50,7 +54,7 @@ fn shares(partitions: &[Partition<'_>]) -> BTreeMap<i32, f64> {
 struct Graph {
     load: Load,
     /// The indexes of partitions, by leader and by follower.
-    edges: BTreeMap<i32, BTreeMap<i32, BTreeSet<usize>>>,
+    edges: FxHashMap<i32, BTreeMap<i32, BTreeSet<usize>>>,
 }
 
 impl Graph {
@@ -66,14 +70,17 @@ impl Graph {
         replicas[1..].iter().for_each(|&follower| _ = edges.entry(follower).or_default().remove(&index));
     }
 
-    /// The edges of a shortest path to the least loaded broker within reach, if that has at least two leaders fewer.
+    /// The edges of a shortest path to the least loaded broker within reach, if that has at least two leaders fewer. The
+    /// last edge comes first.
     fn path(&self, start: i32, available: &BTreeSet<i32>) -> Option<Vec<(i32, i32)>> {
-        let (mut reached, mut previous, mut visited) = (vec![start], BTreeMap::new(), 0);
+        let mut reached = vec![start];
+        let mut previous = FxHashMap::default();
+        let mut visited = 0;
         while visited < reached.len() && reached.len() < available.len() {
             let from = reached[visited];
             visited += 1;
             for (&to, shared) in self.edges.get(&from).into_iter().flatten() {
-                if !shared.is_empty() && to != start && available.contains(&to) && !previous.contains_key(&to) {
+                if !shared.is_empty() && to != start && !previous.contains_key(&to) && available.contains(&to) {
                     previous.insert(to, from);
                     reached.push(to);
                 }

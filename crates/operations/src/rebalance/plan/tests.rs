@@ -1,5 +1,7 @@
 mod bytes;
 
+use std::cmp::Reverse;
+
 use super::*;
 
 const BALANCE: Goal = Goal::Balance { min_replicas: 1, by: Measure::Count };
@@ -161,4 +163,21 @@ fn a_scan_continues_where_it_stopped() {
         planner.relocate(index, 2, 4);
     }
     assert_eq!(counts(&apply(&before, &brokers, BALANCE), 1..=4, usize::MAX), [750; 4]);
+}
+
+#[test]
+fn wide_gaps_are_closed_with_the_fewest_copies_and_spread_each_topic() {
+    let place =
+        |at: i32| (TopicPartition::new(format!("t{}", at / 600), at % 600), vec![at % 3, (at + 1) % 3, (at + 2) % 3]);
+    let before: Assignment = (0..1800).map(place).collect();
+    // With three racks, the one that gets no new broker keeps all its replicas.
+    for (racks, expected) in [(1, [1080; 5]), (3, [1800, 900, 900, 900, 900])] {
+        let racks = (0..5).map(|id| (id, (id % racks).to_string())).collect();
+        let after = apply(&before, &Brokers { available: (0..5).collect(), racks, ..Brokers::default() }, BALANCE);
+        assert_eq!(counts(&after, 0..5, usize::MAX), expected);
+        assert_eq!(counts(&after, 0..5, 1), [360; 5]);
+        assert_eq!(copies(&before, &after), 2 * expected[4]);
+        let of_topic = after.into_iter().take(600).collect();
+        assert!(counts(&of_topic, 3..5, usize::MAX).iter().all(|count| count.abs_diff(expected[4] / 3) <= 2));
+    }
 }
