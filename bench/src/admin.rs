@@ -147,7 +147,7 @@ impl Admin {
 
     /// Commits offsets of a group, waiting while its coordinator loads; gives the request that did.
     pub(crate) fn commit(&mut self, coordinator: SocketAddr, group: &str, topic: &Topic) -> Result<Vec<u8>> {
-        let commit = messages::offset_commit(group, topic);
+        let commit = messages::offset_commit(group, (-1, ""), &topic.name, 0..topic.partitions);
         retry(POLL_INTERVAL, || {
             let reply = self.call_at(coordinator, commit.clone())?;
             messages::check_code(messages::read_offset_commit(self.open(&reply)?)?, "OffsetCommit")

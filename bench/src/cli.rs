@@ -145,9 +145,25 @@ pub(crate) enum Command {
     Create {
         #[command(flatten)]
         target: Target,
-        /// Partitions of all topics together.
+        #[command(flatten)]
+        topics: ManyTopics,
+    },
+    /// Write the first record to each partition that `create` has made, with one request for each topic and leader.
+    Touch {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        topics: ManyTopics,
+    },
+    /// Measure until each partition that `create` has made has a leader and a full ISR.
+    Settle {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        topics: ManyTopics,
+        /// Wait only until another broker than this one leads each partition.
         #[arg(long)]
-        partitions: u32,
+        without: Option<i32>,
     },
     /// Kill the server, start it again, and time it until it serves every partition of a topic.
     Recover {
@@ -222,6 +238,17 @@ pub(crate) struct Target {
     /// Use topic names (Produce 9, Fetch 12) even where the server knows topic ids (13, 13).
     #[arg(long)]
     pub names: bool,
+}
+
+/// Topics of up to 1,000 partitions.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ManyTopics {
+    /// Partitions of all topics together.
+    #[arg(long)]
+    pub partitions: u32,
+    /// The start of their names. By default each run generates one.
+    #[arg(long)]
+    pub prefix: Option<String>,
 }
 
 /// When to measure.
@@ -342,6 +369,9 @@ pub(crate) struct GroupArgs {
     /// Interval between rebalances of a group, in ms. By default there are none.
     #[arg(long)]
     pub rebalance_ms: Option<u64>,
+    /// After each heartbeat, commit an offset of the member's own partition.
+    #[arg(long)]
+    pub commit: bool,
     /// Session timeout, in ms.
     #[arg(long, default_value_t = 10_000)]
     pub session_ms: i32,

@@ -18,6 +18,9 @@ const NOT_COORDINATOR: i16 = 16;
 const REBALANCE_IN_PROGRESS: i16 = 27;
 const MEMBER_ID_REQUIRED: i16 = 79;
 
+/// The topic whose offsets members commit.
+pub(crate) const COMMITTED_TOPIC: &str = "kbench-committed";
+
 /// How members of a run behave; times in ns.
 #[derive(Clone, Copy)]
 pub(crate) struct MemberConfig {
@@ -34,6 +37,8 @@ enum Stage {
     Joins,
     Syncs,
     Beats,
+    /// For this partition.
+    Commits(u32),
 }
 
 /// A member.
@@ -43,6 +48,8 @@ pub(crate) struct Member {
     id: String,
     generation: i32,
     stage: Stage,
+    /// Its partition of [`COMMITTED_TOPIC`], if it commits after each heartbeat.
+    pub partition: Option<u32>,
     /// The members of its generation, when it leads.
     leads: Vec<String>,
     /// When the next heartbeat, or the first JoinGroup, is due.
@@ -65,6 +72,7 @@ impl Member {
             id: String::new(),
             generation: -1,
             stage: Stage::Joins,
+            partition: None,
             leads: Vec::new(),
             due: start,
             next_rebalance: u64::MAX,
@@ -79,6 +87,9 @@ impl Member {
             Stage::Joins => join(&self.group, &self.id, self.config.session_ms),
             Stage::Syncs => sync(&self.group, self.generation, &self.id, &self.leads),
             Stage::Beats => heartbeat(&self.group, self.generation, &self.id),
+            Stage::Commits(at) => {
+                messages::offset_commit(&self.group, (self.generation, &self.id), COMMITTED_TOPIC, at..at + 1)
+            }
         }
     }
 
@@ -141,7 +152,16 @@ impl Member {
             self.stage = Stage::Joins;
             return Ok(());
         }
+        self.stage = self.partition.map_or(Stage::Beats, Stage::Commits);
         messages::check_code(code, "Heartbeat")
+    }
+
+    fn on_commit(&mut self, body: Reader<'_>) -> Result<()> {
+        self.stage = Stage::Beats;
+        match messages::read_offset_commit(body)? {
+            REBALANCE_IN_PROGRESS => Ok(()),
+            code => messages::check_code(code, "OffsetCommit"),
+        }
     }
 }
 
@@ -176,6 +196,7 @@ impl Role for Member {
             Stage::Joins => self.joined(now, body),
             Stage::Syncs => self.synced(now, body, world),
             Stage::Beats => self.on_heartbeat(now, due, body, world),
+            Stage::Commits(_) => self.on_commit(body),
         }
     }
 

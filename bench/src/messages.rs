@@ -271,17 +271,22 @@ pub(crate) fn read_find_coordinator(mut reader: Reader<'_>) -> Result<i32> {
     Ok(broker)
 }
 
-/// OffsetCommit 8 of a group without members: offset 1 of each partition.
-pub(crate) fn offset_commit(group: &str, topic: &Topic) -> Vec<u8> {
+/// OffsetCommit 8: offset 1 of each partition. A group without members takes generation -1 and an empty member.
+pub(crate) fn offset_commit(
+    group: &str,
+    (generation, member): (i32, &str),
+    topic: &str,
+    partitions: std::ops::Range<u32>,
+) -> Vec<u8> {
     frame(api::OFFSET_COMMIT, 8, |out| {
         out.compact_str(group);
-        out.i32(-1); // generation
-        out.compact_str(""); // member
+        out.i32(generation);
+        out.compact_str(member);
         out.compact_null(); // group instance
         out.compact_len(1);
-        out.compact_str(&topic.name);
-        out.compact_len(topic.partitions as usize);
-        for partition in 0..topic.partitions {
+        out.compact_str(topic);
+        out.compact_len(partitions.len());
+        for partition in partitions {
             out.i32(partition as i32);
             out.i64(1);
             out.i32(-1); // leader epoch

@@ -12,7 +12,7 @@ use crate::caller::{Caller, Silent};
 use crate::cli::{Call, FetchArgs, GroupArgs, Load, OtherClients, Target, TopicArgs, Window};
 use crate::conn::Conn;
 use crate::consumer::{Consumer, ConsumerSpec};
-use crate::member::{Member, MemberConfig};
+use crate::member::{COMMITTED_TOPIC, Member, MemberConfig};
 use crate::messages::{self, Coordinated, TOPIC_ID_VERSION, Topic};
 use crate::producer::{Pace, Producer, ProducerSpec};
 use crate::reactor::{Reactor, Role};
@@ -186,6 +186,9 @@ pub(crate) fn groups(target: &Target, window: &Window, args: &GroupArgs) -> Resu
         session_ms: args.session_ms,
     };
     let mut run = Run::new(target, window, Vec::new())?;
+    if args.commit {
+        admin.create_topic(COMMITTED_TOPIC, args.members, target.replicas, &[])?;
+    }
     let own = own_name("group");
     for group in 0..args.groups {
         let name = format!("{own}-{group}");
@@ -193,7 +196,9 @@ pub(crate) fn groups(target: &Target, window: &Window, args: &GroupArgs) -> Resu
         for member in 0..args.members {
             // Heartbeats are spread evenly over the time between two of them.
             let (at, all) = (u64::from(group * args.members + member), u64::from(args.groups * args.members));
-            run.add(coordinator, Member::new(name.clone(), config, config.heartbeat * at / all))?;
+            let mut role = Member::new(name.clone(), config, config.heartbeat * at / all);
+            role.partition = args.commit.then_some(member);
+            run.add(coordinator, role)?;
         }
     }
     let measured = run.measure()?;

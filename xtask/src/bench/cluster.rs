@@ -5,6 +5,7 @@ mod cells;
 mod java;
 mod machines;
 mod operations;
+mod partitions;
 mod recovery;
 mod side;
 mod table;
@@ -75,7 +76,7 @@ struct Bench<'a> {
 
 /// Builds, starts the clusters, and prints each cell's rows as soon as it is measured. A failed cell stops no other.
 pub(super) fn run(args: &Args) -> Result<()> {
-    let comparisons = [&recovery::COMPARISONS[..], &machines::COMPARISONS].concat();
+    let comparisons = [&recovery::COMPARISONS[..], &machines::COMPARISONS, &partitions::COMPARISONS].concat();
     let known = [
         &OPERATIONS.map(|operation| operation.name)[..],
         &CELLS.map(|cell| cell.name),
