@@ -23,10 +23,10 @@ use serde_json::{Value, json};
 
 use super::floor::Floor;
 use super::rounds::{digits, take_turns};
-use super::{Args, kbench, milena, named_cells, open_out, temp_dir};
+use super::{Args, JVM, kbench, milena, named_cells, open_out, temp_dir};
 use cells::{CELLS, Cell, Load};
 use operations::OPERATIONS;
-use side::{Side, start};
+use side::{Side, start, start_with};
 use warm_up::Retries;
 
 /// The topic that a cell copies.
@@ -49,7 +49,7 @@ const QUIET_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(clap::Args)]
 pub(super) struct ClusterArgs {
     /// With `--cluster`: the measured window of a run, in seconds
-    #[arg(long, default_value_t = 3.0, requires = "cluster")]
+    #[arg(long, default_value_t = 60.0, requires = "cluster")]
     duration: f64,
     /// With `--cluster`: the length of the cell `false-alarms`, in seconds
     #[arg(long, default_value_t = 600.0, requires = "cluster")]
@@ -111,7 +111,10 @@ pub(super) fn run(args: &Args) -> Result<()> {
             let dir = temp.path().join(name);
             bench.sides.push(match name {
                 "floor" => Box::new(Floor::start(&bench.kbench, &dir, 3)?),
-                _ => Box::new(start(args, name, &dir, &[warm_up::COMPILERS])?),
+                _ => Box::new(start_with(args, name, &dir, |node| {
+                    let node = node.production(1024, &[JVM, &[warm_up::COMPILERS]].concat());
+                    node.set("log.retention.check.interval.ms", "5000").set("log.initial.task.delay.ms", "5000")
+                })?),
             });
         }
         note("warm-up", warm_up::run(&bench, &cells));
@@ -209,9 +212,9 @@ impl Bench<'_> {
                 let rate = rate.context("a paced cell has a rate")?;
                 let duration = self.args.cluster_args.duration.max(if is_beside_idle { IDLE_WINDOW_S } else { 0.0 });
                 timeout_s = PACED_TIMEOUT_S + duration;
-                // Three replicas, and a margin for headers and other writers.
-                let mib = (4.0 * rate * record_bytes * (LEAD_S + duration) / MIB).ceil() + 32.0;
-                format!("--rate {rate} --warmup {LEAD_S} --duration {duration} --touch-mib {mib}")
+                let mib = written_mib(rate * record_bytes, LEAD_S + duration);
+                let retention = cells::retention(rate * record_bytes);
+                format!("--rate {rate} --warmup {LEAD_S} --duration {duration} --touch-mib {mib} {retention}")
             }
             Load::Copy => format!("--topic {FILLED_TOPIC} --touch-mib {}", (1.5 * self.copied_mib()).ceil()),
             Load::Create => format!("--partitions {}", (10_000.0 * self.args.fill_scale).ceil()),
@@ -258,6 +261,11 @@ impl Bench<'_> {
             bail!("kbench failed on {}: {}\n{}", side.name(), error.trim(), side.log_tails())
         })
     }
+}
+
+/// The page cache that a load takes: three replicas, and a margin for headers and other writers.
+fn written_mib(bytes_per_s: f64, seconds: f64) -> f64 {
+    (3.3 * bytes_per_s * seconds / MIB).ceil() + 64.0
 }
 
 /// Waits until the deletions and compilations that follow the previous run are over.

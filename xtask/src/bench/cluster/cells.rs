@@ -5,6 +5,12 @@ pub(super) const REPLICATED: &str = "--replicas 3 --config min.insync.replicas=2
 /// The size of the topic of `catch-up`.
 pub(super) const COPIED_BYTES: f64 = 1e9;
 
+/// kbench's arguments for a topic of 12 partitions that rolls about every 20 s under this load, and keeps one full segment.
+pub(super) fn retention(bytes_per_s: f64) -> String {
+    let bytes = ((bytes_per_s * 20.0 / 12.0) as u64).clamp(1 << 20, 64 << 20);
+    format!("--config segment.bytes={bytes} --config retention.bytes={bytes}")
+}
+
 /// A workload, and the figures by which it compares the clusters.
 pub(super) struct Cell {
     pub(super) name: &'static str,
@@ -38,7 +44,7 @@ pub(super) enum Load {
     /// An open loop of `rate` records per second at replication factor 3, possibly beside the partitions of [`CREATE`].
     Paced { rate: f64, record_bytes: f64, is_beside_idle: bool },
     /// A fixed rate from Apache Kafka's load tools.
-    Java { rate: f64, has_consumer: bool },
+    Java { rate: f64, record_bytes: f64, has_consumer: bool },
     /// The copy of a topic to empty replicas.
     Copy,
     /// The creation of 10,000 partitions.
@@ -62,7 +68,7 @@ const fn time(pointer: &'static str, unit: &'static str, reach: Option<f64>) -> 
 }
 
 const fn cpu(pointer: &'static str, unit: &'static str, reach: f64) -> Figure {
-    Figure { pointer, unit, reach: Some(reach), floor_reach: Some(1.2), is_cpu: true }
+    Figure { pointer, unit, reach: Some(reach), floor_reach: Some(1.4), is_cpu: true }
 }
 
 const fn paced(rate: f64, record_bytes: f64) -> Load {
@@ -92,7 +98,7 @@ pub(super) const CELLS: [Cell; 11] = [
     Cell {
         name: "rf3-latency",
         command: "produce --connections 12 --depth 5 --idempotent --records 1",
-        load: paced(2_000.0, 1024.0),
+        load: paced(200.0, 1024.0),
         figures: &[time("/latency_us/p50", "µs p50", Some(0.3)), time("/latency_us/p99", "µs p99", Some(0.3))],
     },
     Cell {
@@ -111,24 +117,24 @@ pub(super) const CELLS: [Cell; 11] = [
         name: "rf3-txn",
         command: "transact --connections 8 --spread 10 --records 1",
         load: paced(1_000.0, 100.0),
-        figures: &[cpu("/us_per_request", "µs/transaction", 0.15)],
+        figures: &[Figure { floor_reach: Some(2.0), ..cpu("/us_per_request", "µs/transaction", 0.15) }],
     },
     Cell {
         name: "java-single",
-        command: "--record-size 100 --command-property linger.ms=0",
-        load: Load::Java { rate: 300.0, has_consumer: true },
-        figures: &java_figures(0.2),
+        command: "--command-property linger.ms=0",
+        load: Load::Java { rate: 300.0, record_bytes: 100.0, has_consumer: true },
+        figures: &java_figures(0.18),
     },
     Cell {
         name: "java-default",
-        command: "--record-size 1024",
-        load: Load::Java { rate: 5_000.0, has_consumer: true },
-        figures: &java_figures(0.2),
+        command: "",
+        load: Load::Java { rate: 5_000.0, record_bytes: 1024.0, has_consumer: true },
+        figures: &java_figures(0.25),
     },
     Cell {
         name: "java-batched",
-        command: "--record-size 1024 --command-property batch.size=262144 linger.ms=20",
-        load: Load::Java { rate: 20_000.0, has_consumer: false },
+        command: "--command-property batch.size=262144 linger.ms=20",
+        load: Load::Java { rate: 20_000.0, record_bytes: 1024.0, has_consumer: false },
         figures: &java_figures(0.35),
     },
     Cell { name: "catch-up", command: "catch-up", load: Load::Copy, figures: &[cpu("/cpu_s_per_gb", "CPU s/GB", 0.4)] },

@@ -12,7 +12,7 @@ use milena_testkit::oracle;
 use milena_testkit::server::process::Process;
 use serde_json::{Value, json};
 
-use super::cells::{Cell, Load, REPLICATED};
+use super::cells::{Cell, Load, REPLICATED, retention};
 use super::{Bench, PACED_TIMEOUT_S, Retries, Side, table};
 use crate::bench::field;
 
@@ -50,9 +50,14 @@ pub(super) struct Clients {
 
 impl Clients {
     pub(super) fn start(bench: &Bench<'_>, cell: &Cell, side: &dyn Side, topic: &'static str) -> Result<Self> {
-        let Load::Java { rate, has_consumer } = cell.load else { unreachable!("{} is not a Java cell", cell.name) };
+        let Load::Java { rate, record_bytes, has_consumer } = cell.load else {
+            unreachable!("{} is not a Java cell", cell.name)
+        };
         let rate = (rate * bench.args.cluster_args.rate_scale).ceil();
-        let create = format!("produce --keep --topic {topic} {REPLICATED} --rate 1 --warmup 0 --duration 0");
+        // Times, for the loads that take minutes to fill the smallest segment.
+        let retention = retention(rate * record_bytes) + " --config segment.ms=30000 --config retention.ms=30000";
+        let create =
+            format!("produce --keep --topic {topic} {REPLICATED} {retention} --rate 1 --warmup 0 --duration 0");
         bench.kbench(side, &create, PACED_TIMEOUT_S, None)?;
         let common = format!(
             "--bootstrap-server {} --topic {topic} --num-records 1000000000 --reporting-interval 500",
@@ -60,7 +65,10 @@ impl Clients {
         );
         let consume = format!("ConsumerPerformance {common} --show-detailed-stats --hide-header --timeout 120000");
         let consumer = has_consumer.then(|| Tool::start(&format!("{consume} --from-latest"))).transpose()?;
-        let producer = Tool::start(&format!("ProducerPerformance {common} --throughput {rate} {}", cell.command))?;
+        let producer = Tool::start(&format!(
+            "ProducerPerformance {common} --throughput {rate} --record-size {record_bytes} {}",
+            cell.command
+        ))?;
         Ok(Self { topic, rate, producer, consumer })
     }
 
@@ -113,7 +121,7 @@ impl Tool {
     fn start(line: &str) -> Result<Self> {
         let mut command = oracle::java(&oracle::ensure_jars()?, 512);
         command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error");
-        command.args(format!("org.apache.kafka.tools.{line}").split(' '));
+        command.args(format!("org.apache.kafka.tools.{line}").split_whitespace());
         let mut process = Process::spawn(command.stdout(Stdio::piped()))?;
         let output = BufReader::new(process.child().stdout.take().context("the output is piped")?);
         let (sender, lines) = mpsc::channel();

@@ -42,7 +42,7 @@ fn run(bench: &Bench<'_>, dir: &Path, suffix: &str, idle_topics: i32) -> Result<
     let mut rounds = Vec::new();
     for number in 1..=bench.args.rounds {
         rounds.push(take_turns(number, &servers, |server| {
-            let cluster = &mut start(bench.args, server, &dir.join(format!("{server}-{number}")), &[])?;
+            let cluster = &mut start(bench.args, server, &dir.join(format!("{server}-{number}")))?;
             let partitions = (1000.0 * bench.args.fill_scale).ceil() as i32;
             let idle = (0..idle_topics).map(|number| create_written_topic(cluster, number, partitions));
             let topics =
@@ -144,7 +144,7 @@ fn limp(cluster: &Cluster, victim: i32) -> Result<Vec<f64>> {
 
 /// Counts Milena's early steps while healthy nodes run the rf3 loads in turn at full speed. Each run deletes its topic.
 fn false_alarms(bench: &Bench<'_>, dir: &Path) -> Result<()> {
-    let cluster = &start(bench.args, "milena", dir, &[])?;
+    let cluster = &start(bench.args, "milena", dir)?;
     let total_s = bench.args.cluster_args.load_time;
     let loads = CELLS.iter().filter(|cell| matches!(cell.load, super::Load::Paced { is_beside_idle: false, .. }));
     let window = format!("--warmup 0 --duration {} --max-mib 2048", (total_s / 5.0).min(20.0));

@@ -43,7 +43,7 @@ pub(super) fn run(bench: &Bench<'_>, servers: &[&str], operations: &[&Operation]
             // Earlier clusters' files stay until the end, because deleting them can take minutes. Their writeback must
             // not slow this cluster down.
             rustix::fs::sync();
-            let mut side = start(bench.args, name, &root.join(format!("{name}-{number}")), &[])?;
+            let mut side = start(bench.args, name, &root.join(format!("{name}-{number}")))?;
             writers::create_topic(&side)?;
             operations.iter().map(|operation| measure(bench, &mut side, operation, number)).collect::<Result<Vec<_>>>()
         })?);

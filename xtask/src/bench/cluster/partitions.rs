@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use super::cells::REPLICATED;
 use super::recovery::Comparison;
-use super::side::start_with_heap;
+use super::side::start_with;
 use super::{Bench, Side};
-use crate::bench::field;
 use crate::bench::rounds::digits;
+use crate::bench::{JVM, field};
 
 pub(super) const COMPARISONS: [(&str, Comparison); 1] = [("partitions", run)];
 
@@ -36,7 +36,7 @@ fn run(bench: &Bench<'_>, dir: &Path) -> Result<()> {
     );
     for name in bench.args.servers.split(',').filter(|name| *name != "floor") {
         rustix::fs::sync();
-        let cluster = start_with_heap(bench.args, name, &dir.join(name), HEAP_MIB, &[])?;
+        let cluster = start_with(bench.args, name, &dir.join(name), |node| node.production(HEAP_MIB, JVM))?;
         Run { bench, cluster, partitions }.steps()?;
     }
     Ok(())

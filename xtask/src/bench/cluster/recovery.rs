@@ -34,7 +34,7 @@ fn compare(bench: &Bench<'_>, label: &str, mut measure: impl FnMut(u32, bool) ->
 
 /// The p99 of `rf3-latency` while each broker's scrubber reads an uncached topic, and without scrubbers.
 fn scrubber(bench: &Bench<'_>, dir: &Path) -> Result<()> {
-    let side = &start(bench.args, "milena", dir, &[])?;
+    let side = &start(bench.args, "milena", dir)?;
     let cell = CELLS.iter().find(|cell| cell.name == "rf3-latency").context("no latency cell")?;
     let rate = cell.rate().map(|rate| rate * bench.args.cluster_args.rate_scale);
     switch_scrubber(side, false)?;

@@ -65,16 +65,16 @@ impl Side for Floor {
 }
 
 /// Starts three combined nodes of Milena or of Apache Kafka.
-pub(super) fn start(args: &Args, name: &str, dir: &Path, jvm_flags: &[&str]) -> Result<Cluster> {
-    start_with_heap(args, name, dir, 1024, jvm_flags)
+pub(super) fn start(args: &Args, name: &str, dir: &Path) -> Result<Cluster> {
+    start_with(args, name, dir, |node| node)
 }
 
-pub(super) fn start_with_heap(
+/// The same, with changes to each node's options.
+pub(super) fn start_with(
     args: &Args,
     name: &str,
     dir: &Path,
-    heap_mib: u32,
-    jvm_flags: &[&str],
+    edit: impl FnOnce(Options) -> Options,
 ) -> Result<Cluster> {
     let kind = match name {
         "kafka" => Kind::Kafka(oracle::ensure_jars()?),
@@ -82,8 +82,7 @@ pub(super) fn start_with_heap(
         other => bail!("no cluster named {other}: floor, milena and kafka exist"),
     };
     // Delete a topic's files right after its run, and not during a later run.
-    let node =
-        Options::new(kind).production(heap_mib, &[JVM, jvm_flags].concat()).set("log.segment.delete.delay.ms", "100");
+    let node = edit(Options::new(kind).production(1024, JVM).set("log.segment.delete.delay.ms", "100"));
     let nodes = (1..=3).map(|id| node.clone().dir(&dir.join(id.to_string()))).collect();
     Cluster::with_quorum(Quorum::Static, Vec::new(), nodes)
 }

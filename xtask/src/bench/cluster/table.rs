@@ -6,6 +6,9 @@ use super::cells::{Cell, Figure};
 use crate::bench::rounds::{digits, median, summary};
 use crate::bench::{field, is_warm, jit_share};
 
+/// On a busier machine, latency is mostly the wait for a CPU.
+const MAX_BUSY_SHARE: f64 = 0.5;
+
 pub(super) const HEAD: &str = "\
     | cell | unit | records/s | rounds | Kafka | Milena | floor | Milena / Kafka | target | Milena / floor | target \
     | peak MiB | lowest rate, % | JIT, % | other CPUs |\n\
@@ -51,10 +54,12 @@ fn comparison(figure: &Figure, milena: &[&Value], base: &[&Value], target: Optio
         return "- | -".to_owned();
     }
     let ratios = milena.iter().zip(base).map(|(own, base)| value(own, figure) / value(base, figure));
-    let verdict = if is_warm(base.iter().copied()) {
-        target.map_or("-".to_owned(), |target| reach(target, median(ratios.clone()) > target))
-    } else {
+    let verdict = if !is_warm(base.iter().copied()) {
         "**does not count: cold JVM**".to_owned()
+    } else if figure.pointer.contains("latency") && median(base.iter().copied().map(busy_share)) > MAX_BUSY_SHARE {
+        "**does not count: short of CPU**".to_owned()
+    } else {
+        target.map_or("-".to_owned(), |target| reach(target, median(ratios.clone()) > target))
     };
     format!("{} | {verdict}", summary(ratios))
 }
@@ -67,6 +72,12 @@ pub(super) fn reach(target: f64, is_missed: bool) -> String {
 /// A figure of one run. CPU time excludes a JVM's compilers, which a broker that has run for days no longer needs.
 pub(super) fn value(run: &Value, figure: &Figure) -> f64 {
     field(run, figure.pointer) * if figure.is_cpu { 1.0 - jit_share(run) } else { 1.0 }
+}
+
+/// The share of all CPUs that was busy.
+fn busy_share(run: &Value) -> f64 {
+    let busy = (field(run, "/server_cpu_s") + field(run, "/client_cpu_s")) / field(run, "/window_s") + other_cpus(run);
+    busy / std::thread::available_parallelism().map_or(1, usize::from) as f64
 }
 
 /// CPUs that were busy with anything but the brokers and the load, the hypervisor included.
@@ -98,12 +109,28 @@ mod tests {
         assert_eq!(
             row_with_jit(0.1),
             "| rf3-small | µs/request | 1000 | 3 | 190 | 57.0 | 50.0 | 0.300 [0.200..0.400] | **0.2 missed** \
-             | 1.14 [0.760..1.52] | 1.2 | 200 / 57 / 50 | 80 / 92 / 95 | 5 / 0 / 0 | 0.10 / 0.10 / 0.10 |"
+             | 1.14 [0.760..1.52] | 1.4 | 200 / 57 / 50 | 80 / 92 / 95 | 5 / 0 / 0 | 0.10 / 0.10 / 0.10 |"
         );
     }
 
     #[test]
+    fn a_latency_counts_only_while_half_of_the_cpus_are_free() {
+        let cpus = std::thread::available_parallelism().unwrap().get() as f64;
+        let cell = CELLS.iter().find(|cell| cell.name == "rf3-latency").unwrap();
+        for (client_share, verdict) in [(0.1, "| 0.3"), (0.3, "| **does not count: short of CPU**")] {
+            let run = |p50: f64| {
+                json!({
+                    "latency_us": {"p50": p50}, "server_cpu_s": 0.3 * cpus, "client_cpu_s": client_share * cpus,
+                    "server_cpu_s_by_thread": {}, "other_cpu_s": 0, "stolen_cpu_s": 0, "window_s": 1,
+                })
+            };
+            let columns = comparison(&cell.figures[0], &[&run(1.0)], &[&run(5.0)], Some(0.3));
+            assert!(columns.ends_with(verdict), "{columns}");
+        }
+    }
+
+    #[test]
     fn a_ratio_to_a_cold_jvm_does_not_count() {
-        assert!(row_with_jit(0.22).contains("| **does not count: cold JVM** | 1.14 [0.760..1.52] | 1.2 |"));
+        assert!(row_with_jit(0.22).contains("| **does not count: cold JVM** | 1.14 [0.760..1.52] | 1.4 |"));
     }
 }
