@@ -99,9 +99,9 @@ pub fn response(api: &str, version: i16, frame: &[u8]) -> Result<Reply> {
 pub fn succeeded(request: &[u8], reply: &[u8]) -> Result<()> {
     fn has_error(value: &Value) -> bool {
         match value {
-            Value::Object(fields) => {
-                fields.iter().any(|(name, field)| (name == "errorCode" && field != 0) || has_error(field))
-            }
+            Value::Object(fields) => fields.iter().any(|(name, field)| {
+                (matches!(&**name, "errorCode" | "acknowledgeErrorCode") && field != 0) || has_error(field)
+            }),
             Value::Array(items) => items.iter().any(has_error),
             _ => false,
         }

@@ -5,6 +5,7 @@
 //! that the turns take. Handing work to one of them costs system calls, which [`super::syscalls`] limits.
 
 use std::collections::BTreeSet;
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -35,6 +36,12 @@ fn limit(turn: &str) -> u64 {
         "a replicated Produce request with 100 kB, on the leader" => 68_000,
         "a replica fetch of small records, on the follower" => 11_500,
         "a replica fetch of 100 kB, on the follower" => 52_000,
+        "Heartbeat" => 9_100,
+        "ConsumerGroupHeartbeat" => 35_500,
+        "OffsetCommit for 10 partitions" => 49_000,
+        "a transaction of one Produce request and EndTxn" => 72_000,
+        "ShareFetch of 10 records" => 56_000,
+        "a validated Produce request with 100 records" => 70_000,
         _ => 0,
     }
 }
@@ -86,8 +93,9 @@ fn check_turns(profile: &str, fixture: &Fixture, dir: &Path) -> Result<Outcome> 
     let mut outcome = Outcome::default();
     for turn in &fixture.turns {
         let (name, limit) = (turn.name, limit(turn.name));
+        let mut stream = turn.warmed_up()?;
         // Timers can only add instructions, so the lower of two counts is the more exact one.
-        let measure = || count(fixture.measured(), turn, dir);
+        let mut measure = || count(fixture.measured(), turn, &mut stream, dir);
         let (Counted { instructions, stores }, others) = measure()?.min(measure()?);
         println!(
             "          {profile}: {name}: {instructions} instructions, {stores} stores; other threads: {others} instructions"
@@ -104,11 +112,10 @@ fn check_turns(profile: &str, fixture: &Fixture, dir: &Path) -> Result<Outcome> 
 }
 
 /// The counts of the busiest thread, and the instructions of all others.
-fn count(server: &Server, turn: &Turn, dir: &Path) -> Result<(Counted, u64)> {
-    let mut stream = turn.warmed_up()?;
+fn count(server: &Server, turn: &Turn, stream: &mut TcpStream, dir: &Path) -> Result<(Counted, u64)> {
     let earlier = dumps(dir)?;
     control(server, "--zero")?;
-    turn.repeat(&mut stream, TURNS)?;
+    turn.repeat(stream, TURNS)?;
     control(server, "--dump")?;
     let mut threads = dumps(dir)?.difference(&earlier).map(|dump| read(dump)).collect::<Result<Vec<_>>>()?;
     threads.sort_unstable();

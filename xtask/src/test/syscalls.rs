@@ -16,13 +16,17 @@ use super::{Outcome, Settings};
 
 /// Number of measured turns for each fixture. The cluster may still be syncing its 200 new partitions, which takes up to
 /// 600 calls of one kind. Their average must round to 0.
-const TURNS: [u64; 2] = [400, 1300];
+const TURNS: [u64; 3] = [400, 1300, 400];
 
 /// The system call limit per turn.
 fn limit(turn: &str) -> u64 {
     match turn {
         // Wait, receive, respond.
-        "ApiVersions" => 3,
+        "ApiVersions" | "Heartbeat" | "ConsumerGroupHeartbeat" => 3,
+        // Two requests; the batch and its marker; three states of the transaction.
+        "a transaction of one Produce request and EndTxn" => 2 * 3 + 2 + 3,
+        // Two reads find the batch, which is sent from its file. One write stores the acknowledgement.
+        "ShareFetch of 10 records" => 5 + 2 + 1,
         // One write for each partition.
         "a Produce request for 10 partitions" => 3 + 10,
         // Received in two pieces.

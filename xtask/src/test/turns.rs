@@ -1,5 +1,8 @@
 //! The requests whose cost is counted. The client waits for each response, so the counts are the same on every machine.
 
+mod coordinators;
+
+use std::cell::Cell;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
@@ -20,7 +23,7 @@ const TIME: i64 = 1_700_000_000_000;
 pub(super) const LONG: usize = 100_000;
 
 /// Starts a measured server with these options, and any other nodes that its turns need.
-pub(super) const FIXTURES: [fn(Options) -> Result<Fixture>; 2] = [single_node, cluster];
+pub(super) const FIXTURES: [fn(Options) -> Result<Fixture>; 3] = [single_node, cluster, coordinators::fixture];
 
 /// Running nodes, and the turns that are measured on one of them.
 pub(super) struct Fixture {
@@ -43,30 +46,48 @@ impl Fixture {
     }
 }
 
-/// Requests that are sent in one write.
+/// The writes of the turn with this number. Each waits for the responses to the previous one.
+type Script = Box<dyn Fn(i64) -> Result<Vec<Vec<u8>>>>;
+
+/// Requests whose cost is counted together.
 pub(super) struct Turn {
     pub(super) name: &'static str,
     /// The broker that gets the requests.
     addr: SocketAddr,
-    requests: Vec<u8>,
+    script: Script,
+    /// For each write.
     responses: usize,
+    next: Cell<i64>,
 }
 
 impl Turn {
-    /// Sends the requests and reads the responses `times` times. Errors are cheap, so the last response must be a
-    /// success.
+    fn scripted(name: &'static str, addr: SocketAddr, script: Script) -> Self {
+        Self { name, addr, script, responses: 1, next: Cell::new(0) }
+    }
+
+    /// One write that is always the same.
+    fn fixed(name: &'static str, addr: SocketAddr, requests: Vec<u8>, responses: usize) -> Self {
+        Self { responses, ..Self::scripted(name, addr, Box::new(move |_| Ok(vec![requests.clone()]))) }
+    }
+
+    /// Sends the requests and reads the responses `times` times. Errors are cheap, so the last turn must succeed.
     pub(super) fn repeat(&self, stream: &mut TcpStream, times: u64) -> Result<()> {
         let mut response = Vec::new();
-        for _ in 0..times {
-            stream.write_all(&self.requests)?;
-            for _ in 0..self.responses {
-                let mut prefix = [0; 4];
-                stream.read_exact(&mut prefix)?;
-                response.resize(u32::from_be_bytes(prefix) as usize, 0);
-                stream.read_exact(&mut response)?;
+        for left in (0..times).rev() {
+            for requests in (self.script)(self.next.replace(self.next.get() + 1))? {
+                stream.write_all(&requests)?;
+                for _ in 0..self.responses {
+                    let mut prefix = [0; 4];
+                    stream.read_exact(&mut prefix)?;
+                    response.resize(u32::from_be_bytes(prefix) as usize, 0);
+                    stream.read_exact(&mut response)?;
+                }
+                if left == 0 {
+                    wire::succeeded(&requests, &response)?;
+                }
             }
         }
-        wire::succeeded(&self.requests, &response)
+        Ok(())
     }
 
     /// Opens a connection and runs the warm-up turns.
@@ -82,7 +103,7 @@ impl Turn {
 fn single_node_turns(addr: SocketAddr) -> Result<Vec<Turn>> {
     let (small, long) = (batch(1, 100), batch(1, LONG));
     let software = json!({"clientSoftwareName": "c", "clientSoftwareVersion": "1"});
-    let turn = |name, requests, responses| Turn { name, addr, requests, responses };
+    let turn = |name, requests, responses| Turn::fixed(name, addr, requests, responses);
     Ok(vec![
         turn("ApiVersions", request("ApiVersions", 4, &software)?, 1),
         turn("a small Produce request", produce("t", 1, &small)?, 1),
@@ -155,7 +176,7 @@ fn cluster(measured: Options) -> Result<Fixture> {
     }
     let turn = |name, leader, value| -> Result<Turn> {
         let requests = produce(&format!("led-by-{leader}"), 1, &batch(1, value))?;
-        Ok(Turn { name, addr: cluster.node(leader).addr(), requests, responses: 1 })
+        Ok(Turn::fixed(name, cluster.node(leader).addr(), requests, 1))
     };
     let turns = vec![
         turn("a small replicated Produce request, on the leader", 1, 100)?,
