@@ -10,6 +10,7 @@ use milena_testkit::objects::{BUCKET, ObjectServer, REGION, S3_KEY, S3_SECRET};
 use milena_testkit::proxy::{Mode, Proxy};
 use milena_testkit::server::{Options, Server};
 use milena_testkit::system;
+use serde_json::json;
 
 use super::{Bench, Filled, is_log, print_ratio};
 use crate::bench::rounds::{summary, take_turns};
@@ -45,11 +46,14 @@ pub(super) fn download(bench: &Bench<'_>, dir: &Path) -> Result<()> {
         run["downloads"] = downloads.into();
         Ok(run)
     };
-    let mut seconds = |is_plain: &bool| {
-        if *is_plain { download_plainly(&s3, &proxy, &filled) } else { Ok(field(&read_uncached(1)?, "/window_s")) }
+    let mut measure = |is_plain: &bool| {
+        if *is_plain { Ok(json!({"window_s": download_plainly(&s3, &proxy, &filled)?})) } else { read_uncached(1) }
     };
-    let rounds = bench.rounds(|number| take_turns(number, &[false, true], &mut seconds))?;
-    print_ratio("MB/s, one consumer / a plain download", &rounds, |seconds| filled.bytes() / 1e6 / seconds);
+    let rounds = bench.rounds(|number| take_turns(number, &[false, true], &mut measure))?;
+    print_ratio("MB/s, one consumer / a plain download", &rounds, |run| filled.bytes() / 1e6 / field(run, "/window_s"));
+    let [node, consumer, store] = ["/server_cpu_s", "/client_cpu_s", "/other_cpu_s"]
+        .map(|at| summary(rounds.iter().map(|round| field(&round[0], at) / filled.bytes() * 1e9)));
+    println!("CPU s/GB: the node {node}, its consumer {consumer}, the S3 server with its proxy {store}");
     let runs = (0..bench.args.rounds).map(|_| read_uncached(10)).collect::<Result<Vec<_>>>()?;
     let [downloads, mib] = ["/downloads", "/peak_rss_mib"].map(|at| summary(runs.iter().map(|run| field(run, at))));
     println!("downloads of each byte for ten consumers: {downloads}, with a peak of {mib} MiB");
