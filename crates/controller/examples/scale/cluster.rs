@@ -17,16 +17,20 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{Message, MetadataRecord, Uuid, Writer};
 use milena_types::BrokerId;
+use rustix::time::{ClockId, clock_gettime};
 
 const CLUSTER_ID: &str = "scale";
 /// The lowest broker id. The controller is node 1.
 pub(crate) const FIRST_BROKER: i32 = 2;
+const RACKS: i32 = 4;
 /// The controller's limit on the partitions that one request creates is 10,000 records.
 const PARTITIONS_PER_REQUEST: i32 = 5000;
 
 pub(crate) struct Cluster {
     engine: Engine,
     pub(crate) committed: Committed,
+    /// The CPU time of the replays so far. A node has another thread for them.
+    pub(crate) replay_cpu: Duration,
 }
 
 impl Cluster {
@@ -39,7 +43,8 @@ impl Cluster {
         let records: Vec<MetadataRecord<'_>> = levels.into_iter().map(record).collect();
         let (image, _) = Image::default().apply(&records).expect("the levels are supported");
         let engine = Engine::new(config, CLUSTER_ID.into(), Uuid::ONE, Box::new(SimRng::new(1)));
-        let mut cluster = Self { engine, committed: Committed { image, ..Default::default() } };
+        let committed = Committed { image, ..Default::default() };
+        let mut cluster = Self { engine, committed, replay_cpu: Duration::ZERO };
         cluster.step(Event::Committed(cluster.committed.clone().into()));
         cluster.step(Event::LeadershipGained);
         for id in FIRST_BROKER..FIRST_BROKER + brokers {
@@ -79,10 +84,18 @@ impl Cluster {
             cluster_id: CLUSTER_ID.into(),
             incarnation_id: Uuid::from_bytes([incarnation; 16]),
             features: features.collect(),
-            rack: Some(format!("rack-{}", broker_id % 4).into()),
+            rack: Some(format!("rack-{}", broker_id % RACKS).into()),
             log_dirs: vec![Uuid::from_bytes(i128::from(broker_id).to_le_bytes())].into(),
             ..Default::default()
         });
+    }
+
+    /// Fences the brokers of one rack, one after the other.
+    pub(crate) fn lose_rack_of(&mut self, first: i32) {
+        let image = self.committed.image.clone();
+        for id in (first..).step_by(RACKS as usize).take_while(|id| image.cluster().broker(BrokerId(*id)).is_some()) {
+            self.heartbeat(id, |request| request.want_fence = true);
+        }
     }
 
     /// Sends the heartbeat of a caught-up broker.
@@ -116,10 +129,16 @@ impl Cluster {
         for effect in effects {
             if let Effect::Append(append) = effect {
                 let records = append.records.iter().map(|versioned| &versioned.record);
+                let start = cpu_time();
                 self.committed.image = self.committed.image.apply(records).expect("the engine has applied them").0;
+                self.replay_cpu += cpu_time() - start;
                 self.committed.high_watermark += append.records.len() as i64;
                 self.step(Event::Committed(self.committed.clone().into()));
             }
         }
     }
+}
+
+pub(crate) fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("CPU time is not negative")
 }

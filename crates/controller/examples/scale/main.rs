@@ -6,18 +6,24 @@ mod cluster;
 use std::alloc::System;
 use std::time::Duration;
 
-use cluster::{Cluster, FIRST_BROKER};
+use cluster::{Cluster, FIRST_BROKER, cpu_time};
 use milena_controller::Event;
 use milena_metadata::{Image, ImageBuilder};
-use rustix::time::{ClockId, clock_gettime};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Brokers, topics, and partitions per topic.
-const SIZES: [(i32, i32, i32); 6] =
-    [(200, 100, 100), (200, 1000, 100), (200, 10_000, 100), (20, 1000, 100), (200, 1, 1_000_000), (200, 100_000, 10)];
+const SIZES: [(i32, i32, i32); 7] = [
+    (100, 10_000, 100),
+    (200, 100, 100),
+    (200, 1000, 100),
+    (200, 10_000, 100),
+    (20, 1000, 100),
+    (200, 1, 1_000_000),
+    (200, 100_000, 10),
+];
 
 type Step = fn(&mut Cluster);
 
@@ -33,11 +39,12 @@ const STEPS: [(&str, Step); 5] = [
     ("controlled shutdown", |cluster| cluster.heartbeat(FIRST_BROKER + 1, |request| request.want_shut_down = true)),
 ];
 
-/// The steps that change no broker.
-const LATER_STEPS: [(&str, Step); 3] = [
+/// The steps that are not about one broker.
+const LATER_STEPS: [(&str, Step); 4] = [
     ("create 20 topics", |cluster| (0..20).for_each(|n| cluster.create_topic(&format!("new-{n}"), 100))),
     ("delete 20 topics", |cluster| (0..20).for_each(|n| cluster.delete_topic(&format!("new-{n}")))),
     ("replay a snapshot", replay_snapshot),
+    ("lose a rack", |cluster| cluster.lose_rack_of(FIRST_BROKER + 2)),
 ];
 
 struct Cost {
@@ -47,7 +54,7 @@ struct Cost {
 }
 
 fn measure(cluster: &mut Cluster, step: Step) -> Cost {
-    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("CPU time is not negative");
+    cluster.replay_cpu = Duration::ZERO;
     let (offset, region, start) = (cluster.committed.high_watermark, Region::new(ALLOCATOR), cpu_time());
     step(cluster);
     let records = cluster.committed.high_watermark.0 - offset.0;
@@ -69,7 +76,8 @@ fn main() {
         println!("{brokers} brokers, {topics} topics of {width} partitions: {:.1} MB of heap", heap as f64 / 1e6);
         for (name, step) in STEPS.into_iter().chain(LATER_STEPS) {
             let Cost { records, cpu, allocated_bytes } = measure(&mut cluster, step);
-            println!("  {name:<21}{records:>7} records {cpu:>9.1?} CPU {:>8} kB allocated", allocated_bytes / 1000);
+            let cpu = format!("{cpu:>9.1?} CPU, {:>9.1?} without the replay,", cpu - cluster.replay_cpu);
+            println!("  {name:<21}{records:>7} records {cpu} {:>8} kB allocated", allocated_bytes / 1000);
         }
     }
 }
