@@ -47,3 +47,119 @@ impl Partition {
             && (!settings.log.compact || cleanable().is_ok_and(|it| !it.reset && !rules.is_due(&it)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use milena_records::BatchBuilder;
+    use milena_types::Offset;
+
+    use super::*;
+    use crate::replicas::Replicas;
+    use crate::testing::partitions::{EPOCH, append, follower_fetch, led_by, settings, tiered_settings, topic};
+
+    const MINUTE_MS: i64 = 60_000;
+
+    type Change = fn(&Arc<Partition>);
+
+    /// A partition with a record of time 1, which has tried to rest at time 0.
+    fn rested(change: Change) -> (Replicas, Arc<Partition>) {
+        let replicas = topic(&[&[&[1]]]);
+        let partition = Arc::clone(replicas.topics().partitions().next().unwrap());
+        change(&partition);
+        (0..2).for_each(|_| partition.age_recent());
+        partition.rest(0, false);
+        (replicas, partition)
+    }
+
+    fn compact_after(partition: &Arc<Partition>, lag_ms: &'static str) {
+        let policy = [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.compaction.lag.ms", lag_ms)];
+        partition.set_settings(settings(&policy));
+        partition.set_cleaned_to(Some(Offset::ZERO));
+        append(partition, &[10]);
+    }
+
+    fn replicate_to(partition: &Arc<Partition>, offset: i64) {
+        partition.apply_leadership(&led_by(1, EPOCH + 1, &[1, 2])).unwrap();
+        follower_fetch(partition, 2, offset, 0);
+    }
+
+    #[test]
+    fn a_partition_is_active_again_before_it_has_work() {
+        let cases: [(&str, Change, i64); 10] = [
+            ("no work", |_| {}, 16 * 60),
+            ("retention in a minute", |it| it.set_settings(settings(&[("retention.ms", "60000")])), 0),
+            ("retention in an hour", |it| it.set_settings(settings(&[("retention.ms", "3600000")])), 15),
+            ("retention by size", |it| it.set_settings(settings(&[("retention.bytes", "0")])), 0),
+            ("compaction now", |it| compact_after(it, "0"), 0),
+            ("compaction in ten minutes", |it| compact_after(it, "600000"), 2),
+            ("tiering", |it| it.set_settings(tiered_settings(&[])), 0),
+            ("damage", |it| _ = it.mark_stale(Offset::ZERO).unwrap(), 0),
+            ("a follower behind", |it| replicate_to(it, 0), 0),
+            ("a follower at the end", |it| replicate_to(it, 1), 16 * 60),
+        ];
+        for (name, change, expected) in cases {
+            assert_eq!(first_active_minute(&rested(change).0), expected, "{name}");
+        }
+    }
+
+    fn first_active_minute(replicas: &Replicas) -> i64 {
+        let is_active = |minute: &i64| {
+            replicas.activity.wake_due(minute * MINUTE_MS);
+            replicas.activity.lull().is_none()
+        };
+        (0..10_000).find(is_active).unwrap()
+    }
+
+    #[test]
+    fn a_partition_is_active_again_before_a_producer_expires() {
+        let (replicas, partition) = rested(|partition| {
+            let mut builder = BatchBuilder::new().producer(7, 0, 0);
+            builder.push(1, None, None, &[]);
+            partition.append_as_leader(&mut [&mut builder.build().unwrap()], &[], 0).unwrap();
+        });
+        partition.rest(23 * 60 * MINUTE_MS, false);
+        assert_eq!(first_active_minute(&replicas), 23 * 60 + 15);
+    }
+
+    #[test]
+    fn a_partition_rests_only_when_its_records_are_flushed_and_no_longer_recent() {
+        for (agings, is_flushed, is_idle) in [(2, true, true), (1, true, false), (2, false, false)] {
+            let replicas = topic(&[&[&[1]]]);
+            let partition = Arc::clone(replicas.topics().partitions().next().unwrap());
+            (0..agings).for_each(|_| partition.age_recent());
+            if is_flushed {
+                partition.flush(true).unwrap();
+            }
+            partition.rest(0, true);
+            assert_eq!(replicas.activity.lull().is_some(), is_idle, "{agings} {is_flushed}");
+        }
+    }
+
+    #[test]
+    fn a_change_ends_the_idleness_and_the_lull() {
+        let changes: [Change; 5] = [
+            |it| _ = append(it, &[2]),
+            |it| it.set_settings(settings(&[])),
+            |it| _ = it.apply_leadership(&led_by(2, EPOCH + 1, &[1, 2])).unwrap(),
+            |it| _ = it.mark_stale(Offset::ZERO).unwrap(),
+            // Between the examination and its result.
+            |it| {
+                it.log.rest(|log| {
+                    drop(log);
+                    append(it, &[2]);
+                    Some(MINUTE_MS)
+                });
+            },
+        ];
+        for (at, change) in changes.into_iter().enumerate() {
+            let (replicas, partition) = rested(|_| {});
+            let lull = replicas.activity.lull().unwrap();
+            change(&partition);
+            assert_eq!(replicas.active().iter().count(), 1, "change {at}");
+            partition.log.rest(|_| Some(MINUTE_MS));
+            assert_ne!(replicas.activity.lull().unwrap(), lull);
+        }
+    }
+}

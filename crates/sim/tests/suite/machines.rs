@@ -2,6 +2,7 @@
 
 mod false_alarms;
 mod followers;
+mod idle;
 mod leaders;
 
 use std::cell::RefCell;
