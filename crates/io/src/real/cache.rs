@@ -5,6 +5,7 @@
 //! file, whichever descriptor it uses, as long as the inode is in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -34,11 +35,12 @@ static REGISTRY: Mutex<Registry> = Mutex::new(Registry {
 });
 
 /// All handles, by id.
+#[cfg_attr(test, derive(Default))]
 struct Registry {
     /// The current path of each handle whose file has not been removed.
-    paths: BTreeMap<u64, Arc<Path>>,
-    /// The inverse of `paths`. Paths sort by component, so the files below a directory are adjacent.
-    by_path: BTreeSet<(Arc<Path>, u64)>,
+    paths: BTreeMap<u64, Arc<OsStr>>,
+    /// The inverse of `paths`. Both are [`normalized`], because bytes compare much faster than components.
+    by_path: BTreeSet<(Arc<OsStr>, u64)>,
     /// The handles that hold a descriptor.
     open: BTreeMap<u64, Weak<CachedFile>>,
     /// The paths of all [`PathLock`]s.
@@ -48,11 +50,12 @@ struct Registry {
 }
 
 impl Registry {
-    fn set_path(&mut self, id: u64, path: Option<Arc<Path>>) {
+    fn set_path(&mut self, id: u64, path: Option<&Path>) {
         if let Some(old) = self.paths.remove(&id) {
             self.by_path.remove(&(old, id));
         }
         if let Some(path) = path {
+            let path = normalized(path).into();
             self.by_path.insert((Arc::clone(&path), id));
             self.paths.insert(id, path);
         }
@@ -60,12 +63,16 @@ impl Registry {
 
     /// Moves the handles at or below `from` to `to`; `None` marks their files as removed.
     fn move_paths(&mut self, from: &Path, to: Option<&Path>) {
-        let below = self.by_path.range((Arc::from(from), 0)..).map_while(|(path, id)| {
-            let rest = path.strip_prefix(from).ok()?;
+        let start = normalized(from);
+        let mut end = start.clone();
+        // The byte after the separator.
+        end.push("0");
+        let below = self.by_path.range((start.into(), 0)..(end.into(), 0)).filter_map(|(path, id)| {
+            let rest = Path::new(path).strip_prefix(from).ok()?;
             Some((*id, to.map(|to| to.iter().chain(rest).collect::<PathBuf>())))
         });
         for (id, path) in below.collect::<Vec<_>>() {
-            self.set_path(id, path.map(Arc::from));
+            self.set_path(id, path.as_deref());
         }
     }
 
@@ -74,6 +81,13 @@ impl Registry {
         self.clock_hand = id + 1;
         Some(file.clone())
     }
+}
+
+/// The same bytes for all paths that are equal.
+fn normalized(path: &Path) -> OsString {
+    let mut normalized = PathBuf::with_capacity(path.as_os_str().len());
+    normalized.extend(path);
+    normalized.into()
 }
 
 /// Keeps a file from being opened while it, or a directory above it, is renamed or removed. Unrelated paths do not wait for each
@@ -171,7 +185,7 @@ impl CachedFile {
         let used = AtomicBool::new(true);
         let written_back = AtomicU64::new(0);
         let file = Arc::new_cyclic(|this| Self { descriptor, used, written_back, reopen_mode, id, this: this.clone() });
-        registry.set_path(id, Some(path.into()));
+        registry.set_path(id, Some(path));
         registry.open.insert(id, file.this.clone());
         Ok(file)
     }
@@ -189,7 +203,8 @@ impl CachedFile {
 
     #[cold]
     fn reopen(&self) -> io::Result<Option<Arc<fs::File>>> {
-        let lock = PathLock::new(|registry| registry.paths.get(&self.id).cloned().into_iter().collect());
+        let lock =
+            PathLock::new(|registry| Vec::from_iter(registry.paths.get(&self.id).map(|it| Path::new(it).into())));
         let Some(path) = lock.0.first() else { return Ok(None) };
         let descriptor = open_descriptor(path, self.reopen_mode)?;
         REGISTRY.lock().open.insert(self.id, self.this.clone());
@@ -279,5 +294,26 @@ impl File for CachedFile {
     fn os_file(&self) -> io::Result<Arc<fs::File>> {
         // Not `NotFound`, which would count as a failure of the disk.
         self.descriptor()?.ok_or_else(|| io::Error::new(io::ErrorKind::UnexpectedEof, "the file was deleted"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rename_moves_every_spelling_of_its_path_and_no_similar_name() {
+        let cases = [
+            ("/d/t-1", "/e"),
+            ("/d/t-1/0.log", "/e/0.log"),
+            ("/d//./t-1/1.log", "/e/1.log"),
+            ("/d/t-1-0/0.log", "/d/t-1-0/0.log"),
+            ("/d/t-1.x-delete/0.log", "/d/t-1.x-delete/0.log"),
+            ("/d/t-10/0.log", "/d/t-10/0.log"),
+        ];
+        let mut registry = Registry::default();
+        (0..).zip(cases).for_each(|(id, (before, _))| registry.set_path(id, Some(Path::new(before))));
+        registry.move_paths(Path::new("/d/./t-1/"), Some(Path::new("/e")));
+        assert_eq!(Vec::from_iter(registry.paths.values().map(|it| &**it)), cases.map(|(_, after)| after));
     }
 }
