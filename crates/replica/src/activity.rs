@@ -97,9 +97,15 @@ impl TrackedLog {
 
     #[inline]
     pub(crate) fn lock(&self) -> MutexGuard<'_, Log> {
-        let log = self.mutex.try_lock().unwrap_or_else(|| self.wait_for_lock());
+        let log = self.observe();
         self.note_use();
         log
+    }
+
+    /// Locks the log to read it. An idle partition stays idle, unless the lock is taken.
+    #[inline]
+    pub(crate) fn observe(&self) -> MutexGuard<'_, Log> {
+        self.mutex.try_lock().unwrap_or_else(|| self.wait_for_lock())
     }
 
     /// The holder may hang, and the watchdog sees only active partitions.

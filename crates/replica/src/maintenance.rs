@@ -236,7 +236,11 @@ impl Scheduler {
     fn flush_if_due(&mut self, now: Duration) {
         self.storage.write_resume_points(&self.replicas);
         let lag = self.config.load().milena_log_flush_lag();
-        self.storage.flushes_in_background.store(!lag.is_zero(), Ordering::Relaxed);
+        let was_on = self.storage.flushes_in_background.swap(!lag.is_zero(), Ordering::Relaxed);
+        if !was_on && !lag.is_zero() {
+            // They have become idle without a flush.
+            self.replicas.activity.wake_due(i64::MAX);
+        }
         if !lag.is_zero() && self.last_flush.is_none_or(|last| now - last >= lag) {
             self.last_flush = Some(now);
             self.storage.flush_in_background(&self.replicas);
@@ -311,21 +315,36 @@ mod tests {
     use crate::testing::partitions as test_partitions;
     use crate::testing::partitions::NODE;
 
-    #[test]
-    fn the_last_records_of_a_quiet_log_are_recent_for_a_minute() {
+    /// It has one partition with a record.
+    fn scheduler(clock: &Arc<SimClock>) -> Scheduler {
         let disk = Arc::new(SimDisk::new(0));
-        let clock = Arc::new(SimClock::new(0));
         let dir = Path::new("/data");
         disk.create_dir(dir).unwrap();
         let env = Env::threaded(clock.clone(), disk);
         let storage = Storage::lock(&env, NODE, vec![(dir.into(), Ok(id(101)))], dir).unwrap();
         let live = ArcSwap::from_pointee(BrokerConfig::load(&Settings::new()).unwrap());
         let replicas = Arc::new(test_partitions::topic(&[&[&[1]]]));
-        let mut work = Scheduler::new(Arc::new(storage), Arc::clone(&replicas), Arc::new(live));
+        Scheduler::new(Arc::new(storage), replicas, Arc::new(live))
+    }
+
+    #[test]
+    fn turning_background_flushes_on_wakes_the_idle_partitions() {
+        let mut work = scheduler(&Arc::new(SimClock::new(0)));
+        work.storage.flushes_in_background.store(false, Ordering::Relaxed);
+        (0..2).for_each(|_| work.age_partitions());
+        assert_eq!(work.replicas.active().iter().count(), 0);
+        work.flush_if_due(work.storage.env().monotonic());
+        assert_eq!(work.replicas.active().iter().count(), 1);
+    }
+
+    #[test]
+    fn the_last_records_of_a_quiet_log_are_recent_for_a_minute() {
+        let clock = Arc::new(SimClock::new(0));
+        let mut work = scheduler(&clock);
         let is_recent_after = |seconds| {
             clock.advance(Duration::from_secs(seconds));
             work.tick();
-            replicas.topics().partitions().all(|partition| partition.is_recent(Offset(0)))
+            work.replicas.topics().partitions().all(|partition| partition.is_recent(Offset(0)))
         };
         assert_eq!([30, 29, 1].map(is_recent_after), [true, true, false]);
     }

@@ -340,7 +340,12 @@ impl Partition {
         self.log.register(activity, self.id());
     }
 
-    /// The log's mutex, for observers and for callers that lock it repeatedly. It leaves an idle partition idle, so a caller
+    /// Locks the log for a reader that visits all partitions, and leaves an idle one idle.
+    pub fn observe_log(&self) -> impl std::ops::Deref<Target = Log> {
+        self.log.observe()
+    }
+
+    /// The log's mutex, for callers that lock it repeatedly. It leaves an idle partition idle, so a caller
     /// that has changed the log must [lock](Self::log) it once more.
     pub fn log_mutex(&self) -> &Mutex<Log> {
         self.log.untracked()

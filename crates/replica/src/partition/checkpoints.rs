@@ -17,7 +17,7 @@ impl Partition {
     /// The checkpoint entries for the log's directory and the future replica's; `None` where there is no entry.
     pub fn checkpointed(&self, which: Checkpoint) -> [Option<(Arc<Directory>, Offset)>; 2] {
         // The directory changes only while the log is locked.
-        let log = self.log_mutex().lock();
+        let log = self.observe_log();
         let here = match which {
             Checkpoint::RecoveryPoint => Some(log.recovery_point()),
             Checkpoint::HighWatermark => Some(self.high_watermark()),

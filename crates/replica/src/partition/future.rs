@@ -150,6 +150,7 @@ impl Partition {
     /// Sets the future replica.
     pub fn set_future(&self, future: Arc<FutureReplica>) {
         *self.future.lock() = Some(future);
+        self.log.note_use();
     }
 
     /// Removes the future replica and marks it dropped.

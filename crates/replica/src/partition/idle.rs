@@ -95,7 +95,7 @@ mod tests {
             ("compaction now", |it| compact_after(it, "0"), 0),
             ("compaction in ten minutes", |it| compact_after(it, "600000"), 2),
             ("tiering", |it| it.set_settings(tiered_settings(&[])), 0),
-            ("damage", |it| _ = it.mark_stale(Offset::ZERO).unwrap(), 0),
+            ("damage", |it| it.mark_stale(Offset(1)).unwrap(), 0),
             ("a follower behind", |it| replicate_to(it, 0), 0),
             ("a follower at the end", |it| replicate_to(it, 1), 16 * 60),
         ];
@@ -138,12 +138,29 @@ mod tests {
     }
 
     #[test]
+    fn a_checkpoint_shows_an_idle_partition_to_the_watchdog_only_if_it_must_wait() {
+        let (replicas, partition) = rested(|_| {});
+        let checkpoint = || drop(partition.checkpointed(milena_log::Checkpoint::HighWatermark));
+        checkpoint();
+        assert!(replicas.activity.lull().is_some());
+        std::thread::scope(|scope| {
+            let _hung = partition.log_mutex().lock();
+            scope.spawn(checkpoint);
+            let started = tokio::time::Instant::now();
+            while replicas.activity.lull().is_some() {
+                assert!(started.elapsed().as_secs() < 60, "the partition stays idle");
+                std::thread::yield_now();
+            }
+        });
+    }
+
+    #[test]
     fn a_change_ends_the_idleness_and_the_lull() {
         let changes: [Change; 5] = [
             |it| _ = append(it, &[2]),
             |it| it.set_settings(settings(&[])),
-            |it| _ = it.apply_leadership(&led_by(2, EPOCH + 1, &[1, 2])).unwrap(),
-            |it| _ = it.mark_stale(Offset::ZERO).unwrap(),
+            |it| it.apply_leadership(&led_by(2, EPOCH + 1, &[1, 2])).unwrap(),
+            |it| it.mark_stale(Offset(1)).unwrap(),
             // Between the examination and its result.
             |it| {
                 it.log.rest(|log| {

@@ -204,6 +204,8 @@ impl Partition {
         view: impl Fn(&Log) -> LogView,
         read: impl FnMut(&LogView) -> T,
     ) -> (T, MutexGuard<'_, Log>) {
+        // Before, in case the read hangs; afterwards, because the caller may change the log.
+        self.log.note_use();
         let found = milena_log::read_optimistically(self.log_mutex(), view, read);
         self.log.note_use();
         found

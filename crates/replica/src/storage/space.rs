@@ -106,7 +106,7 @@ fn measure_topics(directory: &Directory, replicas: &Replicas) -> Sizes {
     let mut sizes = Sizes::new();
     for partition in replicas.topics().partitions().filter(|it| it.directory().index == directory.index) {
         let (_, size) = sizes.entry(partition.topic.id).or_insert_with(|| (Arc::clone(&partition.topic), 0));
-        *size += partition.log_mutex().lock().size();
+        *size += partition.observe_log().size();
     }
     sizes
 }

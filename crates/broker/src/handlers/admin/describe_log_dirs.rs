@@ -207,7 +207,7 @@ fn hosted_by_directory<'t>(partitions: &[&'t Arc<Partition>], directories: usize
 
 /// Measures the partition's log and its future log, if any. Each comes with the index of its directory.
 fn measure(partition: &Partition) -> impl Iterator<Item = (usize, DescribeLogDirsPartition)> {
-    let log = partition.log_mutex().lock();
+    let log = partition.observe_log();
     let measured = |log: &Log, offset_lag, is_future_key| DescribeLogDirsPartition {
         partition_index: partition.index,
         partition_size: i64::try_from(log.size()).unwrap_or(i64::MAX),

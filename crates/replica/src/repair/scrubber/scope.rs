@@ -20,7 +20,7 @@ pub(super) struct Scope {
 impl Scope {
     /// May block on disk I/O.
     pub(super) fn of(partition: &Partition, now_ms: i64) -> Self {
-        let log = partition.log_mutex().lock();
+        let log = partition.observe_log();
         let end = log.log_end_offset();
         // A sole replica's next pass is a day away.
         let size =
