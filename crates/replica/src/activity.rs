@@ -3,7 +3,7 @@
 //! A partition is *active* from the moment that its log is locked, so no change can go unnoticed. `maintenance` makes it
 //! *idle* once it has no work for some time. It is active again at the end of that time at the latest.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -14,6 +14,8 @@ use parking_lot::{Mutex, MutexGuard};
 /// The values of [`TrackedLog::idle_until`] that are no times.
 const ACTIVE: i64 = i64::MIN;
 const EXAMINED: i64 = i64::MAX;
+/// A task that has missed more rests visits all partitions.
+const MAX_RESTED: usize = 4096;
 
 /// The activity of a broker's partitions. No other lock is taken while its own is held.
 #[derive(Default)]
@@ -25,6 +27,9 @@ struct Lists {
     /// By the end of their idleness, in ms since 1970.
     idle: BTreeSet<(i64, PartitionId)>,
     activations: u64,
+    /// The partitions that have last become idle, and the count of all such rests.
+    rested: VecDeque<PartitionId>,
+    rests: usize,
 }
 
 /// A time in which no partition was active. If two are equal, no log has changed between them.
@@ -36,12 +41,34 @@ impl Lists {
         self.active.insert(id);
         self.activations += 1;
     }
+
+    fn rest(&mut self, id: PartitionId, until: i64) {
+        self.active.remove(&id);
+        self.idle.insert((until, id));
+        if self.rested.len() == MAX_RESTED {
+            self.rested.pop_front();
+        }
+        self.rested.push_back(id);
+        self.rests += 1;
+    }
 }
 
 impl Activity {
     /// The active partitions, in order. Some may have been removed.
     pub(crate) fn active(&self) -> Vec<PartitionId> {
         self.0.lock().active.iter().copied().collect()
+    }
+
+    /// The partitions that were active at any time since the last call with this counter, unless that is too long ago.
+    pub(crate) fn active_since(&self, rests: &mut usize) -> Option<Vec<PartitionId>> {
+        let lists = self.0.lock();
+        let missed = lists.rests.checked_sub(std::mem::replace(rests, lists.rests))?;
+        let first = lists.rested.len().checked_sub(missed)?;
+        let mut ids = Vec::from_iter(lists.rested.range(first..).chain(&lists.active).copied());
+        drop(lists);
+        ids.sort();
+        ids.dedup();
+        Some(ids)
     }
 
     /// Forgets the active partitions that were removed.
@@ -146,8 +173,25 @@ impl TrackedLog {
         };
         let mut lists = activity.0.lock();
         if self.idle_until.compare_exchange(EXAMINED, until, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
-            lists.active.remove(id);
-            lists.idle.insert((until, *id));
+            lists.rest(*id, until);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::image::id;
+
+    #[test]
+    fn a_task_gets_each_rest_once_or_learns_that_it_has_missed_some() {
+        let activity = Activity::default();
+        let mut seen = 0;
+        for (rests, listed) in
+            [(2, Some(2)), (0, Some(0)), (MAX_RESTED, Some(MAX_RESTED)), (MAX_RESTED + 1, None), (1, Some(1))]
+        {
+            (0..rests).for_each(|index| activity.0.lock().rest((id(1), index as i32), 0));
+            assert_eq!(activity.active_since(&mut seen).map(|ids| ids.len()), listed, "{rests}");
         }
     }
 }

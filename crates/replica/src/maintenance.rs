@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use milena_log::Checkpoint;
+use milena_log::{Checkpoint, LogError};
 use milena_runtime::{Shutdown, Task};
 use milena_types::Condition;
 use tokio::sync::{mpsc, oneshot};
@@ -155,7 +155,7 @@ impl Scheduler {
                 biased;
                 () = shutdown.requested() => return,
                 1.. = queue.recv_many(&mut waiting, MAX_WAITING) => {
-                    let written = self.checkpoint(Checkpoint::LogStart);
+                    let written = self.checkpoint(Checkpoint::LogStart, Storage::checkpoint);
                     // A caller may have stopped waiting.
                     waiting.drain(..).for_each(|done| _ = done.send(written));
                 }
@@ -201,7 +201,7 @@ impl Scheduler {
                 let lull = self.replicas.activity.lull();
                 if lull.is_some() && lull == self.checkpointed_in[at] {
                     self.storage.probe_checkpoint(which);
-                } else if self.checkpoint(which) {
+                } else if self.checkpoint(which, Storage::update_checkpoint) {
                     self.checkpointed_in[at] = lull;
                 }
                 if which == Checkpoint::RecoveryPoint {
@@ -292,9 +292,12 @@ impl Scheduler {
     }
 
     /// Writes a checkpoint. Returns false on failure.
-    fn checkpoint(&self, which: Checkpoint) -> bool {
-        let written = self.storage.checkpoint(&self.replicas, which);
-        written
+    fn checkpoint(
+        &self,
+        which: Checkpoint,
+        write: fn(&Storage, &Replicas, Checkpoint) -> Result<(), LogError>,
+    ) -> bool {
+        write(&self.storage, &self.replicas, which)
             .inspect_err(|error| tracing::error!(file = which.file_name(), %error, "a checkpoint can't be written"))
             .is_ok()
     }
@@ -335,6 +338,40 @@ mod tests {
         assert_eq!(work.replicas.active().iter().count(), 0);
         work.flush_if_due(work.storage.env().monotonic());
         assert_eq!(work.replicas.active().iter().count(), 1);
+    }
+
+    #[test]
+    fn a_periodic_checkpoint_has_every_change_and_reads_no_idle_partition() {
+        let work = scheduler(&Arc::new(SimClock::new(0)));
+        work.storage.flushes_in_background.store(false, Ordering::Relaxed);
+        let rest = || (0..2).for_each(|_| work.age_partitions());
+        let lines = || {
+            work.storage.update_checkpoint(&work.replicas, Checkpoint::HighWatermark).unwrap();
+            let offsets = work.storage.directories()[0].files.read_checkpoint(Checkpoint::HighWatermark).unwrap();
+            Vec::from_iter(offsets.iter().map(|(topic, _, offset)| format!("{topic} {offset}"))).join(", ")
+        };
+        let idle = Arc::clone(work.replicas.topics().partitions().next().unwrap());
+        assert_eq!(lines(), "t 1");
+        let busy = test_partitions::partition_of("u", 2, 0);
+        work.replicas.add(vec![Arc::clone(&busy)]);
+        assert_eq!(lines(), "t 1, u 0");
+        test_partitions::append(&idle, &[2]);
+        rest();
+        assert_eq!(lines(), "t 2, u 0", "it has become idle since its change");
+
+        test_partitions::append(&busy, &[2]);
+        std::thread::scope(|scope| {
+            let _locked = idle.log_mutex().lock();
+            let writer = scope.spawn(lines);
+            while !writer.is_finished() {
+                // Waiting for a lock activates its partition.
+                assert_eq!(work.replicas.active().iter().count(), 1, "the idle partition is read");
+                std::thread::yield_now();
+            }
+            assert_eq!(writer.join().unwrap(), "t 2, u 1");
+        });
+        work.replicas.remove([idle.topic.id]);
+        assert_eq!(lines(), "u 1");
     }
 
     #[test]

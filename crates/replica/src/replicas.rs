@@ -1,6 +1,6 @@
 //! The hosted partitions, by topic. The metadata determines which ones should exist.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use arc_swap::{ArcSwap, Guard};
 use milena_metadata::MAX_NAME_LENGTH;
@@ -152,6 +152,13 @@ impl ActivePartitions {
     }
 }
 
+/// When a task has last asked for [changes](Replicas::changed_since).
+#[derive(Default)]
+pub(crate) struct Visit {
+    topics: Weak<Topics>,
+    rests: usize,
+}
+
 impl Replicas {
     /// A snapshot of the current topics.
     #[inline]
@@ -162,6 +169,15 @@ impl Replicas {
     /// The partitions that a periodic task must visit. The others are idle.
     pub fn active(&self) -> ActivePartitions {
         ActivePartitions { ids: self.activity.active(), topics: self.topics.load_full() }
+    }
+
+    /// The partitions whose logs may have changed since the last visit. With `None`, the caller must read all of them
+    /// anew, because some may have been added or removed.
+    pub(crate) fn changed_since(&self, visit: &mut Visit) -> Option<ActivePartitions> {
+        let ids = self.activity.active_since(&mut visit.rests);
+        let topics = self.topics.load_full();
+        let earlier = std::mem::replace(&mut visit.topics, Arc::downgrade(&topics));
+        earlier.ptr_eq(&visit.topics).then_some(ActivePartitions { ids: ids?, topics })
     }
 
     /// Takes the removed partitions off the list of the active ones.

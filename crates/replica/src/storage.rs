@@ -16,6 +16,7 @@ mod deletions;
 mod growth;
 mod incomplete;
 mod lock;
+mod log_sizes;
 mod marks;
 mod moves;
 mod open;

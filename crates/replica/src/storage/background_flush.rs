@@ -120,7 +120,7 @@ impl Storage {
         if points.is_empty() {
             return;
         }
-        match self.checkpoint(replicas, Checkpoint::RecoveryPoint) {
+        match self.update_checkpoint(replicas, Checkpoint::RecoveryPoint) {
             Ok(()) => points.into_iter().for_each(|(partition, point)| partition.write_resume_point(point)),
             Err(error) => tracing::error!(%error, "a checkpoint can't be written"),
         }

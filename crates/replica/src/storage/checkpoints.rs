@@ -13,13 +13,18 @@ use milena_types::Offset;
 use super::deferred::Deferred;
 use super::open::Job;
 use super::{Directory, Storage};
-use crate::partition::TopicIdentity;
-use crate::replicas::Replicas;
+use crate::partition::{Partition, TopicIdentity};
+use crate::replicas::{ActivePartitions, Replicas, Visit};
 pub(super) use lines::Lines;
 
-/// The topics that have lines in each checkpoint file, by name. Files are in the order of [`Checkpoint::ALL`].
+/// The state of each checkpoint, in the order of [`Checkpoint::ALL`].
 #[derive(Default)]
-pub(super) struct Checkpointed([HashMap<String, TopicLines>; Checkpoint::ALL.len()]);
+pub(super) struct Checkpointed {
+    /// The topics that have lines in its files, by name.
+    topics: [HashMap<String, TopicLines>; Checkpoint::ALL.len()],
+    /// The offsets of each directory, if the last write was a periodic one.
+    kept: [Option<(Visit, Vec<CheckpointOffsets>)>; Checkpoint::ALL.len()],
+}
 
 /// A topic's lines in one checkpoint.
 #[derive(Clone, Copy)]
@@ -65,7 +70,7 @@ impl Storage {
             }
         }
         let mut checkpointed = self.checkpointed.lock();
-        for (which, topics) in checkpointed.0.iter_mut().enumerate() {
+        for (which, topics) in checkpointed.topics.iter_mut().enumerate() {
             for (at, lines) in lines.iter().enumerate() {
                 if lines.faults[which].is_some() {
                     note_line(topics, "", Uuid::ZERO, false);
@@ -90,9 +95,36 @@ impl Storage {
     pub fn checkpoint(&self, replicas: &Replicas, which: Checkpoint) -> Result<(), LogError> {
         // Held throughout, so that a writer with older offsets can't overwrite newer ones.
         let mut checkpointed = self.checkpointed.lock();
+        checkpointed.kept[which as usize] = None;
+        self.write_checkpoint(replicas, which, None, &mut checkpointed.topics[which as usize]).map(drop)
+    }
+
+    /// As [`checkpoint`](Self::checkpoint), but idle partitions keep their lines from the last call.
+    pub(crate) fn update_checkpoint(&self, replicas: &Replicas, which: Checkpoint) -> Result<(), LogError> {
+        let mut checkpointed = self.checkpointed.lock();
+        let (mut visit, offsets) = checkpointed.kept[which as usize].take().unwrap_or_default();
+        // Nothing reports the removal of a deferred replica.
+        let may_keep = self.deferred.list().is_empty();
+        let update = replicas.changed_since(&mut visit).map(|changed| (changed, offsets));
+        let offsets = self.write_checkpoint(replicas, which, update, &mut checkpointed.topics[which as usize])?;
+        checkpointed.kept[which as usize] = may_keep.then_some((visit, offsets));
+        Ok(())
+    }
+
+    /// Reads all partitions, or only those of the `update` to earlier offsets. Returns the offsets of each directory.
+    fn write_checkpoint(
+        &self,
+        replicas: &Replicas,
+        which: Checkpoint,
+        update: Option<(ActivePartitions, Vec<CheckpointOffsets>)>,
+        listed: &mut HashMap<String, TopicLines>,
+    ) -> Result<Vec<CheckpointOffsets>, LogError> {
+        let (changed, offsets) = update.unzip();
+        let mut offsets = offsets.unwrap_or_else(|| vec![CheckpointOffsets::default(); self.directories.len()]);
+        for partition in changed.iter().flat_map(ActivePartitions::iter) {
+            offsets.iter_mut().for_each(|lines| _ = lines.remove(&partition.topic.name, partition.index));
+        }
         let mut topics = HashMap::new();
-        let mut offsets: Vec<CheckpointOffsets> =
-            self.directories.iter().map(|_| CheckpointOffsets::default()).collect();
         for (&(id, index), Deferred { topic, found_log }) in &self.deferred.list() {
             if let Some(log) = found_log
                 && let Some(offset) = log.checkpointed(which)
@@ -102,13 +134,17 @@ impl Storage {
             }
         }
         let mut stale = Vec::new();
-        for partition in replicas.topics().partitions() {
+        let read = |partition: &Arc<Partition>| {
             // Before the offsets are read, so that they are those after the truncation.
             stale.extend(partition.is_stale(which).then(|| Arc::clone(partition)));
             for (directory, offset) in partition.checkpointed(which).into_iter().flatten() {
                 offsets[directory.index()].insert(&partition.topic.name, partition.index, offset);
                 note_line(&mut topics, &partition.topic.name, partition.topic.id, offset > Offset::ZERO);
             }
+        };
+        match &changed {
+            Some(changed) => changed.iter().for_each(read),
+            None => replicas.topics().partitions().for_each(read),
         }
         let write = |(directory, offsets): (&Arc<Directory>, &CheckpointOffsets)| {
             let _call = directory.calls.begin();
@@ -127,14 +163,13 @@ impl Storage {
             partition.confirm_cut();
         }
         let result: Result<(), LogError> = results.into_iter().collect();
-        if let Some(at) = Checkpoint::ALL.iter().position(|&known| known == which) {
-            let old = std::mem::replace(&mut checkpointed.0[at], topics);
-            // After a failure a file may have the old lines or the new ones.
-            for (name, lines) in old.iter().filter(|_| result.is_err()) {
-                note_line(&mut checkpointed.0[at], name, lines.id, lines.has_offset);
-            }
+        if result.is_ok() && changed.is_none() {
+            *listed = topics;
+        } else {
+            // After a failure a file may have the old lines or the new ones, and after an update it has both.
+            topics.iter().for_each(|(name, lines)| note_line(listed, name, lines.id, lines.has_offset));
         }
-        result
+        result.map(|()| offsets)
     }
 
     /// Takes the place of a checkpoint that would not change, so that an idle broker still notices a failed or hung disk.
@@ -151,7 +186,7 @@ impl Storage {
     pub(super) fn disown_lines(&self, topic: &TopicIdentity) {
         let mut checkpointed = self.checkpointed.lock();
         checkpointed
-            .0
+            .topics
             .iter_mut()
             .filter_map(|topics| topics.get_mut(&topic.name))
             .for_each(|lines| lines.id = Uuid::ZERO);
@@ -163,7 +198,7 @@ impl Storage {
             let stale = {
                 let checkpointed = self.checkpointed.lock();
                 let topics = replicas.topics();
-                checkpointed.0[at].values().any(|lines| topics.by_id(lines.id).is_none())
+                checkpointed.topics[at].values().any(|lines| topics.by_id(lines.id).is_none())
             };
             if stale && let Err(error) = self.checkpoint(replicas, which) {
                 tracing::error!(file = which.file_name(), %error, "a checkpoint can't be written");
@@ -178,7 +213,7 @@ impl Storage {
     /// When one can't be written. The partition must not be created then.
     pub fn forget_earlier(&self, replicas: &Replicas, topic: &TopicIdentity) -> Result<(), LogError> {
         for (at, which) in Checkpoint::ALL.into_iter().enumerate() {
-            let lines = self.checkpointed.lock().0[at].get(&topic.name).copied();
+            let lines = self.checkpointed.lock().topics[at].get(&topic.name).copied();
             if lines.is_some_and(|lines| lines.id != topic.id && lines.has_offset) {
                 self.checkpoint(replicas, which)?;
             }

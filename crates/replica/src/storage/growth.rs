@@ -3,15 +3,10 @@
 //! It compares the sizes of the logs, because the free space jumps with each reservation.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use milena_protocol::Uuid;
-
-use crate::activity::Lull;
+use super::log_sizes::{LogSizes, Sizes};
 use crate::directory::FreeSpace;
-use crate::topic::TopicIdentity;
 
 /// A rate covers one to two such periods, and so several runs of retention.
 const PERIOD: Duration = Duration::from_mins(15);
@@ -21,17 +16,14 @@ const MAX_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_TOPICS: usize = 3;
 const MS_PER_HOUR: i128 = 3_600_000;
 
-/// The bytes of each topic.
-pub(super) type Sizes = BTreeMap<Uuid, (Arc<TopicIdentity>, u64)>;
-
 #[derive(Default)]
 pub(super) struct Growth {
     /// The samples that began the last period and the current one.
     baselines: Option<[(Duration, Sizes); 2]>,
     /// The time of the last sample, and the free bytes then.
     last: Option<(Duration, u64)>,
-    /// The last sample, if no partition was active then.
-    pub(super) idle_sizes: Option<(Lull, Sizes)>,
+    /// The logs of the last sample.
+    pub(super) logs: LogSizes,
     /// Of all topics together.
     pub(super) bytes_per_hour: i64,
     /// The topics that grow fastest, with their bytes per hour.
@@ -72,8 +64,11 @@ pub(super) fn time_left(space: FreeSpace, bytes_per_hour: i64) -> Option<Duratio
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use crate::testing::image::id;
+    use crate::topic::TopicIdentity;
 
     const SPACE: FreeSpace = FreeSpace { device: 0, total: 10_000, free: 700, floor: 100 };
 

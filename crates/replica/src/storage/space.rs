@@ -1,14 +1,13 @@
 //! Watches the free space of all log directories, and reports it.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use milena_metrics::{Collector, Exposition, Labels};
 use milena_protocol::Uuid;
 
 use super::Storage;
-use super::growth::{Sizes, time_left};
+use super::growth::time_left;
 use crate::directory::{Directory, FreeSpace};
 use crate::floor::PREPARATION_FLOORS;
 use crate::replicas::Replicas;
@@ -72,13 +71,12 @@ impl Storage {
         let now = self.env.monotonic();
         let is_due = |space: &FreeSpace| self.growth.lock().entry(directory.index).or_default().is_due(now, *space);
         let Some(space) = directory.last_free_space().filter(is_due) else { return };
-        let lull = replicas.activity.lull();
-        let known = self.growth.lock().entry(directory.index).or_default().idle_sizes.take();
-        let known = known.filter(|(then, _)| Some(*then) == lull);
-        let sizes = known.map_or_else(|| measure_topics(directory, replicas), |(_, sizes)| sizes);
+        // Measuring may wait for a log, and reports must not.
+        let mut logs = std::mem::take(&mut self.growth.lock().entry(directory.index).or_default().logs);
+        let sizes = logs.measure(directory.index, replicas);
         let mut growth = self.growth.lock();
         let growth = growth.entry(directory.index).or_default();
-        growth.idle_sizes = lull.map(|lull| (lull, sizes.clone()));
+        growth.logs = logs;
         growth.record(now, space.free, sizes, directory.is_full());
     }
 
@@ -100,15 +98,6 @@ impl Storage {
         });
         reports.collect()
     }
-}
-
-fn measure_topics(directory: &Directory, replicas: &Replicas) -> Sizes {
-    let mut sizes = Sizes::new();
-    for partition in replicas.topics().partitions().filter(|it| it.directory().index == directory.index) {
-        let (_, size) = sizes.entry(partition.topic.id).or_insert_with(|| (Arc::clone(&partition.topic), 0));
-        *size += partition.observe_log().size();
-    }
-    sizes
 }
 
 impl Collector for Storage {
