@@ -368,10 +368,16 @@ fn map_on_threads<L: Send, T: Send>(logs: &mut [L], threads: usize, work: impl F
     if logs.len() <= share {
         return run(logs);
     }
+    let mut results = Vec::from_iter(logs.chunks(share).map(|_| Vec::new()));
+    let helpers = results.len() - 1;
+    let queue = Mutex::new(logs.chunks_mut(share).zip(&mut results));
+    let drain = || std::iter::from_fn(|| queue.lock().next()).for_each(|(logs, results)| *results = run(logs));
     std::thread::scope(|scope| {
-        let running = Vec::from_iter(logs.chunks_mut(share).map(|logs| scope.spawn(|| run(logs))));
-        running.into_iter().flat_map(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
-    })
+        // If a thread cannot be started, the others take its share.
+        (0..helpers).for_each(|_| _ = std::thread::Builder::new().spawn_scoped(scope, drain));
+        drain();
+    });
+    results.into_iter().flatten().collect()
 }
 
 /// The number after `"brokerEpoch":` in the marker's JSON.
