@@ -75,3 +75,16 @@ fn the_architecture_page_names_files_that_exist() {
     let missing: Vec<_> = quoted.filter(is_file).filter(missing).collect();
     assert!(missing.is_empty(), "ARCHITECTURE.md names {missing:?}");
 }
+
+#[test]
+fn the_chart_the_manifest_and_the_changelog_have_the_version_of_the_crates() {
+    for (file, start) in [
+        ("deploy/helm/milena/Chart.yaml", "\nversion: "),
+        ("deploy/helm/milena/Chart.yaml", "\nappVersion: "),
+        ("deploy/kubernetes.yaml", "image: milena:"),
+        ("CHANGELOG.md", "\n## "),
+    ] {
+        let line = format!("{start}{}\n", env!("CARGO_PKG_VERSION"));
+        assert!(fs::read_to_string(root().join(file)).expect(file).contains(&line), "{file} lacks {line:?}");
+    }
+}
