@@ -118,7 +118,7 @@ async fn describe(admin: &Admin, output: Output) -> Result<ExitCode> {
     let (reports, quorum) = tokio::join!(Reports::read(&brokers, &active), quorum);
     let silent = reports.unresponsive.iter().map(|id| format!("broker {id} does not respond"));
     let warnings = Vec::from_iter(silent.chain(reports.sick.values().map(ToString::to_string)));
-    let mut table = Table::new(["broker", "address", "rack", "state"]);
+    let mut table = Table::new(["broker", "address", "rack", "state", "version"]);
     for broker in &cluster.brokers {
         let state = if broker.fenced { "fenced" } else { "active" };
         table.row([
@@ -126,6 +126,7 @@ async fn describe(admin: &Admin, output: Output) -> Result<ExitCode> {
             json!(format!("{}:{}", broker.host, broker.port)),
             json!(broker.rack),
             json!(state),
+            json!(reports.versions.get(&broker.id)),
         ]);
     }
     if output.is_table() {

@@ -129,6 +129,8 @@ pub struct Reports {
     pub sick: BTreeMap<i32, SickBroker>,
     /// By broker.
     pub traffic: BTreeMap<i32, Traffic>,
+    /// The version of Milena, by broker. Kafka and 0.1.0 report none.
+    pub versions: BTreeMap<i32, String>,
     /// The brokers that did not respond, sorted.
     pub unresponsive: Vec<i32>,
 }
@@ -165,6 +167,9 @@ impl Reports {
         self.spaces.extend(response.spaces.iter().map(|report| DirectorySpace::new(broker, report)));
         if let Some(report) = &response.traffic {
             self.traffic.insert(broker, Traffic { bytes_in: report.bytes_in, bytes_out: report.bytes_out });
+        }
+        if !response.software_version.is_empty() {
+            self.versions.insert(broker, response.software_version.to_string());
         }
         for report in &response.sick_brokers {
             self.sick.entry(report.broker_id).or_default().add(broker, report);

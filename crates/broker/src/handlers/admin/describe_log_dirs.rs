@@ -81,6 +81,7 @@ fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
             sick_brokers: sick_brokers(failover),
             spaces: spaces(storage),
             traffic: traffic(storage),
+            software_version: env!("CARGO_PKG_VERSION").into(),
             ..Default::default()
         };
         return Box::pin(std::future::ready(frame(|out| call.respond(out, &response))));
