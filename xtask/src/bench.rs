@@ -16,6 +16,7 @@ mod rounds;
 mod scaling;
 mod scrape;
 mod secure;
+mod startup;
 mod tiered;
 mod validation;
 
@@ -142,6 +143,8 @@ enum Cell {
     Scaling(scaling::Args),
     /// Measures Milena's CPU time for a scrape of /metrics with 10,000 partitions
     Scrape(scrape::Args),
+    /// Measures the time until `milena start --ephemeral` is ready
+    Startup(startup::Args),
     /// Measures the CPU time that checking schema ids adds to Produce
     Validation(validation::Args),
 }
@@ -182,6 +185,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
             Cell::Registry(args) => registry::run(args),
             Cell::Scaling(args) => scaling::run(args),
             Cell::Scrape(args) => scrape::run(args),
+            Cell::Startup(args) => startup::run(args),
             Cell::Validation(args) => validation::run(args),
         };
     }

@@ -43,6 +43,15 @@ const PER_NODE: [&str; 11] = [
     "metadata.log.dir",
 ];
 
+/// The defaults of a node for tests: one reactor, small internal topics, and groups that form at once.
+pub const TEST_SETTINGS: [(&str, &str); 5] = [
+    ("num.network.threads", "1"),
+    ("offsets.topic.num.partitions", "1"),
+    ("transaction.state.log.num.partitions", "1"),
+    ("share.coordinator.state.topic.num.partitions", "1"),
+    ("group.initial.rebalance.delay.ms", "0"),
+];
+
 /// The size and location of a cluster.
 pub struct Layout<'a> {
     /// The number of nodes. Their ids start at 1.

@@ -33,15 +33,8 @@ use self::registry::{NOT_ENABLED, Registry};
 use crate::local_cluster;
 use crate::services::REGISTRY;
 
-/// Overrides of the server defaults: few threads and partitions, no rebalance delay, and no periodic log tasks.
-const SETTINGS: [(&str, &str); 6] = [
-    ("num.network.threads", "1"),
-    ("offsets.topic.num.partitions", "1"),
-    ("transaction.state.log.num.partitions", "1"),
-    ("share.coordinator.state.topic.num.partitions", "1"),
-    ("group.initial.rebalance.delay.ms", "0"),
-    ("log.initial.task.delay.ms", "3600000"),
-];
+/// No background task runs during a test, unless it sets a shorter delay.
+const TASK_DELAY: (&str, &str) = ("log.initial.task.delay.ms", "3600000");
 
 /// Settings of a broker or a cluster that is about to start.
 #[derive(Debug, Default)]
@@ -193,7 +186,7 @@ impl Broker {
 
 fn settings(overrides: &[(String, String)]) -> Settings {
     let mut settings = Settings::new();
-    let own = SETTINGS.iter().map(|&(key, value)| (key, value));
+    let own = local_cluster::TEST_SETTINGS.into_iter().chain([TASK_DELAY]);
     let given = overrides.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     for (key, value) in own.chain(given) {
         let set = settings.override_flag(&format!("{key}={value}"));

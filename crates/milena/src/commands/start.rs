@@ -3,6 +3,7 @@
 mod auto_format;
 mod console;
 mod console_audit;
+mod ephemeral;
 mod founding;
 mod http;
 mod local;
@@ -74,6 +75,9 @@ pub struct Arguments {
     /// Does not serve the schema registry, and leaves port 8081 to another one.
     #[arg(long)]
     no_registry: bool,
+    /// For tests: takes free ports and a temporary directory, prints the addresses as one line of JSON, and ends with its parent. The log goes to standard error.
+    #[arg(long, conflicts_with_all = ["node_id", "secure"])]
+    ephemeral: bool,
     /// The same as `--config`, in the form of kafka-server-start.
     #[arg(hide = true)]
     file: Option<PathBuf>,
@@ -92,11 +96,18 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         return Err(usage!("`{file}`: give one existing file, as in `milena start --config {file}`"));
     }
     let started = Instant::now();
-    // The interleaved logs of several nodes would bury the addresses.
-    logging::init(std::env::var("MILENA_LOG").ok().as_deref().or(arguments.nodes.and(Some("warn"))))?;
+    // The interleaved logs of several nodes would bury the addresses, and any log a test's output.
+    let is_quiet = arguments.nodes.is_some() || arguments.ephemeral;
+    logging::init(std::env::var("MILENA_LOG").ok().as_deref().or(is_quiet.then_some("warn")))?;
+    let _temporary_dir = if arguments.ephemeral {
+        logging::use_stderr();
+        ephemeral::prepare(&mut sources, arguments.nodes.is_some())?
+    } else {
+        None
+    };
     raise_open_files_limit();
     if let Some(nodes) = arguments.nodes {
-        return local::run(nodes, arguments.secure, sources, started);
+        return local::run(nodes, arguments, sources, started);
     }
     if arguments.secure {
         secure::prepare(arguments, &mut sources)?;
@@ -166,6 +177,9 @@ fn run_node(
         member::report_created(&id, false);
     }
     report_start(&node, &mut http, &data_dirs, started);
+    if arguments.ephemeral {
+        ephemeral::announce(ephemeral::client_address(&node, &config).as_slice(), &http, &data_dirs)?;
+    }
     // A failed broker skips the clean shutdown, so that the next start runs recovery.
     let failed = node.failed();
     let rejoin = signals.block_on(async |signal| {

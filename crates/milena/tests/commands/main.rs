@@ -8,6 +8,7 @@ mod connecting;
 mod console;
 mod consuming;
 mod doctor;
+mod ephemeral;
 mod escaping;
 mod group_types;
 mod image;

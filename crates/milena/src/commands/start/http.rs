@@ -50,8 +50,8 @@ impl DefaultListeners {
 #[derive(Default)]
 pub(super) struct HttpServers {
     servers: Vec<Server>,
-    /// With its URL.
-    console: Option<(PendingConsole, String)>,
+    console: Option<PendingConsole>,
+    pub(super) console_url: Option<String>,
     metrics_url: Option<String>,
     registry: Option<RegistryService>,
     tls_audit: TlsAudit,
@@ -78,8 +78,8 @@ impl HttpServers {
                     console.warn_of_exposure(address.is_tls);
                 }
                 http.metrics_url = is_shared.then(|| address.url(bound));
-                let url = address.url(bound) + console.prefix.as_str();
-                http.console = Some((console, url));
+                http.console_url = Some(address.url(bound) + console.prefix.as_str());
+                http.console = Some(console);
             }
         }
         if let Some(address) = metrics {
@@ -118,7 +118,7 @@ impl HttpServers {
         }
         let Some(registry) = &self.registry else { return Ok(()) };
         registry.exposure().into_iter().for_each(warn);
-        if let Some((console, _)) = &mut self.console
+        if let Some(console) = &mut self.console
             && let Err(error) = console.use_registry(&registry.socket_url(), nodes[0])
         {
             warn(&format!("the console cannot use the schema registry: {error:#}"));
@@ -131,9 +131,13 @@ impl HttpServers {
         self.registry.as_ref().map_or("", |registry| &registry.setting)
     }
 
+    pub(super) fn registry_url(&self) -> Option<&str> {
+        self.registry.as_ref().map(|registry| &*registry.url)
+    }
+
     /// Opens the console and the registry of ready nodes, and prints the addresses.
     pub(super) fn announce(&mut self, nodes: &[&Node]) {
-        if let Some((mut console, url)) = self.console.take() {
+        if let Some((mut console, url)) = self.console.take().zip(self.console_url.as_ref()) {
             self.tls_audit.attach(nodes[0]);
             nodes[0].audit_log().into_iter().for_each(|log| console.use_audit_log(log));
             console.mount(&Vec::from_iter(nodes[0].addresses()));

@@ -11,14 +11,23 @@ use milena_cli::output::warn;
 use milena_cli::settings;
 
 use super::http::{DefaultListeners, HttpServers};
-use super::{INTERRUPTED, STOPPED, host_and_port, listen_for_signals, print_line, report_signal, secure, systemd};
+use super::{
+    Arguments, INTERRUPTED, STOPPED, ephemeral, host_and_port, listen_for_signals, print_line, report_signal, secure,
+    systemd,
+};
 
 /// Not the directory of a single node, so that both can be tried from one place.
 const DEFAULT_DIR: &str = "./milena-cluster";
 const DEFAULT_SECURE_DIR: &str = "./milena-secure-cluster";
 
 /// Runs the cluster until a signal stops it.
-pub(super) fn run(nodes: u16, is_secure: bool, mut sources: settings::Arguments, started: Instant) -> Result<ExitCode> {
+pub(super) fn run(
+    nodes: u16,
+    arguments: &Arguments,
+    mut sources: settings::Arguments,
+    started: Instant,
+) -> Result<ExitCode> {
+    let is_secure = arguments.secure;
     let (listen, dir) = (sources.listen.take(), sources.data_dir.take());
     let (host, port) = host_and_port(listen.as_deref())?;
     let dir = Path::new(dir.as_deref().unwrap_or(if is_secure { DEFAULT_SECURE_DIR } else { DEFAULT_DIR }));
@@ -53,6 +62,9 @@ pub(super) fn run(nodes: u16, is_secure: bool, mut sources: settings::Arguments,
     print_line(format_args!("milena: bootstrap servers: {}", addresses.join(",")));
     let option = if is_secure { secure::admin_option(dir) } else { format!("-b {}", addresses[0]) };
     print_line(format_args!("milena: try `milena cluster health {option}`"));
+    if arguments.ephemeral {
+        ephemeral::announce(addresses, &http, &dir.to_string_lossy())?;
+    }
     report_signal(signals.wait_unless(cluster.failed())?);
     signals.block_on(async |_| cluster.stop().await)?;
     print_line(format_args!("{STOPPED}"));

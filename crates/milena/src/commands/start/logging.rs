@@ -20,6 +20,7 @@ use tracing_subscriber::{EnvFilter, Registry};
 
 /// Whether `MILENA_LOG_FORMAT` is `json`.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
+static IS_ON_STDERR: AtomicBool = AtomicBool::new(false);
 
 /// Installs the subscriber, with the levels of `MILENA_LOG`. They can be changed while the broker runs.
 pub(super) fn init(directives: Option<&str>) -> Result<()> {
@@ -81,7 +82,19 @@ pub(super) fn print(message: &str) -> io::Result<()> {
         true => json::Line::new(Level::INFO, "milena", message).finish(),
         false => format!("{message}\n"),
     };
-    io::stdout().write_all(escaped(&line).as_bytes())
+    write(&escaped(&line))
+}
+
+/// Moves the log to standard error.
+pub(super) fn use_stderr() {
+    IS_ON_STDERR.store(true, Ordering::Relaxed);
+}
+
+fn write(line: &str) -> io::Result<()> {
+    match IS_ON_STDERR.load(Ordering::Relaxed) {
+        true => io::stderr().write_all(line.as_bytes()),
+        false => io::stdout().write_all(line.as_bytes()),
+    }
 }
 
 struct Format;
@@ -111,7 +124,7 @@ impl Write for LogLine {
         let line = String::from_utf8_lossy(bytes);
         // JSON is redacted field by field, so that it stays valid.
         let shown = if IS_JSON.load(Ordering::Relaxed) { escaped(&line) } else { escaped(&redact(&line)) };
-        io::stdout().write_all(shown.as_bytes())?;
+        write(&shown)?;
         Ok(bytes.len())
     }
 
