@@ -5,6 +5,7 @@
 mod commands {
     pub mod console;
     pub mod install_aliases;
+    pub mod man;
     pub mod node_doctor;
     pub mod oidc;
     pub mod pod;
@@ -26,7 +27,7 @@ use milena_cli_admin::{
 };
 use milena_storage_tools::{log, restore};
 
-use crate::commands::{console, install_aliases, node_doctor, pod, start, storage};
+use crate::commands::{console, install_aliases, man, node_doctor, pod, start, storage};
 
 const NOTES: &str = "\
 Kafka's tools are included: run `milena kafka-topics …`, or create links to them with `milena install-aliases`.
@@ -95,6 +96,8 @@ enum Command {
     InstallAliases(install_aliases::Arguments),
     /// Prints a shell completion script.
     Completion(completion::Arguments),
+    /// Writes the man pages.
+    Man(man::Arguments),
     /// Reads a pod's rack and external address from Kubernetes, for the Helm chart.
     #[command(subcommand, hide = true)]
     Kubernetes(pod::Command),
@@ -147,6 +150,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::Profile(arguments) => profile::run(&arguments),
         Command::InstallAliases(arguments) => install_aliases::run(&arguments),
         Command::Completion(arguments) => completion::run(&arguments, definition),
+        Command::Man(arguments) => man::run(&arguments, definition()),
     };
     outcome.unwrap_or_else(|error| {
         output::print_error(&node_failure::text(&error));

@@ -1,0 +1,27 @@
+//! `milena man`: writes the man pages.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, Result};
+
+/// Arguments of `milena man`.
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// Directory for the pages, such as ~/.local/share/man/man1.
+    dir: PathBuf,
+}
+
+/// Writes one page for each command.
+pub fn run(Arguments { dir }: &Arguments, definition: clap::Command) -> Result<ExitCode> {
+    let mut definition = definition.disable_help_subcommand(true);
+    definition.build();
+    let written = std::fs::create_dir_all(dir).and_then(|()| write_pages(&definition, dir));
+    written.with_context(|| format!("writing to {}", dir.display()))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn write_pages(command: &clap::Command, dir: &Path) -> std::io::Result<()> {
+    clap_mangen::Man::new(command.clone()).source(concat!("milena ", env!("CARGO_PKG_VERSION"))).generate_to(dir)?;
+    command.get_subcommands().filter(|it| !it.is_hide_set()).try_for_each(|it| write_pages(it, dir))
+}
