@@ -316,7 +316,7 @@ pub(crate) fn python_with(package: &str) -> Result<String> {
 }
 
 /// Installs the package unless `import {modules}` succeeds.
-fn python_importing(modules: &str, package: &str) -> Result<String> {
+pub(crate) fn python_importing(modules: &str, package: &str) -> Result<String> {
     // Concurrent steps share the virtual environment.
     static PIP: Mutex<()> = Mutex::new(());
     let _pip = PIP.lock().unwrap_or_else(PoisonError::into_inner);
@@ -339,13 +339,22 @@ pub(crate) fn lint_python(python: &str, program: &Path) -> Result<()> {
     // Concurrent jobs share the cache.
     static MYPY: Mutex<()> = Mutex::new(());
     let _mypy = MYPY.lock().unwrap_or_else(PoisonError::into_inner);
-    let mypy_cache = cache::dir().join("mypy").display().to_string();
-    let checks: [&[&str]; 3] = [
-        &["ruff", "check", "--no-cache", "--line-length=120", "--select=E,F,W,B,I"],
-        &["ruff", "format", "--no-cache", "--line-length=120", "--diff"],
-        &["mypy", "--strict", "--cache-dir", &mypy_cache],
-    ];
-    checks.into_iter().try_for_each(|args| system::run(Command::new(python).arg("-m").args(args).arg(program)))
+    ruff(python, program)?;
+    system::run(
+        Command::new(python)
+            .args(["-m", "mypy", "--strict", "--cache-dir"])
+            .arg(cache::dir().join("mypy"))
+            .arg(program),
+    )
+}
+
+/// Lints a file or a folder, and checks its format.
+pub(crate) fn ruff(python: &str, path: &Path) -> Result<()> {
+    [["check", "--select=E,F,W,B,I"], ["format", "--diff"]].into_iter().try_for_each(|args| {
+        system::run(
+            Command::new(python).args(["-m", "ruff"]).args(args).args(["--no-cache", "--line-length=120"]).arg(path),
+        )
+    })
 }
 
 fn go(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {

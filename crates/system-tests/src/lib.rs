@@ -12,6 +12,7 @@ pub mod relay;
 pub mod security;
 mod small_disk;
 mod storage;
+pub mod test_frameworks;
 pub mod tiered;
 mod tools;
 

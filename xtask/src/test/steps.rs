@@ -2,7 +2,9 @@
 
 use anyhow::Result;
 use milena_system_tests::parts::Part;
-use milena_system_tests::{cluster, helm, kerberos, kubernetes, mirror, monitoring, parts, relay, tiered};
+use milena_system_tests::{
+    cluster, helm, kerberos, kubernetes, mirror, monitoring, parts, relay, test_frameworks, tiered,
+};
 use milena_testkit::differential::requests::check_recording;
 
 use super::Level::{Full, Nightly};
@@ -104,6 +106,11 @@ fn black_box(workspace: &Workspace) -> Vec<Job> {
             Job::new(format!("cases/{shard}"), move |it| servers::cases(it.milena(), shard)).reads(of(APIS))
         }),
     );
+    jobs.extend(test_frameworks::FRAMEWORKS.map(|(name, check)| {
+        Job::new(format!("frameworks/{name}"), move |it| check(&it.binary).map(|()| Outcome::passed(1)))
+            .reads(of("milena"))
+            .reads(["examples", "python", "pyproject.toml"])
+    }));
     jobs.extend([
         Job::new("requests/replay", servers::requests).reads(of(APIS)),
         Job::new("tls-cluster", security::cluster).from(Full).reads(of(SECURITY)).reads(of(REPLICATION)),

@@ -47,6 +47,7 @@ pub const JDK: &str = "openjdk-17-jdk-headless";
 const PACKAGES: &[(&str, Probe)] = &[
     ("chromium-driver", Program("chromedriver")),
     ("git", Program("git")),
+    ("golang-go", Program("go")),
     ("iproute2", Program("ip")),
     ("kcat", Program("kcat")),
     ("krb5-admin-server", Program("kadmin.local")),
@@ -65,7 +66,6 @@ const PACKAGES: &[(&str, Probe)] = &[
 /// The further packages of `--full` and the benchmarks.
 const FULL_PACKAGES: &[(&str, Probe)] = &[
     ("curl", Program("curl")),
-    ("golang-go", Program("go")),
     ("librdkafka-dev", Succeeds(&["test", "-f", "/usr/include/librdkafka/rdkafka.h"])),
     ("libsasl2-modules-gssapi-mit", Succeeds(&["dpkg", "--status", "libsasl2-modules-gssapi-mit"])),
     ("valgrind", Program("valgrind")),

@@ -1,0 +1,133 @@
+import gc
+import json
+import os
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Consumer, Producer
+
+from milena import Broker, Cluster, MilenaError
+
+
+def produce(cluster, value):
+    errors = []
+    producer = Producer({"bootstrap.servers": cluster.bootstrap_servers, "enable.idempotence": True})
+    producer.produce("orders", value, on_delivery=lambda error, _: errors.append(error))
+    producer.flush(60)
+    assert errors == [None]
+
+
+def consume(cluster, count):
+    config = {"bootstrap.servers": cluster.bootstrap_servers, "group.id": "g", "auto.offset.reset": "earliest"}
+    with Consumer(config) as consumer:
+        consumer.subscribe(["orders"])
+        return [message.value() for message in consumer.consume(count, 60)]
+
+
+def is_running(pid):
+    try:
+        return "zombie" not in Path(f"/proc/{pid}/status").read_text()
+    except OSError:
+        return False
+
+
+def test_a_broker_keeps_its_records_and_its_address(milena_broker):
+    produce(milena_broker, b"a")
+    pid = milena_broker.nodes[1].pid
+    milena_broker.kill()
+    assert not is_running(pid)
+    milena_broker.restart()
+    produce(milena_broker, b"b")
+    milena_broker.restart()
+    assert consume(milena_broker, 2) == [b"a", b"b"]
+    assert milena_broker.nodes[1].log.count("not stopped in order") == 1
+
+
+def test_a_cluster_survives_the_loss_of_a_node_and_of_all(milena_cluster):
+    produce(milena_cluster, b"a")
+    milena_cluster.nodes[1].kill()
+    assert milena_cluster.schema_registry_url == milena_cluster.nodes[2].schema_registry_url
+    produce(milena_cluster, b"b")
+    milena_cluster.restart()
+    milena_cluster.kill()
+    milena_cluster.start()
+    assert consume(milena_cluster, 2) == [b"a", b"b"]
+
+
+def test_the_registry_keeps_its_schemas_and_its_url(milena_broker, milena_registry, tmp_path):
+    (tmp_path / "order.avsc").write_text('"string"')
+    milena_broker.run("schema", "register", "orders-value", str(tmp_path / "order.avsc"))
+    milena_broker.restart()
+    assert "orders-value" in milena_broker.run("schema", "list", "--schema-registry", milena_registry)
+
+
+@pytest.mark.parametrize("milena_settings", [{"broker.rack": "zöne\\1 = 🌍", "auto.create.topics.enable": False}])
+def test_settings_arrive_unchanged(milena_broker, milena_settings):
+    described = json.loads(milena_broker.run("cluster", "describe", "-o", "json"))
+    assert described["brokers"][0]["rack"] == milena_settings["broker.rack"]
+
+
+def test_the_variables_of_a_real_cluster_are_ignored(monkeypatch, tmp_path):
+    monkeypatch.setenv("KAFKA_LOG_DIRS", str(tmp_path / "real"))
+    monkeypatch.setenv("MILENA_PROFILE", "real")
+    with Broker(parent_dir=tmp_path) as broker:
+        broker.run("topic", "create", "orders")
+    assert os.listdir(tmp_path) == []
+
+
+@pytest.mark.parametrize(
+    ("key", "error"),
+    [("num.partitions", MilenaError), ("milena.console.listener", MilenaError), ("listeners", ValueError)],
+)
+def test_a_bad_setting_is_named_and_leaves_nothing(tmp_path, key, error):
+    with pytest.raises(error, match=key):
+        Cluster(settings={key: "wrong"}, parent_dir=tmp_path)
+    assert os.listdir(tmp_path) == []
+
+
+def test_a_cluster_outlives_its_last_reference(tmp_path):
+    data_dir = Broker(parent_dir=tmp_path).nodes[1].data_dir
+    gc.collect()
+    assert data_dir.exists()
+
+
+def test_a_command_keeps_its_line_ends(milena_broker):
+    produce(milena_broker, b"a\r\nb")
+    assert milena_broker.run("consume", "orders", "--from", "beginning", "--exit") == "a\r\nb\n"
+
+
+def test_the_audit_log_cannot_fill_the_pipe_of_the_addresses():
+    with pytest.raises(MilenaError, match="to a file"):
+        Broker(settings={"milena.audit.log": "stdout"})
+
+
+def test_a_node_outlives_the_thread_that_started_it(milena_broker):
+    thread = threading.Thread(target=milena_broker.restart)
+    thread.start()
+    thread.join()
+    produce(milena_broker, b"a")
+
+
+KILLED_TEST = """
+import os, pathlib
+
+def test_killed(milena_cluster):
+    pathlib.Path("pids").write_text(" ".join(str(node.pid) for node in milena_cluster.nodes.values()))
+    os.kill(os.getpid(), 9)
+"""
+
+
+@pytest.mark.parametrize("workers", ["0", "1"])
+def test_the_nodes_end_when_pytest_is_killed(tmp_path, workers):
+    (tmp_path / "test_killed.py").write_text(KILLED_TEST)
+    subprocess.run([sys.executable, "-m", "pytest", "-n", workers, "--basetemp=data"], cwd=tmp_path, timeout=120)
+    pids = [int(pid) for pid in (tmp_path / "pids").read_text().split()]
+    assert len(pids) == 3
+    deadline = time.monotonic() + 60
+    while any(map(is_running, pids)):
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
