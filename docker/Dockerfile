@@ -1,10 +1,11 @@
 # Milena in the shape of the apache/kafka image. From the root of the repository:
 #   docker build -f docker/Dockerfile -t milena .
+# With --build-arg ARCHIVE=PATH, it takes the binary from that release archive in the build context.
 FROM rust:1.95-slim-bookworm AS build
-RUN apt-get update && apt-get install --yes --no-install-recommends build-essential && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
-RUN cargo build --profile dist --locked --package milena && strip --strip-debug target/dist/milena
+ARG ARCHIVE
+RUN docker/build /out "$ARCHIVE"
 
 FROM debian:bookworm-slim
 LABEL org.opencontainers.image.title="milena" org.opencontainers.image.description="An independent implementation of Apache Kafka in Rust"
@@ -12,7 +13,8 @@ LABEL org.opencontainers.image.title="milena" org.opencontainers.image.descripti
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates openssl && rm -rf /var/lib/apt/lists/*
 RUN useradd --create-home --uid 1000 --shell /bin/bash appuser \
     && mkdir -p /opt/kafka/bin /opt/kafka/config /etc/kafka/docker /etc/kafka/secrets /mnt/shared/config /var/lib/kafka/data
-COPY --from=build /source/target/dist/milena /opt/kafka/bin/milena
+COPY --from=build /out/milena /opt/kafka/bin/milena
+COPY --from=build /out/LICENSE /out/THIRD-PARTY-LICENSES /usr/share/doc/milena/
 COPY docker/run docker/server.properties /etc/kafka/docker/
 # OpenShift runs the image as any user of group 0.
 RUN /opt/kafka/bin/milena install-aliases /opt/kafka/bin \

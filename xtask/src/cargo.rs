@@ -35,7 +35,8 @@ fn program() -> OsString {
     std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
 }
 
-fn in_repository(mut command: Command, args: &[&str]) -> Command {
+/// Prepares a command that runs Cargo.
+pub(crate) fn in_repository(mut command: Command, args: &[&str]) -> Command {
     command.args(args).current_dir(cache::repository());
     // `cargo run` has set these for xtask. A build script that watches them would cause a rebuild of most crates.
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());

@@ -1,62 +1,120 @@
-//! `cargo xtask dist`: builds the release archive and its checksum in `target/archive`.
+//! `cargo xtask dist`: builds the archive, the Debian package and the wheel of each architecture in `target/archive`.
+
+mod deb;
+pub(crate) mod licenses;
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Result;
-use milena_testkit::cache;
-use milena_testkit::system;
+use anyhow::{Context, Result};
+use milena_system_tests::packages::Arch;
+use milena_testkit::{cache, system};
 
-use crate::cargo::{cargo_at, host, target_dir};
+use crate::cargo::{at_priority, in_repository, target_dir};
 
-/// The files and directories of the repository that go into the archive, beside the binary.
-pub(crate) const CONTENTS: [&str; 7] =
-    ["LICENSE", "README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "deploy", "docs"];
+/// The files and directories of the repository that go into the archive.
+pub(crate) const CONTENTS: [&str; 9] = [
+    "LICENSE",
+    "README.md",
+    "ARCHITECTURE.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "SECURITY.md",
+    "deploy",
+    "docs",
+    "examples",
+];
+/// Zig compiles the C libraries for any architecture, and links against the symbols of an old glibc.
+const TOOLS: [&str; 2] = ["maturin==1.17.3", "ziglang==0.15.2"];
+/// Each shell, its file, and Debian's directory for that in `/usr/share`.
+const COMPLETIONS: [(&str, &str, &str); 3] = [
+    ("bash", "milena", "bash-completion/completions"),
+    ("fish", "milena.fish", "fish/vendor_completions.d"),
+    ("zsh", "_milena", "zsh/vendor-completions"),
+];
 
-/// A release archive.
-pub(crate) struct Archive {
-    /// The name of the only top-level directory in the archive.
-    pub(crate) name: String,
-    pub(crate) path: PathBuf,
-    /// The file with the archive's SHA-256, in the format of `sha256sum`.
-    pub(crate) checksum: PathBuf,
+/// Options of `cargo xtask dist`.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Comma-separated architectures
+    #[arg(long, value_delimiter = ',', default_value = "x86_64,aarch64")]
+    arch: Vec<Arch>,
+    /// Cargo's profile; `release` builds several times faster
+    #[arg(long, default_value = "dist")]
+    profile: String,
 }
 
-/// Builds the archive and prints the paths of both files.
-pub(crate) fn run() -> Result<()> {
-    let archive = build(0)?;
-    println!("{}\n{}", archive.path.display(), archive.checksum.display());
+/// Builds the packages and prints the paths of all files.
+pub(crate) fn run(args: &Args) -> Result<()> {
+    for &arch in &args.arch {
+        eprintln!("building for {}", arch.triple());
+        build(arch, &args.profile, 0)?;
+        arch.files().iter().for_each(|file| println!("{0}\n{0}.sha256", out_dir().join(file).display()));
+    }
     Ok(())
 }
 
-/// Builds the archive. The compiler runs with this `nice` value.
-pub(crate) fn build(priority: u8) -> Result<Archive> {
-    system::run(&mut cargo_at(priority, &["build", "--quiet", "--locked", "--profile", "dist"]))?;
-    let name = format!("milena-{}-{}", env!("CARGO_PKG_VERSION"), host()?);
-    let staging = tempfile::Builder::new().prefix("milena-dist-").tempdir()?;
-    let root = staging.path().join(&name);
-    fs::create_dir(&root)?;
-    // The line tables are four fifths of the binary. The symbols stay, for backtraces.
-    system::run(
-        Command::new("strip").args(["-S", "-o"]).arg(root.join("milena")).arg(target_dir().join("dist/milena")),
-    )?;
-    system::run(Command::new("cp").arg("-R").args(CONTENTS).arg(&root).current_dir(cache::repository()))?;
-
-    let (directory, file) = (target_dir().join("archive"), format!("{name}.tar.gz"));
-    let (path, checksum) = (directory.join(&file), directory.join(format!("{file}.sha256")));
-    fs::create_dir_all(&directory)?;
-    system::run(Command::new("tar").arg("-czf").arg(&path).arg(&name).current_dir(staging.path()))?;
-    fs::write(&checksum, system::output(sha256sum().arg(&file).current_dir(&directory))? + "\n")?;
-    Ok(Archive { name, path, checksum })
+/// The directory of the packages.
+pub(crate) fn out_dir() -> PathBuf {
+    target_dir().join("archive")
 }
 
-/// The system's command for SHA-256 checksums. macOS has only `shasum`.
-pub(crate) fn sha256sum() -> Command {
-    if system::exists("sha256sum") {
-        return Command::new("sha256sum");
+/// The binary that all packages have.
+pub(crate) fn binary(arch: Arch, profile: &str) -> PathBuf {
+    target_dir().join(arch.triple()).join(if profile == "dev" { "debug" } else { profile }).join("milena")
+}
+
+/// Builds the packages, each with a checksum. The compiler runs with this `nice` value.
+pub(crate) fn build(arch: Arch, profile: &str, priority: u8) -> Result<()> {
+    system::need("dpkg")?;
+    let staging = tempfile::Builder::new().prefix("milena-dist-").tempdir()?;
+    let root = staging.path().join(arch.folder());
+    fs::create_dir_all(root.join("completions"))?;
+    // Before the long build, because it installs tools.
+    let milena = arch.launcher(&root.join("milena"), staging.path())?;
+    let licenses = licenses::collect(&arch.triple())?;
+    for dir in [&root, &cache::repository().join("python/milena")] {
+        fs::write(dir.join(licenses::FILE), &licenses)?;
     }
-    let mut command = Command::new("shasum");
-    command.args(["--algorithm", "256"]);
-    command
+    build_wheel(arch, profile, priority)?;
+
+    fs::copy(binary(arch, profile), root.join("milena"))?;
+    copy_contents(&root)?;
+    system::run(Command::new(&milena).arg("man").arg(root.join("man/man1")))?;
+    for (shell, file, _) in COMPLETIONS {
+        let script = system::output(Command::new(&milena).args(["completion", shell]))?;
+        fs::write(root.join("completions").join(file), script + "\n")?;
+    }
+    let mut tar = Command::new("tar");
+    tar.args(["--owner=0", "--group=0", "--mode=go=rX", "--sort=name", "-czf"]).arg(out_dir().join(arch.archive()));
+    system::run(tar.arg(arch.folder()).current_dir(&staging))?;
+    deb::build(arch, &root, &out_dir().join(arch.deb()))?;
+    for file in arch.files() {
+        let line = system::output(Command::new("sha256sum").arg(&file).current_dir(out_dir()))?;
+        fs::write(out_dir().join(file + ".sha256"), line + "\n")?;
+    }
+    Ok(())
+}
+
+/// Compiles the binary. Maturin fails if it needs a later glibc, or another shared library.
+fn build_wheel(arch: Arch, profile: &str, priority: u8) -> Result<()> {
+    system::need_target(&arch.triple())?;
+    let bin = system::venv(&cache::dir().join("maturin"), &TOOLS)?;
+    let options =
+        ["build", "--zig", "--compatibility", "manylinux_2_28", "--auditwheel", "check", "--profile", profile];
+    let mut maturin = in_repository(at_priority(priority, bin.join("maturin")), &options);
+    maturin.args(["--target", &arch.triple(), "--out"]).arg(out_dir());
+    // Line tables would be four fifths of the binary. The symbols stay, for backtraces.
+    maturin.env("CARGO_PROFILE_DIST_DEBUG", "false");
+    system::run(maturin.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").context("PATH")?)))
+}
+
+/// Leaves out what the examples have built.
+fn copy_contents(root: &Path) -> Result<()> {
+    let files = tempfile::NamedTempFile::new()?;
+    let mut tar = Command::new("tar");
+    tar.args(["target", "node_modules", "__pycache__", ".*_cache"].map(|name| format!("--exclude={name}")));
+    system::run(tar.arg("-cf").arg(files.path()).args(CONTENTS).current_dir(cache::repository()))?;
+    system::run(Command::new("tar").arg("-xf").arg(files.path()).current_dir(root))
 }

@@ -44,8 +44,8 @@ enum Command {
     },
     /// Runs the recorded cases against a server and compares its responses with Apache Kafka's
     Differential(differential::Args),
-    /// Builds the release archive and its checksum in target/archive
-    Dist,
+    /// Builds the archives, Debian packages and wheels in target/archive
+    Dist(dist::Args),
     /// Compares the files of Milena and Apache Kafka, and tests crashes and disk failures
     Files {
         #[command(flatten)]
@@ -53,6 +53,8 @@ enum Command {
         #[command(flatten)]
         server: Target,
     },
+    /// Prints the licenses of the libraries in the binary
+    Licenses,
     /// Fetches Apache Kafka and runs it on free loopback ports until Ctrl-C
     Oracle(oracle::Args),
     /// Runs new cases against a server and prints them in the format of the recorded cases
@@ -93,8 +95,9 @@ fn run() -> Result<()> {
         Command::Cluster { args, binary } => cluster::run(&args, binary.path()?),
         Command::Compat { args, server } => compat::run(&args, &server.options()?),
         Command::Differential(args) => differential::run(&args),
-        Command::Dist => dist::run(),
+        Command::Dist(args) => dist::run(&args),
         Command::Files { args, server } => parts::run(&parts::PARTS, &args.only, &server.options()?),
+        Command::Licenses => dist::licenses::collect(&cargo::host()?).map(|text| print!("{text}")),
         Command::Oracle(args) => oracle::run(&args),
         Command::Record(args) => differential::record(&args),
         Command::Requests(args) => differential::requests(&args),

@@ -320,16 +320,10 @@ pub(crate) fn python_importing(modules: &str, package: &str) -> Result<String> {
     // Concurrent steps share the virtual environment.
     static PIP: Mutex<()> = Mutex::new(());
     let _pip = PIP.lock().unwrap_or_else(PoisonError::into_inner);
-    system::need("python3-venv")?;
     let venv = cache::dir().join("venv");
     let python = venv.join("bin/python");
-    if !python.exists() {
-        system::run(Command::new("python3").args(["-m", "venv"]).arg(&venv))?;
-    }
-    let import = format!("import {modules}");
-    if !Command::new(&python).args(["-c", &import]).output()?.status.success() {
-        system::run(Command::new(&python).args(["-m", "pip", "install", "-q", package]))
-            .context(Unavailable(package.to_owned()))?;
+    if system::run(Command::new(&python).args(["-c", &format!("import {modules}")])).is_err() {
+        system::venv(&venv, &[package]).context(Unavailable(package.to_owned()))?;
     }
     Ok(python.display().to_string())
 }

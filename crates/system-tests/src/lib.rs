@@ -7,6 +7,7 @@ pub mod kerberos;
 pub mod kubernetes;
 pub mod mirror;
 pub mod monitoring;
+pub mod packages;
 pub mod parts;
 pub mod relay;
 pub mod security;

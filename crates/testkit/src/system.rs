@@ -8,9 +8,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-pub(crate) use install::install_in_cache;
 pub use install::{
-    JDK, Unavailable, forbid_installing, install_command, need, need_component, need_conda, need_user_namespaces,
+    JDK, Unavailable, forbid_installing, install_command, install_in_cache, need, need_component, need_conda,
+    need_target, need_user_namespaces, venv,
 };
 
 /// Whether [`command`] finds a program.

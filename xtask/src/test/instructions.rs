@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use milena_system_tests::packages::Arch;
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::system;
 
@@ -66,17 +67,17 @@ struct Counted {
 
 /// Counts the instructions of every turn in the release build.
 pub(super) fn release(_: &Settings) -> Result<Outcome> {
-    check("release")
+    check("release", bench::build("release", "milena")?)
 }
 
-/// The same in the `dist` build, which the benchmarks measure.
+/// The same in the binary of the packages.
 pub(super) fn dist(_: &Settings) -> Result<Outcome> {
-    check("dist")
+    check("dist", crate::dist::binary(Arch::HOST, &super::install::profile()))
 }
 
-fn check(profile: &str) -> Result<Outcome> {
+fn check(profile: &str, binary: PathBuf) -> Result<Outcome> {
     system::need("valgrind")?;
-    let options = Options::new(Kind::Milena(bench::build(profile, "milena")?));
+    let options = Options::new(Kind::Milena(binary));
     let mut outcome = Outcome::default();
     for start in turns::FIXTURES {
         let dir = tempfile::Builder::new().prefix("milena-callgrind-").tempdir()?;

@@ -1,6 +1,7 @@
 //! The table of jobs. They start in this order, the longest first, so that the run does not end with one of them.
 
 use anyhow::Result;
+use milena_system_tests::packages::Arch;
 use milena_system_tests::parts::Part;
 use milena_system_tests::{
     cluster, helm, kerberos, kubernetes, mirror, monitoring, parts, relay, test_frameworks, tiered,
@@ -41,6 +42,7 @@ pub(super) fn all(workspace: &Workspace, tests_debug_binary: bool) -> Vec<Job> {
     let mut jobs = Vec::from(debug_builds().map(reads_code));
     jobs.push(Job::new("inputs", check_inputs).reads([EVERYTHING, ".ci", ".gitignore"]));
     jobs.push(Job::new("scripts", tools::scripts).reads(["crates/console", "xtask"]));
+    jobs.push(Job::new("shell-lints", tools::shell_lints).reads(tools::SHELL_SCRIPTS).reads(["xtask"]));
     jobs.push(Job::new("java-lints", tools::java_lints).reads(tools::JAVA_PROGRAMS).reads(["xtask"]));
     jobs.push(reads_harness(Job::new("chart", |_| helm::render().map(Outcome::passed))).reads(["deploy/helm"]));
     jobs.extend(black_box(workspace).into_iter().map(on_binary).map(reads_harness));
@@ -48,6 +50,7 @@ pub(super) fn all(workspace: &Workspace, tests_debug_binary: bool) -> Vec<Job> {
     jobs.extend(recordings().into_iter().map(reads_harness));
     jobs.extend(upgrade::builds());
     jobs.extend(upgrade::jobs().map(on_binary).map(reads_code));
+    jobs.extend(install::dist_jobs().into_iter().map(reads_code));
     jobs.extend(other_builds().map(reads_code));
     jobs
 }
@@ -109,7 +112,8 @@ fn black_box(workspace: &Workspace) -> Vec<Job> {
     jobs.extend(test_frameworks::FRAMEWORKS.map(|(name, check)| {
         Job::new(format!("frameworks/{name}"), move |it| check(&it.binary).map(|()| Outcome::passed(1)))
             .reads(of("milena"))
-            .reads(["examples", "python", "pyproject.toml"])
+            .reads(["examples"])
+            .reads(install::PYTHON)
     }));
     jobs.extend([
         Job::new("requests/replay", servers::requests).reads(of(APIS)),
@@ -149,12 +153,12 @@ fn other_builds() -> [Job; 9] {
     [
         build("release", tools::release),
         build("simulation", crate_tests::simulation).after(&[BUILD]),
-        build("dist", install::dist).after(&["release"]).reads(crate::dist::CONTENTS),
         // The counts include the server's timers, which fire more often per turn on a busy machine.
         build("instructions", instructions::release).on("release").lane(Alone),
-        build("dist-counts", instructions::dist).after(&["dist"]).lane(Alone),
-        // It replaces the release binary.
-        build("install", install::from_git).after(&["dist", "instructions"]),
+        build("dist-counts", instructions::dist).on(&install::build_of(Arch::HOST)).lane(Alone),
+        // These replace the release binary.
+        build("install/pip", install::with_pip).after(&["dist", "instructions"]).reads(install::PYTHON),
+        build("install/cargo", install::from_git).after(&["dist", "instructions", "install/pip"]),
         build("package", install::package).after(&[BUILD]),
         build("macos", tools::macos).after(&["package"]),
         build("fuzz", tools::fuzz).after(&["install", "macos"]).from(Nightly).reads(["fuzz"]),

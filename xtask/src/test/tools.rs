@@ -1,6 +1,5 @@
 //! The steps that each run a tool: formatters, linters, further builds and fuzzers.
 
-use std::path::Path;
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result};
@@ -15,6 +14,14 @@ pub(super) const JAVA_PROGRAMS: [&str; 3] = [
     "compat/avro/AvroVerdicts.java",
     "compat/relay/Clicks.java",
     "crates/security/tests/suite/certificates/Verdicts.java",
+];
+
+pub(super) const SHELL_SCRIPTS: [&str; 5] = [
+    "crates/system-tests/data/try-deb.sh",
+    "deploy/debian/control/postinst",
+    "deploy/debian/control/postrm",
+    "deploy/debian/control/prerm",
+    "docker/build",
 ];
 
 /// Runs a command that passes or fails as a whole.
@@ -59,6 +66,12 @@ pub(super) fn java_lints(_: &Settings) -> Result<Outcome> {
     single(javac.args(JAVA_PROGRAMS).current_dir(cache::repository()))
 }
 
+/// Lints the scripts of the packages.
+pub(super) fn shell_lints(_: &Settings) -> Result<Outcome> {
+    let bin = system::need_conda("shellcheck", &["shellcheck"], "shellcheck")?;
+    single(Command::new(bin.join("shellcheck")).args(SHELL_SCRIPTS).current_dir(cache::repository()))
+}
+
 /// The build of the README's first command, whose instructions are counted.
 pub(super) fn release(_: &Settings) -> Result<Outcome> {
     single(&mut cargo_at(LOWEST_PRIORITY, &["build", "--quiet", "--release", "--locked"]))
@@ -69,10 +82,7 @@ pub(super) fn macos(_: &Settings) -> Result<Outcome> {
     const TARGET: &str = "aarch64-apple-darwin";
     /// The `links` name of aws-lc-sys. Its build script also selects the bindings, and tells aws-lc-rs of the headers.
     const AWS_LC: &str = "aws_lc_0_48_0";
-    let libdir = system::output(Command::new("rustc").args(["--print", "target-libdir", "--target", TARGET]))?;
-    if !Path::new(&libdir).exists() {
-        return Err(Unavailable(format!("`rustup target add {TARGET}`")).into());
-    }
+    system::need_target(TARGET)?;
     // A target directory of its own, so that the check does not hold the lock of the debug build.
     let mut command = cargo_at(LOWEST_PRIORITY, &["check", "--quiet", "--locked", "--target", TARGET, "--target-dir"]);
     command.arg(target_dir().join("macos"));

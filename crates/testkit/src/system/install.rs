@@ -2,14 +2,14 @@
 
 use std::fmt;
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, ensure};
 
-use super::{exists, run};
+use super::{exists, output, run};
 use crate::cache;
 use Probe::{Program, Succeeds};
 
@@ -66,8 +66,11 @@ const PACKAGES: &[(&str, Probe)] = &[
 /// The further packages of `--full` and the benchmarks.
 const FULL_PACKAGES: &[(&str, Probe)] = &[
     ("curl", Program("curl")),
+    ("debootstrap", Program("debootstrap")),
+    ("dpkg", Program("dpkg-deb")),
     ("librdkafka-dev", Succeeds(&["test", "-f", "/usr/include/librdkafka/rdkafka.h"])),
     ("libsasl2-modules-gssapi-mit", Succeeds(&["dpkg", "--status", "libsasl2-modules-gssapi-mit"])),
+    ("qemu-user", Program("qemu-aarch64")),
     ("valgrind", Program("valgrind")),
 ];
 
@@ -120,6 +123,33 @@ pub fn need_component(component: &str) -> Result<()> {
     Ok(())
 }
 
+/// Ensures that the Rust toolchain has the standard library of a target.
+///
+/// # Errors
+/// With [`Unavailable`], when it is missing and rustup does not add it.
+pub fn need_target(target: &str) -> Result<()> {
+    if Path::new(&output(Command::new("rustc").args(["--print", "target-libdir", "--target", target]))?).exists() {
+        return Ok(());
+    }
+    let unavailable = || Unavailable(format!("`rustup target add {target}`"));
+    ensure!(MAY_INSTALL.load(Ordering::Relaxed), unavailable());
+    run(Command::new("rustup").args(["target", "add", target])).with_context(unavailable)
+}
+
+/// Installs Python packages into a virtual environment, which it creates if need be. Returns the programs' directory.
+///
+/// # Errors
+/// When pip fails.
+pub fn venv(dir: &Path, packages: &[&str]) -> Result<PathBuf> {
+    need("python3-venv")?;
+    let pip = dir.join("bin/pip");
+    if !pip.exists() {
+        run(Command::new("python3").args(["-m", "venv"]).arg(dir))?;
+    }
+    run(Command::new(pip).args(["install", "--quiet"]).args(packages))?;
+    Ok(dir.join("bin"))
+}
+
 /// Checks that a process may mount its own file systems.
 ///
 /// # Errors
@@ -141,7 +171,10 @@ pub fn need_conda(name: &str, programs: &[&str], packages: &str) -> Result<PathB
 }
 
 /// Fills a directory of the cache with a command line that takes `--prefix`.
-pub(crate) fn install_in_cache(name: &str, installer: &str) -> Result<PathBuf> {
+///
+/// # Errors
+/// With [`Unavailable`], when the installer is missing or fails.
+pub fn install_in_cache(name: &str, installer: &str) -> Result<PathBuf> {
     let (program, args) = installer.split_once(' ').context("the installer has no arguments")?;
     let prefix = cache::dir().join(name);
     fs::create_dir_all(cache::dir())?;

@@ -1,0 +1,169 @@
+//! Installs the packages of `cargo xtask dist` outside the checkout, and runs them.
+
+mod arch;
+
+use std::fs;
+use std::io::{Seek, Write};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use milena_testkit::cache;
+use milena_testkit::server::{Kind, Options, Server};
+use tempfile::TempDir;
+
+use crate::system::{self, Unavailable};
+use crate::test_frameworks::run_python_tests;
+pub use arch::{Arch, VERSION};
+
+/// Takes the directory of the packages.
+pub type Trial = fn(Arch, &Path) -> Result<()>;
+
+/// By name.
+pub const TRIALS: [(&str, Trial); 3] = [("archive", archive), ("deb", deb), ("wheel", wheel)];
+
+/// The contents of an archive, which are deleted with this value.
+pub struct Unpacked {
+    /// Runs its binary with glibc 2.28.
+    pub milena: PathBuf,
+    dir: TempDir,
+}
+
+impl Unpacked {
+    /// Unpacks the archive in the directory `packages`.
+    pub fn new(arch: Arch, packages: &Path) -> Result<Self> {
+        let dir = tempfile::tempdir()?;
+        system::run(Command::new("tar").arg("-xzf").arg(packages.join(arch.archive())).current_dir(&dir))?;
+        Ok(Self { milena: arch.launcher(&dir.path().join(arch.folder()).join("milena"), dir.path())?, dir })
+    }
+}
+
+fn archive(arch: Arch, packages: &Path) -> Result<()> {
+    system::run(
+        Command::new("sha256sum").arg("--check").args(arch.files().map(|it| it + ".sha256")).current_dir(packages),
+    )?;
+    let Unpacked { milena, dir } = Unpacked::new(arch, packages)?;
+    let root = dir.path().join(arch.folder());
+    for (file, text) in [
+        ("LICENSE", "Apache License"),
+        ("THIRD-PARTY-LICENSES", "Zstandard"),
+        ("README.md", "# Milena"),
+        ("docs/install.md", VERSION),
+        ("completions/_milena", "#compdef milena"),
+        ("man/man1/milena-topic-create.1", "partitions"),
+    ] {
+        ensure!(
+            fs::read_to_string(root.join(file)).is_ok_and(|it| it.contains(text)),
+            "the archive's {file} lacks {text}"
+        );
+    }
+    // The first stage of the Dockerfile.
+    let image = dir.path().join("image");
+    system::run(Command::new(cache::repository().join("docker/build")).arg(&image).arg(packages.join(arch.archive())))?;
+    system::run(Command::new("cmp").arg(image.join("milena")).arg(root.join("milena")))?;
+    serve_a_record(&milena)
+}
+
+/// Installs the package into a minimal Debian. That of a foreign architecture is only unpacked.
+fn deb(arch: Arch, packages: &Path) -> Result<()> {
+    let temp = tempfile::tempdir()?;
+    let root = temp.path().join("root");
+    let package = packages.join(arch.deb());
+    if arch != Arch::HOST {
+        system::run(Command::new("dpkg-deb").arg("--extract").arg(package).arg(&root))?;
+        return serve_a_record(&arch.launcher(&root.join("usr/bin/milena"), temp.path())?);
+    }
+    ensure!(rustix::process::geteuid().is_root(), Unavailable("root".to_owned()));
+    ["debootstrap", "iproute2"].into_iter().try_for_each(system::need)?;
+    // No mount or process outlives the namespaces.
+    let isolated = || {
+        let mut unshare = Command::new("unshare");
+        unshare.args(["--mount", "--pid", "--kill-child"]);
+        unshare
+    };
+    system::run(isolated().args(["debootstrap", "--variant=minbase", "bookworm"]).arg(&root))?;
+    fs::copy(package, root.join("milena.deb"))?;
+    fs::write(root.join("try-deb.sh"), include_str!("../data/try-deb.sh"))?;
+    let enter = r#"ip link set lo up && chroot "$0" env -i PATH=/usr/sbin:/usr/bin timeout 900 bash /try-deb.sh"#;
+    system::run(isolated().args(["--net", "sh", "-c", enter]).arg(root))
+}
+
+fn wheel(arch: Arch, packages: &Path) -> Result<()> {
+    let wheel = packages.join(arch.wheel());
+    let temp = tempfile::tempdir()?;
+    let site = temp.path().join("site");
+    let options = [
+        "--no-deps",
+        "--platform",
+        &arch.platform_tag(),
+        "--target",
+        &site.to_string_lossy(),
+        &wheel.to_string_lossy(),
+    ];
+    system::venv(&temp.path().join("venv"), &options)?;
+    for file in ["py.typed", "THIRD-PARTY-LICENSES"] {
+        ensure!(site.join("milena").join(file).is_file(), "the wheel has no {file}");
+    }
+    serve_a_record(&arch.launcher(&site.join("bin/milena"), temp.path())?)?;
+    if arch == Arch::HOST { pip_install(&wheel) } else { Ok(()) }
+}
+
+/// Installs a wheel or a checkout into a new virtual environment, and tests the fixtures with no other program in `PATH`.
+pub fn pip_install(path: &Path) -> Result<()> {
+    let venv = tempfile::tempdir()?;
+    let bin = system::venv(venv.path(), &[&path.to_string_lossy(), "pytest-xdist", "confluent-kafka"])?;
+    run_python_tests(Command::new(bin.join("python")).env_clear().env("PATH", bin))
+}
+
+/// Starts a broker in a temporary directory, then writes and reads a record with the same binary.
+pub fn serve_a_record(binary: &Path) -> Result<()> {
+    let mut server = Options::new(Kind::Milena(binary.to_owned())).start()?;
+    milena(binary, &server, "topic create greetings", "")?;
+    milena(binary, &server, "produce greetings", "hello\n")?;
+    let records = milena(binary, &server, "consume greetings --from beginning --exit", "")?;
+    ensure!(records == "hello", "milena consume printed {records:?}");
+    stop(&mut server)
+}
+
+/// Each architecture continues on the other's directory, after a clean stop and after a kill.
+pub fn exchange_directories(packages: &Path) -> Result<()> {
+    let both = [Unpacked::new(Arch::X86_64, packages)?, Unpacked::new(Arch::Aarch64, packages)?];
+    for [first, second] in [[0, 1], [1, 0]].map(|order| order.map(|at| &both[at].milena)) {
+        let mut server = Options::new(Kind::Milena(first.clone())).start()?;
+        milena(first, &server, "topic create t -p 1 --config segment.bytes=1048576", "")?;
+        let mut all = String::new();
+        for (writer, reader, is_killed) in [(first, second, false), (second, first, true)] {
+            let consumed = all.len();
+            for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
+                let records =
+                    String::from_iter((0..1100).map(|number| format!("{codec} {is_killed} {number:01000}\n")));
+                milena(writer, &server, &format!("produce t --compression {codec}"), &records)?;
+                all += &records;
+            }
+            let unread = milena(writer, &server, "consume t -g readers --from beginning --exit", "")?;
+            ensure!(unread == all[consumed..].trim_end(), "the group did not continue at its offset");
+            if is_killed { server.kill().map(drop) } else { stop(&mut server) }?;
+            server.set_kind(Kind::Milena(reader.clone()));
+            server.start()?;
+            let read = milena(reader, &server, "consume t --from beginning --exit", "")?;
+            ensure!(read == all.trim_end(), "{} of {} bytes were read", read.len(), all.len());
+        }
+        stop(&mut server)?;
+        system::run(Command::new(second).args(["log", "verify"]).arg(server.data_dir()))?;
+    }
+    Ok(())
+}
+
+fn milena(binary: &Path, server: &Server, line: &str, input: &str) -> Result<String> {
+    let mut stdin = tempfile::tempfile()?;
+    stdin.write_all(input.as_bytes())?;
+    stdin.rewind()?;
+    let mut command = Command::new(binary);
+    command.args(line.split(' ')).args(["--bootstrap-server", &server.addr().to_string()]);
+    system::output(command.stdin(stdin).current_dir(server.dir()))
+}
+
+fn stop(server: &mut Server) -> Result<()> {
+    ensure!(server.stop()?.success(), "the broker did not shut down cleanly:\n{}", server.log_tail(20));
+    Ok(())
+}
