@@ -221,7 +221,7 @@ pub fn print_raw(text: &str) {
     }
 }
 
-/// As [`print`], on standard error and without secrets.
+/// As [`print()`], on standard error and without secrets.
 pub fn print_error(text: &str) {
     let mut text = redact(text);
     if let Some(format) = ERROR_FORMAT.get() {

@@ -330,7 +330,7 @@ impl LogDirectory {
         result
     }
 
-    /// Removes the directory of a deleted partition, see [`remove_partition_dir`].
+    /// Removes the directory of a deleted partition, see `remove_partition_dir`.
     ///
     /// # Errors
     /// Any I/O error.

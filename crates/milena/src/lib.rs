@@ -7,3 +7,7 @@ pub mod local_cluster;
 pub mod services;
 /// An in-process broker or cluster for tests.
 pub mod testing;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/client.md")]
+struct ClientManual;

@@ -1,6 +1,6 @@
 //! Background tasks: flushes, checkpoints, retention, delayed file deletion, producer expiry, and aging the estimate of
 //! which records are in the page cache. One thread wakes once a second and runs the tasks that are due, on the
-//! [active](crate::activity) partitions.
+//! [active](Replicas::active) partitions.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

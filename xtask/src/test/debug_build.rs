@@ -109,6 +109,13 @@ pub(super) fn doc_tests(_: &Settings) -> Result<Outcome> {
     count_tests([cargo(0, &["test", "--workspace", "--doc", "--no-fail-fast"])], &[])
 }
 
+/// Builds the crates' documentation, and fails for a warning.
+pub(super) fn rustdoc(_: &Settings) -> Result<Outcome> {
+    let mut command = cargo_at(LOWEST_PRIORITY, &["doc", "--locked", "--workspace", "--no-deps", "--keep-going"]);
+    command.env("RUSTDOCFLAGS", "--deny warnings").env("CARGO_INCREMENTAL", "0");
+    Build::run(command).map(|_| Outcome::passed(1))
+}
+
 /// A `cargo test` that builds only the test binaries of one crate.
 pub(super) fn test_crate(tested: &Crate) -> Command {
     let mut command = cargo(0, &["test", "--no-fail-fast", "-p", &tested.package, "-p", ALL_FEATURES]);

@@ -55,13 +55,15 @@ pub(super) fn all(workspace: &Workspace, tests_debug_binary: bool) -> Vec<Job> {
     jobs
 }
 
-fn debug_builds() -> [Job; 5] {
+fn debug_builds() -> [Job; 7] {
     [
         Job::new(BINARY, debug_build::binary).lane(Background),
         Job::new(BUILD, debug_build::all).on(BINARY).lane(Background),
         Job::new("fmt", tools::fmt).reads(["rustfmt.toml"]),
-        Job::new("doc-tests", debug_build::doc_tests).on(BUILD),
-        // It holds Cargo's lock for long.
+        Job::new("doc-tests", debug_build::doc_tests).on(BUILD).reads(["docs/client.md"]),
+        Job::new("deny", tools::deny).reads(["deny.toml"]),
+        // These hold Cargo's lock for long.
+        Job::new("rustdoc", debug_build::rustdoc).after(&[BUILD, "doc-tests"]).lane(Background),
         Job::new("clippy", debug_build::clippy).on(BUILD).after(&["doc-tests"]).lane(Background).reads(["clippy.toml"]),
     ]
 }

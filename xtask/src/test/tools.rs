@@ -8,7 +8,7 @@ use milena_testkit::{cache, oracle};
 
 use super::libtest::tail;
 use super::{Outcome, Settings};
-use crate::cargo::{LOWEST_PRIORITY, cargo, cargo_at, target_dir};
+use crate::cargo::{LOWEST_PRIORITY, cargo, cargo_at, in_repository, target_dir};
 
 pub(super) const JAVA_PROGRAMS: [&str; 3] = [
     "compat/avro/AvroVerdicts.java",
@@ -64,6 +64,15 @@ pub(super) fn java_lints(_: &Settings) -> Result<Outcome> {
         .arg("-d")
         .arg(classes.path());
     single(javac.args(JAVA_PROGRAMS).current_dir(cache::repository()))
+}
+
+/// Checks the dependencies against `deny.toml`.
+pub(super) fn deny(_: &Settings) -> Result<Outcome> {
+    let program = system::need_conda("cargo-deny", &["cargo-deny"], "cargo-deny")?.join("cargo-deny");
+    single(&mut in_repository(
+        Command::new(program),
+        &["--locked", "--workspace", "check", "licenses", "bans", "sources"],
+    ))
 }
 
 /// Lints the scripts of the packages.

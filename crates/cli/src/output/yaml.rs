@@ -11,7 +11,7 @@ pub(crate) fn yaml(value: &Value) -> String {
     document(&Quoted { value, has_blocks: false })
 }
 
-/// As [`yaml`], for a file that people edit: text of several lines keeps them.
+/// As `yaml`, for a file that people edit: text of several lines keeps them.
 pub fn yaml_file(value: &Value) -> String {
     document(&Quoted { value, has_blocks: true })
 }

@@ -69,7 +69,7 @@ pub(super) fn batch(bytes: usize) -> Result<Batch> {
 }
 
 impl Connection {
-    /// Creates the ACLs of [`acl_request`].
+    /// Creates the ACLs of `acl_request`.
     pub fn grant(&mut self, user: &str, rules: &[impl AsRef<str>]) -> Result<()> {
         self.call_ok("CreateAcls", 3, &acl_request(user, rules)?).map(drop)
     }
@@ -79,7 +79,7 @@ impl Connection {
         self.call_ok("AlterUserScramCredentials", 0, &json!({"upsertions": [scram_upsertion(login)?]}))
     }
 
-    /// Sets the quotas of [`quota_request`].
+    /// Sets the quotas of `quota_request`.
     pub fn set_quotas(&mut self, quotas: &Value) -> Result<()> {
         self.call_ok("AlterClientQuotas", 1, &quota_request(quotas)).map(drop)
     }
