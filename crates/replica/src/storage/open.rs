@@ -272,11 +272,14 @@ impl Storage {
             let done = done.fetch_add(1, Ordering::Relaxed) + 1;
             if let Ok(OpenOutcome::Open(partition, recovery)) = &opened
                 && recovery.segments_scanned > 0
-                && done.is_multiple_of(jobs.len().div_ceil(MAX_PROGRESS_LINES))
             {
                 let Recovery { segments_scanned: segments, bytes_scanned: bytes, .. } = recovery;
                 let end = partition.log().log_end_offset();
-                tracing::info!(%partition, segments, bytes, end = end.0, "Recovered a log ({done}/{} completed)", jobs.len());
+                let message = format_args!("Recovered a log ({done}/{} completed)", jobs.len());
+                match done.is_multiple_of(jobs.len().div_ceil(MAX_PROGRESS_LINES)) {
+                    true => tracing::info!(%partition, segments, bytes, end = end.0, "{message}"),
+                    false => tracing::debug!(%partition, segments, bytes, end = end.0, "{message}"),
+                }
             }
             opened
         };

@@ -1,5 +1,5 @@
 //! Startup with ten thousand partitions. After a clean shutdown no log is scanned. After a kill every non-empty log is
-//! recovered and reported.
+//! recovered and reported, most of them at DEBUG.
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::Batch;
@@ -14,7 +14,8 @@ const PARTITIONS: i32 = 200;
 
 /// Returns the number of checks.
 pub(crate) fn starts(options: &Options) -> Result<usize> {
-    let mut server = options.clone().set("num.recovery.threads.per.data.dir", "4").start()?;
+    let options = options.clone().under(&["/usr/bin/env", "MILENA_LOG=info,milena_replica::storage::open=debug"]);
+    let mut server = options.set("num.recovery.threads.per.data.dir", "4").start()?;
     let mut client = server.client()?;
     for name in (1..TOPICS).map(|number| format!("empty-{number}")).chain([TOPIC.to_owned()]) {
         create(&mut client, &name, PARTITIONS)?;
