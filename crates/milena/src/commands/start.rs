@@ -177,8 +177,11 @@ fn run_node(
         member::report_created(&id, false);
     }
     report_start(&node, &mut http, &data_dirs, started);
-    if arguments.ephemeral {
-        ephemeral::announce(ephemeral::client_address(&node, &config).as_slice(), &http, &data_dirs)?;
+    if arguments.ephemeral
+        && let Err(error) = ephemeral::announce(ephemeral::client_address(&node, &config).as_slice(), &http, &data_dirs)
+    {
+        node.stop_blocking()?;
+        return Err(error);
     }
     // A failed broker skips the clean shutdown, so that the next start runs recovery.
     let failed = node.failed();

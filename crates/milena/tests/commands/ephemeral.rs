@@ -78,3 +78,14 @@ fn it_ends_if_nobody_reads_its_addresses() {
         assert_eq!(temp.path().read_dir().unwrap().count(), 0);
     }
 }
+
+#[test]
+fn it_stops_in_order_if_nobody_reads_its_addresses() {
+    for (options, node) in [(&[][..], ""), (&["--nodes", "3"], "node-1")] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut command = ephemeral(options);
+        command.arg("--data-dir").arg(dir.path()).stdout(closed_pipe()).stderr(Stdio::piped());
+        let output = finish(command.spawn().unwrap());
+        assert!(dir.path().join(node).join(".kafka_cleanshutdown").exists(), "{output:?}");
+    }
+}

@@ -21,9 +21,20 @@ const FREE_PORT: &str = "127.0.0.1:0";
 const PARENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The limit of a clean shutdown after the parent has ended. A broker would wait for a quorum that has ended too.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(2);
+const DELETE_ATTEMPTS: usize = 100;
+
+/// A data directory that is deleted when it is dropped.
+pub(super) struct TemporaryDir(PathBuf);
+
+impl Drop for TemporaryDir {
+    fn drop(&mut self) {
+        // A node that has failed, or has not stopped in time, may still add files.
+        _ = (0..DELETE_ATTEMPTS).any(|_| fs::remove_dir_all(&self.0).is_ok());
+    }
+}
 
 /// Adds the defaults to `sources`, and starts to watch the parent. Returns the data directory, if it is a temporary one.
-pub(super) fn prepare(sources: &mut settings::Arguments, is_cluster: bool) -> Result<Option<TempDir>> {
+pub(super) fn prepare(sources: &mut settings::Arguments, is_cluster: bool) -> Result<Option<TemporaryDir>> {
     let parent = getppid();
     let given = sources.settings()?;
     ensure!(
@@ -39,7 +50,8 @@ pub(super) fn prepare(sources: &mut settings::Arguments, is_cluster: bool) -> Re
     let needs_dir = (is_cluster || sources.config.is_none()) && sources.data_dir.is_none();
     let dir =
         needs_dir.then(|| TempDir::with_prefix("milena-")).transpose().context("creating a temporary directory")?;
-    let path = dir.as_ref().map(|dir| dir.path().to_owned());
+    let dir = dir.map(|dir| TemporaryDir(dir.keep()));
+    let path = dir.as_ref().map(|dir| dir.0.clone());
     if let Some(path) = &path {
         sources.data_dir = Some(path.display().to_string());
     }
@@ -55,7 +67,7 @@ fn end_with(parent: Option<Pid>, temporary: Option<PathBuf>) {
     // Nobody is left to read an error.
     _ = kill_process(getpid(), Signal::TERM);
     thread::sleep(ORPHAN_TIMEOUT);
-    _ = temporary.map(fs::remove_dir_all);
+    drop(temporary.map(TemporaryDir));
     process::exit(1);
 }
 

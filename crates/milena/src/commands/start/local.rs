@@ -62,8 +62,11 @@ pub(super) fn run(
     print_line(format_args!("milena: bootstrap servers: {}", addresses.join(",")));
     let option = if is_secure { secure::admin_option(dir) } else { format!("-b {}", addresses[0]) };
     print_line(format_args!("milena: try `milena cluster health {option}`"));
-    if arguments.ephemeral {
-        ephemeral::announce(addresses, &http, &dir.to_string_lossy())?;
+    if arguments.ephemeral
+        && let Err(error) = ephemeral::announce(addresses, &http, &dir.to_string_lossy())
+    {
+        signals.block_on(async |_| cluster.stop().await)?;
+        return Err(error);
     }
     report_signal(signals.wait_unless(cluster.failed())?);
     signals.block_on(async |_| cluster.stop().await)?;
