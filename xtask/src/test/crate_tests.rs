@@ -20,7 +20,7 @@ const FIRST: [&str; 3] = ["sim", "milena", "node"];
 /// The files that a test binary reads outside its crate and that crate's dependencies, other than the docs.
 const OTHER_INPUTS: [(&str, &[&str]); 6] = [
     ("config/suite", &["crates"]),
-    ("milena/commands", &["docker", "deploy/kubernetes.yaml", "crates/schema/tests/suite/mock.rs"]),
+    ("milena/commands", &["docker", "deploy/debian", "deploy/kubernetes.yaml", "crates/schema/tests/suite/mock.rs"]),
     ("pattern/lib", &["crates/security/src/seeded.rs"]),
     ("schema/suite", &["compat/avro"]),
     ("xtask/tidy", &[EVERYTHING, "layers.toml", "tidy.toml"]),

@@ -19,7 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(3600);
 pub(super) fn run(config: &BrokerConfig, peers: &[String], signals: &mut Signals) -> Result<bool> {
     ensure!(
         config.quorum_voters().is_empty(),
-        "it needs a dynamic quorum: set controller.quorum.bootstrap.servers instead of controller.quorum.voters"
+        "it needs a dynamic quorum: set controller.quorum.bootstrap.servers instead of controller.quorum.voters, \
+         or omit the flag and use `milena storage format`"
     );
     if let Some(stored) = stored_cluster_id(config) {
         // A broker runs with a failed disk. The start rejects the directories that it cannot run with.
@@ -37,6 +38,8 @@ pub(super) fn run(config: &BrokerConfig, peers: &[String], signals: &mut Signals
     let id = format_for(config, found.as_deref(), Vec::new())?;
     if found.is_none() {
         print_line(format_args!("milena: created the new cluster {id}; all its nodes are new"));
+    } else if config.is_controller() && !config.controller_quorum_auto_join_enable() {
+        warn("this controller does not vote: set controller.quorum.auto.join.enable=true");
     }
     Ok(true)
 }

@@ -53,6 +53,30 @@ fn a_cluster_is_created_once_its_metadata_directory_can_be_written() {
     broker.ready().stop();
 }
 
+/// Starts one of three nodes with the settings of the Debian package.
+fn packaged(machines: &Machines, id: u16, extra: &str) -> Process {
+    let file = milena_testkit::cache::repository().join("deploy/debian/server.properties");
+    let text = format!(
+        "{}node.id={id}\nlog.dirs={id}\nlisteners=PLAINTEXT://{},CONTROLLER://{}
+        controller.quorum.bootstrap.servers={}\n{extra}",
+        std::fs::read_to_string(file).unwrap().replace("\nmilena.", "\n#"),
+        machines.address(id),
+        machines.controller(id),
+        [1, 2, 3].map(|id| machines.controller(id)).join(","),
+    );
+    std::fs::write(machines.dir.path().join(format!("{id}.properties")), text).unwrap();
+    Process::spawn(machines.dir.path(), &format!("-c {id}.properties --auto-format"))
+}
+
+#[test]
+fn the_debian_packages_nodes_vote_and_one_that_does_not_warns() {
+    let machines = Machines::new();
+    let nodes = [1, 2, 3].map(|id| packaged(&machines, id, "")).map(Process::ready);
+    await_output(&at(&machines.address(1)), "cluster health --voters 3", 0, "");
+    assert!(nodes.iter().all(|node| !node.log().contains("this controller does not vote")));
+    packaged(&machines, 4, "controller.quorum.auto.join.enable=false").line("this controller does not vote");
+}
+
 #[test]
 fn two_of_three_nodes_leave_together_unless_replicas_would_be_lost() {
     let machines = Machines::new();
