@@ -13,7 +13,7 @@ use milena_cli_admin::doctor::Node;
 use milena_config::{BrokerConfig, hidden};
 use milena_format::Info;
 use milena_io::{Disk, RealDisk};
-use milena_log::{DirKind, PartitionDirName};
+use milena_log::{DirKind, LogDirectory, LogError, PartitionDirName};
 use milena_node::check_supported;
 use milena_operations::abbreviate;
 use milena_operations::doctor::{Findings, Level, check_disk_space};
@@ -84,7 +84,12 @@ pub fn check(Node { config, data_dir, remote_storage }: Node, findings: &mut Fin
             let dir = Path::new(config.metadata_log_dir());
             match node_count(dir) {
                 Some(count) => (1..=count).for_each(|id| directories(inspect(&[node_dir(dir, id)]), false, findings)),
-                None => directories(info, has_file, findings),
+                None => {
+                    if config.is_broker() && info.metadata.is_some() {
+                        config.log_dirs().iter().for_each(|dir| foreign_directory(Path::new(dir), findings));
+                    }
+                    directories(info, has_file, findings);
+                }
             }
         }
     }
@@ -117,8 +122,8 @@ fn directories(info: Info, has_file: bool, findings: &mut Findings) {
     for problem in info.problems {
         let advice = match has_file {
             true => {
-                "Format new directories with `milena storage format`; all nodes of a cluster need the same \
-                 --cluster-id. Never reformat a directory that was in use."
+                "Format new directories with `milena storage format` as the node's user, unless it starts with \
+                 --auto-format; all nodes of a cluster need the same --cluster-id. Never reformat a directory that was in use."
             }
             false => "Check the path. `milena start --data-dir` formats a missing or empty directory automatically.",
         };
@@ -171,6 +176,13 @@ fn has_partitions(dir: &Path) -> bool {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut names = entries.filter_map(|entry| PartitionDirName::parse(entry.file_name().to_str()?));
     names.any(|name| name.topic != milena_raft::wire::METADATA_TOPIC)
+}
+
+/// Reports a directory that is no partition, such as the `lost+found` of a volume.
+fn foreign_directory(dir: &Path, findings: &mut Findings) {
+    if let Err(error @ LogError::BadFile { .. }) = LogDirectory::unlocked(Arc::new(RealDisk::new()), dir).partitions() {
+        findings.add(Level::Error, "directories", error.to_string(), "The broker cannot start until you move it away.");
+    }
 }
 
 /// Reports partition directories that are dangling symlinks. They make the log directory fail at startup.

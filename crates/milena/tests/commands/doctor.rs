@@ -42,6 +42,16 @@ fn advice(server: &Server, finding: &str) -> Vec<String> {
 }
 
 #[test]
+fn a_directory_that_would_stop_the_start_is_an_error() {
+    let server = server();
+    std::fs::create_dir(server.data_dir().join("lost+found")).unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_milena")).args(["doctor", "--config"]).arg(server.config()).output();
+    let output = output.unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("lost+found: is not named"), "{output:?}");
+    assert_eq!(output.status.code(), Some(1));
+}
+
+#[test]
 fn an_idle_transactional_id_is_no_finding() {
     let server = server();
     run(&server, "topic create t");
