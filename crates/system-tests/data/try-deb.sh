@@ -22,6 +22,8 @@ has_the_record() { [ "$(milena consume greetings --group "$1" --from beginning -
 dpkg --install /milena.deb
 test -f /usr/share/man/man1/milena.1.gz
 bash /usr/share/bash-completion/completions/milena
+test -f /usr/share/doc/milena/deploy/alerts.yaml
+mkdir -m 700 /var/lib/milena/lost+found
 start
 milena topic create greetings
 echo hello | milena produce greetings

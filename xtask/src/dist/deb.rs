@@ -8,17 +8,18 @@ use anyhow::Result;
 use milena_system_tests::packages::{Arch, VERSION};
 use milena_testkit::system;
 
-use super::{COMPLETIONS, licenses};
+use super::{COMPLETIONS, CONTENTS, licenses};
 
 /// Each directory of the package, and its entries from the archive.
-const LAYOUT: [(&str, &[&str]); 7] = [
+const LAYOUT: [(&str, &[&str]); 8] = [
     ("DEBIAN", &["deploy/debian/control/."]),
     ("etc", &["deploy/debian/default"]),
     ("etc/milena", &["deploy/debian/server.properties"]),
     ("lib/systemd/system", &["deploy/milena.service"]),
     ("usr/bin", &["milena"]),
     ("usr/share", &["man"]),
-    ("usr/share/doc/milena", &["README.md", "CHANGELOG.md", "SECURITY.md", licenses::FILE, "docs"]),
+    ("usr/share/doc/milena", &CONTENTS),
+    ("usr/share/doc/milena", &[licenses::FILE]),
 ];
 
 pub(super) fn build(arch: Arch, archive: &Path, out: &Path) -> Result<()> {
