@@ -11,6 +11,7 @@ mod report;
 mod scheduler;
 mod security;
 mod servers;
+mod simulation;
 mod steps;
 mod syscalls;
 mod tools;

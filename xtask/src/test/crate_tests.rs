@@ -6,14 +6,14 @@ use anyhow::Result;
 use milena_testkit::system::{self, JDK};
 use milena_testkit::{objects, oracle};
 
-use super::Level::{self, Full, Nightly, Quick};
+use super::Level::{self, Full, Quick};
 use super::changes::EVERYTHING;
 use super::job::{Job, Lane};
 use super::libtest::count_tests;
 use super::steps::BUILD;
 use super::workspace::{Target, Workspace};
 use super::{Outcome, Settings, servers};
-use crate::cargo::{LOWEST_PRIORITY, cargo_at};
+use crate::cargo::LOWEST_PRIORITY;
 
 /// The crates whose tests take longest.
 const FIRST: [&str; 3] = ["sim", "milena", "node"];
@@ -47,11 +47,6 @@ const PORTABLE_TESTS: [&str; 5] = ["conformance::", "bytes::", "flush::", "resta
 /// Leaves out the two longest simulations. With `--full`, the step `simulation` has their seeds and thousands more.
 const WITHOUT_LONG_SIMULATIONS: [&str; 4] =
     ["--skip", "a_cluster_loses_nothing_under_faults", "--skip", "a_record_survives_accidents"];
-/// The seeds of accidents with `--full`.
-const ACCIDENT_SEEDS: &str = "0..5000";
-/// The rounds of the step `simulation`, with `--full` and in the nightly run.
-const FULL_SIMULATION_ROUNDS: u64 = 64;
-const NIGHTLY_SIMULATION_ROUNDS: u64 = 256;
 
 /// A job's name and level, a crate, the installation of the programs, and the crate's ignored tests that need them.
 type Ignored = (&'static str, Level, &'static str, fn() -> Result<()>, &'static [&'static str]);
@@ -166,15 +161,4 @@ fn portable(settings: &Settings, suites: &[Target]) -> Result<Outcome> {
 fn client_on_kafka(settings: &Settings, client: &[Target]) -> Result<Outcome> {
     let server = servers::kafka()?.start()?;
     run(settings, client, &[], |test| test.env("MILENA_TEST_BOOTSTRAP", server.addr().to_string()))
-}
-
-/// The simulator's tests with thousands of seeds, in an optimized build.
-pub(super) fn simulation(settings: &Settings) -> Result<Outcome> {
-    let rounds = if settings.level == Nightly { NIGHTLY_SIMULATION_ROUNDS } else { FULL_SIMULATION_ROUNDS };
-    let mut command = cargo_at(LOWEST_PRIORITY, &["test", "--locked", "--package", "milena-sim", "--profile", "sim"]);
-    if settings.level == Full {
-        command.env("MILENA_SEEDS", ACCIDENT_SEEDS);
-    }
-    command.env("MILENA_ROUNDS", rounds.to_string()).env("RUST_BACKTRACE", "0");
-    count_tests([command], &[])
 }

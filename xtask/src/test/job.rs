@@ -14,6 +14,8 @@ pub(super) enum Lane {
     Foreground,
     /// It only computes, on all cores and at a low priority, so it takes the idle time and delays no server.
     Background,
+    /// As `Background`, but one at a time, so that an interrupted run has finished some.
+    Serial,
     /// No other job runs beside it.
     Alone,
 }

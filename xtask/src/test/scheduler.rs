@@ -40,6 +40,7 @@ fn next(pending: &[&Job], running: &[&Job], slots: usize) -> Option<usize> {
     let fits = |job: &Job| match job.lane {
         Lane::Foreground => count(Lane::Alone) == 0 && count(Lane::Foreground) < slots,
         Lane::Background => count(Lane::Alone) == 0,
+        Lane::Serial => count(Lane::Alone) == 0 && count(Lane::Serial) == 0,
         Lane::Alone => running.is_empty(),
     };
     let is_blocked = |job: &Job| {
@@ -69,6 +70,13 @@ mod tests {
         assert_eq!(next(&[&test], &[&test; 2], 2), None);
         assert_eq!(next(&[&test], &[&test; 2], 3), Some(0));
         assert_eq!(next(&[&test], &[&build; 2], 2), Some(0));
+    }
+
+    #[test]
+    fn serial_jobs_wait_for_each_other_and_not_for_a_slot() {
+        let seeds = job("seeds").lane(Lane::Serial);
+        assert_eq!(next(&[&seeds], &[&seeds], 2), None);
+        assert_eq!(next(&[&seeds], &[&job("test"), &job("build").lane(Lane::Background)], 1), Some(0));
     }
 
     #[test]

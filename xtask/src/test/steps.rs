@@ -14,7 +14,8 @@ use super::job::Job;
 use super::job::Lane::{Alone, Background};
 use super::workspace::{MANIFESTS, Workspace};
 use super::{
-    Outcome, Settings, crate_tests, debug_build, install, instructions, security, servers, syscalls, tools, upgrade,
+    Outcome, Settings, crate_tests, debug_build, install, instructions, security, servers, simulation, syscalls, tools,
+    upgrade,
 };
 
 /// The build that the black-box jobs use.
@@ -48,6 +49,7 @@ pub(super) fn all(workspace: &Workspace, tests_debug_binary: bool) -> Vec<Job> {
     jobs.extend(black_box(workspace).into_iter().map(on_binary).map(reads_harness));
     jobs.extend(crate_tests::jobs(workspace));
     jobs.extend(recordings().into_iter().map(reads_harness));
+    jobs.extend(simulation::jobs(workspace));
     jobs.extend(upgrade::builds());
     jobs.extend(upgrade::jobs().map(on_binary).map(reads_code));
     jobs.extend(install::dist_jobs().into_iter().map(reads_code));
@@ -150,11 +152,10 @@ fn recordings() -> Vec<Job> {
 }
 
 /// The builds in other profiles, and their tests.
-fn other_builds() -> [Job; 9] {
+fn other_builds() -> [Job; 8] {
     let build = |name, run: fn(&Settings) -> Result<Outcome>| Job::new(name, run).lane(Background).from(Full);
     [
         build("release", tools::release),
-        build("simulation", crate_tests::simulation).after(&[BUILD]),
         // The counts include the server's timers, which fire more often per turn on a busy machine.
         build("instructions", instructions::release).on("release").lane(Alone),
         build("dist-counts", instructions::dist).on(&install::build_of(Arch::HOST)).lane(Alone),
