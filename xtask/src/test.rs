@@ -36,7 +36,8 @@ use job::Job;
 use report::{Outcome, Report};
 use workspace::Workspace;
 
-/// A job in the foreground waits for its servers more than half of the time.
+/// A job in the foreground waits for its servers more than half of the time. Not so with `--full`, whose clusters
+/// under load keep a core busy.
 const JOBS_PER_CORE: usize = 2;
 
 /// Options of `cargo xtask test`.
@@ -55,9 +56,10 @@ pub(crate) struct Args {
     /// Skip these comma-separated steps or jobs
     #[arg(long, value_delimiter = ',')]
     without: Vec<String>,
-    /// The number of jobs that run at a time, beside builds and simulations. Lower it if memory is short
-    #[arg(short, long, default_value_t = JOBS_PER_CORE * parallel::cores())]
-    jobs: usize,
+    /// The number of jobs that run at a time, beside builds and simulations. Lower it if memory is short [default: two
+    /// per core, or one with --full]
+    #[arg(short, long)]
+    jobs: Option<usize>,
     /// Print the jobs that would run
     #[arg(long)]
     list: bool,
@@ -108,7 +110,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     if args.no_install || args.list {
         system::forbid_installing();
     }
-    ensure!(args.jobs > 0, "--jobs must be at least 1");
+    ensure!(args.jobs != Some(0), "--jobs must be at least 1");
     raise_open_file_limit();
     let workspace = Workspace::load()?;
     if let Some(name) = &args.package {
@@ -137,8 +139,9 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         jobs.iter().for_each(|job| println!("{}", job.name));
         return Ok(());
     }
+    let slots = args.jobs.unwrap_or(parallel::cores() * if level == Level::Quick { JOBS_PER_CORE } else { 1 });
     // A pass of another binary says nothing about the sources.
-    run_jobs(&jobs, args.jobs, &Settings::new(level, binary), changes.ok().filter(|_| args.binary.is_none()).as_ref())
+    run_jobs(&jobs, slots, &Settings::new(level, binary), changes.ok().filter(|_| args.binary.is_none()).as_ref())
 }
 
 fn run_jobs(jobs: &[&Job], slots: usize, settings: &Settings, changes: Option<&Changes>) -> Result<()> {
