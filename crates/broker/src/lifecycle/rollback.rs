@@ -75,12 +75,11 @@ impl Rollback {
 fn log_ahead(image: &Image, partition: &Partition, has_stepped: bool) -> Option<LogAhead> {
     let metadata = image.topics().get_by_id(partition.topic.id)?.partition(partition.index)?;
     let log = partition.log();
-    let last = log.log_end_offset() - 1;
-    let is_near = |epoch| has_stepped && !may_span_step(epoch, metadata.leader_epoch);
-    let epoch = log.epoch_for_offset(last).filter(|epoch| metadata.predates(*epoch) || is_near(*epoch))?;
-    // No checksum covers the epoch in the checkpoint or in the batch, so they must agree.
-    let bytes = log.read_batch(last)?;
-    milena_records::batches(&bytes).next()?.ok().filter(|batch| batch.partition_leader_epoch() == epoch.0)?;
+    let is_ahead =
+        |&epoch: &_| metadata.predates(epoch) || (has_stepped && !may_span_step(epoch, metadata.leader_epoch));
+    // The batches are read only for a log that seems ahead.
+    log.epoch_for_offset(log.log_end_offset() - 1).filter(is_ahead)?;
+    let epoch = log.last_confirmed_epoch().filter(is_ahead)?;
     if metadata.predates(epoch) {
         tracing::warn!(%partition, %epoch, "a log has a leader epoch that the metadata has not reached");
     }

@@ -434,6 +434,34 @@ fn a_batch_with_a_wrong_epoch_stays_in_the_log_and_gets_that_of_its_copy() {
 }
 
 #[test]
+fn the_last_confirmed_epoch_passes_over_disputed_and_unreadable_batches() {
+    // The epoch of each batch, the flipped byte of the last one, and the result. The metadata is at epoch 3.
+    for (epochs, flipped, expected) in [
+        (&[][..], None, None),
+        (&[9], None, None),
+        (&[1, 9], None, Some(1)),
+        (&[1, 8, 8], None, Some(8)),
+        (&[1, 8, 9], None, Some(8)),
+        (&[1, 8, 8, 9], None, Some(8)),
+        (&[1, 8, 8, 8], Some(8), Some(8)),
+        (&[1, 8, 8, 8], Some(14), Some(8)),
+    ] {
+        let disk = disk(1);
+        let (mut log, _) = open(&disk, &config(), true, 0);
+        for (offset, epoch) in (0..).zip(epochs) {
+            log.append_copy(&placed(offset, *epoch, stored(offset)), 0).unwrap();
+        }
+        let end = epochs.len() as i64;
+        if let Some(byte) = flipped {
+            log.close().unwrap();
+            flip(&disk, end - 1, byte, 0);
+        }
+        let log = open_committed(&disk, &config(), flipped.is_some(), flipped.map_or(0, |_| end), end);
+        assert_eq!(log.lock().last_confirmed_epoch(), expected.map(LeaderEpoch), "{epochs:?} {flipped:?}");
+    }
+}
+
+#[test]
 fn committed_copies_overrule_a_wrong_epoch_entry_in_a_hole() {
     let disk = written(true);
     write_file(&disk, EPOCHS, RIGHT_EPOCHS.replace("12", "10").as_bytes());

@@ -92,6 +92,22 @@ impl Log {
         disputed.map_or(Ok(()), |damage| Err(LogError::Damaged { offset: damage.offsets.start }))
     }
 
+    /// The epoch of the last batch, if its header and the log's epochs agree on it. If that batch is disputed or unreadable,
+    /// the one before it counts.
+    pub fn last_confirmed_epoch(&self) -> Option<LeaderEpoch> {
+        let view = self.view_of_all();
+        if let Ok(Some(last)) = view.batch_from(self.log_end_offset - 1)
+            && last.leader_epoch == self.epochs.epoch_of(last.last_offset)
+        {
+            return last.leader_epoch;
+        }
+        let is_disputed = |run: &EpochRun| {
+            self.damage().any(|it| it.kind == DamageKind::Disputed && it.offsets.contains(&run.offsets.start))
+        };
+        let last = view.epoch_runs(&self.epochs, Offset::MAX).into_iter().rfind(|run| !is_disputed(run))?;
+        last.stored.filter(|_| last.stored == last.listed)
+    }
+
     /// Gives a disputed batch the same epoch in its header and in the log's epochs, and returns it; `None` if no intact batch
     /// has these offsets. The caller flushes the log, and then forgets the damage.
     ///
