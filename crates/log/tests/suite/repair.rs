@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use milena_io::{Disk, Fault, FaultKind, SimDisk, StepKind};
 use milena_log::{Accepted, DamageKind, Log, LogConfig, OpenParams, RepairHost, ReplicaParams, Result, ScrubCursor};
-use milena_log::{BatchCopy, correct_epochs, may_hold_marker, replay_restored, scrub};
+use milena_log::{BatchCopy, Recovery, correct_epochs, may_hold_marker, replay_restored, scrub};
 use milena_records::{EndTransaction, batches};
 use milena_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
@@ -29,6 +29,10 @@ pub(crate) fn open_replica(disk: &SimDisk, config: &LogConfig, clean: bool, reco
 }
 
 fn open_committed(disk: &SimDisk, config: &LogConfig, clean: bool, recovery_point: i64, committed: i64) -> Mutex<Log> {
+    Mutex::new(recover(disk, config, clean, recovery_point, committed).0)
+}
+
+fn recover(disk: &SimDisk, config: &LogConfig, clean: bool, recovery_point: i64, committed: i64) -> (Log, Recovery) {
     let zero = Offset::ZERO;
     let params = OpenParams {
         clean,
@@ -38,7 +42,7 @@ fn open_committed(disk: &SimDisk, config: &LogConfig, clean: bool, recovery_poin
         now_ms: 0,
     };
     let replica = ReplicaParams { committed: Offset(committed), leader_epoch: LeaderEpoch(3) };
-    Mutex::new(Log::open_replica(Arc::new(disk.clone()), &dir(), Arc::new(config.clone()), params, replica).unwrap().0)
+    Log::open_replica(Arc::new(disk.clone()), &dir(), Arc::new(config.clone()), params, replica).unwrap()
 }
 
 fn from_offset(bytes: &[u8], offset: Offset) -> &[u8] {
@@ -411,6 +415,22 @@ fn a_wrong_epoch_checkpoint_is_corrected_without_another_replica() {
             log.lock().close().unwrap();
             assert!(is_right(&open(&disk, &config, true, END).0), "{case}");
         }
+    }
+}
+
+#[test]
+fn epochs_that_start_after_the_checkpointed_log_start_are_no_damage_after_a_crash() {
+    for (text, clean, recovery_point, is_reported) in [
+        ("0\n2\n2 15\n3 24\n", false, END, false),
+        ("0\n2\n2 15\n3 24\n", false, 10, false),
+        ("0\n2\n2 15\n3 24\n", true, END, true),
+        ("0\n2\n2 15\n3 27\n", false, END, true),
+    ] {
+        let disk = written(true);
+        write_file(&disk, EPOCHS, text.as_bytes());
+        let (log, recovery) = recover(&disk, &config(), clean, recovery_point, END);
+        assert_eq!(recovery.reason.is_some(), is_reported, "{text:?} {clean} {recovery_point}");
+        assert_heals(&Mutex::new(log), text);
     }
 }
 

@@ -42,8 +42,8 @@ pub fn correct_epochs(log: &Mutex<Log>, leader_epoch: LeaderEpoch) -> bool {
 }
 
 impl Log {
-    /// Corrects the epochs before a truncation or an election can use them. The `checkpoint` is complete below `durable`.
-    /// Returns whether it was wrong.
+    /// Corrects the epochs before a truncation or an election can use them. The `checkpoint` is complete below `durable`,
+    /// which is [`Offset::MAX`] after a clean shutdown. Returns whether it was wrong.
     pub(in crate::log) fn correct_opened_epochs(
         &mut self,
         checkpoint: Option<EpochCache>,
@@ -54,6 +54,9 @@ impl Log {
         if local_start == self.log_end_offset {
             return false;
         }
+        // A crash may have lost the log start offset at which the checkpoint begins.
+        let first = checkpoint.as_ref().and_then(|it| it.entries().first()).filter(|_| durable < Offset::MAX);
+        let listed_from = first.map_or(Offset::ZERO, |first| first.start_offset);
         let durable = if checkpoint.is_some() { durable.clamp(local_start, self.log_end_offset) } else { local_start };
         let max_epoch =
             checkpoint.as_ref().and_then(EpochCache::latest).map_or(leader_epoch, |latest| latest.max(leader_epoch));
@@ -67,12 +70,13 @@ impl Log {
             return false;
         }
         self.adopt_epochs(reconcile(&view.epoch_runs(&checkpoint, durable), &checkpoint, max_epoch));
-        let was_wrong = !is_as_listed(&self.epochs);
-        if was_wrong && self.check_epochs_settled().is_ok() {
+        if !is_as_listed(&self.epochs) && self.check_epochs_settled().is_ok() {
             // Otherwise the next flush writes it.
             _ = replace_file(&*self.files.disk, &self.files.dir.join(EPOCHS), self.epochs.format().as_bytes());
         }
-        was_wrong
+        let mut listed = self.epochs.clone();
+        listed.truncate_from_start(listed_from);
+        !is_as_listed(&listed)
     }
 
     fn adopt_epochs(&mut self, Reconciled { mut epochs, disputed }: Reconciled) -> bool {
