@@ -146,6 +146,7 @@ impl Followers {
         };
         follower.is_heard.store(true, Ordering::Relaxed);
         follower.held_for = Some(max_wait);
+        follower.is_copying = false;
         follower.exclusion.is_some()
     }
 
@@ -159,7 +160,8 @@ impl Followers {
     pub fn on_response(&mut self, id: BrokerId, is_copying: bool) -> Option<&Arc<AtomicBool>> {
         let follower = self.0.get_mut(&id)?;
         follower.held_for = None;
-        follower.is_copying = is_copying;
+        // A follower that adds a partition abandons its held Fetch, whose small response may come last.
+        follower.is_copying |= is_copying;
         Some(&follower.is_heard)
     }
 

@@ -87,6 +87,24 @@ fn the_time_in_which_the_leader_holds_a_fetch_or_sends_its_response_does_not_cou
 }
 
 #[test]
+fn the_time_for_a_copy_ends_with_the_next_fetch_and_not_with_the_response_to_an_abandoned_one() {
+    for (fetches_again, silent_at) in [(false, 100), (true, 20)] {
+        let mut followers = Followers::default();
+        followers.on_fetch(IDS[0], BrokerEpoch(1), WAIT);
+        followers.on_response(IDS[0], true);
+        if fetches_again {
+            followers.on_fetch(IDS[0], BrokerEpoch(1), WAIT);
+        }
+        followers.on_response(IDS[0], false);
+        let found = (0..1000).find(|_| {
+            followers.tick(&[Behind { id: IDS[0], is_awaited: true, has_fetched: true }], |_| None);
+            followers.well().is_empty()
+        });
+        assert_eq!(found, Some(silent_at));
+    }
+}
+
+#[test]
 fn an_excluded_follower_returns_after_prompt_fetches() {
     for (period, is_idle, returns) in
         [(1, false, Some(199)), (10, true, Some(204)), (7, false, Some(277)), (17, false, None), (NEVER, true, None)]
