@@ -153,7 +153,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the initial and the maximum delay before a retry.
+    /// Sets the initial and the maximum delay before a retry. The delay does not grow while the previous transaction is
+    /// ending, except for the batches of a producer that limits its `retries`.
     #[must_use]
     pub fn retry_backoff(mut self, first: Duration, max: Duration) -> Self {
         self.config.retry_backoff = Backoff { first, max };

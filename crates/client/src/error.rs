@@ -199,6 +199,11 @@ impl Error {
         }
     }
 
+    /// Whether the previous transaction is still ending. That is no sign of overload, so the backoff need not grow.
+    pub(crate) fn awaits_transaction(&self) -> bool {
+        self.code() == Some(ErrorCode::CONCURRENT_TRANSACTIONS)
+    }
+
     /// Whether this is a connection failure or timeout rather than a problem with the request.
     pub(crate) fn is_connection_error(&self) -> bool {
         matches!(self, Self::Connect { .. } | Self::Disconnected { .. } | Self::Timeout { .. })

@@ -130,7 +130,7 @@ impl<'a> Attempts<'a> {
             return Err(error);
         }
         self.failures += 1;
-        let delay = client.retry_delay(self.failures);
+        let delay = client.retry_delay(if error.awaits_transaction() { 1 } else { self.failures });
         tracing::debug!(api = self.key.name(), %error, failures = self.failures, "retrying");
         if Instant::now() + delay >= self.deadline {
             return Err(Error::timeout(self.key.name(), within, Some(error)));

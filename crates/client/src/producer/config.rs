@@ -13,6 +13,9 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::settings::{boolean, millis, number, set_by_name};
 
+/// The default of `retries`, which leaves only the delivery timeout.
+pub(super) const MAX_RETRIES: u32 = i32::MAX.unsigned_abs();
+
 /// The acknowledgement that a producer requires for a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acks {
@@ -118,7 +121,7 @@ impl ProducerBuilder {
             compression: Compression::None,
             level: 0,
             idempotence: true,
-            retries: i32::MAX.unsigned_abs(),
+            retries: MAX_RETRIES,
             delivery_timeout: ms(120_000),
             max_in_flight: 5,
             ignore_keys: false,
@@ -285,7 +288,7 @@ impl ProducerBuilder {
             "compression.gzip.level" => self.level(key, value, Compression::Gzip)?,
             "compression.lz4.level" => self.level(key, value, Compression::Lz4)?,
             "compression.zstd.level" => self.level(key, value, Compression::Zstd)?,
-            "retries" => config.retries = number(key, value, 0..=i32::MAX.unsigned_abs())?,
+            "retries" => config.retries = number(key, value, 0..=MAX_RETRIES)?,
             "delivery.timeout.ms" => config.delivery_timeout = millis(key, value)?,
             "max.in.flight.requests.per.connection" => config.max_in_flight = size(1)?,
             "partitioner.class" => config.partitioner = partitioner(key, value)?,

@@ -18,6 +18,7 @@ use crate::metadata::{LeaderHint, Topic};
 use crate::metrics::ms;
 use crate::producer::accumulator::{Key, OpenBatch};
 use crate::producer::batch::SealedBatch;
+use crate::producer::config::MAX_RETRIES;
 use crate::producer::delivery::Outcome;
 
 impl Sender {
@@ -172,7 +173,10 @@ impl Sender {
         let partition = self.partitions.entry(batch.key).or_default();
         if retriable && batch.sent <= self.config.retries && !batch.completion.is_done() {
             self.accumulator.metrics.record_retry_total.increment(batch.records.unsigned_abs().into());
-            let wait = self.client.retry_delay(partition.failures + 1);
+            // Short delays would use up a limited number of retries.
+            let is_prompt = self.config.retries == MAX_RETRIES
+                && matches!(&failed, Outcome::Failed { error, .. } if error.awaits_transaction());
+            let wait = self.client.retry_delay(if is_prompt { 1 } else { partition.failures + 1 });
             // The batches that were in flight together count as one failure.
             partition.failures += u32::from(partition.is_idle());
             partition.not_before = Some(Instant::now() + wait);
