@@ -19,7 +19,7 @@ use crate::status::Status;
 
 /// How often the client's file is read again.
 pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
-/// A call to the source fails after this time, so that its problem is reported.
+/// A call to the source fails after this time, so that its problem is reported and a half-open connection is replaced.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Properties = Vec<(String, String)>;
@@ -110,8 +110,10 @@ impl Context {
         if env.network().is_some() {
             environment = environment.node_connector(env.connector());
         }
-        let builder =
-            Client::builder().client_id(format!("milena-mirror-{}", self.name)).default_api_timeout(CALL_TIMEOUT);
+        let builder = Client::builder()
+            .client_id(format!("milena-mirror-{}", self.name))
+            .default_api_timeout(CALL_TIMEOUT)
+            .request_timeout(CALL_TIMEOUT);
         builder.properties(properties.iter().cloned())?.build_with(environment)
     }
 }

@@ -32,6 +32,7 @@ pub struct Peer {
     connector: Arc<dyn Connector>,
     client_id: String,
     request_timeout: Duration,
+    transfer_time: Duration,
     max_response: usize,
     /// Nodes do not throttle each other, so nothing waits for it.
     throttle: Throttle,
@@ -52,13 +53,27 @@ impl Peer {
     pub fn new(connector: Arc<dyn Connector>, client_id: String, request_timeout: Duration) -> Self {
         let throttle = Throttle::new(Duration::ZERO, Histogram::noop());
         // A Fetch response has at least one batch, whatever its size. Memory is allocated as the bytes arrive.
-        Self { connector, client_id, request_timeout, max_response: i32::MAX as usize, throttle, open: None }
+        Self {
+            connector,
+            client_id,
+            request_timeout,
+            transfer_time: Duration::ZERO,
+            max_response: i32::MAX as usize,
+            throttle,
+            open: None,
+        }
     }
 
     /// Limits the size of a response, for a node of another cluster.
     #[must_use]
     pub fn with_max_response(self, bytes: usize) -> Self {
         Self { max_response: bytes, ..self }
+    }
+
+    /// Gives a response that has begun this much longer than the request timeout, for a slow link.
+    #[must_use]
+    pub fn with_transfer_time(self, transfer_time: Duration) -> Self {
+        Self { transfer_time, ..self }
     }
 
     /// Connects unless the connection to this address is open, and returns the node's API versions.
@@ -172,9 +187,10 @@ impl Peer {
             max_throttle: Duration::ZERO,
         };
         let connector = &*self.connector;
-        let request_timeout = self.request_timeout;
+        let Self { request_timeout, transfer_time, .. } = *self;
         Box::pin(async move {
-            let connection = SerialConnection::open(connector, host, port, config, request_timeout).await?;
+            let connection =
+                SerialConnection::open(connector, host, port, config, request_timeout, transfer_time).await?;
             Ok(Box::new(OpenConnection { connection, host: host.to_owned(), port, failing_since: None }))
         })
     }

@@ -32,6 +32,8 @@ const MAX_WAIT_MS: i32 = 500;
 const LINGER: Duration = Duration::from_millis(10);
 /// A partition whose records take longer to commit leaves the session, so that the others go on.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Added to the request timeout once a response has begun, so that a slow link is not taken for a dead one.
+const TRANSFER_TIME: Duration = Duration::from_secs(20);
 /// Caps the delay that the source's quota asks for.
 const MAX_QUOTA_DELAY: Duration = Duration::from_secs(300);
 
@@ -131,7 +133,7 @@ impl<'a> Link<'a> {
         leader: &'a Leader,
         partitions: &'a mut Partitions,
     ) -> Result<Self, SourceError> {
-        let mut peer = context.client()?.peer();
+        let mut peer = context.client()?.peer().with_transfer_time(TRANSFER_TIME);
         let versions = peer.connect(&leader.host, leader.port).await?;
         let version = versions.highest(ApiKey::METADATA, &(4..=12))?;
         let frame = peer.call_connected(&metadata_request([]), version).await?;

@@ -39,6 +39,8 @@ pub(crate) struct SerialConnection {
     started: Instant,
     frames: FrameReader,
     request_timeout: Duration,
+    /// Extra time for a response that has begun.
+    transfer_time: Duration,
     max_idle: Duration,
     /// Fires no later than the request's deadline. It is reset only when it fires, and not for each request.
     timer: Pin<Box<Sleep>>,
@@ -51,6 +53,7 @@ impl SerialConnection {
         port: u16,
         config: ConnectionConfig<'_>,
         request_timeout: Duration,
+        transfer_time: Duration,
     ) -> Result<Self, RpcError> {
         let address: Arc<str> = format!("{host}:{port}").into();
         let (stream, versions, sasl) = handshake::connect(connector, (host, port), &address, config).await?;
@@ -65,6 +68,7 @@ impl SerialConnection {
             started: Instant::now(),
             frames: FrameReader::new(config.max_response),
             request_timeout,
+            transfer_time,
             max_idle: config.max_idle,
             timer: Box::pin(sleep(request_timeout)),
         })
@@ -123,12 +127,14 @@ impl SerialConnection {
         }
         loop {
             ready!(self.timer.as_mut().poll(cx));
-            let deadline = self.started + self.request_timeout;
+            let after = self.request_timeout + if self.frames.is_empty() { Duration::ZERO } else { self.transfer_time };
+            let deadline = self.started + after;
             if deadline <= self.timer.deadline() {
                 let address = Arc::clone(&self.address);
-                return Poll::Ready(Err(RpcError::Timeout { address, after: self.request_timeout }));
+                return Poll::Ready(Err(RpcError::Timeout { address, after }));
             }
-            self.timer.as_mut().reset(deadline);
+            // The next request may be due before this one.
+            self.timer.as_mut().reset(deadline.min(Instant::now() + self.request_timeout));
         }
     }
 

@@ -9,6 +9,7 @@ mod halts;
 mod link;
 mod logs;
 mod moves;
+mod network;
 mod observer;
 mod operator;
 mod producers;
