@@ -1,5 +1,5 @@
 //! The simulator's tests with thousands of seeds, in an optimized build. They take hours, so they are split into jobs
-//! that `--changed` can continue.
+//! that `--changed` can continue. That also bounds their memory: a run with killed nodes leaves about 10 MB behind.
 
 use std::ops::Range;
 use std::process::Command;
@@ -11,12 +11,18 @@ use super::steps::BUILD;
 use super::workspace::Workspace;
 use crate::cargo::{LOWEST_PRIORITY, cargo_at};
 
-/// The name and the filter of each test that takes a range of seeds.
-const RANGED: [(&str, &str); 2] = [("harm", "recovery_does_no_harm"), ("accidents", "while_one_replica_has_it")];
+/// The name and the filter of each test that takes a range of seeds, and its seeds in the full and the nightly run.
+const RANGED: [(&str, &str, [u64; 2]); 3] = [
+    ("faults", "its_replicas_are_identical", [2_048, 8_192]),
+    ("harm", "recovery_does_no_harm", [5_000, 12_288]),
+    ("accidents", "while_one_replica_has_it", [5_000, 12_288]),
+];
 const SHARDS: u64 = 8;
 /// The name and the filter of each further job. A test belongs to the first that matches it, and the last matches all.
-const GROUPS: [(&str, &str); 6] = [
-    ("faults", "its_replicas_are_identical"),
+const GROUPS: [(&str, &str); 8] = [
+    ("tiered-faults", "its_nodes_and_its_object_store"),
+    ("relay-faults", "with_the_relay_loses_nothing"),
+    ("registry-faults", "gives_out_no_id_twice"),
     ("tiered-accidents", "accidents_in_either_tier"),
     ("relay-accidents", "accidents_with_the_relay"),
     ("cluster", "cluster::"),
@@ -25,11 +31,12 @@ const GROUPS: [(&str, &str); 6] = [
 ];
 
 pub(super) fn jobs(workspace: &Workspace) -> impl Iterator<Item = Job> {
-    let ranged = RANGED.into_iter().flat_map(|(name, filter)| {
+    let ranged = RANGED.into_iter().flat_map(|(name, filter, [full, nightly])| {
         (1..=SHARDS).map(move |shard| {
             Job::new(format!("simulation/{name}/{shard}"), move |settings| {
                 let mut test = cargo_test(settings.level);
-                test.env("MILENA_SEEDS", format!("{:?}", seeds(settings.level, shard)));
+                let count = if settings.level == Level::Nightly { nightly } else { full };
+                test.env("MILENA_SEEDS", format!("{:?}", seeds(count, shard)));
                 count_tests([test], &[filter])
             })
         })
@@ -37,7 +44,8 @@ pub(super) fn jobs(workspace: &Workspace) -> impl Iterator<Item = Job> {
     let groups = GROUPS.into_iter().enumerate().map(|(index, (name, filter))| {
         Job::new(format!("simulation/{name}"), move |settings| {
             let mut test = cargo_test(settings.level);
-            test.args(RANGED.iter().chain(&GROUPS[..index]).flat_map(|(_, earlier)| ["--skip", earlier]));
+            let earlier = RANGED.iter().map(|it| it.1).chain(GROUPS[..index].iter().map(|it| it.1));
+            test.args(earlier.flat_map(|filter| ["--skip", filter]));
             count_tests([test], &[filter])
         })
     });
@@ -53,8 +61,7 @@ fn cargo_test(level: Level) -> Command {
     command
 }
 
-fn seeds(level: Level, shard: u64) -> Range<u64> {
-    let count = if level == Level::Nightly { 12_288 } else { 5_000 };
+fn seeds(count: u64, shard: u64) -> Range<u64> {
     count * (shard - 1) / SHARDS..count * shard / SHARDS
 }
 
@@ -64,8 +71,8 @@ mod tests {
 
     #[test]
     fn the_shards_have_each_seed_once() {
-        for (level, count) in [(Level::Full, 5_000), (Level::Nightly, 12_288)] {
-            assert!((1..=SHARDS).flat_map(|shard| seeds(level, shard)).eq(0..count));
+        for count in RANGED.into_iter().flat_map(|it| it.2) {
+            assert!((1..=SHARDS).flat_map(|shard| seeds(count, shard)).eq(0..count));
         }
     }
 }

@@ -16,7 +16,6 @@ mod space;
 mod writes;
 
 use std::collections::BTreeSet;
-use std::env;
 use std::panic::catch_unwind;
 use std::time::Duration;
 
@@ -25,6 +24,7 @@ use milena_testkit::{each_seed, parallel, seeds};
 
 use crate::cluster::operations::await_voters;
 use crate::cluster::{LOG_DIRS, flush_lag_ms};
+use crate::selected_seeds;
 use crate::topology::{Node, Quorum, Topology};
 use crate::{relay, tiered};
 use drills::{DRILLS, Drill, Layout};
@@ -170,16 +170,6 @@ fn run_accidents(sim: &mut Simulation, seed: u64, is_tiered: bool, overrides: &s
     (0..faults).for_each(|_| cluster.inject_fault());
     cluster.end_faults();
     cluster.check();
-}
-
-fn selected_seeds(default_count: usize) -> Vec<u64> {
-    match env::var("MILENA_SEEDS") {
-        Ok(range) if env::var_os("MILENA_SEED").is_none() => {
-            let parsed = range.split_once("..").and_then(|(start, end)| Some(start.parse().ok()?..end.parse().ok()?));
-            parsed.expect("MILENA_SEEDS is a range such as 0..100").collect()
-        }
-        _ => seeds(default_count as u64).collect(),
-    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ pub(crate) mod replicas;
 use std::fmt::Write;
 
 use milena_sim::{ClientHost, Crash, QuorumStatus, Simulation, run, run_traced};
-use milena_testkit::each_seed;
+use milena_testkit::{each_seed, parallel};
 
 use crate::history::{INVOICES, ORDERS, PAYMENTS};
 use crate::load::{Load, SETTINGS, pause};
@@ -198,7 +198,7 @@ fn run_with_relay(sim: &mut Simulation, seed: u64, faults: usize) {
 
 #[test]
 fn a_cluster_loses_nothing_under_faults_and_its_replicas_are_identical() {
-    let runs = each_seed(32, |seed| {
+    let runs = parallel::map(parallel::cores(), crate::selected_seeds(32).into_iter(), |seed| {
         let mut result = None;
         run(seed, |sim| result = Some((run_with_faults(sim, seed, 8, &[]), sim.quorum())));
         result.unwrap()
