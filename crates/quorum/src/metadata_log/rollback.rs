@@ -96,11 +96,12 @@ impl MetadataLog {
         if !self.options.raft.is_controller && offset >= self.loaded_offset() {
             return Ok(true);
         }
+        let committed = self.engine().committed();
         if let Rollback::Snapshot(id) = rollback {
-            return Ok(covers(&self.raft.log().read_download(id)?.image, &self.unconfirmed_image()));
+            let (leaders, own) = (self.raft.log().read_download(id)?.image, self.load_unconfirmed());
+            return Ok(own.position.end_offset >= committed && covers(&leaders, own.images.image()));
         }
         let range = integrity::check(&*self.disk, &self.dir)?;
-        let committed = self.engine().committed();
         let has_snapshot = self.raft.log().snapshots().any(|id| (range.start..=offset).contains(&id.end_offset));
         if range.end < committed || !(has_snapshot || range.start == Offset::ZERO) {
             return Ok(false);

@@ -95,7 +95,9 @@ impl RaftLog {
             let batch = batches(bytes).next()?.ok()?;
             batch.verify_crc().ok().map(|()| (batch.partition_leader_epoch(), batch.crc()))
         };
-        let (epoch, crc) = identify(&self.log.read(offset, 1, self.log.end().end_offset).ok()?)?;
+        let (_, crc) = identify(&self.log.read(offset, 1, self.log.end().end_offset).ok()?)?;
+        // The checksum does not cover the epoch in the batch.
+        let LeaderEpoch(epoch) = self.log.end_at(offset + 1)?.epoch;
         let (leader_epoch, leader_crc) = identify(fetched)?;
         let start = || self.log.epoch_end(LeaderEpoch(epoch.saturating_sub(1))).unwrap_or_default().end_offset;
         (leader_epoch <= epoch && leader_crc != crc).then(start)

@@ -8,7 +8,7 @@ use milena_records::batches;
 use milena_types::{LeaderEpoch, Offset};
 
 use super::ReplicatedLog;
-use crate::batches::end_of;
+use crate::batches::{MAX_BATCH_BYTES, end_of};
 use crate::error::QuorumError;
 use crate::files::{open_segments, remove_if_present, retry_out_of_files};
 use crate::integrity;
@@ -25,14 +25,14 @@ pub(crate) struct Damage {
 }
 
 impl ReplicatedLog {
-    /// The whole, intact batches from the one that holds `offset`; `None` if that one is damaged. `is_boundary` is
-    /// whether a batch is known to begin there.
-    pub(crate) fn read_intact(
-        &mut self,
+    /// The whole batches from the one that holds `offset`, up to any damage. `is_boundary` is whether a batch is known
+    /// to begin there.
+    pub(crate) fn read_until_damage(
+        &self,
         offset: Offset,
         max_bytes: usize,
         is_boundary: bool,
-    ) -> Result<Option<Vec<u8>>, QuorumError> {
+    ) -> Result<Vec<u8>, QuorumError> {
         let mut bytes = match self.read(offset, max_bytes, self.end.end_offset) {
             Ok(bytes) => bytes,
             Err(QuorumError::Log(LogError::Corrupt { .. })) => Vec::new(),
@@ -55,8 +55,19 @@ impl ReplicatedLog {
             len += batch.size();
             next = Offset(batch.next_offset());
         }
-        if len > 0 || offset >= self.end.end_offset {
-            bytes.truncate(len);
+        bytes.truncate(len);
+        Ok(bytes)
+    }
+
+    /// As [`read_until_damage`](Self::read_until_damage), but `None` if the first batch is damaged, which starts a repair.
+    pub(crate) fn read_intact(
+        &mut self,
+        offset: Offset,
+        max_bytes: usize,
+        is_boundary: bool,
+    ) -> Result<Option<Vec<u8>>, QuorumError> {
+        let bytes = self.read_until_damage(offset, max_bytes, is_boundary)?;
+        if !bytes.is_empty() || offset >= self.end.end_offset {
             return Ok(Some(bytes));
         }
         if self.damage.offset < Some(offset) {
@@ -130,7 +141,14 @@ impl ReplicatedLog {
 
     /// Truncates the log, at earlier damage if there is any, and keeps the removed records in `*.cut` files.
     pub(crate) fn truncate_and_keep(&mut self, offset: Offset, now_ms: i64) -> Result<(), QuorumError> {
-        kept::cut(self.disk(), self.dir(), &integrity::check_below(self.disk(), self.dir(), offset)?)?;
+        // Once the log is opened again, nothing contradicts a wrong epoch in a batch.
+        let mut end = self.start_offset();
+        while end < offset
+            && let Some(Ok(last)) = batches(&self.read_until_damage(end, MAX_BATCH_BYTES, true)?).last()
+        {
+            end = Offset(last.next_offset());
+        }
+        kept::cut(self.disk(), self.dir(), &integrity::check_below(self.disk(), self.dir(), end.min(offset))?)?;
         self.log = open_segments(self.log.disk(), self.dir(), self.log.config().clone(), now_ms)?;
         self.damage.offset = None;
         self.finish_truncation()

@@ -13,7 +13,7 @@ const SEGMENT: &str = "00000000000000000000.log";
 const TOPICS: usize = 6;
 const BROKER: usize = 3;
 /// Bytes of a batch's base offset, length, epoch, magic and records.
-const FIELDS: [u64; 8] = [1, 7, 9, 11, 12, 15, 16, 70];
+pub(crate) const FIELDS: [u64; 8] = [1, 7, 9, 11, 12, 15, 16, 70];
 
 pub(crate) fn segment() -> PathBuf {
     Path::new(LOG_DIR).join(SEGMENT)
@@ -156,6 +156,20 @@ fn damage_in_records_that_are_not_loaded_yet_is_fetched_again() {
     cluster.start_all();
     cluster.replicas.iter().zip(2..).for_each(|(replica, batch)| flip(replica, batch, 70));
     assert_files_intact(&mut cluster, TOPICS);
+}
+
+#[test]
+fn the_unconfirmed_image_ends_before_damage() {
+    for byte in FIELDS {
+        let mut cluster = filled(4);
+        cluster.crash(BROKER, false);
+        cluster.start(BROKER);
+        let topic_count = || cluster.log(BROKER).unconfirmed_image().topics().iter().count();
+        assert_eq!(topic_count(), TOPICS);
+        let broker = &cluster.replicas[BROKER];
+        flip(broker, batch_positions(broker).len() - 2, byte);
+        assert_eq!(topic_count(), TOPICS - 2, "byte {byte}");
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use milena_types::{LeaderEpoch, Offset};
 
 use crate::cluster::{Cluster, Replica};
 use crate::common::{DIR, NOW, producer_ids, topic, uuid};
-use crate::damage::{LOG_DIR, assert_whole, names};
+use crate::damage::{FIELDS, LOG_DIR, assert_whole, batch_positions, flip, names};
 
 type Files = Vec<(PathBuf, Vec<u8>)>;
 
@@ -102,7 +102,8 @@ fn a_voter_with_a_topic_that_a_restored_majority_lacks_stops_and_names_the_remed
 
 #[test]
 fn a_broker_notices_that_a_restored_controller_has_reused_an_epoch() {
-    for batches in [1, 3, 9] {
+    let wrong_epochs = (1..=7).flat_map(|from_end| [12, 15].map(|byte| (3, Some((from_end, byte)))));
+    for (batches, damage) in [(1, None), (3, None), (9, None)].into_iter().chain(wrong_epochs) {
         let mut cluster = started(1);
         let backup = files(&cluster.replicas[0]);
         restore(&mut cluster, 0, &backup);
@@ -114,6 +115,9 @@ fn a_broker_notices_that_a_restored_controller_has_reused_an_epoch() {
         cluster.start(0);
         (1..=batches).for_each(|n| cluster.commit(&topic(&format!("new{n}"), uuid(20 + n), 1)));
         cluster.start(1);
+        if let Some((from_end, byte)) = damage {
+            flip(&cluster.replicas[1], batch_positions(&cluster.replicas[1]).len() - from_end, byte);
+        }
         assert_whole(&mut cluster, 1 + batches as usize);
         assert_eq!(cluster.log(1).image(), cluster.log(0).image());
     }
@@ -151,27 +155,43 @@ fn a_wrong_digit_in_a_file_without_a_checksum_loses_no_metadata() {
     }
 }
 
+/// As [`roll_back_majority`], but the leader can only send a snapshot.
+fn roll_back_to_snapshot(has_topic: bool, old_batches: i64) -> Cluster {
+    let mut cluster = roll_back_majority(|cluster| {
+        if has_topic {
+            cluster.commit(&topic("old", uuid(3), 1));
+        }
+        (1..=old_batches).for_each(|n| cluster.commit(&[producer_ids(1, n)]));
+        for replica in &mut cluster.replicas[..2] {
+            replica.options.segment_ms = 1;
+            replica.options.retention_bytes = 1;
+        }
+    });
+    (2..4).for_each(|index| cluster.crash(index, false));
+    let leader = cluster.leader().unwrap();
+    for n in 1..4 {
+        cluster.commit(&[producer_ids(1, n)]);
+        cluster.drive(leader, |log, _| log.snapshot(NOW).map(drop));
+    }
+    assert!(cluster.log(leader).view().epoch_end(LeaderEpoch(2)).is_none());
+    cluster.start_all();
+    cluster
+}
+
+#[test]
+fn a_snapshot_of_a_restored_majority_replaces_no_metadata_that_damage_hides() {
+    for byte in FIELDS {
+        let mut cluster = roll_back_to_snapshot(true, 50);
+        flip(&cluster.replicas[2], 2, byte);
+        cluster.run_until(|cluster| cluster.replicas[2].error.is_some());
+        assert!(cluster.replicas[2].error.take().unwrap().to_string().contains("move its"));
+    }
+}
+
 #[test]
 fn a_snapshot_of_a_restored_majority_deletes_no_topic_and_replaces_only_routine_metadata() {
     for (has_topic, old_batches) in [(false, 50), (true, 50), (true, 0)] {
-        let mut cluster = roll_back_majority(|cluster| {
-            if has_topic {
-                cluster.commit(&topic("old", uuid(3), 1));
-            }
-            (1..=old_batches).for_each(|n| cluster.commit(&[producer_ids(1, n)]));
-            for replica in &mut cluster.replicas[..2] {
-                replica.options.segment_ms = 1;
-                replica.options.retention_bytes = 1;
-            }
-        });
-        (2..4).for_each(|index| cluster.crash(index, false));
-        let leader = cluster.leader().unwrap();
-        for n in 1..4 {
-            cluster.commit(&[producer_ids(1, n)]);
-            cluster.drive(leader, |log, _| log.snapshot(NOW).map(drop));
-        }
-        assert!(cluster.log(leader).view().epoch_end(LeaderEpoch(2)).is_none());
-        cluster.start_all();
+        let mut cluster = roll_back_to_snapshot(has_topic, old_batches);
         if has_topic && old_batches > 0 {
             cluster.run_until(|cluster| cluster.replicas[2].error.is_some());
             assert!(cluster.replicas[2].error.take().unwrap().to_string().contains("move its"));
