@@ -103,7 +103,7 @@ impl MetadataLog {
         }
         let range = integrity::check(&*self.disk, &self.dir)?;
         let has_snapshot = self.raft.log().snapshots().any(|id| (range.start..=offset).contains(&id.end_offset));
-        if range.end < committed || !(has_snapshot || range.start == Offset::ZERO) {
+        if self.raft.log().intact_end(range.end)? < committed || !(has_snapshot || range.start == Offset::ZERO) {
             return Ok(false);
         }
         let mut is_all_routine = true;

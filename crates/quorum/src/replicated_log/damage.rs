@@ -78,6 +78,17 @@ impl ReplicatedLog {
         Ok(None)
     }
 
+    /// The lowest of `limit`, the log's end and the offset of its first damage.
+    pub(crate) fn intact_end(&self, limit: Offset) -> Result<Offset, QuorumError> {
+        let mut end = self.start_offset();
+        while end < limit
+            && let Some(Ok(last)) = batches(&self.read_until_damage(end, MAX_BATCH_BYTES, true)?).last()
+        {
+            end = Offset(last.next_offset());
+        }
+        Ok(end.min(limit))
+    }
+
     pub(crate) fn mark_snapshot_damaged(&mut self, id: SnapshotId) {
         if self.damage.snapshot < Some(id) {
             tracing::error!("the metadata snapshot {} is damaged", snapshot::path(self.dir(), id).display());
@@ -142,13 +153,8 @@ impl ReplicatedLog {
     /// Truncates the log, at earlier damage if there is any, and keeps the removed records in `*.cut` files.
     pub(crate) fn truncate_and_keep(&mut self, offset: Offset, now_ms: i64) -> Result<(), QuorumError> {
         // Once the log is opened again, nothing contradicts a wrong epoch in a batch.
-        let mut end = self.start_offset();
-        while end < offset
-            && let Some(Ok(last)) = batches(&self.read_until_damage(end, MAX_BATCH_BYTES, true)?).last()
-        {
-            end = Offset(last.next_offset());
-        }
-        kept::cut(self.disk(), self.dir(), &integrity::check_below(self.disk(), self.dir(), end.min(offset))?)?;
+        let end = self.intact_end(offset)?;
+        kept::cut(self.disk(), self.dir(), &integrity::check_below(self.disk(), self.dir(), end)?)?;
         self.log = open_segments(self.log.disk(), self.dir(), self.log.config().clone(), now_ms)?;
         self.damage.offset = None;
         self.finish_truncation()

@@ -101,6 +101,18 @@ fn a_voter_with_a_topic_that_a_restored_majority_lacks_stops_and_names_the_remed
 }
 
 #[test]
+fn a_voter_with_damage_before_a_rollback_stops_with_its_log_unchanged() {
+    for byte in FIELDS {
+        let mut cluster = roll_back_majority(|cluster| cluster.commit(&[producer_ids(1, 1000)]));
+        flip(&cluster.replicas[2], 2, byte);
+        cluster.run_until(|cluster| cluster.replicas[2].error.is_some());
+        let voter = &mut cluster.replicas[2];
+        assert!(voter.error.take().unwrap().to_string().contains("move its"));
+        assert!(names(voter, ".cut").is_empty());
+    }
+}
+
+#[test]
 fn a_broker_notices_that_a_restored_controller_has_reused_an_epoch() {
     let wrong_epochs = (1..=7).flat_map(|from_end| [12, 15].map(|byte| (3, Some((from_end, byte)))));
     for (batches, damage) in [(1, None), (3, None), (9, None)].into_iter().chain(wrong_epochs) {
