@@ -150,7 +150,7 @@ impl Log {
     }
 
     /// Lowers the offset of a truncation, so that the log does not end in a hole.
-    pub(super) fn before_holes(&self, mut offset: Offset) -> Offset {
+    pub fn before_holes(&self, mut offset: Offset) -> Offset {
         let holes = || self.damage().filter(|it| matches!(it.kind, DamageKind::Missing | DamageKind::Torn));
         while let Some(hole) = holes().find(|hole| hole.offsets.contains(&(offset - 1))) {
             offset = hole.offsets.start;

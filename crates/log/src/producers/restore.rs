@@ -136,9 +136,13 @@ pub(crate) fn replay(
         let mut scan = segment.scan(source.files, start.map_or(0, |header| header.position))?;
         loop {
             match scan.next() {
-                Ok(Some(header)) if header.base_offset >= from => {
-                    let end = scan.end_transaction(&header).context_at("reading", || segment.path(source.files))?;
-                    if let Some(batch) = ProducerBatch::of_header(&header, end) {
+                Ok(Some(mut header)) if header.base_offset >= from => {
+                    let marker = scan.end_transaction(&header).context_at("reading", || segment.path(source.files))?;
+                    if marker.is_some() && header.last_offset >= end {
+                        // The offset is damaged, and would hold back the last stable offset until the log reaches it.
+                        (header.base_offset, header.last_offset) = (end - 1, end - 1);
+                    }
+                    if let Some(batch) = ProducerBatch::of_header(&header, marker) {
                         producers.apply(&batch).map_or(Ok(()), &mut aborted)?;
                     }
                 }

@@ -95,6 +95,9 @@ fn stored(offset: i64) -> Vec<u8> {
 }
 
 const BATCH: u64 = 78;
+/// Bytes of a batch's fields, each with a bit.
+const FLIPS: [(u64, u8); 12] =
+    [(0, 7), (5, 0), (7, 0), (7, 2), (8, 0), (11, 0), (11, 7), (15, 4), (16, 1), (18, 0), (26, 0), (70, 0)];
 
 fn config() -> LogConfig {
     LogConfig { segment_bytes: 10 * BATCH, index_interval_bytes: 200, ..small() }
@@ -139,9 +142,7 @@ fn assert_heals(log: &Mutex<Log>, case: &str) {
 fn a_flipped_bit_in_any_field_is_repaired_and_nothing_after_it_is_truncated() {
     for clean in [true, false] {
         for offset in [0, 5, 9, 10, 11, 12, 21, 23, 24, 29] {
-            for (byte, bit) in
-                [(0, 7), (5, 0), (7, 0), (7, 2), (8, 0), (11, 0), (11, 7), (15, 4), (16, 1), (18, 0), (26, 0), (70, 0)]
-            {
+            for (byte, bit) in FLIPS {
                 let case = format!("clean {clean}, offset {offset}, byte {byte}, bit {bit}");
                 let disk = written(clean);
                 flip(&disk, offset, byte, bit);
@@ -201,6 +202,25 @@ fn a_truncation_leaves_no_hole_at_the_log_end() {
     log.lock().truncate_to(Offset(26)).unwrap();
     assert_eq!(log.lock().log_end_offset(), Offset(25));
     assert_heals(&log, "truncated");
+}
+
+#[test]
+fn a_checked_truncation_removes_no_intact_batch_below_its_offset() {
+    for end in [0, 10, 11, 16, 19, 29] {
+        for offset in (end - 7).max(0)..(end + 3).min(END) {
+            for (byte, bit) in FLIPS {
+                let case = format!("end {end}, offset {offset}, byte {byte}, bit {bit}");
+                let disk = written(true);
+                let log = open_replica(&disk, &config(), true, END);
+                flip(&disk, offset, byte, bit);
+                log.lock().scrub_before_truncation(Offset(end));
+                log.lock().truncate_to(Offset(end)).expect(&case);
+                let ends_in_hole = offset == end - 1 && byte != 15;
+                assert_eq!(log.lock().log_end_offset(), Offset(end - i64::from(ends_in_hole)), "{case}");
+                assert_heals(&log, &case);
+            }
+        }
+    }
 }
 
 #[test]

@@ -121,6 +121,18 @@ impl Partition {
         }
     }
 
+    /// Reports the damage that a truncation of the locked log would meet. Fails once if it would now remove records below
+    /// `offset`, so that their repair can come first.
+    pub(super) fn check_before_truncation(&self, log: &mut Log, offset: Offset) -> Result<(), LogError> {
+        let planned = log.before_holes(offset);
+        for finding in log.scrub_before_truncation(offset) {
+            tracing::error!(partition = %self, "{finding}; it will be repaired");
+        }
+        self.report_damage(log);
+        let offset = log.before_holes(offset);
+        if offset < planned { Err(LogError::Damaged { offset }) } else { Ok(()) }
+    }
+
     /// Compares the leader epochs with the batches, which the startup does only for a replicated log.
     pub(crate) fn correct_epochs(self: &Arc<Self>) {
         if correct_epochs(self.log_mutex(), self.leader_epoch()) {

@@ -177,6 +177,9 @@ impl Partition {
         if !restarts && !(Offset::ZERO..from.offset).contains(&offset) {
             return Err(FollowerError::NothingToTruncate(offset));
         }
+        if !restarts {
+            self.check_before_truncation(&mut log, offset)?;
+        }
         let high_watermark = self.high_watermark();
         let tail = Tail {
             start: offset,
@@ -211,7 +214,9 @@ impl Partition {
         drop(log);
         self.waiters.wake();
         truncated?;
-        self.log_truncation(truncation, from.offset, Tail { start: if is_remote { offset } else { end }, ..tail });
+        // The leader still has the committed offsets of a hole or a gap that went with the tail.
+        let start = if is_remote { offset } else { end.max(offset.min(high_watermark)) };
+        self.log_truncation(truncation, from.offset, Tail { start, ..tail });
         Ok(())
     }
 

@@ -151,6 +151,28 @@ impl Log {
         Ok(end..view.offsets.end)
     }
 
+    /// Records the holes among the batches that a truncation to `offset` reads, and returns the new findings. The
+    /// truncation trusts their headers, so it would fail or cut in the wrong place. An I/O error only ends the check: as a
+    /// hole, it would make the truncation remove the whole segment.
+    pub fn scrub_before_truncation(&mut self, offset: Offset) -> Vec<String> {
+        let offset = self.before_holes(offset);
+        let last = (offset - 1).max(self.segments[0].base_offset);
+        let (files, segment) = (&self.files, &self.segments[self.segment_at(last)]);
+        // The search for the newest timestamp may begin much earlier.
+        let newest = segment.indexes(files).and_then(|it| segment.newest_after(files, it.times.floor(files, last)?));
+        let mut cursor = ScrubCursor::at(if newest.is_ok() { last } else { segment.base_offset });
+        let mut findings = Vec::new();
+        while cursor.offset() <= offset.min(self.log_end_offset - 1) {
+            let (at, view) = (self.segment_at(cursor.offset()), self.segment_view(cursor.offset()));
+            let Ok(file) = view.segment.file(&view.files) else { break };
+            let Ok(checked) = view.check_file(&**file, cursor.place, &mut cursor.transactions) else { break };
+            cursor.place = checked.next;
+            let holes = Checked { disputed: Vec::new(), has_wrong_files: false, ..checked };
+            findings.extend(self.record_check(at, holes, cursor.kind).findings);
+        }
+        findings
+    }
+
     /// Forgets damage that is readable, as after a transient I/O error, a restore from a backup, or a wrong line in the damage
     /// checkpoint. The check has started at `from`.
     fn forget_outdated(&mut self, at: usize, from: Offset, checked: &Checked) {
