@@ -80,7 +80,7 @@ impl Default for ClientConfig {
 /// | `client.id` | `milena` | identifies the client in the server's logs and quotas |
 /// | `request.timeout.ms` | 30000 | timeout for one request, after which its connection is closed |
 /// | `default.api.timeout.ms` | 60000 | timeout for a call, including retries |
-/// | `retry.backoff.ms`, `retry.backoff.max.ms` | 100, 1000 | delay before a retry, doubled each time |
+/// | `retry.backoff.ms`, `retry.backoff.max.ms` | 100, 1000 | delay before a retry, doubled each time [with one exception](Self::retry_backoff) |
 /// | `reconnect.backoff.ms`, `reconnect.backoff.max.ms` | 50, 1000 | delay before reconnecting to a broker, doubled each time |
 /// | `socket.connection.setup.timeout.ms`, `socket.connection.setup.timeout.max.ms` | 10000, 30000 | how long one address may take to accept a connection and respond, doubled after each failure |
 /// | `client.dns.lookup` | `use_all_dns_ips` | or `resolve_canonical_bootstrap_servers_only`, with which `build` blocks to replace each bootstrap host by the canonical names of its addresses, for TLS and Kerberos. With both, a name is resolved for each connection and all its addresses are tried |
