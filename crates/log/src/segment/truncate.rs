@@ -107,6 +107,15 @@ impl Segment {
         Ok(())
     }
 
+    /// The newest timestamp that a truncation to `offset` would leave.
+    pub(crate) fn newest_below(&self, files: &PartitionFiles, offset: Offset) -> Result<TimeEntry> {
+        let last = self.indexes(files)?.times.floor(files, offset - 1)?;
+        let mut rest = self.clone();
+        rest.size = self.locate(files, offset)?.map_or(self.size, |first| first.position);
+        rest.remove_holes(&(rest.size..u64::MAX));
+        rest.newest_after(files, last)
+    }
+
     /// The newest timestamp when the time index ends with `last`.
     pub(crate) fn newest_after(&self, files: &PartitionFiles, last: Option<TimeEntry>) -> Result<TimeEntry> {
         let mut newest = last.unwrap_or(TimeEntry { timestamp: -1, offset: self.base_offset });

@@ -126,7 +126,7 @@ impl Partition {
     pub(super) fn check_before_truncation(&self, log: &mut Log, offset: Offset) -> Result<(), LogError> {
         let planned = log.before_holes(offset);
         for finding in log.scrub_before_truncation(offset) {
-            tracing::error!(partition = %self, "{finding}; it will be repaired");
+            tracing::error!(partition = %self, "{finding}; it will be repaired or truncated");
         }
         self.report_damage(log);
         let offset = log.before_holes(offset);

@@ -190,6 +190,7 @@ impl Partition {
             keep_to: self.tail.keep_to(),
             rejoined_in: self.cut_epoch(),
             is_forked: matches!(truncation, Truncation::Fork(_)),
+            follows_hole: !restarts && log.before_holes(offset) < offset,
         };
         let keeps = tail.fate() != Fate::Drop;
         assert!(keeps || offset >= high_watermark, "{self} would drop committed records: {tail:?}");
@@ -205,7 +206,10 @@ impl Partition {
             _ if keeps => log.truncate_committed(offset).map(drop),
             _ => log.truncate_to(offset).map(drop),
         });
-        let end = log.log_end_offset();
+        let end = if is_remote { offset } else { log.log_end_offset() };
+        if self.has_damage() {
+            self.publish_damage(&mut log);
+        }
         if let Err(error) = &truncated {
             self.note_error(error);
             self.resign_if_full(error);
@@ -215,8 +219,8 @@ impl Partition {
         self.waiters.wake();
         truncated?;
         // The leader still has the committed offsets of a hole or a gap that went with the tail.
-        let start = if is_remote { offset } else { end.max(offset.min(high_watermark)) };
-        self.log_truncation(truncation, from.offset, Tail { start, ..tail });
+        let start = if offset < high_watermark { end } else { offset };
+        self.log_truncation(truncation, from.offset, end, Tail { start, ..tail });
         Ok(())
     }
 
@@ -288,8 +292,7 @@ impl Partition {
         }
     }
 
-    fn log_truncation(&self, truncation: Truncation, Offset(from): Offset, tail: Tail) {
-        let Offset(to) = tail.start;
+    fn log_truncation(&self, truncation: Truncation, Offset(from): Offset, Offset(to): Offset, tail: Tail) {
         match tail.fate() {
             _ if matches!(truncation, Truncation::LeaderStart(_)) => {
                 tracing::info!(partition = %self, from, to, "the log restarts at the leader's log start offset");

@@ -157,9 +157,9 @@ impl Log {
     pub fn scrub_before_truncation(&mut self, offset: Offset) -> Vec<String> {
         let offset = self.before_holes(offset);
         let last = (offset - 1).max(self.segments[0].base_offset);
-        let (files, segment) = (&self.files, &self.segments[self.segment_at(last)]);
+        let segment = &self.segments[self.segment_at(last)];
         // The search for the newest timestamp may begin much earlier.
-        let newest = segment.indexes(files).and_then(|it| segment.newest_after(files, it.times.floor(files, last)?));
+        let newest = segment.newest_below(&self.files, offset);
         let mut cursor = ScrubCursor::at(if newest.is_ok() { last } else { segment.base_offset });
         let mut findings = Vec::new();
         while cursor.offset() <= offset.min(self.log_end_offset - 1) {

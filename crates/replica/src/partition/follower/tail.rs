@@ -17,6 +17,8 @@ pub(super) struct Tail {
     pub leader_epoch: LeaderEpoch,
     /// The leader has other records in the same epoch.
     pub is_forked: bool,
+    /// Damaged batches before `start` go with them, because a log cannot end in a hole.
+    pub follows_hole: bool,
     /// The end of the records that this replica had acknowledged with acks=1 when it was deposed early.
     pub keep_to: Offset,
     /// The epoch of the log's last cut. Compaction and retention may have made the leader's cut end lower.
@@ -41,6 +43,7 @@ impl Tail {
         } else if self.start < self.high_watermark {
             Fate::ReportLost
         } else if is_rolled_back
+            || self.follows_hole
             || self.start < self.keep_to
             || may_span_step(self.previous_epoch.unwrap_or(LeaderEpoch(0)), self.leader_epoch)
         {
@@ -80,12 +83,14 @@ mod tests {
                 last_epoch: LeaderEpoch::from_wire(last),
                 leader_epoch: LeaderEpoch(leader),
                 is_forked,
+                follows_hole: false,
                 keep_to: Offset(start),
                 rejoined_in: LeaderEpoch::from_wire(last),
             };
             assert_eq!(tail.fate(), fate, "{tail:?}");
             let acknowledged = Tail { keep_to: Offset(start + 1), ..tail };
             assert_eq!(acknowledged.fate(), if fate == Drop { Keep } else { fate }, "{acknowledged:?}");
+            assert_eq!(Tail { follows_hole: true, ..tail }.fate(), acknowledged.fate(), "{tail:?}");
             assert_eq!(Tail { rejoined_in: None, ..tail }.fate(), fate, "{tail:?}");
             assert_eq!(Tail { rejoined_in: Some(LeaderEpoch(last + 1)), ..tail }.fate(), Keep, "{tail:?}");
         }
