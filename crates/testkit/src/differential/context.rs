@@ -313,13 +313,14 @@ impl<'a> Context<'a> {
         ready::transaction_coordinator(self.client()?, id)
     }
 
-    /// Ensures that an internal topic exists, as it would after the first use of a coordinator.
+    /// Ensures that an internal topic exists and its first partition has a leader, as after the first use of a coordinator.
     pub(super) fn internal(&mut self, name: &str) -> Result<()> {
         if self.metadata(name)?["errorCode"] != 0 {
             let topic = json!({"name": name, "numPartitions": 50, "replicationFactor": 1});
             self.call("CreateTopics", 7, json!({"topics": [topic], "timeoutMs": 30000}))?;
         }
-        self.learn_id(name).map(drop)
+        self.learn_id(name)?;
+        self.wait_for_leader(name, 1)
     }
 }
 

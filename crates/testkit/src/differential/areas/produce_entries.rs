@@ -77,7 +77,6 @@ fn request(cx: &mut Context<'_>, v: i16, body: Value) -> Result<Value> {
 /// Produces to an internal topic with the client id of Kafka's own admin client.
 fn internal(cx: &mut Context<'_>, name: &str) -> Result<Value> {
     cx.internal(name)?;
-    cx.wait_for_leader(name, 1)?;
     let topics = [entry(cx, 9, name, &[(0, named(cx, "v").build())])?];
     let mut client = cx.connect()?;
     client.send_frame(&wire::request("Produce", 9, 1, Some("__admin_client"), &body(-1, &topics))?)?;
