@@ -16,6 +16,8 @@
 mod backup;
 /// The requests of share consumers.
 mod capture;
+/// How far each partition was compacted.
+mod cleanings;
 /// Clients on the simulated network.
 mod clients;
 /// A host's clocks.
@@ -41,6 +43,7 @@ mod trace;
 
 pub use backup::Backup;
 pub use capture::CapturedConnection;
+pub use cleanings::cleaned_to;
 pub use clients::ClientFactory;
 pub use machine::PORT;
 pub use network::LinkFault;

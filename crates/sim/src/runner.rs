@@ -7,11 +7,13 @@ use std::sync::{Once, OnceLock};
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 use tracing_subscriber::EnvFilter;
-use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::fmt::writer::{MakeWriterExt, TestWriter};
+use tracing_subscriber::layer::{Layer, SubscriberExt};
 
+use crate::cleanings::{self, Cleanings};
 use crate::simulation::{PANIC, Simulation};
 use crate::trace::Trace;
 
@@ -36,10 +38,12 @@ fn run_on_thread(seed: u64, traces_io: bool, test: impl FnOnce(&mut Simulation) 
         let runtime = Rc::new(runtime.expect("only the I/O driver can fail to start"));
         let _context = runtime.enter();
         let filter = EnvFilter::builder().with_default_directive(LevelFilter::OFF.into()).from_env_lossy();
-        let logger = tracing_subscriber::fmt().with_env_filter(filter).with_timer(SimulatedTime(Instant::now()));
         // Every task logs an error when a failed check drops it.
         let writer = TestWriter::new().with_filter(|_| !std::thread::panicking());
-        let _logging = tracing::subscriber::set_default(logger.with_writer(writer).finish());
+        let logger = tracing_subscriber::fmt::layer().with_timer(SimulatedTime(Instant::now())).with_writer(writer);
+        let cleanings = Cleanings.with_filter(Targets::new().with_target(cleanings::TARGET, LevelFilter::INFO));
+        let subscriber = tracing_subscriber::registry().with(logger.with_filter(filter)).with(cleanings);
+        let _logging = tracing::subscriber::set_default(subscriber);
         let trace = trace.get_or_init(|| Trace::new(Instant::now(), traces_io));
         let mut simulation = Simulation::new(seed, Rc::clone(&runtime), trace.clone());
         test(&mut simulation);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use milena_client::{Client, TopicPartition};
 use milena_io::{Disk, FileExt, OpenMode, SimDisk};
 use milena_raft::wire::METADATA_TOPIC;
-use milena_sim::Simulation;
+use milena_sim::{Simulation, cleaned_to};
 
 use super::LOG_DIRS;
 use super::cleanup::{COMPACTED, EXPIRING, TRIMMED};
@@ -27,6 +27,8 @@ pub(crate) enum Extent {
     Local,
     /// Those from the log start offset on. A former leader may keep uncommitted batches below it.
     Readable,
+    /// Those from this offset on. A new replica copies compacted batches to its last segment, and their source may be gone.
+    Uncleaned(i64),
 }
 
 pub(crate) struct Replica {
@@ -35,7 +37,7 @@ pub(crate) struct Replica {
     /// The offset after the last invalid or repeated batch.
     hole_end: Option<i64>,
     start_offset: i64,
-    /// The base offset of the last segment, which is never compacted.
+    /// The base offset of the last segment, which this replica has not compacted.
     active_base_offset: i64,
 }
 
@@ -46,6 +48,7 @@ pub(super) fn check_identical(sim: &mut Simulation, partition: &PartitionId, rep
         consumer.beginning_offsets(&wanted).await.into_iter().next().unwrap().1.unwrap()
     });
     let extent = if is_tiered { Extent::Local } else { Extent::Whole };
+    let extent = cleaned_to(&partition.0, partition.1).map_or(extent, Extent::Uncleaned);
     await_identical(sim, partition, log_start, &Vec::from_iter(replicas.iter().copied().map(node)), extent);
 }
 
@@ -90,7 +93,11 @@ fn first_difference(
         _ => 0,
     };
     let from = replicas.iter().map(first_comparable).chain(hole_end).max().unwrap();
-    let from = if extent == Extent::Readable { from.max(log_start) } else { from };
+    let from = match extent {
+        Extent::Whole | Extent::Local => from,
+        Extent::Readable => from.max(log_start),
+        Extent::Uncleaned(offset) => from.max(offset),
+    };
     let batches = replicas.iter().flat_map(|replica| replica.batches.range(from..));
     let different =
         batches.filter(|(offset, batch)| replicas.iter().any(|other| other.batches.get(offset) != Some(batch)));
