@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::server::Kind;
+use milena_testkit::server::{Kind, Server};
 use milena_testkit::wait::{poll, wait_for};
 use serde_json::json;
 
@@ -120,11 +120,23 @@ pub(super) fn node_gone(stage: &mut Stage<'_>) -> Result<String> {
     stage.cluster.node_mut(1).kill()?;
     wait_for_isr_without_node_1(stage)?;
     ledger.append(&stage.cluster)?;
+    for broker in stage.cluster.running_brokers().filter(|broker| matches!(broker.kind(), Kind::Milena(_))) {
+        wait_for_departure_of_node_1(broker, &stage.topic)?;
+    }
     stage.cluster.lose_power()?;
     stage.cluster.start_brokers(&[2, 3])?;
     wait_for_isr_without_node_1(stage)?;
     ledger.append(&stage.cluster)?;
     ledger.expect_recovery(stage, ledger.count)
+}
+
+/// Waits until a broker will know after a restart that node 1 was offline. It records that for all partitions at once.
+fn wait_for_departure_of_node_1(broker: &Server, topic: &str) -> Result<()> {
+    let dir = logs::partition_dir(broker, topic, 0).context("no replica")?;
+    let metadata = fs::read_to_string(dir.join("partition.metadata"))?;
+    let line = format!("offline {} 0 1 ", metadata.split_whitespace().last().context("no topic id")?);
+    let read = || Ok(fs::read_to_string(broker.data_dir().join("replica-evidence-checkpoint"))?);
+    poll("the departure's checkpoint", read, |text| text.contains(&line)).map(drop)
 }
 
 /// With one or two replicas, a kill loses nothing. After a power loss that shortens every replica, they go on from there.
