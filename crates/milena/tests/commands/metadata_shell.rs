@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use milena_testkit::oracle;
+use milena_testkit::wait::poll;
 
 use super::*;
 
@@ -24,14 +25,22 @@ fn printed(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn check_recording(mut shell: Command) {
-    let actual = printed(shell.stdin(File::open(data("input.txt")).unwrap()));
-    assert_eq!(actual, fs::read_to_string(data("output.txt")).unwrap());
+fn replayed(mut shell: Command) -> String {
+    printed(shell.stdin(File::open(data("input.txt")).unwrap()))
+}
+
+fn recording() -> String {
+    fs::read_to_string(data("output.txt")).unwrap()
+}
+
+/// Kafka's shell does not wait until its loader has published the image, so it sometimes prints an earlier or empty one.
+fn expect_from_kafka(expected: &str, read: impl Fn() -> String) {
+    poll(&format!("Kafka's shell to print {expected:?}"), || Ok(read()), |actual| actual == expected).unwrap();
 }
 
 #[test]
 fn the_metadata_shell_prints_the_same_as_kafkas() {
-    check_recording(milena(&data("kafka.checkpoint")));
+    assert_eq!(replayed(milena(&data("kafka.checkpoint"))), recording());
 }
 
 #[test]
@@ -43,13 +52,17 @@ fn apache_kafka_has_the_same_metadata_shell() {
         command.args(["org.apache.kafka.shell.MetadataShell", "--snapshot"]).arg(snapshot);
         command
     };
-    check_recording(kafka(&data("kafka.checkpoint")));
+    expect_from_kafka(&recording(), || replayed(kafka(&data("kafka.checkpoint"))));
     let mut server = server();
     run(&server, "topic create t -p 12 -c retention.ms=5");
     server.stop().unwrap();
     let segment = server.data_dir().join("__cluster_metadata-0/00000000000000000000.log");
+    // Otherwise an earlier image of Kafka's could match.
+    let last_offset = milena_records::batches(&fs::read(&segment).unwrap()).last().unwrap().unwrap().last_offset();
+    let provenance = printed(milena(&segment).args(["cat", "/image/provenance"]));
+    assert!(provenance.starts_with(&format!("offset {last_offset},")), "{provenance}");
     for line in [["tree", "/image"], ["find", "/"], ["cd", "/"]] {
-        assert_eq!(printed(milena(&segment).args(line)), printed(kafka(&segment).args(line)));
+        expect_from_kafka(&printed(milena(&segment).args(line)), || printed(kafka(&segment).args(line)));
     }
 }
 
