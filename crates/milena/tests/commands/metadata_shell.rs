@@ -57,7 +57,7 @@ fn apache_kafka_has_the_same_metadata_shell() {
     run(&server, "topic create t -p 12 -c retention.ms=5");
     server.stop().unwrap();
     let segment = server.data_dir().join("__cluster_metadata-0/00000000000000000000.log");
-    // Otherwise an earlier image of Kafka's could match.
+    // Milena must have read the whole segment, or its output could match an earlier image of Kafka's.
     let last_offset = milena_records::batches(&fs::read(&segment).unwrap()).last().unwrap().unwrap().last_offset();
     let provenance = printed(milena(&segment).args(["cat", "/image/provenance"]));
     assert!(provenance.starts_with(&format!("offset {last_offset},")), "{provenance}");
