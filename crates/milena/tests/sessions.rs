@@ -55,7 +55,15 @@ fn run(server: &Server, line: &str) -> String {
     if !status.success() {
         text += &format!("[exit code {}]\n", status.code().unwrap_or(-1));
     }
-    normalize_disk_usage(&text.replace(&server.addr().to_string(), "localhost:9092"))
+    normalize_disk_usage(&without_forecast(&text.replace(&server.addr().to_string(), "localhost:9092")))
+}
+
+/// Removes the disk forecast of `doctor` and `cluster health`. The broker has one only after a second sample of its
+/// logs' sizes, which it takes sooner if other programs write to the disk.
+fn without_forecast(text: &str) -> String {
+    let start = r"; |\n +warning: \S+ on broker 1 has .+ of free space, and a floor of .+: ";
+    let forecast = format!(r"({start})(under )?\d+\.\d hours left at the current rate; growing: .+");
+    regex_lite::Regex::new(&forecast).expect("a valid regex").replace(text, "").into_owned()
 }
 
 /// What `doctor` would say on the page's disk, however full this machine's is.
