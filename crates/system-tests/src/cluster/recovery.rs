@@ -14,7 +14,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::oracle;
-use milena_testkit::server::Kind;
+use milena_testkit::server::{Kind, Options};
 
 use crate::Level::{self, Full, Quick};
 use records::Records;
@@ -33,15 +33,18 @@ pub struct Accident {
     may_break_kafka: bool,
     /// False if no node of Kafka would be left to compare with.
     runs_on_kafka: bool,
+    /// Whether all voters get SIGTERM together. Kafka's controlled shutdown is then disabled, because its last node
+    /// could wait five minutes for a quorum.
+    stops_quorum: bool,
 }
 
 const fn accident(name: &'static str, level: Level, roles: Roles, steps: fn(&mut Site) -> Result<()>) -> Accident {
-    Accident { name, level, roles, steps, may_break_kafka: false, runs_on_kafka: true }
+    Accident { name, level, roles, steps, may_break_kafka: false, runs_on_kafka: true, stops_quorum: false }
 }
 
 /// The jobs of the step `recovery`.
 pub const ACCIDENTS: &[Accident] = &[
-    accident("backup", Quick, Combined, backup::follow_manual),
+    Accident { stops_quorum: true, ..accident("backup", Quick, Combined, backup::follow_manual) },
     accident("snapshots", Quick, Combined, rollbacks::snapshots),
     Accident { runs_on_kafka: false, ..accident("full-volumes", Quick, Combined, full_volumes::fill_and_free) },
     accident("restored-controller", Full, Separate, rollbacks::restored_controller).breaks_kafka(),
@@ -74,7 +77,7 @@ impl Accident {
 
     /// The records that are served or in `*.cut` files.
     fn on_milena(&self, binary: &Path) -> Result<Records> {
-        let mut site = Site::new(Kind::Milena(binary.to_owned()), binary, self.roles)?;
+        let mut site = Site::new(Options::new(Kind::Milena(binary.to_owned())), binary, self.roles)?;
         (self.steps)(&mut site).and_then(|()| site.expect_no_harm()).with_context(|| site.cluster.keep())?;
         let served = site.served();
         let kept = &records::in_cut_files(&site.cluster)? - &served;
@@ -83,7 +86,9 @@ impl Accident {
     }
 
     fn on_kafka(&self, binary: &Path) -> Result<Records> {
-        let mut site = Site::new(Kind::Kafka(oracle::ensure_jars()?), binary, self.roles)?;
+        let kafka = Options::new(Kind::Kafka(oracle::ensure_jars()?));
+        let kafka = if self.stops_quorum { kafka.set("controlled.shutdown.enable", "false") } else { kafka };
+        let mut site = Site::new(kafka, binary, self.roles)?;
         match (self.steps)(&mut site).and_then(|()| site.settle()) {
             Err(error) if self.may_break_kafka => println!("          {}: Kafka fails: {error:#}", self.name),
             result => result.with_context(|| site.cluster.keep())?,

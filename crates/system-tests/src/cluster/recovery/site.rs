@@ -48,9 +48,8 @@ pub(super) struct Site {
 }
 
 impl Site {
-    pub(super) fn new(kind: Kind, binary: &Path, roles: Roles) -> Result<Self> {
-        let node =
-            Options::new(kind).set("auto.create.topics.enable", "false").set("log.segment.delete.delay.ms", "100");
+    pub(super) fn new(node: Options, binary: &Path, roles: Roles) -> Result<Self> {
+        let node = node.set("auto.create.topics.enable", "false").set("log.segment.delete.delay.ms", "100");
         let cluster = match roles {
             Roles::Combined => Cluster::with_quorum(Quorum::Static, Vec::new(), vec![node; 3])?,
             Roles::Separate => Cluster::start(node.clone(), vec![node; 2])?,
