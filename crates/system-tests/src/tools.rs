@@ -35,6 +35,10 @@ static TIMED_OUT: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(&format!("{waiting}|{tried}")).expect("a regular expression")
 });
 
+/// Events of the verifiable consumer, as [`plain`] leaves them.
+const STARTUP: &str = r#"{"timestamp":TIME,"name":"startup_complete"}"#;
+const EMPTY_ASSIGNMENT: &str = r#"{"timestamp":TIME,"name":"partitions_assigned","partitions":[]}"#;
+
 /// Runs all tools against both servers. Returns the number of runs.
 pub(crate) fn compare(options: &Options) -> Result<usize> {
     let libs = &oracle::ensure_jars()?;
@@ -153,7 +157,17 @@ impl Run {
     fn run_on(&self, tools: &mut Tools, server: &Server, dir: &Path) -> Result<ToolOutput> {
         let input = self.input.map_or(String::new(), |name| dir.join(name).display().to_string());
         let run_output = tools.run(self.tool, &input, &self.arguments(server, dir))?;
-        Ok(self.without_difference(run_output, server, dir))
+        let run_output = self.without_difference(run_output, server, dir);
+        Ok(ToolOutput { out: self.without_unresolved_assignment(run_output.out), ..run_output })
+    }
+
+    /// Removes an empty first assignment under the consumer protocol. Java's consumer may report one if the heartbeat's
+    /// topic ids arrive before the metadata that has their names.
+    fn without_unresolved_assignment(&self, out: String) -> String {
+        if !self.args.contains("--group-protocol consumer") {
+            return out;
+        }
+        out.replace(&format!("{STARTUP}\n{EMPTY_ASSIGNMENT}"), STARTUP)
     }
 
     /// Removes server-specific values from the output.
@@ -279,6 +293,23 @@ mod tests {
             let line = format!("Failed on leader: {printed}. Enable debug logging for additional detail.");
             let expected = format!("Failed on leader: {call} timed out. Enable debug logging for additional detail.\n");
             assert_eq!(plain(&line, Path::new("/server"), 27578, false), expected);
+        }
+    }
+
+    #[test]
+    fn only_the_first_assignment_of_the_consumer_protocol_may_be_empty() {
+        let startup = r#"{"timestamp":1798868396279,"name":"startup_complete"}"#;
+        let empty = r#"{"timestamp":1798868396966,"name":"partitions_assigned","partitions":[]}"#;
+        let assigned = &*empty.replace("[]", r#"[{"topic":"lines","partition":0}]"#);
+        let text = |events: &[&str]| plain(&events.join("\n"), Path::new("/server"), 27578, false);
+        let (classic, consumer) = ("VerifiableConsumer", "VerifiableConsumer --group-protocol consumer");
+        for (line, printed, compared) in [
+            (consumer, [startup, empty, assigned], vec![startup, assigned]),
+            (consumer, [startup, empty, empty], vec![startup, empty]),
+            (consumer, [startup, assigned, empty], vec![startup, assigned, empty]),
+            (classic, [startup, empty, assigned], vec![startup, empty, assigned]),
+        ] {
+            assert_eq!(Run::parse(line).unwrap().without_unresolved_assignment(text(&printed)), text(&compared));
         }
     }
 
