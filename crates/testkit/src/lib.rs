@@ -12,6 +12,7 @@ pub mod history;
 pub mod hostile;
 pub mod objects;
 pub mod oidc;
+mod open_files;
 pub mod oracle;
 pub mod parallel;
 pub mod ports;
@@ -26,6 +27,8 @@ pub mod server;
 pub mod system;
 pub mod wait;
 pub mod wire;
+
+pub use open_files::raise_open_file_limit;
 
 /// The multiplier for test iterations: `MILENA_ROUNDS`, 1 by default.
 #[must_use]

@@ -1,9 +1,13 @@
 //! Polling for a state. An attempt must only read: repeating an action would hide that it failed the first time.
 
+mod watchdog;
+
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+
+pub use watchdog::arm_watchdog;
 
 /// Only a hang reaches this, also on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
