@@ -155,6 +155,9 @@ mod tests {
     }
 
     proptest! {
+        // A failure prints its input, and writes no file into the source tree.
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
         #[test]
         fn varints_round_trip_with_the_computed_size(value: i64, follow: u8) {
             let mut out = Vec::new();

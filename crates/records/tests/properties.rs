@@ -56,7 +56,8 @@ fn build(codec: Compression, sources: &[Source], base: i64) -> Bytes {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    // A failure prints its input, and writes no file into the source tree.
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(64) })]
 
     #[test]
     fn built_batches_round_trip(codec in codec(), sources in vec(source(), 0..12), base: i64) {
