@@ -16,6 +16,8 @@ const MAX_ALLOCATIONS: usize = 200;
 
 #[tokio::test]
 async fn a_record_is_sent_without_an_allocation_of_its_own() {
+    milena_testkit::wait::arm_watchdog();
+
     // In this process, the broker's timers would count too.
     let broker = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).start().unwrap();
     let client = Client::builder().bootstrap_servers(&broker.addr().to_string()).build().unwrap();

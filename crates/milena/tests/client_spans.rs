@@ -6,6 +6,8 @@ use tracing_subscriber::fmt::format::FmtSpan;
 
 #[tokio::test]
 async fn calls_connections_and_producers_have_identifying_spans() {
+    milena_testkit::wait::arm_watchdog();
+
     let log = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_env_filter("milena_client=debug").with_span_events(FmtSpan::NEW);
     subscriber.with_writer(log.reopen().unwrap()).init();

@@ -32,6 +32,8 @@ fn unquoted(word: &str) -> &str {
 
 /// What a command prints on both outputs, and its exit code when that is not 0.
 fn run(server: &Server, line: &str) -> String {
+    milena_testkit::wait::arm_watchdog();
+
     // The page has the port that everybody knows.
     let line = line.replace("localhost:9092", &server.addr().to_string());
     let (line, input) = line.split_once(" < ").map_or((&*line, None), |(line, name)| (line, Some(name)));
@@ -45,6 +47,8 @@ fn run(server: &Server, line: &str) -> String {
     command.current_dir(&dir).stdin(input.map_or(Stdio::null(), open));
     // By the name that it is called by, as through a link.
     command.arg0(words[0]).args(&words[1..]).env("MILENA_BOOTSTRAP_SERVERS", server.addr().to_string());
+    // The user's profiles must not apply.
+    command.env("XDG_CONFIG_HOME", dir.path()).env_remove("MILENA_PROFILE");
     let (reader, writer) = std::io::pipe().expect("a pipe");
     command.stdout(writer.try_clone().expect("a descriptor")).stderr(writer);
     let mut child = command.spawn().expect("the binary was built");

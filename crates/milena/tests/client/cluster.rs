@@ -9,7 +9,7 @@ use milena_client::protocol::messages::list_offsets_request::{ListOffsetsPartiti
 use milena_client::protocol::messages::{DescribeGroupsRequest, ListGroupsRequest, ListOffsetsRequest};
 use milena_client::{Admin, Client, CoordinatorKind, Error, Target, check};
 
-use crate::common::{Cluster, await_topic, create_topic, unique};
+use crate::common::{Cluster, await_topic, create_topic, prepare_test, unique};
 
 /// Fetches a partition's log end offset from its leader.
 async fn call_leader(client: &Client, topic: &str, partition: i32) -> Result<i64, Error> {
@@ -80,6 +80,7 @@ async fn level(admin: &Admin, name: &str) -> i16 {
 /// The metadata version predates controller registration, log directory ids and eligible leader replicas.
 #[tokio::test]
 async fn features_of_a_running_cluster_can_be_upgraded() {
+    prepare_test();
     let mut broker = Broker::options().feature("metadata.version", 14).start();
     let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
     let admin = client.admin();
@@ -118,6 +119,7 @@ async fn one_rejected_feature_update_fails_all_updates() {
 
 #[tokio::test]
 async fn a_client_reconnects_after_a_broker_restart() {
+    prepare_test();
     let mut broker = Broker::start();
     let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
     let topic = create_topic(&client, 1, &[]).await;

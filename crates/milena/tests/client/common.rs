@@ -6,10 +6,16 @@ use milena::testing::Broker;
 use milena_client::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use milena_client::protocol::messages::{CreateTopicsRequest, MetadataRequest};
 use milena_client::{Client, ClientBuilder, Target, check};
-use milena_testkit::wait::wait_for_async;
+use milena_testkit::wait::{arm_watchdog, wait_for_async};
 
 /// Disables time-based retention, for records with old timestamps.
 pub const NO_RETENTION: (&str, &str) = ("retention.ms", "-1");
+
+/// Gives the calling test its deadline, and enough file descriptors for brokers in this process.
+pub fn prepare_test() {
+    arm_watchdog();
+    milena_testkit::raise_open_file_limit();
+}
 
 /// An in-process broker for one test, or the external one in `MILENA_TEST_BOOTSTRAP`.
 pub struct Cluster {
@@ -19,6 +25,8 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn start() -> Self {
+        prepare_test();
+
         if let Ok(bootstrap) = std::env::var("MILENA_TEST_BOOTSTRAP") {
             return Self { bootstrap, _broker: None };
         }

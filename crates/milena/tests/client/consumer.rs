@@ -9,7 +9,7 @@ use milena_client::{
     Client, Compression, Consumer, Error, IsolationLevel, OffsetReset, Producer, Record, SeekTo, TopicPartition,
 };
 
-use crate::common::{Cluster, NO_RETENTION, await_topic, create_topic, unique};
+use crate::common::{Cluster, NO_RETENTION, await_topic, create_topic, prepare_test, unique};
 use crate::read::{read_all, read_committed};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -412,6 +412,7 @@ async fn many_partitions_are_read_each_in_its_order() {
 
 #[tokio::test]
 async fn consuming_continues_after_a_broker_restart() {
+    prepare_test();
     let mut broker = Broker::start();
     let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
     let topic = create_topic(&client, 1, &[]).await;

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::common::{Cluster, create_topic, unique};
+use crate::common::{Cluster, create_topic, prepare_test, unique};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The configs for each classic assignor and for the consumer protocol.
@@ -335,6 +335,7 @@ async fn a_transaction_can_not_commit_the_positions_of_a_member_that_was_removed
 
 #[tokio::test]
 async fn members_survive_a_restart_of_their_coordinator() {
+    prepare_test();
     let mut broker = Broker::start();
     let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
     for group_config in [GROUP_CONFIGS[0], GROUP_CONFIGS[3], GROUP_CONFIGS[4]] {

@@ -7,7 +7,7 @@ use milena_client::protocol::ErrorCode;
 use milena_client::{Acks, Client, Compression, Delivery, Error, Producer, Record};
 use milena_testkit::wait::wait_for_async;
 
-use crate::common::{Cluster, NO_RETENTION, create_topic, unique};
+use crate::common::{Cluster, NO_RETENTION, create_topic, prepare_test, unique};
 use crate::read::{Read, read_all};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -265,6 +265,7 @@ async fn buffered_records_are_sent_after_the_producer_is_dropped() {
 
 #[tokio::test]
 async fn no_record_is_lost_or_duplicated_across_a_broker_restart() {
+    prepare_test();
     let mut broker = Broker::start();
     let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
     let topic = create_topic(&client, 1, &[]).await;

@@ -15,7 +15,7 @@ use milena_testkit::ready;
 use milena_testkit::wait::wait_for_async;
 use tokio::time::timeout;
 
-use crate::common::{Cluster, await_topic, create_topic, unique};
+use crate::common::{Cluster, await_topic, create_topic, prepare_test, unique};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -207,6 +207,7 @@ async fn a_member_that_stops_polling_leaves_and_rejoins_with_its_new_subscriptio
 
 #[tokio::test]
 async fn buffered_first_deliveries_are_discarded_when_their_lock_expires() {
+    prepare_test();
     let options = milena::testing::Broker::options().set("group.share.min.record.lock.duration.ms", "1000");
     let broker = options.set("group.share.record.lock.duration.ms", "1000").start();
     let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
@@ -242,6 +243,7 @@ async fn offsets_change_only_while_the_group_is_empty() {
 
 #[tokio::test]
 async fn after_a_leader_change_the_commit_fails_and_the_records_come_again() {
+    prepare_test();
     let mut cluster = milena::testing::Cluster::start(3);
     let client = Client::builder().bootstrap_servers(&cluster.bootstrap_servers()).build().unwrap();
     let topic = NewTopic { partitions: Some(1), ..NewTopic::named("jobs") };

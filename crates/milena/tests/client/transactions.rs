@@ -12,7 +12,7 @@ use milena_client::{
     Transaction, check,
 };
 
-use crate::common::{Cluster, create_topic, unique};
+use crate::common::{Cluster, create_topic, prepare_test, unique};
 use crate::read::{read_all, read_committed};
 
 fn producer(client: &Client, id: &str) -> Producer {
@@ -39,6 +39,7 @@ async fn committed_records_are_visible_and_aborted_ones_are_not() {
 #[tokio::test]
 async fn transaction_version_1_behaves_like_version_2() {
     for version in [0, 1] {
+        prepare_test();
         let broker = Broker::options().feature("transaction.version", version).start();
         let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
         commit_and_abort(&client).await;
@@ -135,6 +136,7 @@ async fn a_commit_completes_after_its_future_is_dropped() {
 
 #[tokio::test]
 async fn a_transaction_survives_a_broker_restart() {
+    prepare_test();
     let mut broker = Broker::start();
     let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
     let topic = create_topic(&client, 1, &[]).await;

@@ -52,7 +52,7 @@ impl Log {
 }
 
 fn milena() -> Options {
-    Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()))
+    Options::new(Kind::Milena(binary().into()))
 }
 
 /// Adds the SASL listener `USERS`, where alice has all rights and bob has none.

@@ -5,7 +5,7 @@ use super::*;
 
 /// A node where the test's client is subject to ACLs, but may use the resources that have none.
 pub(super) fn with_authorizer() -> Options {
-    Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()))
+    Options::new(Kind::Milena(binary().into()))
         .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
         .set("allow.everyone.if.no.acl.found", "true")
 }

@@ -9,9 +9,11 @@ use milena_testkit::wait::wait_for;
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
+use crate::binary;
+
 /// Starts a broker that has the topic `t` and allows short timeouts.
 fn broker(levels: &str) -> Server {
-    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()))
+    let options = Options::new(Kind::Milena(binary().into()))
         .under(&["env", &format!("MILENA_LOG={levels}")])
         .set("offsets.topic.num.partitions", "1")
         .set("transaction.state.log.num.partitions", "1")

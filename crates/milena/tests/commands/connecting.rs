@@ -52,7 +52,7 @@ fn a_profile_selects_the_cluster_and_the_default_one_never_applies_to_another() 
 #[test]
 fn connection_options_have_their_own_heading() {
     for line in ["-h", "consume -h", "topic create -h"] {
-        let (help, _) = outputs(Command::new(env!("CARGO_BIN_EXE_milena")).args(line.split(' ')), 0);
+        let (help, _) = outputs(isolated(binary()).args(line.split(' ')), 0);
         let section = help.split_once("Connection options:").unwrap().1.split("\n\n").next().unwrap();
         assert!(section.contains("--bootstrap-server") && section.matches(" --").count() == 6, "{help}");
     }
@@ -65,7 +65,7 @@ fn bash_completes_names_from_the_cluster_on_the_command_line() {
     run(&server, "group reset billing b;ls --topic orders --to earliest --execute");
     let script = run(&server, "completion bash --names")
         + r#"COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1)); _clap_complete_milena milena "${!#}"; echo "${COMPREPLY[*]}""#;
-    let directory = Path::new(env!("CARGO_BIN_EXE_milena")).parent().unwrap();
+    let directory = Path::new(binary()).parent().unwrap();
     for (line, expected) in [
         ("{at} consume or", "orders"),
         ("group describe {at} b", "billing"),
@@ -74,7 +74,7 @@ fn bash_completes_names_from_the_cluster_on_the_command_line() {
         ("{at} group la", "lag"),
     ] {
         let line = line.replace("{at}", &format!("--timeout 60 -b {}", server.addr())).replace(':', " : ");
-        let mut bash = Command::new("/bin/bash");
+        let mut bash = isolated("/bin/bash");
         bash.env("PATH", directory).env("MILENA_BOOTSTRAP_SERVERS", other.addr().to_string());
         let (names, errors) = outputs(bash.args(["-c", &script, "bash", "milena"]).args(line.split(' ')), 0);
         assert_eq!((names.trim(), &*errors), (expected, ""), "{line}");

@@ -28,7 +28,7 @@ use site::Site;
 const MARKUP: &str = "\"'><i/id=markup>&amp;/../?#+%";
 
 fn milena() -> Options {
-    Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()))
+    Options::new(Kind::Milena(binary().into()))
 }
 
 fn with_client(server: &Server, work: impl AsyncFnOnce(&Client)) {

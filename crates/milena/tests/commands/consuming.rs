@@ -64,7 +64,7 @@ fn a_member_without_partitions_exits_with_a_warning() {
     let mut owner = command(&server, &format!("{line} -X group.instance.id=owner")).spawn().unwrap();
     assert_eq!(lines(&mut owner, 1), ["a"]);
     nodes::assert_output(&server, &format!("{line} -e --timeout 5"), 0, "assigned no partition");
-    terminate(owner);
+    assert!(terminate(owner).status.success());
 }
 
 #[test]
@@ -73,8 +73,10 @@ fn starting_at_the_end_gives_a_hint_if_nothing_is_printed() {
     topic(&server, "t", 1, "a\n");
     assert!(outputs(&mut command(&server, "consume t -g g -e"), 0).1.contains("milena group reset g"));
     let mut consumer = command(&server, "consume t").spawn().unwrap();
-    let hint = BufReader::new(consumer.stderr.take().unwrap()).lines().next().unwrap().unwrap();
-    assert!(terminate(consumer).stdout.is_empty() && hint.ends_with("--from beginning"), "{hint}");
+    let hint = BufReader::new(consumer.stderr.as_mut().unwrap()).lines().next().unwrap().unwrap();
+    let output = terminate(consumer);
+    assert!(output.status.success() && output.stdout.is_empty(), "{output:?}");
+    assert!(hint.ends_with("--from beginning"), "{hint}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::*;
 fn a_partition_that_rejects_writes_is_an_error_until_a_write_succeeds() {
     // Beyond this file size a write fails with EFBIG, which does not take the log directory offline.
     let limited = ["sh", "-c", "trap '' XFSZ; ulimit -f 200; exec \"$@\"", "sh"];
-    let server = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).under(&limited).start().unwrap();
+    let server = Options::new(Kind::Milena(binary().into())).under(&limited).start().unwrap();
     topic(&server, "t", 2, "one\n");
     let batch = Batch::of(40_000, 1_700_000_000_000).build();
     let response = Produce::new("t", 0, &batch).set("acks", 1).call(&mut server.client().unwrap(), 9);
@@ -27,7 +27,7 @@ fn a_partition_that_rejects_writes_is_an_error_until_a_write_succeeds() {
 }
 
 fn milena() -> Options {
-    Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()))
+    Options::new(Kind::Milena(binary().into()))
 }
 
 /// Waits for a finding, and returns the commands in its advice.
@@ -45,7 +45,7 @@ fn advice(server: &Server, finding: &str) -> Vec<String> {
 fn a_directory_that_would_stop_the_start_is_an_error() {
     let server = server();
     std::fs::create_dir(server.data_dir().join("lost+found")).unwrap();
-    let output = Command::new(env!("CARGO_BIN_EXE_milena")).args(["doctor", "--config"]).arg(server.config()).output();
+    let output = isolated(binary()).args(["doctor", "--config"]).arg(server.config()).output();
     let output = output.unwrap();
     assert!(String::from_utf8_lossy(&output.stdout).contains("lost+found: is not named"), "{output:?}");
     assert_eq!(output.status.code(), Some(1));

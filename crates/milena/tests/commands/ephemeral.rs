@@ -6,10 +6,8 @@ use milena_testkit::scrape::get;
 
 use super::*;
 
-const MILENA: &str = env!("CARGO_BIN_EXE_milena");
-
 fn ephemeral(options: &[&str]) -> Command {
-    let mut command = Command::new(MILENA);
+    let mut command = isolated(binary());
     command.args(["start", "--ephemeral"]).args(options);
     command
 }
@@ -36,7 +34,7 @@ fn several_run_at_once_show_their_version_and_leave_nothing() {
         let servers = addresses["bootstrap_servers"].as_str().unwrap();
         assert_eq!(servers.split(',').count(), nodes);
         wait_until("the version of each broker", || {
-            let described = Command::new(MILENA).args(["cluster", "describe", "-o", "json", "-b", servers]).output();
+            let described = isolated(binary()).args(["cluster", "describe", "-o", "json", "-b", servers]).output();
             let cluster: Value = serde_json::from_slice(&described.unwrap().stdout).unwrap();
             (0..nodes).all(|at| cluster["brokers"][at]["version"] == version)
         });
@@ -58,7 +56,7 @@ fn it_ends_with_its_parent_and_deletes_only_its_own_directory() {
         [&[][..], &["--nodes", "3", "--config", "/dev/null"], &["--data-dir", given.path().to_str().unwrap()]]
     {
         let script = r#""$0" start --ephemeral "$@" & wait"#;
-        let (mut parent, addresses) = start(Command::new("sh").args(["-c", script, MILENA]).args(options));
+        let (mut parent, addresses) = start(Command::new("sh").args(["-c", script, binary()]).args(options));
         parent.kill().unwrap();
         // The node has the other end of the pipe.
         let reader = std::thread::spawn(|| parent.wait_with_output());

@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn the_commands_manage_share_and_streams_groups() {
-    check(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
+    check(Kind::Milena(binary().into()));
 }
 
 #[test]

@@ -11,7 +11,8 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, Stdio};
+use std::thread::JoinHandle;
 
 use milena_client::Client;
 use milena_testkit::batch::Batch;
@@ -29,6 +30,7 @@ use tempfile::TempDir;
 use yaml_rust2::{Yaml, YamlLoader};
 
 use crate::nodes::{at, await_output, create_t, wait_until_healthy};
+use crate::{binary, capture_stderr};
 
 /// The log line that test containers wait for.
 const READY: &str = "Transitioning from RECOVERY to RUNNING";
@@ -54,7 +56,7 @@ impl Image {
         for name in ["run", "server.properties"] {
             install(&files.join(name), &root.path().join("etc/kafka/docker").join(name));
         }
-        symlink(env!("CARGO_BIN_EXE_milena"), root.path().join("opt/kafka/bin/milena")).unwrap();
+        symlink(binary(), root.path().join("opt/kafka/bin/milena")).unwrap();
         Self { root }
     }
 
@@ -79,13 +81,16 @@ impl Image {
 struct Running {
     child: Process,
     lines: Vec<String>,
+    stderr: JoinHandle<String>,
 }
 
 impl Running {
     /// Starts the command, and waits until the broker is ready or has exited.
     fn start(command: &mut Command) -> Self {
         // A script that waits for the broker does not forward signals.
-        let mut child = Process::spawn_group(command.stdout(Stdio::piped()).stderr(Stdio::inherit())).unwrap();
+        let mut child = Process::spawn_group(command.stdout(Stdio::piped()).stderr(Stdio::piped())).unwrap();
+        let stderr = capture_stderr(child.child());
+
         let mut output = BufReader::new(child.child().stdout.take().unwrap()).lines();
         let mut lines = Vec::new();
         for line in output.by_ref().map_while(Result::ok) {
@@ -97,7 +102,7 @@ impl Running {
         }
         // Drain later output, so that a full pipe does not block the broker.
         std::thread::spawn(move || output.for_each(drop));
-        Self { child, lines }
+        Self { child, lines, stderr }
     }
 
     fn is_ready(&self) -> bool {
@@ -112,10 +117,13 @@ impl Running {
         format!("localhost:{}", port.unwrap_or_else(|| panic!("{:?}", self.lines)))
     }
 
-    /// Sends SIGTERM, as `docker stop` does.
-    fn stop(mut self) -> ExitStatus {
+    /// Sends SIGTERM, as `docker stop` does, and expects a clean shutdown.
+    fn stop(mut self) {
         self.child.signal(Signal::TERM).unwrap();
-        self.child.wait().unwrap()
+        let status = self.child.wait().unwrap();
+
+        let stderr = self.stderr.join().unwrap();
+        assert!(status.success() && !stderr.contains("panicked at"), "the broker crashed: {status}");
     }
 }
 
@@ -124,11 +132,16 @@ async fn cluster_id(bootstrap: &str) -> String {
     client.admin().describe_cluster().await.unwrap().id
 }
 
+/// Replaces the ports of the image's default settings, which another test or program may have.
+fn on_free_ports(settings: &str) -> String {
+    settings.replace("9092", "0").replace("9093", &ports::free().to_string())
+}
+
 /// Sets the environment of a test container.
 fn as_test_containers(command: &mut Command) -> &mut Command {
     command.envs([
         ("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw"),
-        ("KAFKA_LISTENERS", "PLAINTEXT://:0,BROKER://:0,CONTROLLER://:9094"),
+        ("KAFKA_LISTENERS", &format!("PLAINTEXT://:0,BROKER://:0,CONTROLLER://:{}", ports::free())),
         ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT"),
         ("KAFKA_INTER_BROKER_LISTENER_NAME", "BROKER"),
         ("KAFKA_PROCESS_ROLES", "broker,controller"),
@@ -151,7 +164,7 @@ async fn a_script_copied_in_later_sets_the_advertised_listeners() {
     let mut command = image.command("sh");
     // The port mapping is chosen before the broker starts.
     let port = ports::free();
-    let listeners = format!("PLAINTEXT://:{port},BROKER://:0,CONTROLLER://:9094");
+    let listeners = format!("PLAINTEXT://:{port},BROKER://:0,CONTROLLER://:{}", ports::free());
     as_test_containers(command.args(["-c", &wait])).env("KAFKA_LISTENERS", listeners);
     let (run, written) = (image.path("etc/kafka/docker/run"), script.with_extension("new"));
     let text = format!(
@@ -175,7 +188,7 @@ async fn a_stopped_container_restarts_on_its_data_directory() {
         let running = Running::start(&mut command);
         assert!(running.is_ready(), "{round}: {:?}", running.lines);
         assert_eq!(cluster_id(&running.address("PLAINTEXT")).await, "4L6g3nShT-eMCtK--X86sw");
-        assert!(running.stop().success());
+        running.stop();
     }
     assert!(image.path("data/meta.properties").exists());
 }
@@ -184,7 +197,7 @@ async fn a_stopped_container_restarts_on_its_data_directory() {
 async fn a_mounted_file_supplies_the_settings_that_the_environment_omits() {
     let image = Image::new();
     let defaults = fs::read_to_string(image.path("etc/kafka/docker/server.properties")).unwrap();
-    let mounted = defaults.replace("9092", "0") + "num.partitions=7\n";
+    let mounted = on_free_ports(&defaults) + "num.partitions=7\n";
     fs::write(image.path("mnt/shared/config/server.properties"), mounted).unwrap();
     let running = Running::start(image.run().arg("KAFKA_DEFAULT_REPLICATION_FACTOR=1"));
     assert!(running.is_ready(), "{:?}", running.lines);
@@ -202,7 +215,7 @@ fn the_images_default_settings_start_a_broker() {
     let defaults = image.path("etc/kafka/docker/server.properties");
     let text = fs::read_to_string(&defaults).unwrap();
     let data = format!("log.dirs={}", image.path("data").display());
-    fs::write(&defaults, text.replace("9092", "0").replace("log.dirs=/tmp/kraft-combined-logs", &data)).unwrap();
+    fs::write(&defaults, on_free_ports(&text).replace("log.dirs=/tmp/kraft-combined-logs", &data)).unwrap();
     let [console, registry] = [(); 2].map(|()| format!("127.0.0.1:{}", ports::free()));
     let entry_point = image.path("etc/kafka/docker/run");
     let script = fs::read_to_string(&entry_point).unwrap();
@@ -213,7 +226,7 @@ fn the_images_default_settings_start_a_broker() {
     assert!(running.is_ready(), "{:?}", running.lines);
     await_page(&console, "/topics");
     await_page(&registry, "/subjects");
-    assert!(running.stop().success());
+    running.stop();
 
     if cfg!(target_os = "linux") {
         let _other_registry = std::net::TcpListener::bind(&registry).unwrap();
@@ -231,9 +244,10 @@ fn await_page(address: &str, path: &str) {
 async fn values_that_the_apache_image_accepts_start_a_broker() {
     let image = Image::new();
     let mut command = image.run();
+    let listeners = format!("PLAINTEXT\\://${{env:HOST}}:0, BROKER://:0, controller://0.0.0.0:{}\n", ports::free());
     as_test_containers(&mut command).envs([
         ("CLUSTER_ID", "-L6g3nShT-eMCtK--X86sw"),
-        ("KAFKA_LISTENERS", "PLAINTEXT\\://${env:HOST}:0, BROKER://:0, controller://0.0.0.0:9094\n"),
+        ("KAFKA_LISTENERS", &listeners),
         ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "BROKER:plaintext, PLAINTEXT:PLAINTEXT, CONTROLLER:PLAINTEXT,"),
         ("KAFKA_CONFIG_PROVIDERS", "env"),
         ("KAFKA_CONFIG_PROVIDERS_ENV_CLASS", "org.apache.kafka.common.config.provider.EnvVarConfigProvider"),
@@ -251,7 +265,7 @@ async fn values_that_the_apache_image_accepts_start_a_broker() {
 fn outside_the_image_a_variable_keeps_its_backslashes_and_line_breaks() {
     let image = Image::new();
     let data = image.path("a\\tb\nc");
-    let mut command = image.command(env!("CARGO_BIN_EXE_milena"));
+    let mut command = image.command(binary());
     let running = Running::start(
         command.args(["start", "--no-registry", "--listen", "localhost:0"]).env("KAFKA_LOG_DIRS", &data),
     );
@@ -264,7 +278,7 @@ fn a_read_only_mounted_file_in_latin1_keeps_its_voters() {
     let image = Image::new();
     let defaults = fs::read_to_string(image.path("etc/kafka/docker/server.properties")).unwrap();
     let mounted = image.path("mnt/shared/config/server.properties");
-    fs::write(&mounted, [b"# caf\xe9\r\n", defaults.replace("9092", "0").as_bytes()].concat()).unwrap();
+    fs::write(&mounted, [b"# caf\xe9\r\n", on_free_ports(&defaults).as_bytes()].concat()).unwrap();
     fs::set_permissions(&mounted, fs::Permissions::from_mode(0o444)).unwrap();
     let running = Running::start(image.run().env("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", "localhost:9093"));
     assert!(running.is_ready(), "{:?}", running.lines);
@@ -284,7 +298,7 @@ fn advertised_listeners_are_rejected_on_a_controller_only_node() {
 
 /// A broker with the topic `t`.
 fn broker() -> Server {
-    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).under(&["env", "-u", "MILENA_LOG"]);
+    let options = Options::new(Kind::Milena(binary().into())).under(&["env", "-u", "MILENA_LOG"]);
     let server = options.set("offsets.topic.num.partitions", "1").set("log.retention.ms", "-1").start().unwrap();
     create_topic(&mut server.client().unwrap(), "t", 1, &[]).unwrap();
     server
@@ -473,6 +487,6 @@ fn a_single_node_starts_with_aliases_or_an_unused_address_as_bootstrap_servers()
     let own = format!("127.0.0.1:{port}");
     for (servers, auto_join) in [(format!("localhost:{port}, {own}"), true), (format!("127.0.0.1:{unused}"), false)] {
         let (running, _image) = start_controller(1, &own, &servers, auto_join);
-        assert!(running.stop().success());
+        running.stop();
     }
 }

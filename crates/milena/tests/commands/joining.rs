@@ -30,7 +30,7 @@ impl Joining {
     }
 
     fn run(&self, line: &str) -> Child {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
+        let mut command = isolated(binary());
         command.args(line.split(' ')).current_dir(self.dir.path());
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     }
@@ -60,7 +60,7 @@ fn a_controller_that_waits_for_a_dynamic_quorum_refuses_clients() {
     let node = joining.run(&format!("start server.properties {overrides}"));
     let _fetching = joining.controller.accept().unwrap();
     let connected = TcpStream::connect(("127.0.0.1", joining.port));
-    terminate(node);
+    assert!(terminate(node).status.success());
     assert!(connected.is_err());
 }
 

@@ -2,7 +2,7 @@
 //! `kafka.tools.StorageTool` from Apache Kafka 4.4.0, run from top to bottom with these settings. `DIR` replaces the
 //! directory and `ID` its id.
 
-use std::process::Command;
+use crate::{binary, isolated};
 
 const KAFKA_OUTPUT: &str = include_str!("kafka_storage.txt");
 const SETTINGS: &str = "\
@@ -21,7 +21,7 @@ fn kafka_storage_prints_the_same_as_kafkas_tool() {
     std::fs::write(dir.path().join("server.properties"), SETTINGS.replace("DIR", path)).expect("the file is written");
     let mut actual = String::new();
     for line in KAFKA_OUTPUT.lines().filter_map(|line| line.strip_prefix("$ ")) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
+        let mut command = isolated(binary());
         let output =
             command.current_dir(path).arg("kafka-storage").args(line.split(' ')).output().expect("milena runs");
         let text = String::from_utf8_lossy(&output.stdout).replace(path, "DIR");

@@ -48,6 +48,7 @@ fn a_local_cluster_that_cannot_start_writes_nothing() {
 
 #[tokio::test]
 async fn a_test_cluster_keeps_its_records_through_kills_stops_and_restarts() {
+    prepare_test();
     let mut cluster = Cluster::start(3);
     create_t(&at(&cluster.address(1)), "--partitions 1", "0\n");
     for (id, is_clean) in [(1, false), (2, true), (3, false)] {

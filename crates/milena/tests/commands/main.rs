@@ -38,13 +38,15 @@ mod tiers;
 mod validation;
 mod warnings;
 
+use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use milena_testkit::server::{Kind, Options, Server, process};
-use milena_testkit::wait::{wait_for, wait_until};
+use milena_testkit::wait::{arm_watchdog, wait_for, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -58,14 +60,34 @@ fn closed_pipe() -> std::io::PipeWriter {
     writer
 }
 
+/// Gives the calling test its deadline, and enough file descriptors for brokers in this process.
+fn prepare_test() {
+    arm_watchdog();
+    milena_testkit::raise_open_file_limit();
+}
+
+/// The path of the binary under test. Any wait for it can hang, so this also gives the calling test its deadline.
+fn binary() -> &'static str {
+    prepare_test();
+    env!("CARGO_BIN_EXE_milena")
+}
+
+/// A command that sees neither the user's profiles nor the user's default cluster.
+fn isolated(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.env("XDG_CONFIG_HOME", concat!(env!("CARGO_TARGET_TMPDIR"), "/no-profiles"));
+    command.env_remove("MILENA_PROFILE").env_remove("MILENA_BOOTSTRAP_SERVERS");
+    command
+}
+
 fn server() -> Server {
-    Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).start().expect("a broker")
+    Options::new(Kind::Milena(binary().into())).start().expect("a broker")
 }
 
 /// Builds a command, with `{at}` replaced by the `--bootstrap-server` option.
 fn command(server: &Server, line: &str) -> Command {
     let address = server.addr().to_string();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
+    let mut command = isolated(binary());
     command.env("MILENA_BOOTSTRAP_SERVERS", &address);
     command.args(line.replace("{at}", &format!("--bootstrap-server {address}")).split_whitespace());
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -107,17 +129,41 @@ fn lines(child: &mut Child, count: usize) -> Vec<String> {
     lines
 }
 
+/// Copies a child's piped standard error to the test's output, which libtest shows only after a failure. The thread
+/// returns the whole text.
+fn capture_stderr(child: &mut Child) -> std::thread::JoinHandle<String> {
+    let stderr = BufReader::new(child.stderr.take().expect("a pipe"));
+    std::thread::spawn(move || {
+        let mut text = String::new();
+        for line in stderr.split(b'\n').map_while(Result::ok) {
+            let line = String::from_utf8_lossy(&line) + "\n";
+            eprint!("{line}");
+            text.push_str(&line);
+        }
+        text
+    })
+}
+
 fn terminate(child: Child) -> Output {
     kill_process(Pid::from_child(&child), Signal::TERM).expect("the process is running");
     finish(child)
 }
 
-/// Waits for a command to exit, and kills it if it hangs.
+/// Waits for a command to exit. It must neither hang nor crash.
 fn finish(mut child: Child) -> Output {
-    if wait_for("the exit", || child.try_wait()?.context("it still runs")).is_err() {
+    let hangs = wait_for("the exit", || child.try_wait()?.context("it still runs")).is_err();
+    if hangs {
         child.kill().expect("the process is running");
     }
-    child.wait_with_output().expect("the process exits")
+    let output = child.wait_with_output().expect("the process exits");
+    assert!(!hangs, "the command did not exit: {output:?}");
+
+    // A tool with nothing to clean up has no handler for SIGTERM.
+    let was_killed = output.status.signal().is_some_and(|signal| signal != Signal::TERM.as_raw());
+    let has_panicked =
+        [&output.stdout, &output.stderr].iter().any(|text| String::from_utf8_lossy(text).contains("panicked at"));
+    assert!(!was_killed && !has_panicked && output.status.code() != Some(101), "the command crashed: {output:?}");
+    output
 }
 
 /// The log end offset of the only partition of topic `t`.
@@ -270,7 +316,7 @@ fn a_transaction_that_is_interrupted_is_aborted() {
 
 #[test]
 fn a_group_without_a_coordinator_times_out() {
-    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
+    let options = Options::new(Kind::Milena(binary().into()));
     let server = options.set("offsets.topic.replication.factor", "3").start().expect("a broker");
     let output = command(&server, "consume t -g x --timeout 0.5").output().expect("milena runs");
     assert_eq!(output.status.code(), Some(3), "{output:?}");
@@ -279,11 +325,11 @@ fn a_group_without_a_coordinator_times_out() {
 
 #[test]
 fn a_tool_warns_of_an_unreachable_broker() {
-    let mut tool = Command::new(env!("CARGO_BIN_EXE_milena"));
+    let mut tool = isolated(binary());
     tool.args(["kafka-topics", "--bootstrap-server", "localhost:1", "--list"]);
-    let mut tool = tool.stderr(Stdio::piped()).spawn().expect("milena runs");
+    let mut tool = tool.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("milena runs");
     let mut line = String::new();
-    BufReader::new(tool.stderr.take().expect("a pipe")).read_line(&mut line).expect("UTF-8");
+    BufReader::new(tool.stderr.as_mut().expect("a pipe")).read_line(&mut line).expect("UTF-8");
     terminate(tool);
     assert!(line.starts_with("WARN no connection to localhost:1"), "{line}");
 }
@@ -319,13 +365,7 @@ fn the_readmes_config_can_be_formatted_and_passes_doctor() {
     let dir = tempfile::tempdir().expect("a directory");
     std::fs::write(dir.path().join("f"), rest.split_once("```").expect("a closing fence").0)
         .expect("the file is written");
-    let run = |line: &str| {
-        Command::new(env!("CARGO_BIN_EXE_milena"))
-            .args(line.split(' '))
-            .current_dir(&dir)
-            .output()
-            .expect("milena runs")
-    };
+    let run = |line: &str| isolated(binary()).args(line.split(' ')).current_dir(&dir).output().expect("milena runs");
     assert!(run("storage format --config f --standalone").status.success());
     let text = String::from_utf8(run("doctor --config f").stdout).expect("UTF-8");
     let settings: Vec<_> = text.lines().filter(|line| line.contains(" settings ")).collect();
@@ -404,8 +444,7 @@ fn a_stopped_perf_command_reports_its_partial_results() {
 #[test]
 fn every_alias_is_the_tool_that_it_is_named_after() {
     let dir = tempfile::tempdir().expect("a directory");
-    let binary = env!("CARGO_BIN_EXE_milena");
-    let installed = Command::new(binary).arg("install-aliases").arg(dir.path()).output().expect("milena runs");
+    let installed = isolated(binary()).arg("install-aliases").arg(dir.path()).output().expect("milena runs");
     assert!(installed.status.success(), "{installed:?}");
     let help = |command: &mut Command| {
         let Output { stdout, stderr, status } = command.arg("--help").output().expect("milena runs");
@@ -421,7 +460,7 @@ fn every_alias_is_the_tool_that_it_is_named_after() {
         } else {
             scripts += 1
         }
-        assert_eq!(help(&mut Command::new(alias.path())), help(Command::new(binary).arg(tool)), "{name}");
+        assert_eq!(help(&mut isolated(alias.path())), help(isolated(binary()).arg(tool)), "{name}");
     }
     assert_eq!((plain, scripts), (36, 36));
 }
@@ -499,7 +538,7 @@ fn an_invalid_json_record_is_rejected_with_the_reason() {
 
 #[test]
 fn a_consumer_does_not_auto_create_its_topic() {
-    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
+    let options = Options::new(Kind::Milena(binary().into()));
     let server = options.set("auto.create.topics.enable", "true").start().expect("a broker");
     topic(&server, "t", 1, "one\n");
     assert_eq!(command(&server, "consume none -e").output().expect("milena runs").status.code(), Some(4));
@@ -558,7 +597,7 @@ fn a_full_disk_on_standard_output_is_an_error() {
 fn the_timeout_flag_of_consumer_groups_overrides_the_config_file() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, "default.api.timeout.ms=3600000").expect("the file is written");
-    let mut tool = Command::new(env!("CARGO_BIN_EXE_milena"));
+    let mut tool = isolated(binary());
     tool.args("kafka-consumer-groups --bootstrap-server localhost:1 --list --timeout 1 --command-config".split(' '));
     let started = Instant::now();
     let tool = tool.arg(file.path()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("milena runs");
@@ -612,7 +651,7 @@ fn headings_are_bold_on_a_terminal_unless_no_color_is_set() {
 
 #[test]
 fn the_completion_script_has_the_commands_and_their_options() {
-    let output = Command::new(env!("CARGO_BIN_EXE_milena")).args(["completion", "bash"]).output().expect("milena runs");
+    let output = isolated(binary()).args(["completion", "bash"]).output().expect("milena runs");
     let script = String::from_utf8(output.stdout).expect("UTF-8");
     assert!(["complete -F _milena", "delete-offsets", "--headers-delimiter"].iter().all(|part| script.contains(part)));
 }
@@ -622,9 +661,10 @@ fn an_acknowledgement_is_reported_while_the_producer_is_throttled() {
     let server = server();
     topic(&server, "t", 1, "");
     let events = tempfile::NamedTempFile::new().expect("a file");
-    let mut tool = Command::new(env!("CARGO_BIN_EXE_milena"));
+    let mut tool = isolated(binary());
     tool.args("kafka-verifiable-producer --topic t --throughput 0 --bootstrap-server".split(' '));
     tool.arg(server.addr().to_string()).stdout(events.reopen().expect("a file"));
-    let _running = process::Process::spawn(&mut tool).expect("milena runs");
+    let mut running = process::Process::spawn(tool.stderr(Stdio::piped())).expect("milena runs");
+    capture_stderr(running.child());
     wait_until("the report", || std::fs::read_to_string(&events).expect("UTF-8").contains("producer_send_success"));
 }

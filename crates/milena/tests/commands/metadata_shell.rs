@@ -14,7 +14,7 @@ fn data(name: &str) -> PathBuf {
 }
 
 fn milena(snapshot: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
+    let mut command = isolated(binary());
     command.args(["kafka-metadata-shell", "--snapshot"]).arg(snapshot);
     command
 }

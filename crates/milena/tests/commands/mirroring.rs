@@ -9,7 +9,7 @@ use super::*;
 const TARGET_ID: &str = "bWlycm9yLXRhcmdldC0wMQ";
 
 pub(super) fn target_options() -> Options {
-    Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).cluster_id(TARGET_ID)
+    Options::new(Kind::Milena(binary().into())).cluster_id(TARGET_ID)
 }
 
 /// Creates the mirror `m`, and waits until it is complete.
@@ -85,7 +85,7 @@ fn a_rejoin_lowers_groups_and_keeps_the_stranded_writes() {
     let mut member = command(&east, "consume t -g g --from beginning").spawn().unwrap();
     assert_eq!(lines(&mut member, 2), ["common", "stranded"]);
     let (code, text) = outcome(&east, "mirror rejoin m --topic t --execute");
-    terminate(member);
+    assert!(terminate(member).status.success());
     assert!(code == 1 && text.contains("group g has members") && !text.contains("frozen"), "{text}");
     let plan = run_json(&east, "mirror rejoin m --topic *");
     assert_eq!(

@@ -18,8 +18,7 @@ const ANY_PORT: &str = "--override milena.metrics.listener=127.0.0.1:0 --overrid
 /// A server with these settings, and the address of its metrics.
 pub(super) fn monitored(settings: &[(&str, &str)]) -> (Server, String) {
     let address = format!("127.0.0.1:{}", ports::free());
-    let options =
-        Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).set("milena.metrics.listener", &address);
+    let options = Options::new(Kind::Milena(binary().into())).set("milena.metrics.listener", &address);
     (settings.iter().fold(options, |options, (key, value)| options.set(key, value)).start().unwrap(), address)
 }
 

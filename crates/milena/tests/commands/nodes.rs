@@ -21,7 +21,7 @@ impl Process {
     pub(super) fn spawn_with(dir: &Path, arguments: &str, variables: &[(&str, &str)]) -> Self {
         let log = NamedTempFile::new().unwrap();
         let output = || log.as_file().try_clone().unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
+        let mut command = isolated(binary());
         command.current_dir(dir).arg("start").args(arguments.split_whitespace()).stdout(output()).stderr(output());
         // The default port may belong to a registry on the developer's machine.
         command.args((!arguments.contains("registry")).then_some("--no-registry"));
@@ -52,7 +52,11 @@ impl Process {
 
     pub(super) fn exits(mut self, code: i32, message: &str) {
         assert_eq!(self.child.wait().unwrap().code(), Some(code));
-        assert!(self.log().contains(message), "no line has `{message}`");
+
+        let log = self.log();
+        assert!(log.contains(message), "no line has `{message}`");
+        // A panic in a connection's task does not change the exit code.
+        assert!(!log.contains("panicked at"), "the node has panicked");
     }
 
     pub(super) fn log(&self) -> String {

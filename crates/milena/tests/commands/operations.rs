@@ -9,6 +9,7 @@ use super::*;
 
 #[test]
 fn health_and_doctor_follow_the_loss_and_the_return_of_a_node() {
+    prepare_test();
     let mut cluster = Cluster::start(3);
     let server = at(&cluster.address(1));
     create_t(&server, "--partitions 1", "one\n");
@@ -49,6 +50,7 @@ fn health_and_doctor_follow_the_loss_and_the_return_of_a_node() {
 
 #[test]
 fn the_only_intact_copy_is_not_decommissioned_until_it_is_given_up() {
+    prepare_test();
     let mut cluster = Cluster::start(3);
     let server = at(&cluster.address(1));
     create_t(&server, "--replica-assignment 1:2:3", "one\n");
@@ -83,6 +85,7 @@ fn a_cut_file_is_dumped_as_a_segment() {
 #[test]
 fn an_interrupted_rebalance_is_completed_by_the_next_which_removes_the_throttle() {
     // At the lowest rate, a follower gets its first small fetch and then waits.
+    prepare_test();
     let cluster = Cluster::options().set("replica.fetch.max.bytes", "1000").start_cluster(3);
     let server = at(&cluster.address(1));
     create_t(&server, "--replica-assignment 1,1,1", "");
@@ -113,6 +116,7 @@ fn an_interrupted_rebalance_is_completed_by_the_next_which_removes_the_throttle(
 
 #[test]
 fn a_rebalance_by_bytes_evens_out_brokers_that_have_equal_counts() {
+    prepare_test();
     let cluster = Cluster::start(3);
     let server = at(&cluster.address(1));
     create_t(&server, "--replica-assignment 1,1,1,2,2,2,3,3,3", "");

@@ -35,7 +35,7 @@ impl Installation {
     }
 
     fn tool(&self, name: &str, arguments: &str) -> Command {
-        let mut command = Command::new(self.dir.path().join(format!("bin/kafka-{name}.sh")));
+        let mut command = isolated(self.dir.path().join(format!("bin/kafka-{name}.sh")));
         command.args(arguments.split_whitespace()).current_dir(&self.dir).env_remove("LOG_DIR");
         command
     }
@@ -61,7 +61,8 @@ impl Drop for Installation {
 fn nodes_start_in_the_foreground_or_as_daemons_and_stop_by_id() {
     let [foreground, daemon] = [0, 1].map(Installation::new);
     let mut start = foreground.tool("server-start", "server.properties --override num.partitions=3");
-    let child = start.stdout(File::create(foreground.dir.path().join("out")).unwrap()).spawn().unwrap();
+    start.stdout(File::create(foreground.dir.path().join("out")).unwrap()).stderr(Stdio::piped());
+    let child = start.spawn().unwrap();
     let started =
         daemon.tool("server-start", "-daemon server.properties --override num.partitions=3").output().unwrap();
     assert!(started.status.success() && started.stdout.is_empty(), "{started:?}");

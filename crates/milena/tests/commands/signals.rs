@@ -11,7 +11,7 @@ fn ignores(pid: u32, signal: Signal) -> bool {
 
 #[test]
 fn a_broker_under_nohup_ignores_sighup_and_still_stops_at_sigterm() {
-    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
+    let options = Options::new(Kind::Milena(binary().into()));
     let mut server = options.under(&["nohup"]).start().expect("a broker");
     assert!(ignores(server.pid().expect("the process is running"), Signal::HUP));
     assert!(server.stop().expect("the broker stops").success());
@@ -19,7 +19,7 @@ fn a_broker_under_nohup_ignores_sighup_and_still_stops_at_sigterm() {
 
 #[test]
 fn a_broker_in_the_background_of_a_script_stops_at_sigint() {
-    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
+    let options = Options::new(Kind::Milena(binary().into()));
     let mut server = options.under(&["env", "--ignore-signal=INT"]).start().expect("a broker");
     assert!(!ignores(server.pid().expect("the process is running"), Signal::INT));
     assert!(server.interrupt().expect("the broker stops").success());

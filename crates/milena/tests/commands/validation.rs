@@ -15,7 +15,7 @@ const PROTO: &str = r#"syntax = "proto3"; package shop; message A { int32 n = 1;
 const TITLED: &str = r#"{"title":"Note","type":"object","required":["text"]}"#;
 
 fn options() -> Options {
-    Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()))
+    Options::new(Kind::Milena(binary().into()))
 }
 
 /// A broker and the address of its registry. Schema validation must not depend on the validation of records.

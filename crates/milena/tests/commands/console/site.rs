@@ -61,7 +61,9 @@ impl Site {
     }
 
     pub(super) fn spawn(mut command: Command) -> Self {
-        let mut process = Process::spawn(command.stderr(Stdio::inherit())).unwrap();
+        let mut process = Process::spawn(command.stderr(Stdio::piped())).unwrap();
+        capture_stderr(process.child());
+
         let url = lines(process.child(), 1)[0].strip_prefix("milena: console at ").expect("an address").to_owned();
         Self { _process: Some(process), ..Self::at(&url) }
     }

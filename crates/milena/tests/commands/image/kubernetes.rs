@@ -64,7 +64,7 @@ fn the_pods_form_a_cluster_and_a_restarted_one_is_ready_once_it_has_caught_up() 
     wait_until("readiness", || (0..3).all(|index| probe(index, "readinessProbe") == 200));
     let server = at(address(0, 9092));
     create_t(&server, "--replica-assignment 0:1:2 --config leader.replication.throttled.replicas=*", "one\n");
-    assert!(third.stop().success());
+    third.stop();
     await_metrics(address(0, 9404), &[("kafka_server_replicamanager_underreplicatedpartitions", 1)]);
 
     // The throttle keeps the restarted node out of the ISR, because the records need more than one fetch.
