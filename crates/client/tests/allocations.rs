@@ -47,6 +47,8 @@ impl Broker {
     /// Each fetch returns `batch`, which has `records` records.
     fn start(batch: Vec<u8>, records: i64) -> Self {
         let guard = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
+        milena_testkit::wait::arm_watchdog();
+
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
         std::thread::spawn(move || {

@@ -159,6 +159,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_to_a_silent_server_times_out() {
+        milena_testkit::wait::arm_watchdog();
+
         let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", server.local_addr().unwrap()).parse().unwrap();
         let limit = Duration::from_secs(30);

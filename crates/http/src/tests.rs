@@ -24,6 +24,8 @@ fn start(options: Options) -> Server {
 }
 
 fn start_on(listener: TcpListener, options: Options) -> Server {
+    milena_testkit::wait::arm_watchdog();
+
     Server::start(listener, options, Arc::new(|it| Box::pin(handle(it)))).unwrap()
 }
 

@@ -16,6 +16,8 @@ fn set_limit(limit: u64) {
 fn alone(test: impl FnOnce(&RealDisk, &Path)) {
     static ALONE: Mutex<()> = Mutex::new(());
     let _alone = ALONE.lock();
+    milena_testkit::wait::arm_watchdog();
+
     set_limit(64);
     let dir = tempfile::tempdir().unwrap();
     test(&RealDisk::new(), dir.path());

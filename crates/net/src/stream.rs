@@ -185,6 +185,8 @@ mod tests {
     #[tokio::test]
     #[allow(clippy::disallowed_methods, reason = "the peer is a real socket")]
     async fn a_range_is_copied_where_sendfile_fails() {
+        milena_testkit::wait::arm_watchdog();
+
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (socket, _) = listener.accept().unwrap();

@@ -342,6 +342,8 @@ mod tests {
 
     #[test]
     fn a_periodic_checkpoint_has_every_change_and_reads_no_idle_partition() {
+        milena_testkit::wait::arm_watchdog();
+
         let work = scheduler(&Arc::new(SimClock::new(0)));
         work.storage.flushes_in_background.store(false, Ordering::Relaxed);
         let rest = || (0..2).for_each(|_| work.age_partitions());

@@ -133,6 +133,8 @@ mod tests {
 
     #[test]
     fn a_task_runs_on_its_named_thread_until_it_is_stopped() {
+        milena_testkit::wait::arm_watchdog();
+
         let env = Env::real();
         let task = env.spawn("maintenance", |shutdown| async move {
             assert!(!shutdown.sleep(Duration::from_secs(3600)).await && shutdown.is_requested());
@@ -144,6 +146,8 @@ mod tests {
 
     #[test]
     fn a_panic_in_a_task_is_fatal() {
+        milena_testkit::wait::arm_watchdog();
+
         let env = Env::real();
         let task = env.spawn("controller", |_| async { panic!("on purpose") }).unwrap();
         assert_eq!(block_on(|| task.stop()), None::<()>);
@@ -152,6 +156,8 @@ mod tests {
 
     #[tokio::test]
     async fn block_on_works_inside_a_runtime() {
+        milena_testkit::wait::arm_watchdog();
+
         assert_eq!(block_on(|| async { 7 }), 7);
     }
 }

@@ -168,6 +168,8 @@ mod tests {
 
     #[test]
     fn the_thread_limit_holds_and_stop_runs_the_queued_jobs() {
+        milena_testkit::wait::arm_watchdog();
+
         let threads = ThreadPool::new("test", 2, None);
         let (done, busy, peak) =
             (Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default());
@@ -197,6 +199,8 @@ mod tests {
 
     #[test]
     fn a_cancelled_call_is_skipped() {
+        milena_testkit::wait::arm_watchdog();
+
         let threads = ThreadPool::new("test", 1, None);
         let (go, wait) = mpsc::channel::<()>();
         threads.run(move || assert!(wait.recv().is_err()));
@@ -215,6 +219,8 @@ mod tests {
 
     #[test]
     fn a_thread_survives_a_panic_in_a_job() {
+        milena_testkit::wait::arm_watchdog();
+
         let threads = ThreadPool::new("test", 1, None);
         let (result, value) = (mpsc::channel(), 7);
         threads.run(|| panic!("on purpose"));

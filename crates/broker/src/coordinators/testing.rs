@@ -53,6 +53,8 @@ pub(crate) struct TestCluster {
 
 impl TestCluster {
     pub(crate) fn run(test: impl AsyncFnOnce(Self)) {
+        milena_testkit::wait::arm_watchdog();
+
         let runtime =
             Builder::new_current_thread().enable_time().start_paused(true).build_local(LocalOptions::default());
         runtime.unwrap().block_on(async {

@@ -36,6 +36,8 @@ impl Cluster {
     }
 
     fn on(disk: SimDisk) -> Self {
+        milena_testkit::wait::arm_watchdog();
+
         disk.create_dir_all(Path::new(DIR)).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
         let env = Env::threaded(Arc::new(SimClock::new(0)), Arc::new(disk.clone()));

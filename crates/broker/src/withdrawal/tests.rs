@@ -18,6 +18,8 @@ struct Node {
 
 impl Node {
     fn new() -> Self {
+        milena_testkit::wait::arm_watchdog();
+
         let env = Env::threaded(Arc::new(SimClock::new(0)), Arc::new(SimDisk::new(0)));
         let storage = Storage::lock(&env, NODE, vec![("/d".into(), Ok(id(101)))], Path::new("/d")).unwrap();
         let image = image((1..=3).map(|id| broker(id, false)).chain(topic("t", 1, &[&[1, 2, 3], &[1, 2, 3], &[1]])));

@@ -413,6 +413,8 @@ async fn concurrent_callers_share_one_connection_attempt() {
 
 #[tokio::test]
 async fn large_small_and_truncated_responses_wake_the_reader_with_any_socket_buffer() {
+    milena_testkit::wait::arm_watchdog();
+
     const SIZES: [usize; 6] = [3 << 20, 4, 600_000, 70_000, 200_000, 100];
     for buffer in ["-1", "32768"] {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -110,6 +110,8 @@ impl Connector for Cluster {
 impl Cluster {
     /// Brokers 1 to 3 and a topic whose partitions have these leaders. The name `seed` resolves to broker 1.
     pub(super) fn new(leaders: &[i32]) -> Self {
+        milena_testkit::wait::arm_watchdog();
+
         Self(Arc::new(Mutex::new(State {
             health: (1..=3).map(|id| (id, Health::Up)).collect(),
             members: vec![1, 2, 3],

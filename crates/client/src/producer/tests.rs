@@ -146,6 +146,8 @@ impl Connector for FakeBroker {
 
 impl FakeBroker {
     fn new(seed: u64, fault_percent: u32, limit: usize) -> Self {
+        milena_testkit::wait::arm_watchdog();
+
         let state = State {
             leaders: [1; PARTITIONS as usize],
             logs: FxHashMap::default(),

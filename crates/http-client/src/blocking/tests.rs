@@ -12,6 +12,8 @@ use crate::Backoff;
 
 /// Serves the responses in order. Returns its address and the heads of the requests.
 fn serve(responses: &[&str]) -> (String, Receiver<String>) {
+    milena_testkit::wait::arm_watchdog();
+
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let responses: Vec<_> = responses.iter().map(|it| format!("HTTP/1.1 {it}\r\ncontent-length: 0\r\n\r\n")).collect();
@@ -27,6 +29,8 @@ fn serve(responses: &[&str]) -> (String, Receiver<String>) {
 }
 
 fn client() -> BlockingClient {
+    milena_testkit::wait::arm_watchdog();
+
     BlockingClient::new(None, Proxies::None, Limits::default())
 }
 
@@ -88,6 +92,8 @@ fn the_first_timeout_ends_a_request_to_a_silent_server() {
 
 /// Gets at most four bytes from a TLS server that closes without `close_notify`. `rest` follows its status line.
 fn get_over_tls(certified_host: &str, rest: &'static str) -> Result<Vec<u8>, HttpError> {
+    milena_testkit::wait::arm_watchdog();
+
     let rcgen::CertifiedKey { cert, signing_key } =
         rcgen::generate_simple_self_signed([certified_host.to_owned()]).unwrap();
     let server = ServerConfig::builder_with_provider(default_provider().into())

@@ -244,6 +244,9 @@ pub fn config() -> NetConfig {
 
 /// Binds real sockets.
 pub fn bind(config: NetConfig) -> Result<BoundServer, NetError> {
+    milena_testkit::wait::arm_watchdog();
+    milena_testkit::raise_open_file_limit();
+
     BoundServer::bind(config, &Env::real())
 }
 

@@ -14,9 +14,6 @@ fn wait_for_connections(running: &Running, count: usize) {
 
 #[test]
 fn a_thousand_connections_are_served() {
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
-    let raised = rustix::process::Rlimit { current: limit.maximum, ..limit };
-    rustix::process::setrlimit(rustix::process::Resource::Nofile, raised).unwrap();
     let running = Running::start(config());
     let mut clients: Vec<Client> = (0..1000).map(|_| running.connect()).collect();
     for client in &mut clients {

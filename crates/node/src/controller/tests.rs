@@ -35,6 +35,8 @@ fn config() -> BrokerConfig {
 }
 
 fn env(disk: &SimDisk) -> Env {
+    milena_testkit::wait::arm_watchdog();
+
     Env::simulated(Arc::new(SimClock::new(NOW)), Arc::new(disk.clone()), 1)
 }
 

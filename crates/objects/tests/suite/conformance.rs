@@ -14,6 +14,8 @@ use crate::{ALL, PART, body, pattern};
 pub(crate) const ODD: &str = "+a b~%2F#*&=é";
 
 pub(crate) async fn check(store: &dyn ObjectStore) {
+    milena_testkit::wait::arm_watchdog();
+
     milena_objects::probe(store, "+milena/probe").await.unwrap();
     assert_eq!(keys(store, "").await, [""; 0]);
     lists_and_deletes(store).await;

@@ -14,6 +14,8 @@ use crate::{ALL, assert_probe_names, body, conformance, open};
 
 /// The store `dir/root` of a node.
 fn of_node(dir: &Path) -> Arc<dyn ObjectStore> {
+    milena_testkit::wait::arm_watchdog();
+
     let directory = Directory { root: dir.join("root"), witness: Some(dir.join("witness")) };
     Location::Directory(directory).open(&Variables::default()).unwrap()
 }

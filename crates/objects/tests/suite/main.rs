@@ -24,6 +24,8 @@ const PART: usize = 8 << 20;
 const S3_KEYS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", S3_KEY), ("AWS_SECRET_ACCESS_KEY", S3_SECRET)];
 
 fn open(url: &str, variables: &[(&str, &str)]) -> Arc<dyn ObjectStore> {
+    milena_testkit::wait::arm_watchdog();
+
     url.parse::<Location>().unwrap().open(&variables.iter().copied().collect()).unwrap()
 }
 

@@ -28,6 +28,8 @@ const OLD_PEER: BrokerId = BrokerId(3);
 /// Gives a test a direct client, its partition `t-0` with two batches of one record, and the requests to other brokers.
 /// The client's own broker has no address.
 fn run(test: impl AsyncFnOnce(&TopicClient, Arc<Partition>, mpsc::UnboundedReceiver<ReceivedRequest>)) {
+    milena_testkit::wait::arm_watchdog();
+
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build_local(LocalOptions::default());
     runtime.unwrap().block_on(async {
         let (sender, requests) = mpsc::unbounded_channel();

@@ -33,6 +33,8 @@ type Overrides<'a> = &'a [(&'static str, &'static str)];
 const SWEEP_AGE: u64 = 100;
 
 fn simulate(test: impl Future<Output = ()>) {
+    milena_testkit::wait::arm_watchdog();
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     tokio::task::LocalSet::new().block_on(&runtime, test);
 }

@@ -38,6 +38,8 @@ fn run(test: impl AsyncFnOnce(&World)) {
 }
 
 fn run_with(layout: Layout, overrides: &[&str], test: impl AsyncFnOnce(&World)) {
+    milena_testkit::wait::arm_watchdog();
+
     let mut settings = Settings::new();
     for text in overrides {
         settings.override_flag(text).unwrap();

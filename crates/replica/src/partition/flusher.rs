@@ -221,6 +221,8 @@ mod tests {
 
     #[test]
     fn space_and_files_are_prepared_on_another_thread_and_no_append_waits_for_it() {
+        milena_testkit::wait::arm_watchdog();
+
         let disk = Arc::new(SimDisk::new(0));
         let partition = Arc::clone(topic_on(&disk, &[&[]]).topics().partitions().next().unwrap());
         partition.log().set_config(Arc::clone(&settings(&[("segment.bytes", "1048576")]).log));

@@ -139,6 +139,8 @@ mod tests {
 
     #[test]
     fn a_checkpoint_shows_an_idle_partition_to_the_watchdog_only_if_it_must_wait() {
+        milena_testkit::wait::arm_watchdog();
+
         let (replicas, partition) = rested(|_| {});
         let checkpoint = || drop(partition.checkpointed(milena_log::Checkpoint::HighWatermark));
         checkpoint();

@@ -36,6 +36,8 @@ struct Node {
 
 /// Locks the directories. Those in `broken` are unusable.
 fn lock(disk: &SimDisk, broken: &[&str]) -> Result<Storage, LogError> {
+    milena_testkit::wait::arm_watchdog();
+
     let id = |dir: &str, at| match broken.contains(&dir) {
         true => Err(LogError::BadFile { path: dir.into(), reason: "broken".into() }),
         false => Ok(id(at)),

@@ -47,6 +47,8 @@ async fn respond<'a>(peer: &mut DuplexStream, response: &impl Message<'a>) {
 
 /// Opens a connection to a peer that supports ListGroups up to version 3.
 async fn open(code: ErrorCode) -> (Result<(Connection, impl Future<Output = RpcError>), RpcError>, DuplexStream) {
+    milena_testkit::wait::arm_watchdog();
+
     let (ours, mut peer) = duplex(1 << 16);
     let pipe = Pipe(Mutex::new(Some(ours)));
     let api_keys = vec![ApiVersion { api_key: ApiKey::LIST_GROUPS.0, min_version: 0, max_version: 3 }];
@@ -124,6 +126,8 @@ async fn a_peer_negotiates_the_version_and_reconnects_after_the_node_closed_the_
 
 /// A connected peer, and the node's end of a stream that takes a few bytes at a time.
 async fn connected_peer() -> (crate::Peer, DuplexStream) {
+    milena_testkit::wait::arm_watchdog();
+
     let (ours, mut node) = duplex(8);
     let mut peer = crate::Peer::new(Arc::new(Pipe(Mutex::new(Some(ours)))), "test".into(), TIMEOUT);
     let api_keys = vec![ApiVersion { api_key: ApiKey::LIST_GROUPS.0, min_version: 1, max_version: 3 }];
@@ -213,6 +217,8 @@ impl Connector for LoginOnly {
 
 #[tokio::test]
 async fn the_first_token_is_requested_before_the_setup_begins() {
+    milena_testkit::wait::arm_watchdog();
+
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let jaas =
         "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required clientId=a clientSecret=b;";

@@ -28,6 +28,8 @@ pub(crate) fn start_with<S: Read + Write>(
     accept: impl Fn(TcpStream) -> S + Send + 'static,
     mut respond: impl FnMut(&str) -> Result<Value, u16> + Send + 'static,
 ) -> SocketAddr {
+    milena_testkit::wait::arm_watchdog();
+
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {

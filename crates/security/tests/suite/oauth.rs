@@ -79,6 +79,8 @@ struct Provider {
 
 impl Provider {
     fn start(body: Value) -> Self {
+        milena_testkit::wait::arm_watchdog();
+
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("https://{}/", listener.local_addr().unwrap());
         let provider = Self {

@@ -29,6 +29,8 @@ struct World<E: CoordinatorEngine> {
 
 impl<E: CoordinatorEngine> World<E> {
     fn with(overrides: &[&str], perform: Perform<E>) -> Self {
+        milena_testkit::wait::arm_watchdog();
+
         let metadata = MetadataCache::for_test(image(topic("t", 1, &[&[1]])), overrides);
         let (disk, clock) = (Arc::new(SimDisk::new(0)), Arc::new(SimClock::new(0)));
         let partition = topic_on(&disk, &[&[]]).topics().by_name("t").unwrap().partition(0).cloned().unwrap();

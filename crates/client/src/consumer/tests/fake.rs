@@ -153,6 +153,8 @@ impl Connector for Fake {
 impl Fake {
     /// Creates partitions whose logs have `batches` batches of one to five records.
     pub(super) fn new(seed: u64, fault_percent: u32, partitions: usize, batches: usize) -> Self {
+        milena_testkit::wait::arm_watchdog();
+
         let mut random = Rng::with_seed(seed);
         let log = |_| {
             let mut log = Log { leader: 1, ..Log::default() };

@@ -61,6 +61,8 @@ async fn respond(mut stream: DuplexStream, is_silent: bool, code: Option<i16>) -
 }
 
 fn peer() -> PeerController {
+    milena_testkit::wait::arm_watchdog();
+
     let env = Env::simulated(Arc::new(SimClock::new(0)), Arc::new(SimDisk::new(0)), 0);
     PeerController::new(&env.with_connector(Arc::new(Controllers)), &BrokerConfig::load(&Settings::new()).unwrap())
 }

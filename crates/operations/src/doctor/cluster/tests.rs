@@ -44,6 +44,8 @@ fn a_quorum_that_does_not_respond_is_an_error() {
 
 #[tokio::test]
 async fn an_unreachable_advertised_address_is_an_error() {
+    milena_testkit::wait::arm_watchdog();
+
     let broker = |host: &str, port| BrokerDescription { id: 1, host: host.into(), port, rack: None, fenced: false };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = i32::from(listener.local_addr().unwrap().port());

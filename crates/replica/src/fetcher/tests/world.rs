@@ -70,6 +70,8 @@ pub(super) fn topic(partitions: &[&[i32]]) -> Vec<MetadataRecord<'static>> {
 
 /// Runs a test with these broker settings and the log directories `/a` and `/b`.
 pub(super) fn run(seed: u64, overrides: &[&str], test: impl AsyncFnOnce(&mut World)) {
+    milena_testkit::wait::arm_watchdog();
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     tokio::task::LocalSet::new().block_on(&runtime, async {
         let (disk, leaders) = (SimDisk::new(seed), Leaders::default());

@@ -32,6 +32,8 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> Self {
+        milena_testkit::wait::arm_watchdog();
+
         let disk = SimDisk::new(seed);
         let clock = Arc::new(SimClock::new(0));
         let env = Env::threaded(clock.clone(), Arc::new(disk.clone()));
@@ -51,9 +53,7 @@ impl World {
 
     /// Waits until `syncs` fsyncs are blocked.
     fn until_held(&self, syncs: usize) {
-        while self.disk.held(StepKind::Sync) < syncs {
-            std::thread::yield_now();
-        }
+        milena_testkit::wait::wait_until("the fsyncs", || self.disk.held(StepKind::Sync) >= syncs);
     }
 
     /// The number of fsyncs of files whose names end with `suffix`.
@@ -201,9 +201,7 @@ fn flush_ms_counts_from_the_last_flush_and_is_seen_by_the_timer_only() {
     assert_eq!(flushed(), [0, 0].map(Offset));
     world.flusher.tick();
     other.set_settings(settings(&[("flush.ms", "50")]));
-    while flushed() != [1, 0].map(Offset) {
-        std::thread::yield_now();
-    }
+    milena_testkit::wait::wait_until("the flush", || flushed() == [1, 0].map(Offset));
     world.flusher.tick();
     world.flusher.stop();
     assert_eq!((flushed(), world.syncs(".log")), ([1, 1].map(Offset), 2));

@@ -130,9 +130,7 @@ fn a_hung_fsync_is_visible_to_the_watchdog_and_holds_no_lock() {
     let broker = Broker::new(FEW, 0);
     broker.disk.hold_where(StepKind::Sync, "/b/t-0/");
     broker.storage.flush_in_background(&broker.replicas);
-    while broker.disk.held(StepKind::Sync) == 0 {
-        std::thread::yield_now();
-    }
+    milena_testkit::wait::wait_until("the fsync", || broker.disk.held(StepKind::Sync) > 0);
     assert!(broker.storage.directories()[1].calls.oldest().is_some());
     assert!(broker.replicas.topics().partitions().all(|partition| !partition.log_mutex().is_locked()));
     broker.storage.write_resume_points(&broker.replicas);

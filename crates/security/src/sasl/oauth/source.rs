@@ -185,6 +185,8 @@ mod tests {
 
     #[test]
     fn a_valid_token_is_used_while_the_provider_hangs() {
+        milena_testkit::wait::arm_watchdog();
+
         static RELEASE: Barrier = Barrier::new(2);
         let attempt = || {
             RELEASE.wait();

@@ -456,15 +456,15 @@ mod tests {
 
     #[test]
     fn a_read_that_waits_for_the_disk_holds_no_append_up() {
+        milena_testkit::wait::arm_watchdog();
+
         let disk = Arc::new(SimDisk::new(0));
         let partition = partition(&disk);
         let fetch = fetch(&partition, 0);
         disk.hold(StepKind::Read);
         let read = std::thread::scope(|scope| {
             let reading = scope.spawn(|| read(&fetch, ReadSource::Disk));
-            while disk.held(StepKind::Read) == 0 {
-                std::thread::yield_now();
-            }
+            milena_testkit::wait::wait_until("the read", || disk.held(StepKind::Read) > 0);
             append(&partition, &[5]);
             disk.release(StepKind::Read);
             reading.join().unwrap()
@@ -498,6 +498,8 @@ mod tests {
 
     #[test]
     fn collecting_aborted_transactions_does_not_block_appends() {
+        milena_testkit::wait::arm_watchdog();
+
         let disk = Arc::new(SimDisk::new(0));
         {
             let partition = only(&topic_on(&disk, &[&[&[1]]]));
@@ -521,9 +523,7 @@ mod tests {
         disk.hold_where(StepKind::Read, ".txnindex");
         let read = std::thread::scope(|scope| {
             let reading = scope.spawn(|| read(&fetch, ReadSource::Disk));
-            while disk.held(StepKind::Read) == 0 {
-                std::thread::yield_now();
-            }
+            milena_testkit::wait::wait_until("the read", || disk.held(StepKind::Read) > 0);
             append(&partition, &[5]);
             disk.release(StepKind::Read);
             reading.join().unwrap()
@@ -535,6 +535,8 @@ mod tests {
 
     #[test]
     fn a_session_can_be_resumed_while_its_records_are_read() {
+        milena_testkit::wait::arm_watchdog();
+
         let disk = Arc::new(SimDisk::new(0));
         let partition = partition(&disk);
         let fetch = fetch(&partition, 0);
@@ -542,9 +544,7 @@ mod tests {
             disk.hold(StepKind::Read);
             std::thread::scope(|scope| {
                 let reading = scope.spawn(read);
-                while disk.held(StepKind::Read) == 0 {
-                    std::thread::yield_now();
-                }
+                milena_testkit::wait::wait_until("the read", || disk.held(StepKind::Read) > 0);
                 let is_free = fetch.partitions.try_lock().is_some();
                 disk.release(StepKind::Read);
                 reading.join().unwrap();

@@ -26,6 +26,8 @@ const BROKER_EPOCH: i64 = 5;
 
 /// Broker 1 of three, each in the rack that is named after it. Topic `t` is in the image with one partition.
 pub(super) fn state(replicas: Replicas, overrides: &[&str]) -> Arc<FetchState> {
+    milena_testkit::wait::arm_watchdog();
+
     let in_rack = |id: i32| match image::broker(id, false) {
         MetadataRecord::RegisterBroker(mut broker) => {
             broker.rack = Some(id.to_string().into());

@@ -116,6 +116,8 @@ fn only_timestamp_lookups_run_on_a_reader_thread() {
 
 #[test]
 fn a_search_that_waits_for_the_disk_holds_no_append_up() {
+    milena_testkit::wait::arm_watchdog();
+
     let disk = Arc::new(SimDisk::new(0));
     let replicas = topic_on(&disk, &[&[&[2, 4]]]);
     let topics = replicas.topics();
@@ -124,9 +126,7 @@ fn a_search_that_waits_for_the_disk_holds_no_append_up() {
     let mut lookup = Lookup::new(&request(Vec::new()), 11, Bound::HighWatermark, &RemoteReader(None));
     let found = std::thread::scope(|scope| {
         let search = scope.spawn(|| lookup.find_record(4, partition, Ok(())));
-        while disk.held(StepKind::Read) == 0 {
-            std::thread::yield_now();
-        }
+        milena_testkit::wait::wait_until("the read", || disk.held(StepKind::Read) > 0);
         append(partition, &[6]);
         disk.release(StepKind::Read);
         search.join().unwrap()
