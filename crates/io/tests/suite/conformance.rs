@@ -2,9 +2,12 @@
 
 use std::io::{ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 
 use milena_io::{Disk, FileExt, Metadata, OpenMode, RealDisk, SimDisk, platform};
+use rustix::fs::{FlockOperation, fcntl_lock};
+use rustix::io::Errno;
 
 /// Runs a check on both disks, each with an empty directory.
 fn on_both(check: impl Fn(&dyn Disk, &Path)) {
@@ -159,24 +162,36 @@ fn a_lock_excludes_a_second_one_until_it_is_dropped_or_released() {
     });
 }
 
+/// The test runs itself as the other process.
 #[test]
 fn a_real_lock_excludes_another_process() {
-    let temp = tempfile::tempdir().unwrap();
-    let path = temp.path().join(".lock");
-    let lock = RealDisk::new().lock(&path).unwrap().unwrap();
-    let script = "import fcntl,sys\nf=open(sys.argv[1],'r+')\ntry: fcntl.lockf(f,fcntl.LOCK_EX|fcntl.LOCK_NB)\nexcept OSError: sys.exit(7)";
-    let locked = || {
-        let python = std::process::Command::new("python3").args(["-c", script]).arg(&path).status();
-        python.ok().and_then(|status| status.code())
-    };
-    match locked() {
-        None => {}
-        Some(code) => {
-            assert_eq!(code, 7);
-            drop(lock);
-            assert_eq!(locked(), Some(0));
+    const LOCK_FILE: &str = "MILENA_TEST_LOCK_FILE";
+    // Neither is an exit code of libtest, so a child that runs no test cannot pass.
+    const ACQUIRED: i32 = 6;
+    const EXCLUDED: i32 = 7;
+
+    if let Some(path) = std::env::var_os(LOCK_FILE) {
+        // Kafka calls Java's `FileChannel.tryLock`, which takes a POSIX record lock. `flock` would not conflict with it.
+        let file = std::fs::File::options().write(true).open(path).unwrap();
+        match fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => std::process::exit(ACQUIRED),
+            Err(Errno::AGAIN | Errno::ACCESS) => std::process::exit(EXCLUDED),
+            Err(error) => panic!("{error}"),
         }
     }
+
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join(".lock");
+    let mut other = Command::new(std::env::current_exe().unwrap());
+    other.args(["--exact", "conformance::a_real_lock_excludes_another_process"]).env(LOCK_FILE, &path);
+
+    let lock = RealDisk::new().lock(&path).unwrap().unwrap();
+    let output = other.output().unwrap();
+    assert_eq!(output.status.code(), Some(EXCLUDED), "{output:?}");
+
+    drop(lock);
+    let output = other.output().unwrap();
+    assert_eq!(output.status.code(), Some(ACQUIRED), "{output:?}");
 }
 
 #[test]
@@ -190,17 +205,21 @@ fn only_the_real_disk_has_files_for_sendfile() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn a_read_does_not_update_the_access_time_on_linux() {
-    if platform::is_portable() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let file = RealDisk::new().open(&dir.path().join("f"), OpenMode::Create).unwrap();
     file.write_at(b"abc", 0).unwrap();
     let (os_file, long_ago) = (file.os_file().unwrap(), std::time::UNIX_EPOCH);
     os_file.set_times(std::fs::FileTimes::new().set_accessed(long_ago)).unwrap();
     assert_eq!(file.read_all(3).unwrap(), b"abc");
-    assert_eq!(os_file.metadata().unwrap().accessed().unwrap(), long_ago);
+
+    // The portable implementation leaves the access time to the mount options.
+    let flags = rustix::fs::fcntl_getfl(&*os_file).unwrap();
+    assert_eq!(flags.contains(rustix::fs::OFlags::NOATIME), !platform::is_portable());
+    if !platform::is_portable() {
+        assert_eq!(os_file.metadata().unwrap().accessed().unwrap(), long_ago);
+    }
 }
 
 #[test]

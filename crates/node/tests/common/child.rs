@@ -15,7 +15,7 @@ const SETTING: &str = "MILENA_TEST_SETTING";
 const ENTRY: &str = "process::serves_when_started_by_another_test";
 const READY: &str = "serving on ";
 
-/// Serves until standard input ends, if this process was started for that.
+/// Serves until standard input ends and then exits, if this process was started for that.
 pub fn serve_if_requested() {
     let Some(dir) = std::env::var_os(DIRECTORY) else { return };
     let dir = Path::new(&dir);
@@ -26,11 +26,7 @@ pub fn serve_if_requested() {
     println!("\n{READY}{}", broker.addresses().next().unwrap().1);
     let _ = std::io::stdin().read(&mut [0]);
     broker.stop_blocking().unwrap();
-}
-
-/// Whether a child process can mount its own file systems here.
-pub fn can_mount() -> bool {
-    Command::new("unshare").args(["-Urm", "true"]).status().is_ok_and(|status| status.success())
+    std::process::exit(0);
 }
 
 /// The child process, killed on drop.
@@ -76,12 +72,28 @@ impl Process {
     }
 
     fn run(mut command: Command, data_dir: &Path) -> Self {
+        milena_testkit::wait::arm_watchdog();
+        milena_testkit::raise_open_file_limit();
+
         command.args(["--exact", ENTRY, "--nocapture"]).env(DIRECTORY, data_dir);
-        let mut child = process::Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped())).unwrap();
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = process::Process::spawn(&mut command).unwrap();
+
+        // libtest captures what a test's threads print, but not what its children do.
+        let stderr = BufReader::new(child.child().stderr.take().unwrap());
+        let capture = std::thread::spawn(move || {
+            for line in stderr.lines().map_while(Result::ok) {
+                eprintln!("{line}");
+            }
+        });
+
         let lines = BufReader::new(child.child().stdout.take().unwrap()).lines();
         let ready = lines.map_while(Result::ok).find_map(|line| line.strip_prefix(READY).map(str::to_owned));
-        let address = ready.expect("the other process serves").parse().unwrap();
-        Self { child, address }
+        let Some(address) = ready else {
+            capture.join().unwrap();
+            panic!("{command:?} ended before it served");
+        };
+        Self { child, address: address.parse().unwrap() }
     }
 
     /// A new connection.

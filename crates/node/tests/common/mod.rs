@@ -154,6 +154,9 @@ pub fn config(data_dir: &Path, listen: &str, overrides: &[&str]) -> BrokerConfig
 
 /// Starts a broker. `may_format` is true for a start without a config file.
 pub fn start(data_dir: &Path, listen: &str, overrides: &[&str], may_format: bool) -> Result<Broker, NodeError> {
+    milena_testkit::wait::arm_watchdog();
+    milena_testkit::raise_open_file_limit();
+
     Broker::start_blocking(config(data_dir, listen, overrides), may_format)
 }
 

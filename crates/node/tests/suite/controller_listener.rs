@@ -22,6 +22,8 @@ fn start_controller(dir: &TempDir, port: u16, setting: &str) -> Result<Controlle
     for text in ["process.roles=controller", &format!("listeners=CONTROLLER://127.0.0.1:{port}"), setting] {
         settings.override_flag(text).unwrap();
     }
+
+    milena_testkit::wait::arm_watchdog();
     Controller::start_blocking(BrokerConfig::load(&settings).unwrap(), false)
 }
 

@@ -8,7 +8,7 @@ use milena_testkit::client::RawClient;
 use milena_testkit::requests::Produce;
 use serde_json::json;
 
-use crate::common::child::{self, Process};
+use crate::common::child::Process;
 use crate::common::requests::{create_topic, fetch_all, metadata, produce};
 use crate::common::seeded::Random;
 use crate::common::{Node, TempDir, format_directory};
@@ -144,11 +144,8 @@ fn produce_until_rejected(client: &mut RawClient, bytes: usize, limit: u64) -> (
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_full_disk_rejects_writes_serves_reads_and_recovers_when_there_is_space() {
-    if !child::can_mount() {
-        println!("no file system can be mounted here");
-        return;
-    }
     let dir = TempDir::with_prefix("milena-full-").unwrap();
     let process = Process::start_on_small_disk(dir.path(), 24);
     let mut client = process.client();

@@ -7,7 +7,7 @@ use milena_testkit::ready;
 use serde_json::{Value, json};
 
 use crate::common::TempDir;
-use crate::common::child::{self, Process};
+use crate::common::child::Process;
 use crate::common::requests::create_topic;
 use crate::faults::kill_under_load;
 
@@ -106,11 +106,8 @@ fn join(client: &mut RawClient, group: &str) -> i64 {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_full_disk_rejects_commits_and_new_groups_and_keeps_committed_offsets() {
-    if !child::can_mount() {
-        println!("no file system can be mounted here");
-        return;
-    }
     let dir = TempDir::with_prefix("milena-full-").unwrap();
     let process = Process::start_on_small_disk(dir.path(), 24);
     let mut client = process.client();
