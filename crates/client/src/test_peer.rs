@@ -54,6 +54,8 @@ pub(crate) fn quick() -> ClientBuilder {
 
 /// A client, and the broker's ends of its first `N` connections.
 pub(crate) fn client<const N: usize>(with: impl FnOnce(ClientBuilder) -> ClientBuilder) -> (Client, [Peer; N]) {
+    milena_testkit::wait::arm_watchdog();
+
     let pipes = Pipes::default();
     let ends = std::array::from_fn(|_| pipes.expect());
     (with(quick()).build_over(Arc::new(pipes)).unwrap(), ends)

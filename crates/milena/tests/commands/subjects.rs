@@ -15,6 +15,7 @@ const PROTO: &str = "// Größe\nsyntax = \"proto3\";\nmessage M {\n    int32 a 
 
 /// The commands get only the broker's address.
 pub(super) fn start() -> (Broker, Server) {
+    prepare_test();
     let broker = Broker::options().schema_registry().in_memory().start();
     let server = at(&broker.bootstrap_servers());
     (broker, server)
@@ -178,6 +179,7 @@ fn records_use_the_built_in_registry_only_on_request() {
 
 #[test]
 fn a_test_cluster_serves_the_registry_on_each_running_node() {
+    prepare_test();
     let mut cluster = Cluster::options().schema_registry().in_memory().start_cluster(3);
     let server = at(&cluster.address(2));
     let dir = TempDir::new().unwrap();
