@@ -84,8 +84,9 @@ fn a_cut_file_is_dumped_as_a_segment() {
 
 #[test]
 fn an_interrupted_rebalance_is_completed_by_the_next_which_removes_the_throttle() {
-    // At the lowest rate, a follower gets its first small fetch and then waits.
     prepare_test();
+
+    // At the lowest rate, a follower gets its first small fetch and then waits.
     let cluster = Cluster::options().set("replica.fetch.max.bytes", "1000").start_cluster(3);
     let server = at(&cluster.address(1));
     create_t(&server, "--replica-assignment 1,1,1", "");

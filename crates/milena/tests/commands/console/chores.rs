@@ -63,8 +63,9 @@ fn broker(server: &Server, site: &Site) {
 
 #[test]
 fn a_previewed_rebalance_is_cancelled_or_completed_and_leaves_no_throttle() {
-    // Small fetches let the lowest throttle stall a move.
     prepare_test();
+
+    // Small fetches let the lowest throttle stall a move.
     let cluster = milena::testing::Cluster::options().set("replica.fetch.max.bytes", "1000").start_cluster(3);
     let server = nodes::at(&cluster.address(1));
     nodes::create_t(&server, "--replica-assignment 1,1,1", "");
