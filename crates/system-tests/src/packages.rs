@@ -122,7 +122,7 @@ pub fn serve_a_record(binary: &Path) -> Result<()> {
     milena(binary, &server, "produce greetings", "hello\n")?;
     let records = milena(binary, &server, "consume greetings --from beginning --exit", "")?;
     ensure!(records == "hello", "milena consume printed {records:?}");
-    stop(&mut server)
+    server.stop().map(drop)
 }
 
 /// Each architecture continues on the other's directory, after a clean stop and after a kill.
@@ -142,13 +142,13 @@ pub fn exchange_directories(packages: &Path) -> Result<()> {
             }
             let unread = milena(writer, &server, "consume t -g readers --from beginning --exit", "")?;
             ensure!(unread == all[consumed..].trim_end(), "the group did not continue at its offset");
-            if is_killed { server.kill().map(drop) } else { stop(&mut server) }?;
+            if is_killed { server.kill() } else { server.stop() }?;
             server.set_kind(Kind::Milena(reader.clone()));
             server.start()?;
             let read = milena(reader, &server, "consume t --from beginning --exit", "")?;
             ensure!(read == all.trim_end(), "{} of {} bytes were read", read.len(), all.len());
         }
-        stop(&mut server)?;
+        server.stop()?;
         system::run(Command::new(second).args(["log", "verify"]).arg(server.data_dir()))?;
     }
     Ok(())
@@ -161,9 +161,4 @@ fn milena(binary: &Path, server: &Server, line: &str, input: &str) -> Result<Str
     let mut command = Command::new(binary);
     command.args(line.split(' ')).args(["--bootstrap-server", &server.addr().to_string()]);
     system::output(command.stdin(stdin).current_dir(server.dir()))
-}
-
-fn stop(server: &mut Server) -> Result<()> {
-    ensure!(server.stop()?.success(), "the broker did not shut down cleanly:\n{}", server.log_tail(20));
-    Ok(())
 }

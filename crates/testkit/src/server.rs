@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -253,9 +253,9 @@ impl Server {
     /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
-    /// When it is not running or does not exit within two minutes.
+    /// When it is not running or does not exit within two minutes, and when Milena has panicked or exits with an error.
     pub fn stop(&mut self) -> Result<ExitStatus> {
-        self.end(Signal::TERM)
+        self.shut_down(Signal::TERM)
     }
 
     /// Sends SIGINT and waits for the process to exit.
@@ -263,7 +263,7 @@ impl Server {
     /// # Errors
     /// As [`Self::stop`].
     pub fn interrupt(&mut self) -> Result<ExitStatus> {
-        self.end(Signal::INT)
+        self.shut_down(Signal::INT)
     }
 
     /// Sends SIGKILL and waits for the process to exit.
@@ -381,6 +381,20 @@ impl Server {
         client.call("ApiVersions", 0, &json!({})).is_ok()
     }
 
+    fn shut_down(&mut self, signal: Signal) -> Result<ExitStatus> {
+        let status = self.end(signal)?;
+
+        // A JVM reports the signal in its exit status, also after a clean shutdown.
+        if matches!(self.kind(), Kind::Milena(_)) {
+            ensure!(status.success(), "milena ended with {status} after {signal:?}:\n{}", self.log_tail(20));
+            // A task's panic need not end the process.
+            if let Some((_, panic)) = self.log().split_once("panicked at") {
+                bail!("milena has panicked at{panic:.1000}");
+            }
+        }
+        Ok(status)
+    }
+
     fn end(&mut self, signal: Signal) -> Result<ExitStatus> {
         self.process.as_mut().context("the server is not running")?.signal(signal)?;
         self.wait_for_exit().with_context(|| format!("after {signal:?}"))
@@ -397,4 +411,28 @@ fn format_storage(binary: &Path, config: &Path, cluster_id: &str, args: &[String
         bail!("storage format failed: {}", String::from_utf8_lossy(&output.stderr));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wait::wait_until;
+
+    /// Stops a shell that stands in for Milena, and runs `handler` at the signal.
+    fn stop(handler: &str) -> Result<ExitStatus> {
+        let script = format!("trap '{handler}' TERM; echo ready; while :; do sleep 0.05; done");
+        let options = Options::new(Kind::Milena("true".into())).under(&["sh", "-c", &script]);
+        let addr = options.free_addr();
+        let mut server = options.create(addr).unwrap();
+        server.launch().unwrap();
+        wait_until("the handler", || server.log().contains("ready"));
+        server.stop()
+    }
+
+    #[test]
+    fn a_stop_fails_after_a_bad_exit_or_a_panic() {
+        stop("exit 0").unwrap();
+        assert!(stop("exit 3").unwrap_err().to_string().contains("exit status: 3"));
+        assert!(stop("echo thread panicked at a.rs; exit 0").unwrap_err().to_string().contains("a.rs"));
+    }
 }
