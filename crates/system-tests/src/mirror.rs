@@ -21,11 +21,12 @@ use crate::parts::Part;
 use lab::Lab;
 
 /// The jobs of the step `mirror`, the longest first.
-pub const PARTS: [Part; 14] = [
+pub const PARTS: [Part; 15] = [
     Part::new("handback", Full, |it| Lab::run(it, &[handback::kafka_replaces_each_node])),
     Part::new("streams", Full, |it| Lab::run(it, &[applications::streams])),
     Part::new("renamed", Full, |it| Lab::run(it, &[groups::move_by_name])),
     Part::new("restarted", Full, |it| Lab::run(it, &[groups::move_by_restart])),
+    Part::new("share-groups", Full, |it| Lab::run(it, &[groups::move_share_groups])),
     Part::new("logins", Full, |it| Lab::run(it, &[logins::every_mechanism])),
     Part::new("kafka-4.4", Full, |it| Lab::run(it, &[kafka::current])),
     Part::new("kafka-2.8", Full, |it| Lab::run(it, &[kafka::legacy])),

@@ -51,28 +51,53 @@ pub(super) fn move_by_restart(lab: &Lab) -> Result<()> {
     };
     target.mirror(source.addr)?;
     read(source, &RECORDS[..2])?;
-    source.create("jobs", "")?.write("a b")?;
-    source.run("group reset workers --share --topic jobs --to 0 --execute")?;
-    // The stored start offset trails the last acknowledgement, so only a share group without lag moves exactly.
-    expect_shared(source, "a b")?;
     target.await_complete()?;
 
     read(target, &RECORDS[2..4])?;
     target.run("mirror promote old --execute")?;
     target.log("orders").write("f g")?;
-    target.log("jobs").write("c d")?;
-    read(target, &RECORDS[4..])?;
-    expect_shared(target, "c d")
+    read(target, &RECORDS[4..]).map(drop)
 }
 
-/// Runs Kafka's share consumer, which must get these two records. A new group would start at the log end.
-fn expect_shared(site: Site<'_>, expected: &str) -> Result<()> {
+/// A share group without lag moves exactly. One with lag skips no record, and repeats at most its last acknowledged
+/// batch, because the start offset that the source stores trails that acknowledgement.
+pub(super) fn move_share_groups(lab: &Lab) -> Result<()> {
+    let (_source, source) = lab.start(lab.kafka("source")?)?;
+    let (_target, target) = lab.start(lab.milena("target"))?;
+    for name in ["drained", "lagging"] {
+        let jobs = source.create(name, "")?;
+        source.run(&format!("group reset {name} --share --topic {name} --to 0 --execute"))?;
+        for batch in ["a b", "c d"] {
+            jobs.write(batch)?;
+            expect_shared(source, name, &[batch])?;
+        }
+    }
+    source.log("lagging").write("e f")?;
+
+    target.mirror(source.addr)?;
+    target.await_complete()?;
+    target.run("mirror promote old --execute")?;
+
+    target.log("drained").write("g h")?;
+    expect_shared(target, "drained", &["g h"])?;
+    target.log("lagging").write("g h")?;
+    expect_shared(target, "lagging", &["e f g h", "c d e f g h"])
+}
+
+/// Drains a topic with Kafka's share consumer, in the group of the same name. It must get one of these sequences of
+/// records. A new group would start at the log end.
+fn expect_shared(site: Site<'_>, name: &str, allowed: &[&str]) -> Result<()> {
     let mut java = java("org.apache.kafka.tools.consumer.ConsoleShareConsumer")?;
-    java.args("--topic jobs --group workers --max-messages 2 --bootstrap-server".split(' ')).arg(site.addr.to_string());
-    let read = Program::start("workers", &mut java, &site.lab.dir)?.finish()?.join(" ");
-    ensure!(read == expected, "the share group has read `{read}` instead of `{expected}`");
-    poll("the acknowledgements", || site.run("group describe workers"), |text| text.contains(" 0 records behind"))
-        .map(drop)
+    java.args(["--topic", name, "--group", name, "--bootstrap-server", &site.addr.to_string()]);
+    let mut consumer = Program::start(name, &mut java, &site.lab.dir)?;
+
+    let first = consumer.wait_for("a record", |line| Some(line.to_owned()))?;
+    let describe = || site.run(&format!("group describe {name}"));
+    poll("the acknowledgements", describe, |text| text.contains(" 0 records behind"))?;
+
+    let read = [vec![first], consumer.stop()?].concat().join(" ");
+    ensure!(allowed.contains(&read.as_str()), "{name} has read `{read}` instead of one of {allowed:?}");
+    Ok(())
 }
 
 /// The clients keep running while their bootstrap name moves to another loopback address. Each also has an idempotent
