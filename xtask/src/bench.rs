@@ -26,11 +26,13 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
+use milena_system_tests::cargo::{cargo, target_dir};
+use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options, Server};
-use milena_testkit::{cache, oracle};
+use milena_testkit::tool::Tool;
 use serde_json::Value;
 
-use crate::cargo::{cargo, target_dir};
+use crate::setup;
 use floor::Floor;
 use rounds::median;
 
@@ -238,7 +240,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 /// The options of a server in `--servers`, other than the floor.
 fn server_options(args: &Args, name: &str, dir: &Path) -> Result<Options> {
     let kind = match name.trim_end_matches('+') {
-        "kafka" => Kind::Kafka(oracle::ensure_jars()?),
+        "kafka" => Kind::Kafka(setup::fetch(Tool::Kafka)?),
         "milena" => milena(args)?,
         other => bail!("no server named {other}: milena, kafka and, without --secure, floor exist"),
     };

@@ -35,14 +35,19 @@ pub(crate) struct RequestArgs {
 #[derive(clap::Args)]
 pub(crate) struct RecordArgs {
     /// A file of cases: each line is an id, a tab and a description, or a data-driven case in JSON
-    file: PathBuf,
+    #[arg(required_unless_present = "check")]
+    file: Option<PathBuf>,
+    /// Check that Apache Kafka still responds as in all its recordings
+    #[arg(long, conflicts_with_all = ["file", "server", "binary"])]
+    check: bool,
     #[command(flatten)]
     server: crate::target::Target,
 }
 
 /// Runs new cases against a server and prints them in the format of the files in `crates/testkit/data`.
 pub(crate) fn record(args: &RecordArgs) -> Result<()> {
-    let new_cases = cases::from_file(&args.file)?;
+    let Some(file) = &args.file else { return crate::test::check_recordings() };
+    let new_cases = cases::from_file(file)?;
     let server = args.server.options()?.start()?;
     runner::record(&server, new_cases, |recorded| match recorded {
         Ok(case) => println!("{case}"),

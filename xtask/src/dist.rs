@@ -4,17 +4,19 @@ mod deb;
 pub(crate) mod licenses;
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
-use milena_system_tests::packages::Arch;
+use milena_system_tests::cargo::in_repository;
+use milena_system_tests::packages::{Arch, out_dir};
+use milena_testkit::tool::Tool;
 use milena_testkit::{cache, system};
 
-use crate::cargo::{at_priority, in_repository, target_dir};
+use crate::setup;
 
 /// The files and directories of the repository that go into the archive.
-pub(crate) const CONTENTS: [&str; 9] = [
+const CONTENTS: [&str; 9] = [
     "LICENSE",
     "README.md",
     "ARCHITECTURE.md",
@@ -25,8 +27,6 @@ pub(crate) const CONTENTS: [&str; 9] = [
     "docs",
     "examples",
 ];
-/// Zig compiles the C libraries for any architecture, and links against the symbols of an old glibc.
-const TOOLS: [&str; 2] = ["maturin==1.17.3", "ziglang==0.15.2"];
 /// Each shell, its file, and Debian's directory for that in `/usr/share`.
 const COMPLETIONS: [(&str, &str, &str); 3] = [
     ("bash", "milena", "bash-completion/completions"),
@@ -49,37 +49,26 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> Result<()> {
     for &arch in &args.arch {
         eprintln!("building for {}", arch.triple());
-        build(arch, &args.profile, 0)?;
+        setup::install(&arch.tools())?;
+        build(arch, &args.profile)?;
         arch.files().iter().for_each(|file| println!("{0}\n{0}.sha256", out_dir().join(file).display()));
     }
     Ok(())
 }
 
-/// The directory of the packages.
-pub(crate) fn out_dir() -> PathBuf {
-    target_dir().join("archive")
-}
-
-/// The binary that all packages have.
-pub(crate) fn binary(arch: Arch, profile: &str) -> PathBuf {
-    target_dir().join(arch.triple()).join(if profile == "dev" { "debug" } else { profile }).join("milena")
-}
-
-/// Builds the packages, each with a checksum. The compiler runs with this `nice` value.
-pub(crate) fn build(arch: Arch, profile: &str, priority: u8) -> Result<()> {
-    system::need("dpkg")?;
+/// Builds the packages, each with a checksum.
+pub(crate) fn build(arch: Arch, profile: &str) -> Result<()> {
     let staging = tempfile::Builder::new().prefix("milena-dist-").tempdir()?;
     let root = staging.path().join(arch.folder());
     fs::create_dir_all(root.join("completions"))?;
-    // Before the long build, because it installs tools.
     let milena = arch.launcher(&root.join("milena"), staging.path())?;
-    let licenses = licenses::collect(&arch.triple())?;
+    let licenses = licenses::collect(arch.triple())?;
     for dir in [&root, &cache::repository().join("python/milena")] {
         fs::write(dir.join(licenses::FILE), &licenses)?;
     }
-    build_wheel(arch, profile, priority)?;
+    build_wheel(arch, profile)?;
 
-    fs::copy(binary(arch, profile), root.join("milena"))?;
+    fs::copy(arch.binary(profile), root.join("milena"))?;
     copy_contents(&root)?;
     system::run(Command::new(&milena).arg("man").arg(root.join("man/man1")))?;
     for (shell, file, _) in COMPLETIONS {
@@ -98,16 +87,19 @@ pub(crate) fn build(arch: Arch, profile: &str, priority: u8) -> Result<()> {
 }
 
 /// Compiles the binary. Maturin fails if it needs a later glibc, or another shared library.
-fn build_wheel(arch: Arch, profile: &str, priority: u8) -> Result<()> {
-    system::need_target(&arch.triple())?;
-    let bin = system::venv(&cache::dir().join("maturin"), &TOOLS)?;
+fn build_wheel(arch: Arch, profile: &str) -> Result<()> {
+    let bin = Tool::Maturin.find()?.join("bin");
     let options =
         ["build", "--zig", "--compatibility", "manylinux_2_28", "--auditwheel", "check", "--profile", profile];
-    let mut maturin = in_repository(at_priority(priority, bin.join("maturin")), &options);
-    maturin.args(["--target", &arch.triple(), "--out"]).arg(out_dir());
+    let mut maturin = in_repository(Command::new(bin.join("maturin")), &options);
+    maturin.args(["--target", arch.triple(), "--out"]).arg(out_dir());
     // Line tables would be four fifths of the binary. The symbols stay, for backtraces.
     maturin.env("CARGO_PROFILE_DIST_DEBUG", "false");
-    system::run(maturin.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").context("PATH")?)))
+    system::run(
+        maturin
+            .stderr(Stdio::inherit())
+            .env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").context("PATH")?)),
+    )
 }
 
 /// Leaves out what the examples have built.

@@ -1,10 +1,13 @@
 //! The project's own commands, run as `cargo xtask NAME`: tests, comparisons with Apache Kafka, benches.
 
 mod bench;
-mod cargo;
 mod differential;
 mod dist;
+mod fuzz;
 mod oracle;
+mod selection;
+mod setup;
+mod soak;
 mod target;
 mod test;
 
@@ -12,7 +15,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
-use milena_system_tests::{cluster, compat, parts, security, tiered};
+use milena_system_tests::{cargo, cluster, compat, security};
 
 use target::{Binary, Target};
 
@@ -46,37 +49,29 @@ enum Command {
     Differential(differential::Args),
     /// Builds the archives, Debian packages and wheels in target/archive
     Dist(dist::Args),
-    /// Compares the files of Milena and Apache Kafka, and tests crashes and disk failures
-    Files {
-        #[command(flatten)]
-        args: parts::Args,
-        #[command(flatten)]
-        server: Target,
-    },
+    /// Runs each fuzz target; needs cargo-fuzz and a nightly toolchain
+    Fuzz(fuzz::Args),
     /// Prints the licenses of the libraries in the binary
     Licenses,
     /// Fetches Apache Kafka and runs it on free loopback ports until Ctrl-C
     Oracle(oracle::Args),
-    /// Runs new cases against a server and prints them in the format of the recorded cases
+    /// Prints new cases with a server's responses, or checks Apache Kafka against all its recordings
     Record(differential::RecordArgs),
     /// Sends a server requests in every version and compares its responses with Apache Kafka's recorded ones
     Requests(differential::RequestArgs),
-    /// Tests TLS, SASL, ACLs and quotas: recorded cases, real clients, or a cluster with Apache Kafka
+    /// Runs the recorded cases of TLS, SASL, ACLs and quotas
     Security {
-        #[command(flatten)]
-        args: security::Args,
+        /// Only the cases whose ids begin with one of these
+        only: Vec<String>,
         #[command(flatten)]
         binary: Binary,
     },
-    /// Runs every kind of test: format, lints, unit tests, comparisons with Apache Kafka, real clients
+    /// Installs the tools that `cargo xtask test` needs
+    Setup(setup::Args),
+    /// Runs the simulator with new seeds for a given time, and continues where the last run has ended
+    Soak(soak::Args),
+    /// Runs the lints and all tests, also those with Apache Kafka, real clients and a browser
     Test(test::Args),
-    /// Tests tiered storage beside Apache Kafka, and on an S3 and an Azure server
-    Tiered {
-        #[command(flatten)]
-        args: tiered::Args,
-        #[command(flatten)]
-        server: Target,
-    },
 }
 
 fn main() -> ExitCode {
@@ -96,13 +91,14 @@ fn run() -> Result<()> {
         Command::Compat { args, server } => compat::run(&args, &server.options()?),
         Command::Differential(args) => differential::run(&args),
         Command::Dist(args) => dist::run(&args),
-        Command::Files { args, server } => parts::run(&parts::PARTS, &args.only, &server.options()?),
+        Command::Fuzz(args) => fuzz::run(&args),
         Command::Licenses => dist::licenses::collect(&cargo::host()?).map(|text| print!("{text}")),
         Command::Oracle(args) => oracle::run(&args),
         Command::Record(args) => differential::record(&args),
         Command::Requests(args) => differential::requests(&args),
-        Command::Security { args, binary } => security::run(&args, binary.path()?),
+        Command::Security { only, binary } => security::run(binary.path()?, &only),
+        Command::Setup(args) => setup::run(&args),
+        Command::Soak(args) => soak::run(&args),
         Command::Test(args) => test::run(&args),
-        Command::Tiered { args, server } => parts::run(&tiered::PARTS, &args.only, &server.options()?),
     }
 }

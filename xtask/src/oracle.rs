@@ -6,6 +6,9 @@ use std::path::PathBuf;
 use anyhow::Result;
 use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options};
+use milena_testkit::tool::Tool;
+
+use crate::setup;
 
 /// Options of `cargo xtask oracle`.
 #[derive(clap::Args)]
@@ -23,7 +26,7 @@ pub(crate) struct Args {
 
 /// Runs until its standard input ends or a signal arrives.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let libs = oracle::ensure_jars()?;
+    let libs = setup::fetch(Tool::Kafka)?;
     println!("Apache Kafka {} is in {}", oracle::VERSION, libs.display());
     if args.fetch_only {
         return Ok(());

@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
-use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options};
+use milena_testkit::tool::Tool;
+
+use crate::setup;
 
 /// The option that chooses a build of Milena.
 #[derive(clap::Args)]
@@ -38,7 +40,7 @@ impl Target {
     /// Fetches or builds the server, and returns the options to start it.
     pub(crate) fn options(&self) -> Result<Options> {
         let kind = match self.server.as_str() {
-            "kafka" => Kind::Kafka(oracle::ensure_jars()?),
+            "kafka" => Kind::Kafka(setup::fetch(Tool::Kafka)?),
             "milena" => Kind::Milena(self.binary.path()?),
             other => bail!("no server named {other}: milena and kafka exist"),
         };

@@ -1,171 +1,186 @@
-//! `cargo xtask test`: runs every kind of test and prints one line per job. [`steps`] has the table of jobs.
+//! `cargo xtask test`: checks the tools, builds, lints, and then lets nextest run the tests. No compiler runs beside a
+//! server, whose timeouts it could trigger.
 
-mod changes;
-mod crate_tests;
-mod debug_build;
-mod install;
-mod instructions;
-mod job;
-mod libtest;
-mod report;
-mod scheduler;
-mod security;
-mod servers;
-mod simulation;
-mod steps;
-mod syscalls;
-mod tools;
-mod turns;
-mod upgrade;
-mod workspace;
+mod builds;
 
 use std::path::PathBuf;
-use std::sync::{Mutex, OnceLock, PoisonError};
-use std::time::Instant;
+use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
-use milena_system_tests::Level;
+use anyhow::{Result, ensure};
+use milena_system_tests::Part;
+use milena_system_tests::cargo::{cargo, in_repository};
+use milena_system_tests::harness::{BINARY_VARIABLE, TESTS_PER_CORE};
 use milena_testkit::server::{Kind, Options};
-use milena_testkit::{parallel, system};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use milena_testkit::tool::Tool;
+use milena_testkit::{oracle, parallel};
 
-use crate::cargo::target_dir;
-use changes::Changes;
-use debug_build::Build;
-use job::Job;
-use report::{Outcome, Report};
-use workspace::Workspace;
+use crate::selection::Selection;
 
-/// A job in the foreground waits for its servers more than half of the time. Not so with `--full`, whose clusters
-/// under load keep a core busy.
-const JOBS_PER_CORE: usize = 2;
+/// The tests that the default part repeats with the system calls that macOS uses. `--full` repeats the other suites.
+const PORTABLE: &str = "test(/(conformance|bytes|flush|restart|transcripts)::/)";
 
 /// Options of `cargo xtask test`.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub(crate) struct Args {
-    /// Run only the jobs that have not passed with their current inputs. This also continues an interrupted run
-    #[arg(long)]
-    changed: bool,
-    /// Add the release build, the long comparisons with a live Kafka, and the installation tests. `MILENA_ROUNDS` above 1
-    /// implies it
-    #[arg(long)]
-    full: bool,
-    /// Run only these comma-separated steps or jobs, such as `cases,files/killed`, after the builds that they use
-    #[arg(long, value_delimiter = ',')]
+    /// Run these comma-separated long parts. Without a value, run the default tests and then all three
+    #[arg(long, value_name = "PARTS", value_delimiter = ',', num_args = 0..=1)]
+    full: Option<Vec<Part>>,
+    /// Leave out the tests that `cargo test --workspace` runs
+    #[arg(long, conflicts_with = "only")]
+    rest: bool,
+    /// Run only these comma-separated system tests or subjects, such as `cases,files/killed`
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     only: Vec<String>,
-    /// Skip these comma-separated steps or jobs
-    #[arg(long, value_delimiter = ',')]
-    without: Vec<String>,
-    /// The number of jobs that run at a time, beside builds and simulations. Lower it if memory is short [default: two
-    /// per core, or one with --full]
-    #[arg(short, long)]
-    jobs: Option<usize>,
-    /// Print the jobs that would run
-    #[arg(long)]
+    /// Run only the tests that also match this filterset of nextest, such as `rdeps(milena-replica)`
+    #[arg(short = 'E', long)]
+    filterset: Option<String>,
+    /// Print the selected system tests and their tools
+    #[arg(long, conflicts_with_all = ["rest", "filterset"])]
     list: bool,
-    /// Install no system packages, even as root
+    /// The binary of Milena for the system tests, instead of the debug build
     #[arg(long)]
-    no_install: bool,
-    /// The binary of Milena for the black-box steps, instead of the debug build
-    #[arg(long, conflicts_with = "changed")]
     binary: Option<PathBuf>,
-    /// Build and run only the tests of this crate, such as `replica`
-    #[arg(short, long, value_name = "CRATE", conflicts_with_all = ["changed", "full", "only", "without", "list", "binary"])]
+    /// Run `cargo test` for one crate, such as `replica`, with the features of the whole workspace
+    #[arg(short, long, value_name = "CRATE", conflicts_with_all = ["full", "rest", "only", "filterset", "list", "binary"])]
     package: Option<String>,
-    /// With `-p`: parts of the tests' names, and after `--` options such as `--nocapture`
-    #[arg(requires = "package", conflicts_with_all = ["changed", "full", "only", "without", "list", "binary"])]
+    /// With `-p`: parts of the tests' names
+    #[arg(requires = "package", conflicts_with_all = ["full", "rest", "only", "filterset", "list", "binary"])]
     filter: Vec<String>,
+    /// Options for nextest, or with `-p` for the test binaries, such as `--nocapture`
+    #[arg(last = true)]
+    options: Vec<String>,
 }
 
-/// The settings that all jobs share.
-struct Settings {
-    level: Level,
-    /// The binary of Milena that the black-box steps test.
-    binary: PathBuf,
-    /// Set by the step `build`.
-    build: OnceLock<Build>,
-}
-
-impl Settings {
-    fn new(level: Level, binary: PathBuf) -> Self {
-        Self { level, binary, build: OnceLock::new() }
-    }
-
-    /// The options that start the binary under test.
-    fn milena(&self) -> Options {
-        Options::new(Kind::Milena(self.binary.clone()))
-    }
-
-    fn build(&self) -> Result<&Build> {
-        self.build.get().context("the job does not wait for the step `build`")
-    }
-}
-
-fn is_ci() -> bool {
-    std::env::var("CI").is_ok_and(|value| value == "true")
-}
-
-/// Runs the jobs. Fails if a test failed, or if one was skipped under CI.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    if args.no_install || args.list {
-        system::forbid_installing();
-    }
-    ensure!(args.jobs != Some(0), "--jobs must be at least 1");
-    raise_open_file_limit();
-    let workspace = Workspace::load()?;
     if let Some(name) = &args.package {
-        return libtest::show(debug_build::test_crate(workspace.find(name)?).arg("--").args(&args.filter));
+        return show(test_crate(name).arg("--").args(&args.filter).args(&args.options));
     }
-    let level = match (milena_testkit::rounds() > 1, args.full) {
-        (true, _) => Level::Nightly,
-        (false, true) => Level::Full,
-        (false, false) => Level::Quick,
+
+    let parts = match args.full.as_deref() {
+        None => vec![Part::Default],
+        Some([]) => [&[Part::Default][..], &Part::FULL].concat(),
+        Some(parts) => parts.to_vec(),
     };
-    let binary = std::path::absolute(args.binary.clone().unwrap_or_else(|| target_dir().join("debug/milena")))?;
-    ensure!(args.binary.is_none() || binary.is_file(), "{} is not a file", binary.display());
-    let all = steps::all(&workspace, args.binary.is_none());
-    let mut selected = job::select(&all, level, &args.only, &args.without)?;
-    let changes = Changes::load(level);
-    if args.changed {
-        let count = selected.len();
-        match &changes {
-            Ok(changes) => selected.retain(|job| !changes.has_passed(job)),
-            Err(error) => eprintln!("--changed {error:#}, so every job runs"),
-        }
-        eprintln!("{} of {count} jobs have passed with their current inputs", count - selected.len());
-    }
-    let jobs = job::with_builds(&all, &selected);
+    let selections = if args.only.is_empty() {
+        parts.into_iter().map(Selection::of).collect()
+    } else {
+        vec![Selection::named(&args.only, &parts)?]
+    };
+
     if args.list {
-        jobs.iter().for_each(|job| println!("{}", job.name));
+        for test in selections.iter().flat_map(Selection::system_tests) {
+            println!("{:38} {}", test.name, Vec::from_iter(test.tools.iter().map(Tool::to_string)).join(", "));
+        }
         return Ok(());
     }
-    let slots = args.jobs.unwrap_or(parallel::cores() * if level == Level::Quick { JOBS_PER_CORE } else { 1 });
-    // A pass of another binary says nothing about the sources.
-    run_jobs(&jobs, slots, &Settings::new(level, binary), changes.ok().filter(|_| args.binary.is_none()).as_ref())
+    run_all(args, &selections)
 }
 
-fn run_jobs(jobs: &[&Job], slots: usize, settings: &Settings, changes: Option<&Changes>) -> Result<()> {
-    println!("running {} jobs on {} cores", jobs.len(), parallel::cores());
-    let started = Instant::now();
-    let report = Mutex::new(Report::default());
-    let dropped = scheduler::run(jobs, slots, |job| {
-        let started = Instant::now();
-        let outcome = job.run(settings);
-        let has_passed = outcome.is_complete();
-        if let Some(Err(error)) = changes.map(|changes| changes.record(job, has_passed)) {
-            eprintln!("the result of {} cannot be kept for --changed: {error:#}", job.name);
-        }
-        report.lock().unwrap_or_else(PoisonError::into_inner).add(&job.name, started.elapsed(), outcome);
-        has_passed
-    });
-    if !dropped.is_empty() {
-        println!("{} jobs did not run, because their build is missing", dropped.len());
+/// `cargo xtask record --check`.
+pub(crate) fn check_recordings() -> Result<()> {
+    run_all(&Args::default(), &[Selection::of(Part::Recordings)])
+}
+
+/// A step that fails does not keep the later ones from running, except for a build.
+fn run_all(args: &Args, selections: &[Selection]) -> Result<()> {
+    if let Some(binary) = &args.binary {
+        ensure!(binary.is_file(), "{} is not a file", binary.display());
     }
-    report.into_inner().unwrap_or_else(PoisonError::into_inner).finish(started.elapsed(), settings.level)
+    // Before the builds, which take long. A filterset may leave out the tests of any tool.
+    if args.filterset.is_none() {
+        selections.iter().flat_map(Selection::tools).try_for_each(Tool::require)?;
+    }
+
+    let mut failed = Vec::new();
+    for selection in selections {
+        show(cargo(&["test", "--no-run"]).args(targets(selection)))?;
+        selection.builds().into_iter().try_for_each(builds::build)?;
+        for (name, step) in steps(args, selection) {
+            eprintln!("\n== {name}");
+            if let Err(error) = step(args, selection) {
+                eprintln!("error: {error:#}");
+                failed.push(name);
+            }
+        }
+    }
+    ensure!(failed.is_empty(), "these steps have failed: {}", failed.join(", "));
+    Ok(())
 }
 
-/// Some tests open thousands of connections, and a shell's usual soft limit is 1,024. If it stays, they name the error.
-fn raise_open_file_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+type Step = fn(&Args, &Selection) -> Result<()>;
+
+fn steps(args: &Args, selection: &Selection) -> Vec<(&'static str, Step)> {
+    let mut steps: Vec<(_, Step)> = Vec::new();
+    match selection.part() {
+        _ if args.filterset.is_some() => {}
+        Some(Part::Default) => {
+            steps.push(("Clippy", |_, _| builds::clippy()));
+            steps.push(("rustdoc", |_, _| builds::rustdoc()));
+            if !args.rest {
+                steps.push(("doc tests", |_, _| show(&mut cargo(&["test", "--workspace", "--doc"]))));
+            }
+            steps.push(("portable system calls", portable));
+        }
+        Some(Part::Compatibility) => {
+            steps.push(("portable system calls", portable));
+            steps.push(("the Rust client on Kafka", client_on_kafka));
+        }
+        _ => {}
+    }
+    steps.push(("tests", tests));
+    steps
+}
+
+fn tests(args: &Args, selection: &Selection) -> Result<()> {
+    let filterset = format!("({}) & ({})", selection.filterset(), args.filterset.as_deref().unwrap_or("all()"));
+    show(nextest(args, selection, &filterset)?.args(["--run-ignored", if args.rest { "only" } else { "all" }]))
+}
+
+/// Runs integration tests with the portable implementation of the platform module.
+fn portable(args: &Args, selection: &Selection) -> Result<()> {
+    let operator = if selection.part() == Some(Part::Default) { '&' } else { '-' };
+    show(nextest(args, selection, &format!("binary(suite) {operator} {PORTABLE}"))?.env("MILENA_PORTABLE_IO", "1"))
+}
+
+fn client_on_kafka(args: &Args, selection: &Selection) -> Result<()> {
+    let kafka = Options::new(Kind::Kafka(oracle::jars()?)).start()?;
+    show(nextest(args, selection, "binary_id(milena::client)")?.env("MILENA_TEST_BOOTSTRAP", kafka.addr().to_string()))
+}
+
+fn nextest(args: &Args, selection: &Selection, filterset: &str) -> Result<Command> {
+    let program = Tool::Nextest.find()?.join("bin/cargo-nextest");
+    let mut command = in_repository(Command::new(program), &["nextest", "run", "--filterset", filterset]);
+    command.args(targets(selection)).args(&args.options);
+
+    // As variables, these yield to the user's options.
+    command.env("NEXTEST_TEST_THREADS", (TESTS_PER_CORE * parallel::cores()).to_string());
+    if milena_testkit::rounds() > 1 || selection.system_tests().iter().any(|test| test.part != Part::Default) {
+        command.env("NEXTEST_PROFILE", "long");
+    }
+    if let Some(binary) = &args.binary {
+        command.env(BINARY_VARIABLE, std::path::absolute(binary)?);
+    }
+    Ok(command)
+}
+
+/// Cargo's options for the test binaries of a selection. All share the build of `cargo test --workspace`.
+fn targets(selection: &Selection) -> &'static [&'static str] {
+    match selection.part() {
+        None | Some(Part::Clusters | Part::Packages) => &["--workspace", "--test", "system"],
+        _ => &["--workspace"],
+    }
+}
+
+/// A `cargo test` that builds only the test binaries of one crate.
+fn test_crate(name: &str) -> Command {
+    let is_whole_name = name.starts_with("milena") || ["kbench", "xtask"].contains(&name);
+    let package = if is_whole_name { name.to_owned() } else { format!("milena-{name}") };
+    cargo(&["test", "--no-fail-fast", "--tests", "--package", &package, "--package", "milena-test-features"])
+}
+
+/// Runs a command with its output on the terminal.
+pub(crate) fn show(command: &mut Command) -> Result<()> {
+    let status = command.status()?;
+    ensure!(status.success(), "{} ended with {status}", command.get_program().display());
+    Ok(())
 }

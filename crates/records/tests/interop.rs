@@ -110,9 +110,9 @@ fn golden_batches_that_follow_each_other_are_split() {
 }
 
 #[test]
-#[ignore = "needs java, and Apache Kafka's jars in the folder that MILENA_KAFKA_LIBS names"]
+#[ignore = "needs Apache Kafka"]
 fn kafka_reads_our_batches_in_every_codec_and_level() {
-    let libs = std::env::var("MILENA_KAFKA_LIBS").expect("MILENA_KAFKA_LIBS names the folder of the jars");
+    let libs = milena_testkit::oracle::jars().unwrap().display().to_string();
     let dir = std::env::temp_dir().join(format!("milena-records-{}", std::process::id()));
     std::fs::create_dir_all(&dir).unwrap();
     let levels = [

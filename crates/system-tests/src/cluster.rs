@@ -5,7 +5,7 @@ mod console;
 pub(crate) mod logs;
 mod network;
 mod quorum;
-pub mod recovery;
+pub(crate) mod recovery;
 mod requests;
 mod runs;
 mod scenarios;
@@ -15,17 +15,16 @@ pub(crate) mod workload;
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::ValueEnum;
 use milena_testkit::cluster::{CONTROLLER_ID, Cluster, Quorum};
 use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options};
+use milena_testkit::tool::Tool;
 
-use crate::Level;
 use network::Network;
-pub use runs::{RUNS, Run, UPGRADES};
+pub(crate) use runs::tests;
 use scenarios::Plan;
-pub use scenarios::Summary;
 pub use workload::Programs;
 
 /// Options of `cargo xtask cluster`.
@@ -113,9 +112,9 @@ pub struct Implementations {
 }
 
 impl Implementations {
-    /// Fetches Kafka's jars if necessary.
+    /// Fails without Kafka's jars.
     pub fn new(binary: PathBuf, is_oldest: bool) -> Result<Self> {
-        let libs = if is_oldest { oracle::ensure_oldest_jars()? } else { oracle::ensure_jars()? };
+        let libs = if is_oldest { Tool::Kafka3.find()? } else { oracle::jars()? };
         Ok(Self { kafka: Kind::Kafka(libs), milena: Kind::Milena(binary), previous: None, is_oldest })
     }
 
@@ -147,23 +146,16 @@ pub fn run(args: &Args, binary: PathBuf) -> Result<()> {
     };
     let only = &only.iter().map(String::as_str).collect::<Vec<_>>();
     let network = args.namespaces.then(|| Network::create(&layout)).transpose()?;
-    let programs = Programs::install(oracle::ensure_jars()?)?;
     let has_only_accidents = !only.is_empty() && only.iter().all(|name| scenarios::is_accident(name));
-    if !layout.brokers.is_empty() && !has_only_accidents {
-        programs.build()?;
-    }
-    let level = if args.full { Level::Full } else { Level::Quick };
-    let summary = scenarios::run(&Plan {
+    let programs = (!layout.brokers.is_empty() && !has_only_accidents).then(Programs::build).transpose()?;
+    scenarios::run(&Plan {
         kinds: &kinds,
         layout,
         network: network.as_ref(),
-        programs: Some(&programs),
+        programs: programs.as_ref(),
         only,
-        level,
-    })?;
-    ensure!(summary.failures.is_empty(), "{}", summary.failures.join("\n"));
-    println!("{} passed, {} repeated after a stall", summary.passed, summary.repeats);
-    Ok(())
+        has_random_faults: args.full,
+    })
 }
 
 fn configure(args: &Args, id: i32, mut options: Options) -> Result<Options> {

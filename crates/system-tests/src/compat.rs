@@ -12,29 +12,30 @@ mod verifiable;
 mod recorded;
 
 use std::io::{BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 use milena_testkit::server::{Options, Server};
+use milena_testkit::tool::Tool::{GoClient, Kafka, Kcat, NodeClient, PythonPackages};
 use milena_testkit::{cache, oracle};
 use serde_json::json;
 
-use crate::Level;
-use crate::system::{self, Unavailable};
+use crate::languages::{build_go, node_project, python};
 use crate::tools::java::class_path;
+use crate::{Part, Test};
+use apps::APPS;
 
 /// Options of `cargo xtask compat`.
 #[derive(clap::Args)]
 pub struct Args {
     /// Comma-separated clients and applications; all by default
-    #[arg(long)]
-    clients: Option<String>,
+    #[arg(long, value_delimiter = ',', value_parser = all_names())]
+    clients: Vec<String>,
 }
 
-/// A client that is installed.
+/// A client that is ready to run.
 struct Client {
     name: &'static str,
     command: Vec<String>,
@@ -53,17 +54,7 @@ impl Client {
     }
 }
 
-/// A client that cannot be installed on this machine.
-pub struct Missing {
-    /// The client's name.
-    pub name: &'static str,
-    /// The installation error.
-    pub reason: String,
-}
-
 const NAMES: [&str; 5] = ["java", "python", "go", "node", "kcat"];
-/// The clients and applications of a quick test run: Kafka's own client, librdkafka, an independent one, and serializers.
-const QUICK: [&str; 4] = ["java", "python", "aiokafka", "registry-python"];
 /// Clients that support the `consumer` group protocol.
 const CONSUMER_PROTOCOL: [&str; 3] = ["java", "python", "go"];
 /// The session timeout of a member that is killed, ms.
@@ -76,72 +67,47 @@ const SHORT_INTERVALS: [(&str, &str); 4] = [
     ("group.consumer.assignment.interval.ms", "100"),
 ];
 
-/// Runs the clients. Fails if one fails, or if one that was requested by name is missing.
+pub(crate) fn tests() -> Vec<Test> {
+    let all = [Kafka, PythonPackages, GoClient, NodeClient, Kcat];
+    let mut tests = vec![
+        Test::new("compat/clients", Part::Default, &[Kafka, PythonPackages], |it| run_clients(it, &["java", "python"])),
+        Test::new("compat/all-clients", Part::Compatibility, &all, |it| run_clients(it, &NAMES)),
+    ];
+    tests.extend(
+        APPS.iter().map(|app| Test::new(format!("compat/{}", app.name), app.part, app.tools, |it| app.run(it))),
+    );
+    tests
+}
+
+/// Runs the selected clients together, and then each selected application.
 pub fn run(args: &Args, options: &Options) -> Result<()> {
-    let names = args.clients.as_deref().map_or_else(|| all_names(), |list| list.split(',').collect());
-    let missing = run_named(options, &names)?.missing;
-    for one in &missing {
-        println!("skipped {}: {}", one.name, one.reason);
+    let is_selected = |name: &str| args.clients.is_empty() || args.clients.iter().any(|it| it == name);
+    let clients = Vec::from_iter(NAMES.into_iter().filter(|name| is_selected(name)));
+    if !clients.is_empty() {
+        run_clients(options, &clients)?;
     }
-    if args.clients.is_some() && !missing.is_empty() {
-        bail!("{} of the clients are missing", missing.len());
-    }
-    Ok(())
-}
-
-/// The result of a run.
-#[derive(Default)]
-pub struct Summary {
-    /// Number of phases that passed: the write and each read.
-    pub phases: usize,
-    /// Clients that were not tried.
-    pub missing: Vec<Missing>,
-}
-
-/// Starts servers with these options and runs the available clients and applications of a test level.
-pub fn run_level(options: &Options, level: Level) -> Result<Summary> {
-    run_named(options, &if level == Level::Quick { QUICK.to_vec() } else { all_names() })
+    APPS.iter().filter(|app| is_selected(app.name)).try_for_each(|app| app.run(options))
 }
 
 fn all_names() -> Vec<&'static str> {
-    NAMES.into_iter().chain(apps::APPS.iter().map(|app| app.name)).collect()
+    NAMES.into_iter().chain(APPS.iter().map(|app| app.name)).collect()
 }
 
-/// Runs the clients of these names, then the applications.
-fn run_named(options: &Options, names: &[&str]) -> Result<Summary> {
-    let every = all_names();
-    if let Some(unknown) = names.iter().find(|name| !every.contains(name)) {
-        bail!("no client named {unknown}");
-    }
-    let mut done = Summary::default();
-    let clients: Vec<&str> = NAMES.into_iter().filter(|name| names.contains(name)).collect();
-    if !clients.is_empty() {
-        let with_short_intervals = with_short_intervals(options.clone());
-        let mut server = with_short_intervals.clone().start()?;
-        done = suite(&mut server, &with_short_intervals, &clients).inspect_err(|_| {
-            server.keep();
-            eprintln!("the server's directory is {}", server.dir().display());
-        })?;
-    }
-    let apps = apps::run(options, names)?;
-    done.phases += apps.phases;
-    done.missing.extend(apps.missing);
-    Ok(done)
+fn run_clients(options: &Options, names: &[&'static str]) -> Result<()> {
+    let options = with_short_intervals(options.clone());
+    let mut server = options.clone().start()?;
+    suite(&mut server, &options, names).with_context(|| {
+        server.keep();
+        format!("the server's directory is {}", server.dir().display())
+    })
 }
 
 fn with_short_intervals(options: Options) -> Options {
     SHORT_INTERVALS.iter().fold(options, |options, (key, value)| options.set(key, value))
 }
 
-fn suite(server: &mut Server, options: &Options, names: &[&'static str]) -> Result<Summary> {
-    let (mut clients, mut missing) = (Vec::new(), Vec::new());
-    for name in names {
-        match install(name) {
-            Ok(client) => clients.push(client),
-            Err(error) if error.is::<Unavailable>() => missing.push(Missing { name, reason: format!("{error:#}") }),
-            Err(error) => return Err(error),
-        }
-    }
+fn suite(server: &mut Server, options: &Options, names: &[&'static str]) -> Result<()> {
+    let clients = names.iter().map(|name| prepare(name)).collect::<Result<Vec<_>>>()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64;
     let base = (now - 3_600_000).to_string();
     concurrently(&clients, |client| phase(client, server, &["produce"], &base, &[]))?;
@@ -158,17 +124,15 @@ fn suite(server: &mut Server, options: &Options, names: &[&'static str]) -> Resu
     println!("killed and started again");
     read_all(&clients, server, &base)?;
     take_turns(&clients, server, &base, "2")?;
-    let mut phases = 7 * clients.len() + 3 * clients.iter().filter(|c| CONSUMER_PROTOCOL.contains(&c.name)).count();
     for client in &clients {
         for own in long_programs(client) {
             run_and_kill(client, own, server)?;
-            phases += 1;
         }
         if client.name == "java" {
-            phases += recorded::check(client, server, options)?;
+            recorded::check(client, server, options)?;
         }
     }
-    Ok(Summary { phases, missing })
+    Ok(())
 }
 
 /// A client's long-running programs.
@@ -281,103 +245,26 @@ fn command(client: &Client, server: &Server, phase: &[&str], base: &str) -> Comm
     command
 }
 
-fn install(name: &'static str) -> Result<Client> {
+fn prepare(name: &'static str) -> Result<Client> {
     let dir = cache::repository().join("compat").join(name);
-    let (command, dir) = match name {
-        "java" => java(dir)?,
-        "python" => python(dir)?,
-        "go" => go(dir)?,
-        "node" => node(&dir)?,
-        _ => {
-            system::need("kcat")?;
-            (vec!["python3".to_owned(), dir.join("compat.py").display().to_string()], dir)
+    let command = match name {
+        "java" => java()?,
+        "go" => vec![build_go("compat/go")?.display().to_string()],
+        "node" => {
+            let program = node_project(NodeClient, &["compat.js"])?.join("compat.js");
+            vec!["node".to_owned(), program.display().to_string()]
         }
+        // A Python program also drives kcat.
+        _ => vec![python()?, dir.join("compat.py").display().to_string()],
     };
     Ok(Client { name, command, dir, shared: name != "kcat" })
 }
 
-fn java(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {
-    let libs = oracle::ensure_jars()?;
+fn java() -> Result<Vec<String>> {
+    let libs = oracle::jars()?;
     let class_path = class_path(&libs, "java", &["Compat", "Cases", "Migration", "Transactions"])?;
     let mut java = oracle::java(&libs, 256);
     java.args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", &class_path, "Compat"]);
     let words = std::iter::once(java.get_program()).chain(java.get_args());
-    Ok((words.map(|word| word.display().to_string()).collect(), dir))
-}
-
-fn python(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {
-    let python = python_with("confluent-kafka")?;
-    Ok((vec![python, dir.join("compat.py").display().to_string()], dir))
-}
-
-/// Returns a Python interpreter that has the package installed.
-pub(crate) fn python_with(package: &str) -> Result<String> {
-    python_importing(&package.replace('-', "_"), package)
-}
-
-/// Installs the package unless `import {modules}` succeeds.
-pub(crate) fn python_importing(modules: &str, package: &str) -> Result<String> {
-    // Concurrent steps share the virtual environment.
-    static PIP: Mutex<()> = Mutex::new(());
-    let _pip = PIP.lock().unwrap_or_else(PoisonError::into_inner);
-    let venv = cache::dir().join("venv");
-    let python = venv.join("bin/python");
-    if system::run(Command::new(&python).args(["-c", &format!("import {modules}")])).is_err() {
-        system::venv(&venv, &[package]).context(Unavailable(package.to_owned()))?;
-    }
-    Ok(python.display().to_string())
-}
-
-/// Lints and type-checks a program, with an interpreter that has ruff and mypy.
-pub(crate) fn lint_python(python: &str, program: &Path) -> Result<()> {
-    // Concurrent jobs share the cache.
-    static MYPY: Mutex<()> = Mutex::new(());
-    let _mypy = MYPY.lock().unwrap_or_else(PoisonError::into_inner);
-    ruff(python, program)?;
-    system::run(
-        Command::new(python)
-            .args(["-m", "mypy", "--strict", "--cache-dir"])
-            .arg(cache::dir().join("mypy"))
-            .arg(program),
-    )
-}
-
-/// Lints a file or a folder, and checks its format.
-pub(crate) fn ruff(python: &str, path: &Path) -> Result<()> {
-    [["check", "--select=E,F,W,B,I"], ["format", "--diff"]].into_iter().try_for_each(|args| {
-        system::run(
-            Command::new(python).args(["-m", "ruff"]).args(args).args(["--no-cache", "--line-length=120"]).arg(path),
-        )
-    })
-}
-
-fn go(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {
-    system::need("golang-go")?;
-    let program = cache::dir().join("go").join("compat");
-    system::run(Command::new("go").arg("build").arg("-o").arg(&program).arg(".").current_dir(&dir))?;
-    Ok((vec![program.display().to_string()], dir))
-}
-
-fn node(dir: &Path) -> Result<(Vec<String>, PathBuf)> {
-    let copy = npm_install(dir, &["compat.js"])?;
-    Ok((vec!["node".to_owned(), copy.join("compat.js").display().to_string()], copy))
-}
-
-/// Installs the packages of a folder. npm writes next to its package file, so that and the sources are copied into the
-/// cache first. Returns the copy.
-pub(crate) fn npm_install(dir: &Path, sources: &[&str]) -> Result<PathBuf> {
-    system::need("npm")?;
-    let copy = cache::dir().join(dir.file_name().context("the folder has a name")?);
-    std::fs::create_dir_all(&copy)?;
-    for file in ["package.json", "package-lock.json", ".npmrc"].iter().chain(sources) {
-        std::fs::copy(dir.join(file), copy.join(file)).with_context(|| (*file).to_owned())?;
-    }
-    let lock = std::fs::read(copy.join("package-lock.json"))?;
-    let stamp = copy.join("installed-lock.json");
-    if std::fs::read(&stamp).ok().as_ref() != Some(&lock) {
-        system::run(Command::new("npm").args(["ci", "--silent"]).current_dir(&copy))
-            .context(Unavailable("its npm packages".to_owned()))?;
-        std::fs::write(&stamp, &lock)?;
-    }
-    Ok(copy)
+    Ok(words.map(|word| word.display().to_string()).collect())
 }

@@ -6,14 +6,18 @@ mod released;
 mod rollouts;
 mod scenarios;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use milena_testkit::cache;
 use milena_testkit::system;
+use milena_testkit::tool::Tool::{Curl, Git, Helm, Kubernetes, OpenSsl, ShellCheck, UserNamespaces};
 
-use crate::kubernetes::api_server;
+use crate::Part::{Compatibility, Default};
+use crate::kubernetes::api_server::ApiServer;
+use crate::storage::binary;
+use crate::{Test, kubernetes};
 
 const SCENARIOS: [(&str, release::Scenario); 5] = [
     ("plaintext", scenarios::plaintext),
@@ -88,16 +92,30 @@ const REJECTED: &[(&str, &str)] = &[
     ("console.oidc.clientId=web", "console.oidc needs"),
 ];
 
+pub(crate) fn tests() -> Vec<Test> {
+    let mut tests = vec![
+        Test::new("chart", Default, &[Helm, ShellCheck], |_| render()),
+        Test::new("kubernetes", Compatibility, &[Kubernetes], |it| kubernetes::run(binary(it)?)),
+    ];
+    for (name, scenario) in SCENARIOS {
+        let tools = [Helm, Kubernetes, Curl, Git, OpenSsl, UserNamespaces];
+        tests.push(Test::new(format!("helm/{name}"), Compatibility, &tools, move |it| {
+            release::run(ApiServer::start()?, program()?, binary(it)?, scenario)
+        }));
+    }
+    tests
+}
+
 fn chart() -> PathBuf {
     cache::repository().join("deploy/helm/milena")
 }
 
 fn program() -> Result<PathBuf> {
-    Ok(system::need_conda("helm", &["helm"], "kubernetes-helm")?.join("helm"))
+    Ok(Helm.find()?.join("bin/helm"))
 }
 
-/// Lints and renders the chart, without a cluster. Returns the number of checks.
-pub fn render() -> Result<usize> {
+/// Lints and renders the chart, without a cluster.
+fn render() -> Result<()> {
     let program = program()?;
     let helm = |line: String| {
         let mut command = Command::new(&program);
@@ -122,32 +140,15 @@ pub fn render() -> Result<usize> {
     for (values, cause) in REJECTED {
         expect_failure(helm(format!("template shop . --set {values}")), cause)?;
     }
-    let released = released::check(&|line| helm(line.to_owned()))?;
-    Ok(files.len() + ACCEPTED.len() + REJECTED.len() + released)
+    released::check(&|line| helm(line.to_owned())).map(drop)
 }
 
 fn lint_scripts() -> Result<()> {
-    let mut command = Command::new(system::need_conda("shellcheck", &["shellcheck"], "shellcheck")?.join("shellcheck"));
+    let mut command = Command::new(ShellCheck.find()?.join("bin/shellcheck"));
     for script in std::fs::read_dir(chart().join("scripts"))? {
         command.arg(script?.path());
     }
     system::run(command.args(["--external-sources", "--source-path=SCRIPTDIR"]))
-}
-
-/// Runs each scenario, or that of `MILENA_SCENARIO`, with its own API server, and returns their number.
-pub fn install(binary: &Path) -> Result<usize> {
-    system::need_user_namespaces()?;
-    system::need("curl")?;
-    let mut results = Vec::new();
-    let selected = std::env::var("MILENA_SCENARIO").ok();
-    for (name, scenario) in SCENARIOS.into_iter().filter(|(name, _)| selected.as_ref().is_none_or(|it| it == name)) {
-        results.push(release::run(api_server::ApiServer::start()?, program()?, binary, scenario).context(name));
-    }
-    ensure!(!results.is_empty(), "MILENA_SCENARIO names no scenario");
-    // A shallow clone lacks the released chart.
-    let skipped = results.pop_if(|it| it.as_ref().is_err_and(|error| error.is::<system::Unavailable>()));
-    let count = crate::count_passed(results)?;
-    skipped.transpose().map(|_| count)
 }
 
 /// Checks that a command has failed, and has printed the cause.

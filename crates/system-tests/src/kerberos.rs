@@ -11,9 +11,12 @@ use milena_testkit::cluster::Cluster;
 use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::system;
+use milena_testkit::tool::Tool;
 use milena_testkit::wait::poll;
 
-use crate::Level;
+use crate::Part::{self, Compatibility, Default};
+use crate::Test;
+use crate::storage::binary;
 use kdc::{Kdc, REALMS};
 
 const SERVICE: &str = "kafka/localhost";
@@ -23,21 +26,25 @@ const OAUTH: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLog
 const ENCRYPTION_TYPES: [&str; 4] = ["aes128-sha1", "aes128-sha2", "aes256-sha1", "aes256-sha2"];
 const CREATE: &str = "--create --max-life-time-period -1 --renewer-principal User:bob";
 
-/// Returns the number of checks.
-pub fn run(binary: &Path, level: Level) -> Result<usize> {
-    ["krb5-kdc", "krb5-admin-server", "krb5-user"].into_iter().try_for_each(system::need)?;
-    let suite = Suite { libs: oracle::ensure_jars()?, kdc: Kdc::start()?, binary };
-    for (name, realm) in [(SERVICE, 0), ("alice", 0), ("carol", 1)] {
-        suite.kdc.add(name, REALMS[realm])?;
-    }
-    let mut checks = vec![Suite::credentials, Suite::cluster, Suite::mapping_rules];
-    if level >= Level::Full {
-        system::need("kcat")?;
-        system::need("libsasl2-modules-gssapi-mit")?;
-        system::need_user_namespaces()?;
-        checks.extend([Suite::handover, Suite::librdkafka, Suite::names]);
-    }
-    crate::count_passed(checks.iter().map(|check| check(&suite)).collect())
+pub(crate) fn tests() -> Vec<Test> {
+    vec![
+        test("credentials", Default, &[], |suite| suite.credentials()),
+        test("cluster", Default, &[], |suite| suite.cluster()),
+        test("mapping-rules", Default, &[], |suite| suite.mapping_rules()),
+        test("handover", Compatibility, &[], |suite| suite.handover()),
+        test("librdkafka", Compatibility, &[Tool::Kcat, Tool::GssapiForKcat], |suite| suite.librdkafka()),
+        test("names", Compatibility, &[Tool::UserNamespaces], |suite| suite.names()),
+    ]
+}
+
+fn test(name: &str, part: Part, tools: &[Tool], check: fn(&Suite<'_>) -> Result<()>) -> Test {
+    Test::new(format!("kerberos/{name}"), part, &[&[Tool::Kerberos, Tool::Kafka], tools].concat(), move |milena| {
+        let suite = Suite { libs: oracle::jars()?, kdc: Kdc::start()?, binary: binary(milena)? };
+        for (name, realm) in [(SERVICE, 0), ("alice", 0), ("carol", 1)] {
+            suite.kdc.add(name, REALMS[realm])?;
+        }
+        check(&suite)
+    })
 }
 
 /// A mechanism and a JAAS entry.

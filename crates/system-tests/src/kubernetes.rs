@@ -25,8 +25,7 @@ const STORES: &str = "config.providers=secrets,maps
     ssl.truststore.type=PEM
     ssl.truststore.certificates=${secrets:trust:*.crt}";
 
-/// Returns the number of checks.
-pub fn run(binary: &Path) -> Result<usize> {
+pub(crate) fn run(binary: &Path) -> Result<()> {
     let api = ApiServer::start()?;
     for line in [
         "create namespace kafka",
@@ -64,5 +63,5 @@ pub fn run(binary: &Path) -> Result<usize> {
         let outcome = system::run(&mut milena(&describe));
         ensure!(outcome.as_ref().is_err_and(|error| error.to_string().contains(cause)), "{path}: {outcome:?}");
     }
-    Ok(1 + failures.len())
+    Ok(())
 }

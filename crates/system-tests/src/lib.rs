@@ -1,39 +1,67 @@
-//! Black-box tests of Milena's binary, with Apache Kafka and real clients. `cargo xtask` builds the binary and runs them.
+//! Black-box tests of Milena's binary, alone and with Apache Kafka and real clients. [`tests`] lists them, and
+//! `crates/milena/tests/system.rs` runs them.
 
+pub mod cargo;
 pub mod cluster;
 pub mod compat;
-pub mod helm;
-pub mod kerberos;
-pub mod kubernetes;
-pub mod mirror;
+mod costs;
+mod files;
+pub mod harness;
+mod helm;
+mod kerberos;
+mod kubernetes;
+mod languages;
+mod lints;
+mod mirror;
 pub mod monitoring;
 pub mod packages;
-pub mod parts;
+mod protocol;
 pub mod relay;
 pub mod security;
 mod small_disk;
 mod storage;
-pub mod test_frameworks;
+mod test;
+mod test_frameworks;
 pub mod tiered;
 mod tools;
 
 use anyhow::{Result, ensure};
 use milena_testkit::system;
 
-/// How much a run tests. Each level includes the one before.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
-    /// The default, which CI runs.
-    Quick,
-    /// `--full`.
-    Full,
-    /// `MILENA_ROUNDS` above 1.
-    Nightly,
+pub use test::{Build, Part, Test};
+
+/// All tests. The long subjects come first, so that a run does not end with one of them.
+pub fn tests() -> Vec<Test> {
+    let subjects = [
+        cluster::tests,
+        protocol::tests,
+        files::tests,
+        security::tests,
+        cluster::recovery::tests,
+        compat::tests,
+        tiered::tests,
+        relay::tests,
+        mirror::tests,
+        kerberos::tests,
+        monitoring::tests,
+        helm::tests,
+        test_frameworks::tests,
+        costs::tests,
+        packages::tests,
+        lints::tests,
+    ];
+    subjects.into_iter().flat_map(|tests| tests()).collect()
 }
 
-/// The number of checks, or the errors of all that have failed.
-fn count_passed(results: Vec<Result<()>>) -> Result<usize> {
-    let errors: Vec<_> = results.iter().filter_map(|result| Some(format!("{:#}", result.as_ref().err()?))).collect();
-    ensure!(errors.is_empty(), "{}", errors.join("\n"));
-    Ok(results.len())
+/// Fails with the errors of all checks that have failed, and if there is no check.
+fn expect_all(results: Vec<Result<()>>) -> Result<()> {
+    ensure!(!results.is_empty(), "nothing was checked");
+    expect_none(results.into_iter().filter_map(|result| Some(format!("{:#}", result.err()?))))
+}
+
+/// Fails with these failures, if there are any.
+fn expect_none(failures: impl IntoIterator<Item: ToString>) -> Result<()> {
+    let failures = Vec::from_iter(failures.into_iter().map(|failure| failure.to_string()));
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
 }

@@ -16,25 +16,36 @@ mod rights;
 mod site;
 mod standby;
 
-use crate::Level::{Full, Quick};
-use crate::parts::Part;
-use lab::Lab;
+use milena_testkit::tool::Tool::{
+    self, GoClient, Kafka, Kafka2, Kafka3, Kerberos, OpenSsl, PythonPackages, Streams, UserNamespaces,
+};
 
-/// The jobs of the step `mirror`, the longest first.
-pub const PARTS: [Part; 15] = [
-    Part::new("handback", Full, |it| Lab::run(it, &[handback::kafka_replaces_each_node])),
-    Part::new("streams", Full, |it| Lab::run(it, &[applications::streams])),
-    Part::new("renamed", Full, |it| Lab::run(it, &[groups::move_by_name])),
-    Part::new("restarted", Full, |it| Lab::run(it, &[groups::move_by_restart])),
-    Part::new("share-groups", Full, |it| Lab::run(it, &[groups::move_share_groups])),
-    Part::new("logins", Full, |it| Lab::run(it, &[logins::every_mechanism])),
-    Part::new("kafka-4.4", Full, |it| Lab::run(it, &[kafka::current])),
-    Part::new("kafka-2.8", Full, |it| Lab::run(it, &[kafka::legacy])),
-    Part::new("fillers", Full, |it| Lab::run(it, &[gaps::clients_read_past])),
-    Part::new("schemas", Full, |it| Lab::run(it, &[applications::serializers])),
-    Part::new("migration", Quick, |it| Lab::run(it, &[migration::follow_manual])),
-    Part::new("standby", Quick, |it| Lab::run(it, &[standby::follow_manual])),
-    Part::new("foreign", Quick, |it| Lab::run(it, &foreign::CHECKS)),
-    Part::new("rights", Quick, |it| Lab::run(it, &[rights::brokers_need_no_further_acl])),
-    Part::new("lints", Quick, |_| programs::lint()),
-];
+use crate::Part::{self, Compatibility, Default};
+use crate::Test;
+use lab::{Check, Lab};
+
+pub(crate) fn tests() -> Vec<Test> {
+    vec![
+        test("foreign/old-versions", Default, &[], foreign::old_versions_without_epochs_are_enough),
+        test("foreign/batch-boundaries", Default, &[], foreign::other_batch_boundaries_are_trimmed),
+        test("foreign/missing-markers", Default, &[], foreign::missing_markers_halt),
+        test("foreign/bad-bytes", Default, &[], foreign::bad_bytes_are_not_stored),
+        test("migration", Default, &[Kafka, Kafka3, OpenSsl], migration::follow_manual),
+        test("standby", Default, &[OpenSsl], standby::follow_manual),
+        test("rights", Default, &[OpenSsl], rights::brokers_need_no_further_acl),
+        test("handback", Compatibility, &[Kafka], handback::kafka_replaces_each_node),
+        test("streams", Compatibility, &[Kafka, Streams], applications::streams),
+        test("renamed", Compatibility, &[Kafka, PythonPackages, UserNamespaces], groups::move_by_name),
+        test("restarted", Compatibility, &[Kafka, PythonPackages, GoClient], groups::move_by_restart),
+        test("share-groups", Compatibility, &[Kafka], groups::move_share_groups),
+        test("logins", Compatibility, &[Kafka, OpenSsl, Kerberos], logins::every_mechanism),
+        test("kafka-4.4", Compatibility, &[Kafka], kafka::current),
+        test("kafka-2.8", Compatibility, &[Kafka2, OpenSsl], kafka::legacy),
+        test("fillers", Compatibility, &[Kafka, PythonPackages, GoClient], gaps::clients_read_past),
+        test("schemas", Compatibility, &[PythonPackages], applications::serializers),
+    ]
+}
+
+fn test(name: &str, part: Part, tools: &[Tool], check: Check) -> Test {
+    Test::new(format!("mirror/{name}"), part, tools, move |milena| Lab::run(milena, check))
+}

@@ -8,9 +8,12 @@ use anyhow::{Context, Result, ensure};
 use milena_testkit::scrape::get;
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::system;
+use milena_testkit::tool::Tool;
 use milena_testkit::wait::wait_for;
 use milena_testkit::{cache, ports};
 use serde_json::{Value, json};
+
+use crate::{Part, Test};
 
 /// The series that Strimzi's example dashboards and alerts take from Kafka and kafka_exporter, without the JVM's.
 const STRIMZI_SERIES: &str = include_str!("../data/strimzi_series.txt");
@@ -30,9 +33,11 @@ pub fn milena(server: &Server, line: &str) -> Result<()> {
     system::run(Command::new(binary).args(line.split(' ')).args(["--timeout", "60", "-b", &server.addr().to_string()]))
 }
 
-/// Returns the number of checks.
-pub fn run(options: Options) -> Result<usize> {
-    system::need("prometheus")?;
+pub(crate) fn tests() -> Vec<Test> {
+    vec![Test::new("monitoring", Part::Default, &[Tool::Prometheus], |it| run(it.clone()))]
+}
+
+fn run(options: Options) -> Result<()> {
     let deploy = cache::repository().join("deploy");
     let mut source = options.clone().cluster_id(SOURCE_CLUSTER_ID).start()?;
     for line in ["topic create halted", "topic create promoted", "topic create copied", "perf produce copied -n 1"] {
@@ -70,7 +75,7 @@ pub fn run(options: Options) -> Result<usize> {
     slow_mirror_alerts(server.dir(), &deploy.join("alerts.yaml"))?;
     server.kill()?;
     prometheus.await_result(r#"ALERTS{alertname="MilenaNodeDown"}"#)?;
-    Ok(queries.len() + 10)
+    Ok(())
 }
 
 fn mirror_alerts(prometheus: &Prometheus, source: &mut Server, target: &Server) -> Result<()> {

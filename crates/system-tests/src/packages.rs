@@ -1,6 +1,7 @@
 //! Installs the packages of `cargo xtask dist` outside the checkout, and runs them.
 
 mod arch;
+mod sources;
 
 use std::fs;
 use std::io::{Seek, Write};
@@ -10,28 +11,55 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::tool::Tool::{Debootstrap, Git, Iproute2, Python, Root};
 use tempfile::TempDir;
 
-use crate::system::{self, Unavailable};
+use crate::Part::Packages;
+use crate::cargo::target_dir;
 use crate::test_frameworks::run_python_tests;
+use crate::{Build, Test, protocol, system};
 pub use arch::{Arch, VERSION};
 
-/// Takes the directory of the packages.
-pub type Trial = fn(Arch, &Path) -> Result<()>;
+pub(crate) fn tests() -> Vec<Test> {
+    let mut tests = Vec::new();
+    for arch in [Arch::X86_64, Arch::Aarch64] {
+        let test = |name, tools, run: fn(Arch, &Path) -> Result<()>| {
+            let name = format!("packages/{}/{name}", arch.name());
+            Test::new(name, Packages, tools, move |_| run(arch, &out_dir())).on(Build::Packages(arch))
+        };
+        let to_install: &[_] = if arch == Arch::HOST { &[Root, Debootstrap, Iproute2] } else { &[] };
+        tests.extend([test("deb", to_install, deb), test("archive", &[], archive), test("wheel", &[Python], wheel)]);
+    }
 
-/// By name.
-pub const TRIALS: [(&str, Trial); 3] = [("archive", archive), ("deb", deb), ("wheel", wheel)];
+    let arm = Build::Packages(Arch::Aarch64);
+    for shard in 1..=protocol::CASE_SHARDS {
+        tests.push(Test::new(format!("arm/cases/{shard}"), Packages, &[], move |_| cases_on_arm(shard)).on(arm));
+    }
+    let files = Test::new("arm/files", Packages, &[], |_| exchange_directories(&out_dir()));
+    tests.extend([
+        files.on(arm).on(Build::Packages(Arch::X86_64)),
+        Test::new("install/pip", Packages, &[Python], |_| pip_install(&cache::repository())),
+        Test::new("install/cargo", Packages, &[Git], |_| sources::from_git()),
+        Test::new("install/crates", Packages, &[], |_| sources::package()),
+    ]);
+    tests
+}
+
+/// The directory of the packages.
+pub fn out_dir() -> PathBuf {
+    target_dir().join("archive")
+}
 
 /// The contents of an archive, which are deleted with this value.
-pub struct Unpacked {
+struct Unpacked {
     /// Runs its binary with glibc 2.28.
-    pub milena: PathBuf,
+    milena: PathBuf,
     dir: TempDir,
 }
 
 impl Unpacked {
     /// Unpacks the archive in the directory `packages`.
-    pub fn new(arch: Arch, packages: &Path) -> Result<Self> {
+    fn new(arch: Arch, packages: &Path) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         system::run(Command::new("tar").arg("-xzf").arg(packages.join(arch.archive())).current_dir(&dir))?;
         Ok(Self { milena: arch.launcher(&dir.path().join(arch.folder()).join("milena"), dir.path())?, dir })
@@ -73,8 +101,6 @@ fn deb(arch: Arch, packages: &Path) -> Result<()> {
         system::run(Command::new("dpkg-deb").arg("--extract").arg(package).arg(&root))?;
         return serve_a_record(&arch.launcher(&root.join("usr/bin/milena"), temp.path())?);
     }
-    ensure!(rustix::process::geteuid().is_root(), Unavailable("root".to_owned()));
-    ["debootstrap", "iproute2"].into_iter().try_for_each(system::need)?;
     // No mount or process outlives the namespaces.
     let isolated = || {
         let mut unshare = Command::new("unshare");
@@ -109,14 +135,14 @@ fn wheel(arch: Arch, packages: &Path) -> Result<()> {
 }
 
 /// Installs a wheel or a checkout into a new virtual environment, and tests the fixtures with no other program in `PATH`.
-pub fn pip_install(path: &Path) -> Result<()> {
+fn pip_install(path: &Path) -> Result<()> {
     let venv = tempfile::tempdir()?;
     let bin = system::venv(venv.path(), &[&path.to_string_lossy(), "pytest-xdist", "confluent-kafka"])?;
     run_python_tests(Command::new(bin.join("python")).env_clear().env("PATH", bin))
 }
 
 /// Starts a broker in a temporary directory, then writes and reads a record with the same binary.
-pub fn serve_a_record(binary: &Path) -> Result<()> {
+fn serve_a_record(binary: &Path) -> Result<()> {
     let mut server = Options::new(Kind::Milena(binary.to_owned())).start()?;
     milena(binary, &server, "topic create greetings", "")?;
     milena(binary, &server, "produce greetings", "hello\n")?;
@@ -125,8 +151,13 @@ pub fn serve_a_record(binary: &Path) -> Result<()> {
     server.stop().map(drop)
 }
 
+fn cases_on_arm(shard: usize) -> Result<()> {
+    let arm = Unpacked::new(Arch::Aarch64, &out_dir())?;
+    protocol::cases(Options::new(Kind::Milena(arm.milena.clone())), shard)
+}
+
 /// Each architecture continues on the other's directory, after a clean stop and after a kill.
-pub fn exchange_directories(packages: &Path) -> Result<()> {
+fn exchange_directories(packages: &Path) -> Result<()> {
     let both = [Unpacked::new(Arch::X86_64, packages)?, Unpacked::new(Arch::Aarch64, packages)?];
     for [first, second] in [[0, 1], [1, 0]].map(|order| order.map(|at| &both[at].milena)) {
         let mut server = Options::new(Kind::Milena(first.clone())).start()?;

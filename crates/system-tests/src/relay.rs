@@ -4,14 +4,17 @@ mod faults;
 mod manual;
 mod zones;
 
-use crate::Level::{Full, Quick};
-use crate::parts::Part;
+use milena_testkit::tool::Tool::{Iproute2, Kafka, Kcat, Minio, PythonPackages};
+
+use crate::Part::{Clusters, Default};
+use crate::Test;
 pub use zones::Zones;
 
-/// The jobs of the step `relay`. Each needs the machine to itself, because a starved broker rightly leaves the store.
-pub const PARTS: [Part; 4] = [
-    Part::new("outage", Full, manual::outage),
-    Part::new("kafka", Full, faults::with_kafka),
-    Part::new("restarts", Full, faults::restarts),
-    Part::new("manual", Quick, manual::follow),
-];
+pub(crate) fn tests() -> Vec<Test> {
+    vec![
+        Test::new("relay/manual", Default, &[Minio, Iproute2, Kafka, Kcat], manual::follow),
+        Test::new("relay/outage", Clusters, &[Minio, Iproute2, Kafka], manual::outage),
+        Test::new("relay/kafka", Clusters, &[Minio, Iproute2, Kafka, PythonPackages], faults::with_kafka),
+        Test::new("relay/restarts", Clusters, &[Minio, Iproute2, Kafka, PythonPackages], faults::restarts),
+    ]
+}

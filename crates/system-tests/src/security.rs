@@ -1,8 +1,8 @@
-//! `cargo xtask security`: black-box tests of TLS, SASL, ACLs and quotas.
+//! Black-box tests of TLS, SASL, ACLs and quotas.
 
 pub(crate) mod admin;
-pub mod cases;
-pub mod clients;
+mod cases;
+mod clients;
 pub mod connection;
 pub mod fixtures;
 mod java;
@@ -14,70 +14,84 @@ pub mod sasl;
 
 use std::path::PathBuf;
 
-use anyhow::{Result, ensure};
-use milena_testkit::differential::runner::{self, CaseResult};
+use anyhow::{Context, Result};
 use milena_testkit::server::{Kind, Options};
+use milena_testkit::tool::Tool::{GoClient, Java, Kafka, Kcat, NodeSecure, OpenSsl, PythonPackages};
 use milena_testkit::{cache, oracle};
 
+use crate::Part::{Clusters, Compatibility, Default};
+use crate::Test;
 use crate::cluster::{Implementations, secured};
-use crate::system;
+use crate::storage::binary;
+use clients::Client;
 use fixtures::Fixtures;
 use java::JavaClient;
 
-/// Options of `cargo xtask security`.
-#[derive(clap::Args)]
-pub struct Args {
-    /// Only the recorded cases whose ids begin with one of these
-    #[arg(group = "part")]
-    only: Vec<String>,
-    /// Run these comma-separated clients over SASL_SSL and mutual TLS, instead of the cases
-    #[arg(long, group = "part", value_delimiter = ',', value_parser = clients::NAMES)]
-    clients: Vec<String>,
-    /// Run a secured cluster of Kafka and Milena nodes, instead of the cases
-    #[arg(long, group = "part", value_parser = secured::VARIANTS)]
-    cluster: Option<String>,
+pub(crate) fn tests() -> Vec<Test> {
+    let mut tests = vec![
+        Test::new("security/cases/plaintext", Default, &[], |it| cases::run_needing(it, Needs::Nothing)),
+        Test::new("security/cases/keys", Default, &[OpenSsl], |it| cases::run_needing(it, Needs::Keys)),
+        Test::new("security/cases/java", Default, &[OpenSsl, Kafka, Kcat], |it| cases::run_needing(it, Needs::Java)),
+    ];
+
+    for (name, part, tool, client) in [
+        ("java", Default, Java, Client::Java),
+        ("python", Default, PythonPackages, Client::Python),
+        ("go", Compatibility, GoClient, Client::Go),
+        ("node", Compatibility, NodeSecure, Client::Node),
+    ] {
+        tests.push(Test::new(format!("security/clients/{name}"), part, &[OpenSsl, Kafka, tool], move |milena| {
+            client.check(&Suite::new(milena, Needs::Java)?)
+        }));
+    }
+
+    for variant in secured::VARIANTS {
+        tests.push(Test::new(format!("cluster/{variant}"), Clusters, &[OpenSsl, Kafka], |milena| {
+            secured::run(&Implementations::new(binary(milena)?.to_owned(), false)?, variant)
+        }));
+    }
+    tests
+}
+
+/// `cargo xtask security`: runs the recorded cases whose ids begin with one of `only`, or all.
+pub fn run(binary: PathBuf, only: &[String]) -> Result<()> {
+    cases::run_by_id(&Options::new(Kind::Milena(binary)), only)
+}
+
+/// What a case needs besides a node. Each includes the one before.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Needs {
+    Nothing,
+    /// The keys and certificates that OpenSSL creates.
+    Keys,
+    /// Java's key stores, and real clients.
+    Java,
 }
 
 /// Everything that the cases and the clients share.
-pub struct Suite {
+struct Suite {
     options: Options,
     fixtures: Fixtures,
-    java: JavaClient,
+    java: Option<JavaClient>,
 }
 
 impl Suite {
-    /// Installs the programs that the suite runs, besides Java.
-    pub fn install() -> Result<()> {
-        system::need("openssl")?;
-        system::need("kcat")
+    fn new(options: &Options, needs: Needs) -> Result<Self> {
+        let fixtures = if needs == Needs::Nothing { Fixtures::without_keys()? } else { Fixtures::create()? };
+        let mut java = None;
+        if needs == Needs::Java {
+            fixtures.add_java_stores()?;
+            java = Some(JavaClient::start(&oracle::jars()?, fixtures.dir())?);
+        }
+        Ok(Self { options: options.clone(), fixtures, java })
     }
 
-    /// Creates the keys, and starts the Java client.
-    pub fn new(options: Options) -> Result<Self> {
-        let fixtures = Fixtures::create()?;
-        fixtures.add_java_stores()?;
-        Ok(Self { options, java: JavaClient::start(&oracle::ensure_jars()?, fixtures.dir())?, fixtures })
+    fn java(&self) -> Result<&JavaClient> {
+        self.java.as_ref().context("the suite runs without Java")
     }
 }
 
 /// The path of a file in `crates/system-tests/data/security`.
 fn data(name: &str) -> PathBuf {
     cache::repository().join("crates/system-tests/data/security").join(name)
-}
-
-/// Runs one part, and prints its differences.
-pub fn run(args: &Args, binary: PathBuf) -> Result<()> {
-    Suite::install()?;
-    if let Some(variant) = &args.cluster {
-        return secured::run(&Implementations::new(binary, false)?, variant);
-    }
-    let suite = Suite::new(Options::new(Kind::Milena(binary)))?;
-    if !args.clients.is_empty() {
-        return args.clients.iter().try_for_each(|name| clients::Client::install(name)?.check(&suite).map(drop));
-    }
-    let results = cases::run(&suite, &args.only)?;
-    results.iter().filter(|result| result.status != runner::Status::Agrees).for_each(|result| println!("{result}"));
-    println!("{}", runner::summary(&results));
-    ensure!(!results.iter().any(CaseResult::is_bad), "unexpected differences");
-    Ok(())
 }

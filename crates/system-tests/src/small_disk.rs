@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 /// The size of the disk.
 const MIB: usize = 48;
@@ -22,16 +22,17 @@ pub(crate) struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts a disk. Returns `None` where that is not permitted.
-    pub(crate) fn mount() -> Result<Option<Self>> {
+    /// Mounts a disk. That needs user namespaces.
+    pub(crate) fn mount() -> Result<Self> {
         let script = format!("mount -t tmpfs -o size={MIB}m tmpfs {MOUNTED} && echo mounted && read _");
         let mut command = Command::new("unshare");
         command.args(["-Urm", "sh", "-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let Ok(mut keeper) = command.spawn() else { return Ok(None) };
+        let mut keeper = command.spawn().context("unshare")?;
         let mut line_read = String::new();
         BufReader::new(keeper.stdout.take().context("its output")?).read_line(&mut line_read)?;
         let disk = Self { keeper };
-        Ok((line_read == "mounted\n").then_some(disk))
+        ensure!(line_read == "mounted\n", "a tmpfs cannot be mounted in a user namespace");
+        Ok(disk)
     }
 
     /// The path of the disk from outside the namespace.

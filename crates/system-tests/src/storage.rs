@@ -40,7 +40,7 @@ pub(crate) fn binary(options: &Options) -> Result<&Path> {
 
 /// Fills a directory and lets Apache Kafka read it, once after a clean shutdown and once after a kill.
 pub(crate) fn kafka_reads(options: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
+    let libs = &oracle::jars()?;
     let mut checked = 0;
     let mut tools = Tools::start(libs)?;
     for kill in [false, true] {

@@ -6,29 +6,31 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::cache;
+use milena_testkit::tool::Tool::{GoExample, Junit, NodeExample, PythonPackages};
 
-use crate::compat::{lint_python, npm_install, python_importing, python_with, ruff};
-use crate::system::{self, JDK};
+use crate::Part::Default;
+use crate::languages::{node_project, python};
+use crate::storage::binary;
+use crate::{Test, system};
 
-const PYTHON_TESTS: [&str; 2] = ["python/tests", "examples/pytest"];
+pub(crate) const PYTHON_TESTS: [&str; 2] = ["python/tests", "examples/pytest"];
 
-/// Takes Milena's binary.
-pub type Check = fn(&Path) -> Result<()>;
-
-/// By name.
-pub const FRAMEWORKS: [(&str, Check); 4] = [("pytest", pytest), ("junit", junit), ("go", go), ("nodejs", nodejs)];
+pub(crate) fn tests() -> Vec<Test> {
+    vec![
+        Test::new("frameworks/pytest", Default, &[PythonPackages], |it| pytest(binary(it)?)),
+        Test::new("frameworks/junit", Default, &[Junit], |it| junit(binary(it)?)),
+        Test::new("frameworks/go", Default, &[GoExample], |it| go(binary(it)?)),
+        Test::new("frameworks/nodejs", Default, &[NodeExample], |it| nodejs(binary(it)?)),
+    ]
+}
 
 fn source(path: &str) -> PathBuf {
     cache::repository().join(path)
 }
 
-/// Lints the package, and tests it from its sources.
+/// Tests the package from its sources.
 fn pytest(binary: &Path) -> Result<()> {
-    python_importing("xdist", "pytest-xdist")?;
-    let python = python_with("ruff").and(python_with("mypy")).and(python_with("confluent-kafka"))?;
-    lint_python(&python, &source("python/milena"))?;
-    PYTHON_TESTS.into_iter().try_for_each(|tests| ruff(&python, &source(tests)))?;
-    let mut command = Command::new(python);
+    let mut command = Command::new(python()?);
     command.env("PYTHONPATH", source("python")).env("PYTEST_PLUGINS", "milena.pytest_plugin");
     run_python_tests(command.env("MILENA_BINARY", binary))
 }
@@ -41,20 +43,18 @@ pub(crate) fn run_python_tests(python: &mut Command) -> Result<()> {
 }
 
 fn junit(binary: &Path) -> Result<()> {
-    [JDK, "maven"].into_iter().try_for_each(system::need)?;
-    run_example(binary, &source("examples/junit"), "mvn --batch-mode --quiet -DfailIfNoTests test")
+    run_example(binary, &source("examples/junit"), "mvn --offline --batch-mode --quiet -DfailIfNoTests test")
 }
 
 fn go(binary: &Path) -> Result<()> {
-    system::need("golang-go")?;
     let dir = source("examples/go");
     let unformatted = system::output(Command::new("gofmt").arg("-d").arg(&dir))?;
     ensure!(unformatted.is_empty(), "{unformatted}");
-    run_example(binary, &dir, "go test -vet=all -count=1")
+    run_example(binary, &dir, "GOPROXY=off go test -vet=all -count=1")
 }
 
 fn nodejs(binary: &Path) -> Result<()> {
-    let dir = npm_install(&source("examples/nodejs"), &["orders.test.mjs", "eslint.config.mjs"])?;
+    let dir = node_project(NodeExample, &["orders.test.mjs", "eslint.config.mjs"])?;
     system::run(Command::new(dir.join("node_modules/.bin/eslint")).current_dir(&dir))?;
     run_example(binary, &dir, "node --test orders.test.mjs")
 }
@@ -64,5 +64,5 @@ fn run_example(binary: &Path, dir: &Path, line: &str) -> Result<()> {
     let bin = tempfile::tempdir()?;
     std::os::unix::fs::symlink(binary, bin.path().join("milena"))?;
     let path = format!("{}:{}", bin.path().display(), env::var("PATH").context("PATH")?);
-    system::run(Command::new("timeout").arg("900").args(line.split(' ')).env("PATH", path).current_dir(dir))
+    system::run(Command::new("env").args(line.split(' ')).env("PATH", path).current_dir(dir))
 }

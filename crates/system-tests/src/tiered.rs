@@ -1,4 +1,4 @@
-//! `cargo xtask tiered`: tiered storage beside Apache Kafka on a directory, and on object servers.
+//! Tiered storage beside Apache Kafka on a directory, and on object servers.
 
 mod compared;
 mod handover;
@@ -10,27 +10,22 @@ pub mod stores;
 mod switched_off;
 pub mod topic;
 
-use crate::Level;
-use crate::parts::Part;
+use milena_testkit::tool::Tool::{Azurite, Kafka, KafkaTiered, Minio, PythonPackages};
 
-/// Options of `cargo xtask tiered`.
-#[derive(clap::Args)]
-pub struct Args {
-    /// Only these comma-separated parts
-    #[arg(long, value_delimiter = ',', value_parser = PARTS.map(|part| part.name))]
-    pub only: Vec<String>,
+use crate::Part::{Compatibility, Default, Recordings};
+use crate::Test;
+
+pub(crate) fn tests() -> Vec<Test> {
+    vec![
+        Test::counting("tiered/compared", Default, &[], compared::replay),
+        Test::new("tiered/outage", Default, &[Minio], outage::run),
+        Test::new("tiered/switched-off", Default, &[Kafka, KafkaTiered], switched_off::single_node),
+        Test::new("tiered/aiven", Default, &[Minio], servers::aiven),
+        Test::new("tiered/one-flag", Default, &[Minio], servers::one_flag),
+        Test::new("tiered/mixed", Compatibility, &[Kafka, KafkaTiered, PythonPackages], mixed::run),
+        Test::new("tiered/switched-off-cluster", Compatibility, &[Kafka, KafkaTiered], switched_off::cluster),
+        Test::new("tiered/handover", Compatibility, &[Kafka, KafkaTiered], handover::run),
+        Test::new("tiered/azure", Compatibility, &[Azurite], servers::azure),
+        Test::counting("tiered/compared-recording", Recordings, &[Kafka, KafkaTiered], compared::check_recording),
+    ]
 }
-
-/// All parts, the longest first.
-pub const PARTS: [Part; 10] = [
-    Part::new("mixed", Level::Full, mixed::run),
-    Part::new("switched-off-cluster", Level::Full, switched_off::cluster),
-    Part::new("outage", Level::Quick, outage::run),
-    Part::new("compared-recording", Level::Full, compared::check_recording),
-    Part::new("compared", Level::Quick, compared::replay),
-    Part::new("handover", Level::Full, handover::run),
-    Part::new("switched-off", Level::Quick, switched_off::single_node),
-    Part::new("azure", Level::Full, servers::azure),
-    Part::new("aiven", Level::Quick, servers::aiven),
-    Part::new("one-flag", Level::Quick, servers::one_flag),
-];

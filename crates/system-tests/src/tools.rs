@@ -41,7 +41,7 @@ const EMPTY_ASSIGNMENT: &str = r#"{"timestamp":TIME,"name":"partitions_assigned"
 
 /// Runs all tools against both servers. Returns the number of runs.
 pub(crate) fn compare(options: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
+    let libs = &oracle::jars()?;
     let dir = tempfile::Builder::new().prefix("milena-tools-").tempdir()?;
     let files = [
         ("lines", "one\ntwo\nthree\n"),

@@ -11,7 +11,6 @@ pub mod differential;
 pub mod history;
 pub mod hostile;
 pub mod objects;
-pub mod oidc;
 mod open_files;
 pub mod oracle;
 pub mod parallel;
@@ -25,26 +24,46 @@ pub mod rewriter;
 pub mod scrape;
 pub mod server;
 pub mod system;
+pub mod tool;
 pub mod wait;
 pub mod wire;
+
+use std::env;
 
 pub use open_files::raise_open_file_limit;
 
 /// The multiplier for test iterations: `MILENA_ROUNDS`, 1 by default.
 #[must_use]
 pub fn rounds() -> u64 {
-    std::env::var("MILENA_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(1)
+    env::var("MILENA_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(1)
 }
 
-/// The seeds of a simulation: `count` per round, or only `MILENA_SEED` if set. Each is printed when it is used.
+/// The seeds of a simulation: `count` per round, beginning with round `MILENA_FIRST_ROUND` or 0. `MILENA_SEEDS` selects a
+/// range instead, and `MILENA_SEED` a single one. Each is printed when it is used.
 ///
 /// # Panics
-/// When `MILENA_SEED` is not a number.
+/// When one of these variables is malformed, or selects no seed.
 pub fn seeds(count: u64) -> impl Iterator<Item = u64> {
-    let seeds = match std::env::var("MILENA_SEED") {
-        Ok(seed) => vec![seed.parse().expect("MILENA_SEED is a number")],
-        Err(_) => (0..count * rounds()).collect(),
+    seeds_from(0, count)
+}
+
+/// As [`seeds`], but an ordinary run leaves out those below `first`, because another test has them.
+///
+/// # Panics
+/// As [`seeds`].
+pub fn seeds_from(first: u64, count: u64) -> impl Iterator<Item = u64> {
+    let number = |text: &str| text.parse::<u64>().unwrap_or_else(|_| panic!("`{text}` is no seed or round"));
+    let seeds = if let Ok(seed) = env::var("MILENA_SEED") {
+        vec![number(&seed)]
+    } else if let Ok(range) = env::var("MILENA_SEEDS") {
+        let (start, end) = range.split_once("..").expect("MILENA_SEEDS is a range such as 0..100");
+        (number(start)..number(end)).collect()
+    } else {
+        let round = env::var("MILENA_FIRST_ROUND").map_or(0, |round| number(&round));
+        (first.max(count * round)..count * (round + rounds())).collect()
     };
+
+    assert!(!seeds.is_empty(), "no seed is selected");
     seeds.into_iter().inspect(|seed| println!("MILENA_SEED={seed}"))
 }
 

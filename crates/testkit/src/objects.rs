@@ -10,8 +10,9 @@ use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
 
 use crate::server::process::Process;
+use crate::tool::Tool;
 use crate::wait::poll;
-use crate::{ports, scrape, system};
+use crate::{ports, scrape};
 
 /// The bucket or container that every server has.
 pub const BUCKET: &str = "milena";
@@ -26,31 +27,9 @@ pub const AZURE_ACCOUNT: &str = "test";
 /// The key of that account.
 pub const AZURE_KEY: &str = "dGVzdHNlY3JldA==";
 
-const MINIO_VERSION: &str = "2025.01.20";
-const AZURITE_VERSION: &str = "3.35.0";
 /// The Shared Key signature is constant, because it does not cover the port and Azurite needs no date.
 const CREATE_CONTAINER: &str = "PUT /test/milena?restype=container HTTP/1.0\r\nHost: 127.0.0.1\r\n\
     x-ms-version: 2023-11-03\r\nAuthorization: SharedKey test:kqKkuAPNfxZlD5+lzcvLMBdf5eDoURcdJtyvBaf0T6I=\r\n\r\n";
-
-/// Installs MinIO from conda-forge unless it is cached or in `PATH`, and returns the program.
-///
-/// # Errors
-/// When micromamba is missing or fails.
-pub fn ensure_minio() -> Result<PathBuf> {
-    let package = format!("minio-server={MINIO_VERSION}");
-    Ok(system::need_conda(&format!("minio-{MINIO_VERSION}"), &["minio"], &package)?.join("minio"))
-}
-
-/// Installs Azurite unless it is cached, and returns the program.
-///
-/// # Errors
-/// When npm is missing or fails.
-pub fn ensure_azurite() -> Result<PathBuf> {
-    system::need("npm")?;
-    let installer = format!("npm install --ignore-scripts --no-audit --no-fund azurite@{AZURITE_VERSION}");
-    Ok(system::install_in_cache(&format!("azurite-{AZURITE_VERSION}"), &installer)?
-        .join("node_modules/.bin/azurite-blob"))
-}
 
 /// A running server with an empty [`BUCKET`]. Dropping it kills the process and removes the objects.
 #[derive(Debug)]
@@ -67,9 +46,9 @@ impl ObjectServer {
     /// Starts MinIO. Clients must use path-style addresses.
     ///
     /// # Errors
-    /// When it cannot be installed or does not start.
+    /// When it is not installed or does not start.
     pub fn s3() -> Result<Self> {
-        let mut server = Self::spawn(&ensure_minio()?, |command, addr| {
+        let mut server = Self::spawn(&Tool::Minio.find()?.join("bin/minio"), |command, addr| {
             command.args(["server", "data", "--certs-dir", "certs", "--address", &addr.to_string()]);
             command.env("MINIO_ROOT_USER", S3_KEY).env("MINIO_ROOT_PASSWORD", S3_SECRET);
             command.envs(["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"].map(|name| (name, "off")));
@@ -83,14 +62,15 @@ impl ObjectServer {
     /// Starts Azurite.
     ///
     /// # Errors
-    /// When it cannot be installed or does not start.
+    /// When it is not installed or does not start.
     pub fn azure() -> Result<Self> {
-        let mut server = Self::spawn(&ensure_azurite()?, |command, addr| {
-            command.args(["--blobHost", "127.0.0.1", "--blobPort", &addr.port().to_string(), "--location", "data"]);
-            command.args(["--disableTelemetry", "--skipApiVersionCheck", "--silent"]);
-            command.env("APPLICATION_INSIGHTS_NO_STATSBEAT", "true");
-            command.env("AZURITE_ACCOUNTS", format!("{AZURE_ACCOUNT}:{AZURE_KEY}"));
-        })?;
+        let mut server =
+            Self::spawn(&Tool::Azurite.find()?.join("node_modules/.bin/azurite-blob"), |command, addr| {
+                command.args(["--blobHost", "127.0.0.1", "--blobPort", &addr.port().to_string(), "--location", "data"]);
+                command.args(["--disableTelemetry", "--skipApiVersionCheck", "--silent"]);
+                command.env("APPLICATION_INSIGHTS_NO_STATSBEAT", "true");
+                command.env("AZURITE_ACCOUNTS", format!("{AZURE_ACCOUNT}:{AZURE_KEY}"));
+            })?;
         server.wait_for_status("/", 400)?;
         let mut stream = TcpStream::connect(server.addr)?;
         stream.write_all(CREATE_CONTAINER.as_bytes())?;

@@ -1,17 +1,10 @@
-//! Finds, installs and runs the system's programs.
-
-mod install;
+//! Finds and runs the system's programs.
 
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
-
-pub use install::{
-    JDK, Unavailable, forbid_installing, install_command, install_in_cache, need, need_component, need_conda,
-    need_target, need_user_namespaces, venv,
-};
 
 /// Whether [`command`] finds a program.
 #[must_use]
@@ -49,4 +42,11 @@ pub fn output(command: &mut Command) -> Result<String> {
         bail!("{command:?} failed: {}", String::from_utf8_lossy(&text).trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// Creates a virtual environment with these arguments of `pip install`. Returns the directory of its programs.
+pub fn venv(dir: &Path, packages: &[&str]) -> Result<PathBuf> {
+    run(Command::new("python3").args(["-m", "venv"]).arg(dir))?;
+    run(Command::new(dir.join("bin/pip")).args(["install", "--quiet"]).args(packages))?;
+    Ok(dir.join("bin"))
 }

@@ -5,13 +5,15 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+use milena_testkit::cache;
 use milena_testkit::server::{Options, Server};
 use milena_testkit::system;
-use milena_testkit::{cache, oracle};
+use milena_testkit::tool::Tool;
 use serde_json::json;
 
 use super::rounds::{median, range};
 use super::{Args, build_with, milena};
+use crate::setup;
 
 /// A client's name and its command line up to the subcommand.
 type Program = (&'static str, Vec<String>);
@@ -88,11 +90,11 @@ fn programs(repository: &Path) -> Result<Vec<Program>> {
         build_with("release", &["--package", "milena-client", "--example", "measure"])?.join("examples/measure");
     let sources = repository.join("bench/clients");
     let library = cache::dir().join("measure-librdkafka");
-    system::need("librdkafka-dev")?;
+    setup::install(&[Tool::Librdkafka])?;
     system::run(
         Command::new("cc").arg("-O2").arg("-o").arg(&library).arg(sources.join("librdkafka.c")).arg("-lrdkafka"),
     )?;
-    let class_path = format!("{}/*", oracle::ensure_jars()?.display());
+    let class_path = format!("{}/*", setup::fetch(Tool::Kafka)?.display());
     let java = ["java", "-Xms512m", "-Xmx512m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", &class_path];
     let java = java.iter().map(|text| (*text).to_owned()).chain([sources.join("Measure.java").display().to_string()]);
     Ok(vec![

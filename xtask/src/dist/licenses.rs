@@ -5,10 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use milena_system_tests::cargo::cargo;
 use milena_testkit::system;
 use serde_json::Value;
-
-use crate::cargo::cargo;
 
 pub(crate) const FILE: &str = "THIRD-PARTY-LICENSES";
 const PREFIXES: [&str; 6] = ["copying", "copyright", "licence", "license", "notice", "unlicense"];

@@ -14,7 +14,9 @@ fn named(manifest: &toml::Table, section: &str) -> Vec<String> {
 
 /// The dev-dependencies that `layers.toml` need not list. The quorum's tests start from a formatted directory.
 fn is_allowed_in_tests(name: &str, dependency: &str) -> bool {
-    dependency == "testkit" || dependency == name || (name, dependency) == ("quorum", "format")
+    dependency == "testkit"
+        || dependency == name
+        || [("quorum", "format"), ("milena", "system-tests")].contains(&(name, dependency))
 }
 
 #[test]

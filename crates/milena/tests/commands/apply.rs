@@ -79,7 +79,7 @@ fn a_state_file_is_applied_exported_and_pruned() {
 #[test]
 #[ignore = "needs Apache Kafka"]
 fn a_state_file_is_applied_to_apache_kafka() {
-    let options = Options::new(Kind::Kafka(milena_testkit::oracle::ensure_jars().unwrap()))
+    let options = Options::new(Kind::Kafka(milena_testkit::oracle::jars().unwrap()))
         .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
         .set("allow.everyone.if.no.acl.found", "true");
     check(&options.start().unwrap());

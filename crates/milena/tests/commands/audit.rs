@@ -137,7 +137,7 @@ fn each_change_has_one_line_on_the_node_of_its_client() {
 #[ignore = "needs Apache Kafka"]
 fn the_audit_log_is_the_same_under_kafkas_controller() {
     let log = Log::new();
-    stop(forwarded_changes(&log, Options::new(Kind::Kafka(milena_testkit::oracle::ensure_jars().unwrap()))));
+    stop(forwarded_changes(&log, Options::new(Kind::Kafka(milena_testkit::oracle::jars().unwrap()))));
     assert_forwarded_changes(&log);
 }
 

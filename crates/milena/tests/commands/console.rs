@@ -62,7 +62,7 @@ fn config_option(server: &Server, properties: &str) -> String {
 #[test]
 #[ignore = "needs Apache Kafka"]
 fn the_console_works_with_apache_kafka() {
-    let server = Options::new(Kind::Kafka(milena_testkit::oracle::ensure_jars().unwrap())).start().unwrap();
+    let server = Options::new(Kind::Kafka(milena_testkit::oracle::jars().unwrap())).start().unwrap();
     let site = Site::standalone(&server, "");
     site.expect("/", "The Kafka API has no byte rates");
     site.expect("/mirrors", "These brokers have no mirroring.");

@@ -12,7 +12,7 @@ fn the_commands_manage_share_and_streams_groups() {
 #[test]
 #[ignore = "needs Apache Kafka"]
 fn the_commands_manage_kafkas_share_and_streams_groups() {
-    check(Kind::Kafka(milena_testkit::oracle::ensure_jars().unwrap()));
+    check(Kind::Kafka(milena_testkit::oracle::jars().unwrap()));
 }
 
 fn check(kind: Kind) {

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use milena_testkit::oracle;
+use milena_testkit::tool::Tool;
 use milena_testkit::wait::poll;
 
 use super::*;
@@ -46,7 +47,7 @@ fn the_metadata_shell_prints_the_same_as_kafkas() {
 #[test]
 #[ignore = "needs Apache Kafka"]
 fn apache_kafka_has_the_same_metadata_shell() {
-    let libs = oracle::ensure_shell_jars().unwrap();
+    let libs = Tool::KafkaShell.find().unwrap();
     let kafka = |snapshot: &Path| {
         let mut command = oracle::java(&libs, 256);
         command.args(["org.apache.kafka.shell.MetadataShell", "--snapshot"]).arg(snapshot);

@@ -106,7 +106,7 @@ fn wrong_arguments_start_no_node() {
 fn apache_kafka_has_the_same_server_arguments() {
     let node = Installation::new(3);
     check_arguments(|arguments| {
-        let mut command = oracle::java(&oracle::libs(), 256);
+        let mut command = oracle::java(&oracle::jars().unwrap(), 256);
         command.arg("kafka.Kafka").args(arguments.split_whitespace()).current_dir(&node.dir);
         command
     });

@@ -73,9 +73,9 @@ fn clients_get_the_subscriptions_that_match_them() {
 }
 
 #[test]
-#[ignore = "needs Apache Kafka, which `cargo xtask oracle` fetches"]
+#[ignore = "needs Apache Kafka"]
 fn apache_kafka_has_the_same_telemetry_protocol() {
-    check_protocol(&Options::new(Kind::Kafka(oracle::libs())).set(MAX_BYTES.0, MAX_BYTES.1).start().unwrap());
+    check_protocol(&Options::new(Kind::Kafka(oracle::jars().unwrap())).set(MAX_BYTES.0, MAX_BYTES.1).start().unwrap());
 }
 
 /// A Protobuf field of up to 16 KiB, with a length of two bytes.

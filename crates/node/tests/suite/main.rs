@@ -7,7 +7,6 @@ mod common;
 
 mod api_table;
 mod authorization;
-mod cases;
 mod client_settings;
 mod compaction;
 mod connections;

@@ -83,9 +83,9 @@ const DIFFERENT_FROM_KAFKA: [&str; 6] = [
     "ListGroups",
 ];
 
-/// Sends the same requests to Apache Kafka. `cargo xtask test` runs it.
+/// Sends the same requests to Apache Kafka. `cargo xtask record --check` runs it.
 #[test]
-#[ignore = "needs Apache Kafka, which `cargo xtask oracle` fetches"]
+#[ignore = "needs Apache Kafka"]
 fn apache_kafka_has_the_same_transcripts() {
     let apis = advertised(&mut Node::start().client()).into_iter();
     let only = std::env::var("MILENA_APIS").ok();
@@ -112,7 +112,7 @@ fn apache_kafka_has_the_same_transcripts() {
 
 /// The first difference between Apache Kafka's transcript and ours.
 fn difference_from_kafka(api: &str, versions: RangeInclusive<i16>) -> Option<String> {
-    let kafka = Options::new(Kind::Kafka(oracle::libs())).set("log.retention.ms", "-1").start().unwrap();
+    let kafka = Options::new(Kind::Kafka(oracle::jars().unwrap())).set("log.retention.ms", "-1").start().unwrap();
     let normal = Normal::new(kafka.addr().port(), &kafka.data_dir());
     let theirs = Fixture::new(kafka.client().unwrap(), normal).transcript(api, versions);
     let ours = std::fs::read_to_string(dir_path().join(format!("{}.txt", text::snake_case(api)))).unwrap();

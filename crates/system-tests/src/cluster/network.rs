@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use milena_testkit::server::Options;
 
 use super::Layout;
-use crate::system::{self, Unavailable};
+use crate::system;
 
 /// The host of the clients and of the test itself. The other hosts are numbered by their node ids.
 pub(super) const CLIENTS: i32 = 254;
@@ -25,12 +25,12 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn create(layout: &Layout<'_>) -> Result<Self> {
-        system::need("iproute2")?;
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let mut network = Self { number: COUNT.fetch_add(1, Ordering::Relaxed), hosts: Vec::new() };
         for host in std::iter::once(CLIENTS).chain(layout.nodes().map(|(id, _)| id)) {
             let name = network.namespace(host);
-            system::run(Command::new("ip").args(["netns", "add", &name])).context(Unavailable("root".to_owned()))?;
+            system::run(Command::new("ip").args(["netns", "add", &name]))
+                .context("network namespaces need root and iproute2")?;
             network.hosts.push(host);
             if host == CLIENTS {
                 network.ip(CLIENTS, "link add name eth0 type bridge")?;

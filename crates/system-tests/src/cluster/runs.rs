@@ -1,24 +1,42 @@
-//! The clusters of `cargo xtask test`, and the scenarios that run on each.
-
-use std::path::{Path, PathBuf};
+//! The clusters under test, and the scenarios that run on each.
 
 use anyhow::Result;
 use milena_testkit::cluster::Quorum::{self, Dynamic, Static};
-use milena_testkit::oracle;
-use milena_testkit::server::Kind;
+use milena_testkit::server::{Kind, Options};
+use milena_testkit::tool::Tool;
 
 use super::Implementation::{self, Kafka, Milena, Previous};
-use super::scenarios::{self, ACCIDENTS, MACHINES, Plan, Summary};
+use super::scenarios::{self, ACCIDENTS, MACHINES, Plan};
 use super::{Implementations, Layout, Network, Programs};
-use crate::Level::{self, Full, Quick};
-use crate::system;
+use crate::Part::{self, Clusters, Compatibility, Default};
+use crate::{Build, Test};
+
+/// The released commits that have clusters. The first neither compares nor repairs logs.
+const RELEASES: [&str; 3] = [
+    "7897e2d338d9cfa1088dd19fe54cc14eeb54ee10",
+    "5100c318da6b4e57b8502433096eceba47544384",
+    "40413cadb0a698ea5b9d56decb44ac3ae33c2b40",
+];
+
+pub(crate) fn tests() -> Vec<Test> {
+    let mut tests = Vec::new();
+    for run in RUNS {
+        tests.push(Test::new(format!("cluster/{}", run.name), run.part, &run.tools(), |it| run.start(it, None)));
+    }
+    for commit in RELEASES {
+        for run in UPGRADES {
+            let name = format!("upgrade/{commit:.8}/{}", run.name);
+            let previous = Build::Commit(commit);
+            tests.push(Test::new(name, run.part, &run.tools(), move |it| run.start(it, Some(previous))).on(previous));
+        }
+    }
+    tests
+}
 
 /// A cluster with its scenarios.
-pub struct Run {
-    /// The name of its job.
-    pub name: &'static str,
-    /// The lowest level that includes this run.
-    pub level: Level,
+struct Run {
+    name: &'static str,
+    part: Part,
     layout: Layout<'static>,
     /// If empty, all that fit the layout.
     scenarios: &'static [&'static str],
@@ -26,15 +44,15 @@ pub struct Run {
     is_oldest: bool,
     has_namespaces: bool,
     /// Whether it has Kafka nodes or real clients at any time.
-    pub needs_java: bool,
+    needs_java: bool,
 }
 
 type Nodes = &'static [Implementation];
 
-const fn run(name: &'static str, level: Level, quorum: Quorum, controllers: Nodes, brokers: Nodes) -> Run {
+const fn run(name: &'static str, part: Part, quorum: Quorum, controllers: Nodes, brokers: Nodes) -> Run {
     Run {
         name,
-        level,
+        part,
         layout: Layout { quorum, controllers, brokers },
         scenarios: &[],
         is_oldest: false,
@@ -56,19 +74,27 @@ impl Run {
         Self { needs_java: false, ..self }
     }
 
+    fn tools(&self) -> Vec<Tool> {
+        let needs: [(bool, &[Tool]); _] = [
+            (self.needs_java, &[Tool::Kafka, Tool::PythonPackages]),
+            (self.is_oldest, &[Tool::Kafka3]),
+            (self.scenarios.contains(&"share"), &[Tool::GoClient]),
+            (self.scenarios.contains(&"streams"), &[Tool::Streams]),
+            (self.has_namespaces, &[Tool::Root, Tool::Iproute2]),
+            (self.has_namespaces && self.scenarios.contains(&ACCIDENTS), &[Tool::Strace, Tool::UserNamespaces]),
+        ];
+        needs.into_iter().filter(|(applies, _)| *applies).flat_map(|(_, tools)| tools).copied().collect()
+    }
+
     /// Starts the cluster and runs its scenarios. `previous` is an earlier build, which then takes Kafka's place.
-    pub fn start(&self, binary: &Path, previous: Option<PathBuf>, level: Level) -> Result<Summary> {
+    fn start(&self, milena: &Options, previous: Option<Build>) -> Result<()> {
         let Self { layout, scenarios: only, is_oldest, .. } = *self;
-        if only.contains(&"share") {
-            system::need("golang-go")?;
-        }
         let network = self.has_namespaces.then(|| Network::create(&layout)).transpose()?;
-        let programs = self.needs_java.then(|| Programs::install(oracle::ensure_jars()?)).transpose()?;
-        programs.iter().try_for_each(Programs::build)?;
+        let programs = self.needs_java.then(Programs::build).transpose()?;
         let kinds = Implementations {
-            kafka: Kind::Kafka(if is_oldest { oracle::ensure_oldest_jars()? } else { oracle::libs() }),
-            milena: Kind::Milena(binary.to_owned()),
-            previous: previous.map(Kind::Milena),
+            kafka: Kind::Kafka(if is_oldest { Tool::Kafka3 } else { Tool::Kafka }.dir()),
+            milena: milena.kind().clone(),
+            previous: previous.map(|build| Kind::Milena(build.binary())),
             is_oldest,
         };
         scenarios::run(&Plan {
@@ -77,7 +103,7 @@ impl Run {
             network: network.as_ref(),
             programs: programs.as_ref(),
             only,
-            level,
+            has_random_faults: self.part != Default,
         })
     }
 }
@@ -87,58 +113,58 @@ const MOSTLY_MILENA: Nodes = &[Kafka, Milena, Milena];
 const MOSTLY_KAFKA: Nodes = &[Kafka, Milena, Kafka];
 const KAFKA_LAST: Nodes = &[Milena, Milena, Kafka];
 
-/// The clusters of the step `cluster`.
-pub const RUNS: &[Run] = &[
-    run("kafka-controller", Full, Static, &[Kafka], MOSTLY_MILENA),
-    run("roll", Quick, Static, COMBINED, &[Kafka; 3]).only(&["roll"]),
-    run("faults", Quick, Dynamic, COMBINED, &[Milena; 3]).only(&["faults"]),
-    run("voters", Full, Dynamic, MOSTLY_MILENA, &[]).only(&[
+const RUNS: &[Run] = &[
+    run("kafka-controller", Clusters, Static, &[Kafka], MOSTLY_MILENA),
+    run("roll", Default, Static, COMBINED, &[Kafka; 3]).only(&["roll"]),
+    run("faults", Default, Dynamic, COMBINED, &[Milena; 3]).only(&["faults"]),
+    run("random-faults", Clusters, Dynamic, COMBINED, &[Milena; 3]).only(&["faults"]),
+    run("voters", Clusters, Dynamic, MOSTLY_MILENA, &[]).only(&[
         "voter-errors",
         "metadata-divergence",
         "voter-changes",
         "auto-join",
         "update-voter",
     ]),
-    run("accidents", Quick, Dynamic, COMBINED, &[Milena; 3])
+    run("accidents", Default, Dynamic, COMBINED, &[Milena; 3])
         .only(&["short-returns-last", "power-loss", "flipped-bit", "lost-segment", "deleted-key"])
         .without_java(),
-    run("few-replicas", Quick, Static, COMBINED, &[Milena]).only(&["few-replicas"]).without_java(),
-    run("silent-node", Quick, Static, COMBINED, &[Milena; 3])
+    run("few-replicas", Default, Static, COMBINED, &[Milena]).only(&["few-replicas"]).without_java(),
+    run("silent-node", Default, Static, COMBINED, &[Milena; 3])
         .only(&["silent-follower", "silent-leader"])
         .without_java(),
-    run("machines", Full, Dynamic, COMBINED, &[Milena; 3]).only(&[MACHINES]),
-    run("unplugged-machines", Full, Static, COMBINED, &[Milena; 3]).only(&[MACHINES]).in_namespaces(),
-    run("mixed-machines", Full, Static, &[Milena], KAFKA_LAST).only(&[MACHINES]),
-    run("kafka-controller-machines", Full, Static, &[Kafka], &[Milena; 3]).only(&[MACHINES]),
-    Run { is_oldest: true, ..run("oldest-kafka", Full, Static, &[Kafka], MOSTLY_KAFKA) },
-    run("milena-controller", Full, Static, &[Milena], MOSTLY_KAFKA),
-    run("mixed-faults", Full, Dynamic, COMBINED, MOSTLY_MILENA).only(&["swap", "faults"]),
-    run("share", Full, Static, COMBINED, &[Milena; 3]).only(&["share"]),
-    run("mixed-share", Full, Static, &[Milena], MOSTLY_MILENA).only(&["share"]),
-    run("partitions", Full, Static, COMBINED, &[Milena; 3]).only(&["partitions"]).in_namespaces(),
+    run("machines", Clusters, Dynamic, COMBINED, &[Milena; 3]).only(&[MACHINES]),
+    run("unplugged-machines", Clusters, Static, COMBINED, &[Milena; 3]).only(&[MACHINES]).in_namespaces(),
+    run("mixed-machines", Clusters, Static, &[Milena], KAFKA_LAST).only(&[MACHINES]),
+    run("kafka-controller-machines", Clusters, Static, &[Kafka], &[Milena; 3]).only(&[MACHINES]),
+    Run { is_oldest: true, ..run("oldest-kafka", Clusters, Static, &[Kafka], MOSTLY_KAFKA) },
+    run("milena-controller", Clusters, Static, &[Milena], MOSTLY_KAFKA),
+    run("mixed-faults", Clusters, Dynamic, COMBINED, MOSTLY_MILENA).only(&["swap", "faults"]),
+    run("share", Clusters, Static, COMBINED, &[Milena; 3]).only(&["share"]),
+    run("mixed-share", Clusters, Static, &[Milena], MOSTLY_MILENA).only(&["share"]),
+    run("partitions", Clusters, Static, COMBINED, &[Milena; 3]).only(&["partitions"]).in_namespaces(),
     // Kafka is the node that is never cut off: after a late retry from an earlier transaction, it rejects the correct next
     // sequence number, which is fatal for librdkafka.
-    run("mixed-partitions", Full, Static, COMBINED, KAFKA_LAST).only(&["partitions"]).in_namespaces(),
-    run("dynamic-quorum", Full, Dynamic, MOSTLY_MILENA, &[Kafka, Milena]),
-    run("static-quorum", Full, Static, MOSTLY_MILENA, &[Milena]),
-    run("kraft-upgrade", Full, Static, &[Milena, Kafka, Milena], &[Kafka]).only(&["kraft-upgrade"]),
-    run("streams", Full, Static, COMBINED, &[Milena; 3]).only(&["streams"]),
-    run("mixed-streams", Full, Static, &[Milena], MOSTLY_MILENA).only(&["streams"]),
-    run("all-accidents", Full, Static, COMBINED, &[Milena; 3]).only(&[ACCIDENTS]),
-    run("mixed-voter-accidents", Full, Static, COMBINED, KAFKA_LAST).only(&[
+    run("mixed-partitions", Clusters, Static, COMBINED, KAFKA_LAST).only(&["partitions"]).in_namespaces(),
+    run("dynamic-quorum", Clusters, Dynamic, MOSTLY_MILENA, &[Kafka, Milena]),
+    run("static-quorum", Clusters, Static, MOSTLY_MILENA, &[Milena]),
+    run("kraft-upgrade", Clusters, Static, &[Milena, Kafka, Milena], &[Kafka]).only(&["kraft-upgrade"]),
+    run("streams", Clusters, Static, COMBINED, &[Milena; 3]).only(&["streams"]),
+    run("mixed-streams", Clusters, Static, &[Milena], MOSTLY_MILENA).only(&["streams"]),
+    run("all-accidents", Clusters, Static, COMBINED, &[Milena; 3]).only(&[ACCIDENTS]),
+    run("mixed-voter-accidents", Clusters, Static, COMBINED, KAFKA_LAST).only(&[
         "emptied-voter",
         "damaged-metadata",
         "takeover",
     ]),
-    run("outages", Full, Static, &[Milena], &[Milena; 3]).only(&[ACCIDENTS]).in_namespaces(),
-    run("kafka-controller-outages", Full, Static, &[Kafka], &[Milena; 3]).only(&[ACCIDENTS]).in_namespaces(),
-    run("mixed-outages", Full, Static, &[Milena], KAFKA_LAST).only(&[ACCIDENTS]).in_namespaces(),
+    run("outages", Clusters, Static, &[Milena], &[Milena; 3]).only(&[ACCIDENTS]).in_namespaces(),
+    run("kafka-controller-outages", Clusters, Static, &[Kafka], &[Milena; 3]).only(&[ACCIDENTS]).in_namespaces(),
+    run("mixed-outages", Clusters, Static, &[Milena], KAFKA_LAST).only(&[ACCIDENTS]).in_namespaces(),
 ];
 
 /// A cluster of an earlier build is upgraded under load and rolled back, and that build starts on repaired files.
-pub const UPGRADES: &[Run] = &[
-    run("roll", Full, Dynamic, COMBINED, &[Previous; 3]).only(&["roll"]),
-    run("takeover", Full, Static, COMBINED, &[Milena; 3]).only(&[
+const UPGRADES: &[Run] = &[
+    run("roll", Compatibility, Dynamic, COMBINED, &[Previous; 3]).only(&["roll"]),
+    run("takeover", Compatibility, Static, COMBINED, &[Milena; 3]).only(&[
         "recover-command",
         "flipped-bit",
         "lost-segment",

@@ -25,7 +25,6 @@ use milena_testkit::cluster::{CONTROLLER_ID, Cluster, Quorum};
 
 use super::workload::Programs;
 use super::{Implementations, Layout, Network, quorum, watchdog};
-use crate::Level;
 pub(super) use accidents::ACCIDENTS;
 pub(super) use machines::MACHINES;
 use stage::Stage;
@@ -34,9 +33,6 @@ struct Scenario {
     name: &'static str,
     /// Returns a summary, which may be empty.
     run: fn(&mut Stage) -> Result<String>,
-    /// Whether it may run again after a stall. A scenario under the load of real clients must survive one, unless it
-    /// checks that no timeout has caused a failover.
-    is_repeatable: bool,
 }
 
 const ALL: &[i32] = &[1, 2, 3];
@@ -58,74 +54,71 @@ const GROUPS: &[Group] = &[
     Group {
         needs: "three brokers",
         fits: |plan| matches!(plan.shape(), (_, 3)),
-        scenarios: &[
-            Scenario { name: "swap", run: faults::swap, is_repeatable: false },
-            Scenario { name: "faults", run: faults::faults, is_repeatable: false },
-        ],
+        scenarios: &[Scenario { name: "swap", run: faults::swap }, Scenario { name: "faults", run: faults::faults }],
     },
     // Runs only by name, because it needs Go.
     Group {
         needs: "three brokers that support share groups",
         fits: |plan| matches!(plan.shape(), (_, 3)) && !plan.kinds.is_oldest && plan.only.contains(&"share"),
-        scenarios: &[Scenario { name: "share", run: share::run, is_repeatable: false }],
+        scenarios: &[Scenario { name: "share", run: share::run }],
     },
     Group {
         needs: "three combined nodes",
         fits: |plan| plan.shape() == (0, 3),
-        scenarios: &[Scenario { name: "roll", run: faults::roll, is_repeatable: false }],
+        scenarios: &[Scenario { name: "roll", run: faults::roll }],
     },
     // Runs only by name, because it is long.
     Group {
         needs: "three brokers that support Streams groups",
         fits: |plan| matches!(plan.shape(), (_, 3)) && !plan.kinds.is_oldest && plan.only.contains(&"streams"),
-        scenarios: &[Scenario { name: "streams", run: streams::run, is_repeatable: false }],
+        scenarios: &[Scenario { name: "streams", run: streams::run }],
     },
     Group {
         needs: "three combined nodes in namespaces",
         fits: |plan| plan.shape() == (0, 3) && plan.network.is_some(),
-        scenarios: &[Scenario { name: "partitions", run: partitions::run, is_repeatable: false }],
+        scenarios: &[Scenario { name: "partitions", run: partitions::run }],
     },
     Group {
         needs: "three controller-only nodes",
         fits: |plan| matches!(plan.shape(), (3, _)),
         scenarios: &[
-            Scenario { name: "voter-errors", run: voter_errors::run, is_repeatable: true },
-            Scenario { name: "metadata-divergence", run: metadata_log::divergence, is_repeatable: true },
+            Scenario { name: "voter-errors", run: voter_errors::run },
+            Scenario { name: "metadata-divergence", run: metadata_log::divergence },
         ],
     },
     Group {
         needs: "a static quorum of three controller-only nodes",
         fits: |plan| matches!(plan.shape(), (3, _)) && plan.layout.quorum == Quorum::Static,
-        scenarios: &[Scenario { name: "kraft-upgrade", run: voters::upgrade, is_repeatable: true }],
+        scenarios: &[Scenario { name: "kraft-upgrade", run: voters::upgrade }],
     },
     Group {
         needs: "a dynamic quorum of three controller-only nodes, on loopback",
         fits: |plan| matches!(plan.shape(), (3, _)) && plan.layout.quorum == Quorum::Dynamic && plan.network.is_none(),
         scenarios: &[
-            Scenario { name: "voter-changes", run: voters::changes, is_repeatable: true },
-            Scenario { name: "controller-tools", run: controller_tools::run, is_repeatable: true },
+            Scenario { name: "voter-changes", run: voters::changes },
+            Scenario { name: "controller-tools", run: controller_tools::run },
             // The scenarios from here on leave changed settings behind.
-            Scenario { name: "auto-join", run: voters::auto_join, is_repeatable: true },
-            Scenario { name: "update-voter", run: voters::update, is_repeatable: true },
-            Scenario { name: "metadata-trimming", run: metadata_log::trimming, is_repeatable: true },
+            Scenario { name: "auto-join", run: voters::auto_join },
+            Scenario { name: "update-voter", run: voters::update },
+            Scenario { name: "metadata-trimming", run: metadata_log::trimming },
         ],
     },
 ];
 
 const REPLICATION: &[Scenario] = &[
-    Scenario { name: "leader-hints", run: leader::hints, is_repeatable: true },
-    Scenario { name: "closest-replica", run: leader::closest_replica, is_repeatable: true },
-    Scenario { name: "isr", run: leader::isr, is_repeatable: true },
-    Scenario { name: "delete-records", run: leader::delete_records, is_repeatable: true },
-    Scenario { name: "out-of-range", run: recovery::out_of_range, is_repeatable: true },
-    Scenario { name: "compaction", run: recovery::compaction, is_repeatable: true },
-    Scenario { name: "reassignment", run: reassignment::throttled, is_repeatable: true },
-    Scenario { name: "divergence", run: recovery::divergence, is_repeatable: true },
-    Scenario { name: "controller-restart", run: membership::controller_restart, is_repeatable: true },
-    Scenario { name: "log-dir-failure", run: log_dirs::failure, is_repeatable: true },
-    Scenario { name: "late-broker", run: membership::late_broker, is_repeatable: true },
-    Scenario { name: "wrong-cluster-id", run: membership::wrong_cluster_id, is_repeatable: true },
-    Scenario { name: "duplicate-node-id", run: membership::duplicate_node_id, is_repeatable: true },
+    Scenario { name: "leader-hints", run: leader::hints },
+    Scenario { name: "closest-replica", run: leader::closest_replica },
+    Scenario { name: "isr", run: leader::isr },
+    Scenario { name: "delete-records", run: leader::delete_records },
+    Scenario { name: "out-of-range", run: recovery::out_of_range },
+    Scenario { name: "compaction", run: recovery::compaction },
+    Scenario { name: "reassignment", run: reassignment::throttled },
+    Scenario { name: "divergence", run: recovery::divergence },
+    Scenario { name: "controller-restart", run: membership::controller_restart },
+    Scenario { name: "log-dir-failure", run: log_dirs::failure },
+    Scenario { name: "late-broker", run: membership::late_broker },
+    Scenario { name: "wrong-cluster-id", run: membership::wrong_cluster_id },
+    Scenario { name: "duplicate-node-id", run: membership::duplicate_node_id },
 ];
 
 /// The settings of every broker, besides its rack.
@@ -159,7 +152,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) programs: Option<&'a Programs>,
     /// The names of the scenarios; if empty, all that fit the cluster, except for the accidents and the machines.
     pub(crate) only: &'a [&'a str],
-    pub(crate) level: Level,
+    /// Whether the scenario `faults` goes on with random ones.
+    pub(crate) has_random_faults: bool,
 }
 
 impl<'a> Plan<'a> {
@@ -173,60 +167,43 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// The result of a run.
-#[derive(Default)]
-pub struct Summary {
-    /// The number of scenarios that passed.
-    pub passed: usize,
-    /// The number of scenarios that ran again after a stall of the machine.
-    pub repeats: usize,
-    /// One message per failure.
-    pub failures: Vec<String>,
-}
-
 /// Starts a cluster and runs the scenarios on it.
-pub(crate) fn run(plan: &Plan<'_>) -> Result<Summary> {
+pub(crate) fn run(plan: &Plan<'_>) -> Result<()> {
     match plan.network {
         Some(network) => network.enter(|| run_selected(plan)),
         None => run_selected(plan),
     }
 }
 
-fn run_selected(plan: &Plan<'_>) -> Result<Summary> {
+fn run_selected(plan: &Plan<'_>) -> Result<()> {
     let (separate, shared): (Vec<_>, Vec<_>) =
         select(plan)?.into_iter().partition(|it| family(it.name) == Some(MACHINES));
-    println!("        {:?}", plan.layout);
-    let mut summary = Summary::default();
-    for scenarios in [&shared[..]].into_iter().chain(separate.chunks(1)).filter(|scenarios| !scenarios.is_empty()) {
-        run_on_new_cluster(plan, scenarios, &mut summary)?;
-    }
-    Ok(summary)
+    println!("{:?}", plan.layout);
+    let clusters = [&shared[..]].into_iter().chain(separate.chunks(1)).filter(|scenarios| !scenarios.is_empty());
+    crate::expect_all(clusters.map(|scenarios| run_on_new_cluster(plan, scenarios)).collect())
 }
 
-fn run_on_new_cluster(plan: &Plan<'_>, scenarios: &[&Scenario], summary: &mut Summary) -> Result<()> {
+fn run_on_new_cluster(plan: &Plan<'_>, scenarios: &[&Scenario]) -> Result<()> {
     let mut stage = Stage { cluster: start_cluster(plan, scenarios[0])?, plan, topic: String::new() };
-    let earlier_failures = summary.failures.len();
-    for scenario in scenarios {
+    let mut failures = Vec::new();
+    for Scenario { name, run } in scenarios {
         let started = Instant::now();
-        let result = run_scenario(scenario, &mut stage, &mut summary.repeats);
-        let name = scenario.name;
-        let seconds = started.elapsed().as_secs_f64();
-        println!("          {name}: {seconds:.1} s {}", result.as_deref().unwrap_or("FAILED"));
-        match result {
-            Ok(_) => summary.passed += 1,
-            Err(error) => summary.failures.push(format!("{name}: {error:#}")),
+        stage.topic = format!("{name}-1");
+        let (result, stall) = watchdog::watch(|| run(&mut stage))?;
+        println!("{name}: {:.1?} {}", started.elapsed(), result.as_deref().unwrap_or("FAILED"));
+
+        if let Err(error) = result {
+            failures.push(format!("{name}: {error:#}; the machine's longest stall was {stall:.1?}"));
         }
-        summary.failures.extend(stage.crashes().into_iter().map(|crash| format!("{name}: {crash}")));
+        failures.extend(stage.crashes().into_iter().map(|crash| format!("{name}: {crash}")));
         if let Err(error) = stage.restore().and_then(|()| quorum::expect_identical_logs(&stage.cluster)) {
-            summary.failures.push(format!("the cluster did not recover from {name}: {error:#}"));
+            failures.push(format!("the cluster did not recover from {name}: {error:#}"));
             break;
         }
     }
-    summary.failures.extend(stage.panics());
-    if summary.failures.len() > earlier_failures {
-        summary.failures.push(stage.cluster.keep());
-    }
-    Ok(())
+
+    failures.extend(stage.panics());
+    crate::expect_none(failures).with_context(|| stage.cluster.keep())
 }
 
 fn select(plan: &Plan<'_>) -> Result<Vec<&'static Scenario>> {
@@ -285,26 +262,4 @@ fn start_cluster(plan: &Plan<'_>, first: &Scenario) -> Result<Cluster> {
         }
         Ok(options)
     })
-}
-
-/// Runs a scenario, and once more on a new topic if it failed during a stall of the machine.
-fn run_scenario(scenario: &Scenario, stage: &mut Stage<'_>, repeats: &mut usize) -> Result<String> {
-    let name = scenario.name;
-    stage.topic = format!("{name}-1");
-    let (result, stall) = watchdog::watch(|| (scenario.run)(stage))?;
-    match result {
-        Err(error) if scenario.is_repeatable && watchdog::excuses(stall, &error) => {
-            let crashes = [stage.crashes(), stage.panics()].concat();
-            ensure!(crashes.is_empty(), "{error:#}\n{}", crashes.join("\n"));
-            println!("          {name}: repeated after a stall of {stall:.1?}: {error:#}");
-            *repeats += 1;
-            if family(name) == Some(MACHINES) {
-                stage.cluster = start_cluster(stage.plan, scenario)?;
-            }
-            stage.restore()?;
-            stage.topic = format!("{name}-2");
-            (scenario.run)(stage)
-        }
-        result => result.with_context(|| format!("longest stall {stall:.1?}")),
-    }
 }

@@ -4,12 +4,9 @@ use std::io::Write;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use anyhow::{Error, Result};
-use milena_testkit::history::Violations;
+use anyhow::Result;
 
 const TICK: Duration = Duration::from_millis(250);
-/// The nodes' timeouts leave them three seconds for several steps, each of which needs the CPU or the disk.
-const MIN_STALL: Duration = Duration::from_millis(1500);
 
 /// Runs `work`. Also returns the longest time that another thread needed meanwhile to wake up and fsync a byte.
 pub(super) fn watch<T>(work: impl FnOnce() -> T) -> Result<(T, Duration)> {
@@ -41,11 +38,6 @@ fn watch_with<T>(
     Ok((value, watchdog.join().expect("the watchdog does not panic")?))
 }
 
-/// Whether a stall can have caused an error. None can cause a violation of a guarantee.
-pub(super) fn excuses(stall: Duration, error: &Error) -> bool {
-    stall >= MIN_STALL && !error.is::<Violations>()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -57,13 +49,5 @@ mod tests {
             Ok(())
         };
         assert!(watch_with(slow_disk, || ()).unwrap().1 >= TICK);
-    }
-
-    #[test]
-    fn only_a_stall_excuses_an_error_and_never_a_violation() {
-        let timeout = Error::msg("a timeout");
-        assert!(excuses(MIN_STALL, &timeout));
-        assert!(!excuses(TICK, &timeout));
-        assert!(!excuses(MIN_STALL, &Error::new(Violations(Vec::new())).context("a step")));
     }
 }

@@ -17,7 +17,7 @@ use milena_testkit::{cache, oracle};
 
 use super::logs;
 use super::requests::serving_leaders;
-use crate::compat::{lint_python, python_with};
+use crate::languages::python;
 use crate::system;
 pub(crate) use timeouts::Timeouts;
 
@@ -38,20 +38,14 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// Installs the Python client and its linters.
-    pub fn install(libs: PathBuf) -> Result<Self> {
-        python_with("ruff")?;
-        python_with("mypy")?;
-        Ok(Self { libs, classes: tempfile::tempdir()?, python: python_with("confluent-kafka")? })
-    }
-
-    /// Compiles the Java program with all warnings as errors, and lints and type-checks the Python programs.
-    pub fn build(&self) -> Result<()> {
+    /// Compiles the Java program, with all warnings as errors.
+    pub fn build() -> Result<Self> {
+        let programs = Self { libs: oracle::jars()?, classes: tempfile::tempdir()?, python: python()? };
         let mut javac = Command::new("javac");
         javac.args(["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-cp"]);
-        javac.arg(self.libs.join(format!("kafka-clients-{}.jar", oracle::VERSION)));
-        system::run(javac.arg("-d").arg(self.classes.path()).arg(source("Workload.java")))?;
-        ["workload.py", "share.py"].into_iter().try_for_each(|name| lint_python(&self.python, &source(name)))
+        javac.arg(programs.libs.join(format!("kafka-clients-{}.jar", oracle::VERSION)));
+        system::run(javac.arg("-d").arg(programs.classes.path()).arg(source("Workload.java")))?;
+        Ok(programs)
     }
 
     fn commands(&self) -> [Command; 2] {

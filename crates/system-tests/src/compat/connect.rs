@@ -176,7 +176,7 @@ struct Reader {
 
 impl Reader {
     fn start(server: &Server) -> Result<Self> {
-        let mut java = java(&format!("{}/*", oracle::ensure_jars()?.display()));
+        let mut java = java(&format!("{}/*", oracle::jars()?.display()));
         java.args(["org.apache.kafka.tools.consumer.ConsoleConsumer", "--isolation-level", "read_committed"]);
         java.args(["--topic", "distributed-lines", "--partition", "0", "--offset", "earliest", "--bootstrap-server"]);
         let program = Program::start("reader", java.arg(server.addr().to_string()), server.dir())?;

@@ -13,11 +13,6 @@ use super::program::Program;
 /// Records of each part.
 const PART: u32 = 600;
 
-/// A Python interpreter with aiokafka.
-pub(super) fn python() -> Result<String> {
-    super::python_with("aiokafka")
-}
-
 /// Checks that every record is read and committed despite membership changes.
 pub(super) fn change_membership(python: &str, server: &mut Server) -> Result<()> {
     let (dir, address) = (server.dir().to_owned(), server.addr().to_string());

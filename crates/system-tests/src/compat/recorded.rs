@@ -10,15 +10,14 @@ use super::Client;
 /// The case that needs a cluster before transaction version 2, because clients adapt to that version.
 const OLD_TRANSACTIONS: &str = "txn.old.java";
 
-/// Runs all cases and returns their number.
-pub(super) fn check(client: &Client, server: &Server, options: &Options) -> Result<usize> {
+pub(super) fn check(client: &Client, server: &Server, options: &Options) -> Result<()> {
     let all: Vec<_> = cases::all()?.into_iter().filter(Case::uses_java_client).collect();
     let (older, others): (Vec<_>, Vec<_>) = all.iter().partition(|case| case.id == OLD_TRANSACTIONS);
     ensure!(!older.is_empty() && !others.is_empty(), "no recorded case of the Java client is selected");
     run_cases(client, server, &others)?;
     run_cases(client, &options.clone().feature("transaction.version=1").start()?, &older)?;
     println!("java: {} recorded cases", all.len());
-    Ok(all.len())
+    Ok(())
 }
 
 /// Runs the given cases against one server.

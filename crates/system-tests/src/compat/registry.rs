@@ -7,33 +7,18 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use milena_testkit::cache;
 use milena_testkit::server::{Kind, Server};
+use milena_testkit::tool::Tool;
 use milena_testkit::wait::wait_for;
 use serde_json::Value;
 
-use super::{lint_python, npm_install, python_importing, python_with};
-use crate::system;
+use crate::{languages, system};
 
-pub(crate) fn install_python() -> Result<String> {
-    python_with("ruff")?;
-    python_with("mypy")?;
-    python_importing("importlib.metadata as it; it.version('types-protobuf')", "types-protobuf")?;
-    let modules = ["avro", "json_schema", "protobuf"].map(|name| format!("confluent_kafka.schema_registry.{name}"));
-    python_importing(&modules.join(","), "confluent-kafka[avro,json,protobuf]")
+pub(super) fn python(server: &mut Server) -> Result<()> {
+    exchange(&languages::python()?, &cache::repository().join("compat/registry/serializers.py"), server)
 }
 
-pub(super) fn install_node() -> Result<String> {
-    let dir = npm_install(&cache::repository().join("compat/registry"), &["serializers.mjs", "eslint.config.mjs"])?;
-    Ok(dir.display().to_string())
-}
-
-pub(super) fn python(python: &str, server: &mut Server) -> Result<()> {
-    let program = cache::repository().join("compat/registry/serializers.py");
-    lint_python(python, &program)?;
-    exchange(python, &program, server)
-}
-
-pub(super) fn node(dir: &str, server: &mut Server) -> Result<()> {
-    let dir = Path::new(dir);
+pub(super) fn node(server: &mut Server) -> Result<()> {
+    let dir = &languages::node_project(Tool::NodeRegistry, &["serializers.mjs", "eslint.config.mjs"])?;
     system::run(Command::new(dir.join("node_modules/.bin/eslint")).current_dir(dir))?;
     exchange("node", &dir.join("serializers.mjs"), server)
 }

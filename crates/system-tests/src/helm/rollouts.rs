@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::cache;
-use milena_testkit::system::{self, Unavailable};
+use milena_testkit::system;
 
 use super::expect_failure;
 use super::release::Release;
@@ -20,7 +20,7 @@ pub(super) fn rollouts(release: &Release<'_>) -> Result<()> {
     let api = release.api;
     let mut git = Command::new("git");
     git.args(["archive", RELEASED, "deploy", "--output"]).arg(api.path("deploy.tar")).current_dir(cache::repository());
-    system::run(&mut git).context(Unavailable(format!("commit {RELEASED}")))?;
+    system::run(&mut git).with_context(|| format!("the clone lacks commit {RELEASED}"))?;
     release.run("tar -xf deploy.tar")?;
     upgrade_manifest(release)?;
 

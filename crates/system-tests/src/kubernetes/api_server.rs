@@ -7,13 +7,11 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use milena_testkit::server::process::Process;
 use milena_testkit::system;
+use milena_testkit::tool::Tool;
 use milena_testkit::wait::wait_for;
 use milena_testkit::{cache, ports};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-const PROGRAMS: [&str; 5] = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl"];
-const CONDA_PACKAGES: &str = "etcd kubernetes-server kubernetes-client";
 
 /// Dropping it ends etcd and the API server.
 pub(crate) struct ApiServer {
@@ -25,7 +23,7 @@ pub(crate) struct ApiServer {
 
 impl ApiServer {
     pub(crate) fn start() -> Result<Self> {
-        let programs = system::need_conda("kubernetes", &PROGRAMS, CONDA_PACKAGES)?;
+        let programs = Tool::Kubernetes.find()?.join("bin");
         let port = ports::free();
         let mut api = Self { processes: Vec::new(), programs, dir: TempDir::new()?, port };
         std::os::unix::fs::symlink(

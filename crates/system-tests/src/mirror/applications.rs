@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 
 use super::lab::Lab;
 use super::site::Site;
-use crate::compat::registry::install_python;
 use crate::compat::streams::WordCount;
 
 /// An exactly-once word count is killed on Kafka. It restores its store from the mirrored changelog.
@@ -40,7 +39,7 @@ pub(super) fn streams(lab: &Lab) -> Result<()> {
 
 /// Serializers find their schemas under the same ids, and a new schema gets an unused one.
 pub(super) fn serializers(lab: &Lab) -> Result<()> {
-    let python = install_python()?;
+    let python = crate::languages::python()?;
     let [old, new] = [(); 2].map(|()| format!("127.0.0.1:{}", ports::free()));
     let node = |name, address| lab.milena(name).set("milena.registry.listener", address);
     let (server, source) = lab.start(node("source", &old).set("auto.create.topics.enable", "true"))?;

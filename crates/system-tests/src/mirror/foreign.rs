@@ -12,17 +12,10 @@ use milena_testkit::wait::poll;
 use milena_testkit::wire;
 use serde_json::Value;
 
-use super::lab::{Check, Lab};
+use super::lab::Lab;
 use super::records::is_marker;
 use super::site::Site;
 use crate::security::responses::{int, text};
-
-pub(super) const CHECKS: [Check; 4] = [
-    old_versions_without_epochs_are_enough,
-    other_batch_boundaries_are_trimmed,
-    missing_markers_halt,
-    bad_bytes_are_not_stored,
-];
 
 /// The APIs of Kafka 2.1 that only read.
 const KAFKA_2_1: Versions = &[
@@ -90,7 +83,7 @@ pub(super) fn without_epoch(batch: Stored<'_>) -> Vec<u8> {
     bytes
 }
 
-fn old_versions_without_epochs_are_enough(lab: &Lab) -> Result<()> {
+pub(super) fn old_versions_without_epochs_are_enough(lab: &Lab) -> Result<()> {
     let (_source, source) = lab.start(lab.milena("source"))?;
     let (mut server, target) = lab.start(lab.milena("target"))?;
     let proxy = rewrite_batches(source, |_, batches| Ok(batches.into_iter().flat_map(without_epoch).collect()))?;
@@ -120,7 +113,7 @@ fn old_versions_without_epochs_are_enough(lab: &Lab) -> Result<()> {
 }
 
 /// Every response is one compressed batch of the whole log, so it begins below the target's log end.
-fn other_batch_boundaries_are_trimmed(lab: &Lab) -> Result<()> {
+pub(super) fn other_batch_boundaries_are_trimmed(lab: &Lab) -> Result<()> {
     let (_source, source) = lab.start(lab.milena("source"))?;
     let (mut server, target) = lab.start(lab.milena("target"))?;
     let orders = source.create("orders", "")?;
@@ -149,7 +142,7 @@ fn other_batch_boundaries_are_trimmed(lab: &Lab) -> Result<()> {
 }
 
 /// The target cannot know the outcome of a transaction. Its marker is missing before a record, or at the log end.
-fn missing_markers_halt(lab: &Lab) -> Result<()> {
+pub(super) fn missing_markers_halt(lab: &Lab) -> Result<()> {
     let (_source, source) = lab.start(lab.milena("source"))?;
     let (_target, target) = lab.start(lab.milena("target"))?;
     let proxy = rewrite_batches(source, |_, batches| {
@@ -175,7 +168,7 @@ fn missing_markers_halt(lab: &Lab) -> Result<()> {
     target.expect_values("inner", "before after moved")
 }
 
-fn bad_bytes_are_not_stored(lab: &Lab) -> Result<()> {
+pub(super) fn bad_bytes_are_not_stored(lab: &Lab) -> Result<()> {
     let (_source, source) = lab.start(lab.milena("source"))?;
     let (_target, target) = lab.start(lab.milena("target"))?;
     let is_repaired = Arc::new(AtomicBool::new(false));

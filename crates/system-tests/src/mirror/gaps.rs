@@ -63,5 +63,5 @@ pub(super) fn clients_read_past(lab: &Lab) -> Result<()> {
             library.expect(target, &group, "classic", &Vec::from_iter(expected))
         })
     };
-    crate::count_passed(parallel::map(3, [Java, Librdkafka, FranzGo].into_iter(), read)).map(drop)
+    crate::expect_all(parallel::map(3, [Java, Librdkafka, FranzGo].into_iter(), read))
 }

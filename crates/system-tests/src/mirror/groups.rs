@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use milena_testkit::server::{Options, Server};
 use milena_testkit::wait::poll;
-use milena_testkit::{parallel, ports, system};
+use milena_testkit::{parallel, ports};
 
 use super::lab::Lab;
 use super::programs::Library::{self, FranzGo, Java, Librdkafka};
@@ -47,7 +47,7 @@ pub(super) fn move_by_restart(lab: &Lab) -> Result<()> {
     let read = |site, expected| {
         let readers = MEMBERS.into_iter().chain([(FranzGo, "classic"), (FranzGo, "consumer")]);
         let run = |reader @ (library, protocol): Reader| library.expect(site, &group(reader), protocol, expected);
-        crate::count_passed(parallel::map(3, readers, run))
+        crate::expect_all(parallel::map(3, readers, run))
     };
     target.mirror(source.addr)?;
     read(source, &RECORDS[..2])?;
@@ -56,7 +56,7 @@ pub(super) fn move_by_restart(lab: &Lab) -> Result<()> {
     read(target, &RECORDS[2..4])?;
     target.run("mirror promote old --execute")?;
     target.log("orders").write("f g")?;
-    read(target, &RECORDS[4..]).map(drop)
+    read(target, &RECORDS[4..])
 }
 
 /// A share group without lag moves exactly. One with lag skips no record, and repeats at most its last acknowledged
@@ -103,7 +103,6 @@ fn expect_shared(site: Site<'_>, name: &str, allowed: &[&str]) -> Result<()> {
 /// The clients keep running while their bootstrap name moves to another loopback address. Each also has an idempotent
 /// producer. Those without a group keep their positions, which have leader epochs of the source.
 pub(super) fn move_by_name(lab: &Lab) -> Result<()> {
-    system::need_user_namespaces()?;
     let port = ports::free();
     let on_host = |options: Options, host: u8| {
         let protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,NAMED:PLAINTEXT";
@@ -147,5 +146,5 @@ pub(super) fn move_by_name(lab: &Lab) -> Result<()> {
         expect_lines(&mut reader, &name, &RECORDS[5..])?;
         target.expect_values(&name, "a b c d e f g")
     };
-    crate::count_passed(parallel::map(readers.len(), readers.into_iter(), finish)).map(drop)
+    crate::expect_all(parallel::map(readers.len(), readers.into_iter(), finish))
 }

@@ -61,7 +61,7 @@ pub(super) fn kafka_replaces_each_node(lab: &Lab) -> Result<()> {
 }
 
 fn start_kafka(cluster: &mut Cluster, id: i32) -> Result<()> {
-    cluster.node_mut(id).set_kind(Kind::Kafka(oracle::ensure_jars()?));
+    cluster.node_mut(id).set_kind(Kind::Kafka(oracle::jars()?));
     cluster.node_mut(id).start()?;
     cluster.wait_for_brokers()
 }

@@ -5,8 +5,8 @@ use std::fs;
 use anyhow::{Result, ensure};
 use milena_testkit::batch::{Batch, Codec};
 use milena_testkit::server::Server;
+use milena_testkit::tool::Tool;
 use milena_testkit::wait::poll;
-use milena_testkit::{oracle, system};
 use serde_json::json;
 
 use super::lab::Lab;
@@ -22,9 +22,8 @@ const FORMATS: [(&str, &str, u8); 2] = [("format-0", "0.9.0", 0), ("format-1", "
 
 /// Kafka 2.8 with ZooKeeper, and with the manual's login.
 pub(super) fn legacy(lab: &Lab) -> Result<()> {
-    system::need("openssl")?;
     let fixtures = Fixtures::create()?;
-    let (_zookeeper, kafka, source) = start_source(lab, &fixtures, &oracle::ensure_legacy_jars()?)?;
+    let (_zookeeper, kafka, source) = start_source(lab, &fixtures, &Tool::Kafka2.find()?)?;
     let (mut server, target) = lab.start(fixtures.configure(lab.milena("target"), "authorizer open", &[])?)?;
     let timestamp = now()?;
     let write_codecs = |log: Log<'_>| {

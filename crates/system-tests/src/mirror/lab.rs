@@ -10,7 +10,7 @@ use anyhow::{Context, Result, anyhow};
 use milena_testkit::server::process::Process;
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::wait::wait_for;
-use milena_testkit::{oracle, parallel, ports};
+use milena_testkit::{oracle, ports};
 
 use super::site::Site;
 use crate::storage::binary;
@@ -33,13 +33,11 @@ pub(super) struct Lab {
 }
 
 impl Lab {
-    /// Runs the checks concurrently, because they mostly wait. The directory of one that fails is kept.
-    pub(super) fn run(options: &Options, checks: &[Check]) -> Result<usize> {
-        crate::count_passed(parallel::map(checks.len(), checks.iter(), |check| {
-            let dir = tempfile::Builder::new().prefix("milena-mirror-").tempdir()?;
-            let lab = Self { binary: binary(options)?.to_owned(), dir: dir.path().to_owned() };
-            check(&lab).with_context(|| format!("in {}", dir.keep().display()))
-        }))
+    /// The directory of a check that fails is kept.
+    pub(super) fn run(options: &Options, check: Check) -> Result<()> {
+        let dir = tempfile::Builder::new().prefix("milena-mirror-").tempdir()?;
+        let lab = Self { binary: binary(options)?.to_owned(), dir: dir.path().to_owned() };
+        check(&lab).with_context(|| format!("in {}", dir.keep().display()))
     }
 
     /// A Milena node. The name gives its directory and its cluster id.
@@ -49,7 +47,7 @@ impl Lab {
 
     /// As [`Self::milena`], for the current Kafka.
     pub(super) fn kafka(&self, name: &str) -> Result<Options> {
-        Ok(self.node(Kind::Kafka(oracle::ensure_jars()?), name))
+        Ok(self.node(Kind::Kafka(oracle::jars()?), name))
     }
 
     /// Starts the ZooKeeper of these jars. Returns it, and the options of a broker that uses it.

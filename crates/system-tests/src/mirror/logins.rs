@@ -4,7 +4,6 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::server::{Options, Server};
-use milena_testkit::system;
 use milena_testkit::wait::poll;
 use serde_json::json;
 
@@ -22,7 +21,6 @@ const IN_FILES: [&str; 3] = ["oauth", "kerberos", "reloaded"];
 const SCRAM: [&str; 2] = ["altered", "reloaded"];
 
 pub(super) fn every_mechanism(lab: &Lab) -> Result<()> {
-    ["openssl", "krb5-kdc", "krb5-admin-server"].into_iter().try_for_each(system::need)?;
     let fixtures = Fixtures::create()?;
     let kdc = Kdc::start()?;
     ["kafka/localhost", "kerberos"].iter().try_for_each(|name| kdc.add(name, REALMS[0]))?;

@@ -5,8 +5,8 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use milena_testkit::server::Server;
 use milena_testkit::server::process::Process;
+use milena_testkit::tool::Tool;
 use milena_testkit::wait::{poll, wait_for};
-use milena_testkit::{oracle, system};
 
 use super::lab::Lab;
 use super::manual::{Manual, write_login};
@@ -22,9 +22,8 @@ const TOPICS: [&str; 2] = ["orders", "orders-billed"];
 const AUDIT: &str = "consume orders-billed --group audit --committed --exit -X auto.offset.reset=earliest";
 
 pub(super) fn follow_manual(lab: &Lab) -> Result<()> {
-    system::need("openssl")?;
     let fixtures = Fixtures::create()?;
-    let (_zookeeper, kafka, source) = start_source(lab, &fixtures, &oracle::ensure_oldest_jars()?)?;
+    let (_zookeeper, kafka, source) = start_source(lab, &fixtures, &Tool::Kafka3.find()?)?;
     let (server, target) = lab.start(fixtures.configure(lab.milena("target"), "authorizer open", &[])?)?;
     TOPICS.iter().try_for_each(|topic| source.create(topic, "--partitions 3").map(drop))?;
     let mut application = start(source, &[0])?;

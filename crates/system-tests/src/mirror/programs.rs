@@ -1,37 +1,19 @@
-//! Builds and lints the client programs. `compat/README.md` describes them.
+//! Builds and runs the client programs. `compat/README.md` describes them.
 
-use std::path::PathBuf;
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, ensure};
-use milena_testkit::{cache, oracle, system};
+use milena_testkit::{cache, oracle};
 
 use super::site::Site;
 use crate::compat::program::Program;
-use crate::compat::{lint_python, python_with};
+use crate::languages::{build_go, python};
 use crate::tools::java::class_path;
 
 const JAVA_PROGRAMS: [&str; 2] = ["Billing", "Reader"];
 
-fn source(path: &str) -> PathBuf {
-    cache::repository().join("compat").join(path)
-}
-
-/// The Go program is linted when it is built, because only `--full` needs Go.
-pub(super) fn lint() -> Result<usize> {
-    let python = python_with("ruff").and(python_with("mypy")).and(python_with("confluent-kafka"))?;
-    lint_python(&python, &source("mirror/reader.py"))?;
-    let classes = tempfile::tempdir()?;
-    let mut javac = Command::new("javac");
-    javac.args(["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-d"]).arg(classes.path());
-    javac.arg("-cp").arg(oracle::ensure_jars()?.join(format!("kafka-clients-{}.jar", oracle::VERSION)));
-    system::run(javac.args(JAVA_PROGRAMS.map(|name| source(&format!("mirror/{name}.java")))))?;
-    Ok(1 + JAVA_PROGRAMS.len())
-}
-
 pub(super) fn java(class: &str) -> Result<Command> {
-    let libs = oracle::ensure_jars()?;
+    let libs = oracle::jars()?;
     let mut java = oracle::java(&libs, 128);
     java.args(["-Dsun.net.inetaddr.ttl=1", "-cp", &class_path(&libs, "mirror", &JAVA_PROGRAMS)?, class]);
     Ok(java)
@@ -50,11 +32,11 @@ impl Library {
         match self {
             Self::Java => java("Reader"),
             Self::Librdkafka => {
-                let mut python = Command::new(python_with("confluent-kafka")?);
-                python.arg(source("mirror/reader.py"));
+                let mut python = Command::new(python()?);
+                python.arg(cache::repository().join("compat/mirror/reader.py"));
                 Ok(python)
             }
-            Self::FranzGo => build_go().map(Command::new),
+            Self::FranzGo => build_go("compat/go/reader").map(Command::new),
         }
     }
 
@@ -76,18 +58,4 @@ pub(super) fn expect_lines(reader: &mut Program, name: &str, expected: &[(i64, &
         ensure!(line == expected, "{name} has read `{line}` instead of `{expected}`");
     }
     Ok(())
-}
-
-fn build_go() -> Result<PathBuf> {
-    // A second build must not replace the file while a concurrent job starts it.
-    static IS_BUILT: Mutex<bool> = Mutex::new(false);
-    let mut is_built = IS_BUILT.lock().unwrap_or_else(PoisonError::into_inner);
-    let program = cache::dir().join("go/reader");
-    if !*is_built {
-        system::need("golang-go")?;
-        system::run(Command::new("go").arg("vet").current_dir(source("go/reader")))?;
-        system::run(Command::new("go").args(["build", "-o"]).arg(&program).current_dir(source("go/reader")))?;
-        *is_built = true;
-    }
-    Ok(program)
 }

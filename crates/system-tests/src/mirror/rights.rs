@@ -2,7 +2,6 @@
 
 use anyhow::{Result, ensure};
 use milena_testkit::cluster::{CONTROLLER_ID, Cluster};
-use milena_testkit::system;
 
 use super::lab::Lab;
 use super::manual::write_login;
@@ -20,7 +19,6 @@ const GROUPS: [&str; 3] = ["a", "b", "c"];
 
 /// Both brokers lead partitions and coordinate groups, so the mirror needs requests between them.
 pub(super) fn brokers_need_no_further_acl(lab: &Lab) -> Result<()> {
-    system::need("openssl")?;
     let fixtures = Fixtures::create()?;
     write_login(lab, &fixtures, "admin")?;
     let options = fixtures.configure(lab.milena("target"), "mirror p12 authorizer open", &["admin".to_owned()])?;

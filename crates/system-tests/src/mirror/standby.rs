@@ -2,7 +2,6 @@
 
 use anyhow::{Result, ensure};
 use milena_testkit::server::Server;
-use milena_testkit::system;
 use milena_testkit::wait::poll;
 use serde_json::Value;
 
@@ -20,7 +19,6 @@ const MIRROR_RIGHTS: [&str; 3] = [
 ];
 
 pub(super) fn follow_manual(lab: &Lab) -> Result<()> {
-    system::need("openssl")?;
     let fixtures = Fixtures::create()?;
     USERS.iter().try_for_each(|user| write_login(lab, &fixtures, user))?;
     let (mut east_node, east) = start(lab, &fixtures, "east")?;

@@ -4,14 +4,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Result;
+use milena_testkit::tool::Tool;
 
+use crate::cargo::target_dir;
 use crate::system;
 
 /// The version of all packages.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// A processor architecture of Linux.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Arch {
     /// Intel and AMD
     #[value(name = "x86_64")]
@@ -41,8 +43,30 @@ impl Arch {
     }
 
     /// Rust's target.
-    pub fn triple(self) -> String {
-        format!("{}-unknown-linux-gnu", self.name())
+    pub fn triple(self) -> &'static str {
+        match self {
+            Self::X86_64 => "x86_64-unknown-linux-gnu",
+            Self::Aarch64 => "aarch64-unknown-linux-gnu",
+        }
+    }
+
+    /// The tools that build its packages and run their binary.
+    pub fn tools(self) -> Vec<Tool> {
+        let mut tools = vec![Tool::Dpkg, Tool::Maturin, Tool::RustTarget(self.triple()), self.glibc()];
+        tools.extend((self != Self::HOST).then_some(Tool::Qemu));
+        tools
+    }
+
+    fn glibc(self) -> Tool {
+        match self {
+            Self::X86_64 => Tool::GlibcX86,
+            Self::Aarch64 => Tool::GlibcArm,
+        }
+    }
+
+    /// The binary that all its packages have.
+    pub fn binary(self, profile: &str) -> PathBuf {
+        target_dir().join(self.triple()).join(if profile == "dev" { "debug" } else { profile }).join("milena")
     }
 
     /// The only top-level directory in the archive.
@@ -75,16 +99,15 @@ impl Arch {
 
     /// Writes a script to `dir` that runs a binary with glibc 2.28, under qemu-user if the architecture is foreign.
     pub fn launcher(self, binary: &Path, dir: &Path) -> Result<PathBuf> {
-        let (package, loader) = match self {
-            Self::X86_64 => ("sysroot_linux-64", "ld-linux-x86-64.so.2"),
-            Self::Aarch64 => ("sysroot_linux-aarch64", "ld-linux-aarch64.so.1"),
+        let loader = match self {
+            Self::X86_64 => "ld-linux-x86-64.so.2",
+            Self::Aarch64 => "ld-linux-aarch64.so.1",
         };
-        let prefix = system::install_in_cache(package, &format!("micromamba create -y -c conda-forge {package}=2.28"))?;
+        let prefix = self.glibc().find()?;
         let quote = |path: &Path| format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"));
         let libs = quote(&prefix.join(format!("{}-conda-linux-gnu/sysroot/lib64", self.name())));
         let mut line = format!("{libs}/{loader} --library-path {libs} {}", quote(binary));
         if self != Self::HOST {
-            system::need("qemu-user")?;
             // The default Arm model emulates pointer authentication, which is slow. This one is a Graviton2.
             let cpu = if self == Self::Aarch64 { "neoverse-n1" } else { "max" };
             line = format!("qemu-{} -cpu {cpu} {line}", self.name());

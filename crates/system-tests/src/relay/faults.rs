@@ -12,9 +12,8 @@ const TOPIC: &str = "relayed";
 const ENABLE: &str = "milena.relay.enable";
 
 /// Checks the clients' history after `steps`.
-fn under_load(options: &Options, steps: fn(&mut Zones, &mut Workload) -> Result<()>) -> Result<usize> {
-    let programs = Programs::install(oracle::ensure_jars()?)?;
-    programs.build()?;
+fn under_load(options: &Options, steps: fn(&mut Zones, &mut Workload) -> Result<()>) -> Result<()> {
+    let programs = Programs::build()?;
     let brokers = vec![options.clone().set("milena.relay.min.bytes", "0"); 3];
     Zones::start(vec![options.clone()], brokers)?.run(|zones| {
         let mut workload = Workload::start(&zones.cluster, &programs, TOPIC, "consumer", Timeouts::Short)?;
@@ -34,7 +33,7 @@ fn expect_relayed(zones: &Zones, workload: &mut Workload, when: &str, excused: &
     zones.routes(TOPIC)?.expect_stored_since(&before, &[excused, &["small"]].concat()).map(drop)
 }
 
-pub(super) fn restarts(options: &Options) -> Result<usize> {
+pub(super) fn restarts(options: &Options) -> Result<()> {
     under_load(options, |zones, workload| {
         for (id, is_killed) in [(1, true), (2, true), (1, false), (2, false), (3, false)] {
             let node = zones.cluster.node_mut(id);
@@ -48,14 +47,14 @@ pub(super) fn restarts(options: &Options) -> Result<usize> {
 }
 
 /// Each broker leads one partition, and follows two.
-pub(super) fn with_kafka(options: &Options) -> Result<usize> {
+pub(super) fn with_kafka(options: &Options) -> Result<()> {
     under_load(options, |zones, workload| {
         expect_relayed(zones, workload, "on Milena", &[])?;
         let direct = zones.routes(TOPIC)?.of("off");
         for id in [3, 2, 1, CONTROLLER_ID] {
             let node = zones.cluster.node_mut(id);
             node.stop()?;
-            node.set_kind(Kind::Kafka(oracle::ensure_jars()?));
+            node.set_kind(Kind::Kafka(oracle::jars()?));
             workload.slowed(|| node.start())?;
             zones.cluster.wait_for_brokers()?;
             zones.cluster.wait_for_preferred_leaders(TOPIC)?;

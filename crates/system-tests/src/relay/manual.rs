@@ -40,7 +40,7 @@ impl Clicks {
     /// Creates the topic, starts the producer, and then turns the relay on as the manual says.
     fn start(zones: &Zones, overrides: &[&str]) -> Result<Self> {
         zones.cluster.create_topic(TOPIC, &ASSIGNMENT, &[("min.insync.replicas", "2")])?;
-        let libs = oracle::ensure_jars()?;
+        let libs = oracle::jars()?;
         let mut java = oracle::java(&libs, 256);
         java.args(["-cp", &class_path(&libs, "relay", &["Clicks"])?, "Clicks", "transactional.id=clicks"]);
         java.arg(format!("bootstrap.servers={}", zones.cluster.bootstrap())).args(settings("Java")?).args(overrides);
@@ -104,8 +104,7 @@ fn start(options: &Options) -> Result<Zones> {
     Zones::start(Vec::new(), vec![options.clone().set("milena.relay.min.bytes", "0"); 3])
 }
 
-pub(super) fn follow(options: &Options) -> Result<usize> {
-    system::need("kcat")?;
+pub(super) fn follow(options: &Options) -> Result<()> {
     start(options)?.run(|zones| {
         let clicks = Clicks::start(zones, &[])?;
         clicks.expect_relayed(zones, 20)?;
@@ -128,7 +127,7 @@ pub(super) fn follow(options: &Options) -> Result<usize> {
 }
 
 /// The store is stopped for a minute, while the producer writes to all three leaders.
-pub(super) fn outage(options: &Options) -> Result<usize> {
+pub(super) fn outage(options: &Options) -> Result<()> {
     start(options)?.run(|zones| {
         let mut clicks = Clicks::start(zones, &["partitioner.rack.aware=false"])?;
         clicks.expect_relayed(zones, 100)?;

@@ -50,7 +50,6 @@ impl Routes {
 impl Zones {
     /// Starts MinIO and the nodes. Without `controllers`, the brokers are combined nodes. The first must be Milena.
     pub fn start(controllers: Vec<Options>, brokers: Vec<Options>) -> Result<Self> {
-        system::need("iproute2")?;
         let store = ObjectServer::s3()?;
         let proxy = Proxy::with_delays(store.addr(), PUT_DELAY, GET_DELAY)?;
         let milena = brokers[0].clone();
@@ -65,8 +64,8 @@ impl Zones {
     }
 
     /// Keeps the nodes' directories if `test` fails.
-    pub(super) fn run(mut self, test: impl FnOnce(&mut Self) -> Result<()>) -> Result<usize> {
-        test(&mut self).map(|()| 1).with_context(|| self.cluster.keep())
+    pub(super) fn run(mut self, test: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        test(&mut self).with_context(|| self.cluster.keep())
     }
 
     /// A command of Milena for this cluster.

@@ -27,11 +27,12 @@ use anyhow::{Context as _, Result, ensure};
 use milena_testkit::differential::cases::{self, Case};
 use milena_testkit::differential::runner::{self, CaseResult};
 use milena_testkit::parallel;
+use milena_testkit::server::Options;
 use serde_json::Value;
 
 use super::node::Node;
 use super::responses::text;
-use super::{Suite, data};
+use super::{Needs, Suite, data};
 use context::Context;
 
 /// Most nodes wait for a session or a throttle to end.
@@ -44,17 +45,44 @@ const PROCEDURES: [Procedures; 8] =
     [acls::ALL, clients::ALL, dialogue::ALL, quotas::ALL, requests::ALL, scram::ALL, tls::ALL, tokens::ALL];
 
 /// Runs the cases whose ids begin with one of `only`, or all.
-pub fn run(suite: &Suite, only: &[String]) -> Result<Vec<CaseResult>> {
+pub(super) fn run_by_id(milena: &Options, only: &[String]) -> Result<()> {
     let mut all = cases::from_file(&data("cases.jsonl"))?;
     runner::ensure_selected(only, all.iter().map(|case| &case.id))?;
     all.retain(|case| only.is_empty() || only.iter().any(|prefix| case.id.starts_with(prefix)));
+    run(milena, all)
+}
+
+/// Runs the cases that need exactly this.
+pub(super) fn run_needing(milena: &Options, needed: Needs) -> Result<()> {
+    let mut all = cases::from_file(&data("cases.jsonl"))?;
+    all.retain(|case| needs(case) == needed);
+    run(milena, all)
+}
+
+fn needs(case: &Case) -> Needs {
+    let has_section = |names: &[&str]| text(&case.data["server"]).split(' ').any(|section| names.contains(&section));
+    let is_among = |procedures: Procedures| procedures.iter().any(|(name, _)| case.data["run"] == *name);
+    if is_among(clients::ALL) || has_section(&["jks", "required"]) {
+        Needs::Java
+    } else if is_among(tls::ALL) || has_section(&["ssl", "sasl-ssl", "oauth"]) {
+        Needs::Keys
+    } else {
+        Needs::Nothing
+    }
+}
+
+fn run(milena: &Options, all: Vec<Case>) -> Result<()> {
+    let suite = &Suite::new(milena, all.iter().map(needs).max().context("no case is selected")?)?;
     let mut by_node: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for case in all {
         let own_node = (case.data["alone"] == true).then(|| case.id.clone());
         by_node.entry((text(&case.data["server"]).to_owned(), own_node)).or_default().push(case);
     }
+
     let run = |((sections, _), cases): ((String, _), _)| run_on_node(suite, &sections, cases);
-    Ok(parallel::map(NODES_PER_CORE * parallel::cores(), by_node.into_iter(), run).concat())
+    let results = parallel::map(NODES_PER_CORE * parallel::cores(), by_node.into_iter(), run).concat();
+    println!("{}", runner::summary(&results));
+    crate::expect_none(results.iter().filter(|result| result.is_bad()))
 }
 
 fn run_on_node(suite: &Suite, sections: &str, cases: Vec<Case>) -> Vec<CaseResult> {

@@ -6,64 +6,34 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::cache;
+use milena_testkit::tool::Tool;
 use serde_json::{Value, json};
 
 use super::node::{CAROL, Node};
 use super::responses::{items, text};
 use super::sasl::{SCRAM_256, SCRAM_512, login, password};
 use super::{Suite, jwt, local_cluster};
-use crate::compat::{lint_python, npm_install, python_with};
+use crate::languages::{build_go, node_project, python};
 use crate::system;
 
-/// Kafka's client and librdkafka, which a quick run includes, then franz-go and kafkajs.
-pub const NAMES: [&str; 4] = ["java", "python", "go", "node"];
-
-/// An installed client.
+/// Kafka's client, librdkafka, franz-go or KafkaJS.
 #[derive(Debug)]
-pub enum Client {
-    /// Kafka's client.
+pub(super) enum Client {
     Java,
-    /// With the interpreter.
-    Python(String),
-    /// franz-go.
+    Python,
     Go,
-    /// With the folder of the program and its packages.
-    Node(PathBuf),
-}
-
-fn source(path: &str) -> PathBuf {
-    cache::repository().join("compat").join(path)
+    Node,
 }
 
 impl Client {
-    /// Installs one of [`NAMES`] and its linter.
-    pub fn install(name: &str) -> Result<Self> {
-        match name {
-            "java" => Ok(Self::Java),
-            "python" => {
-                python_with("ruff").and(python_with("mypy")).and(python_with("confluent-kafka")).map(Self::Python)
-            }
-            "go" => system::need("golang-go").map(|()| Self::Go),
-            _ => npm_install(&source("security"), &["secure-client.mjs", "eslint.config.mjs"]).map(Self::Node),
-        }
-    }
-
-    /// Lints and builds the program, and returns its command. The Java client has none, since it is running already.
+    /// Builds the program, and returns its command. The Java client has none, since it is running already.
     fn build(&self) -> Result<Vec<PathBuf>> {
         match self {
             Self::Java => Ok(Vec::new()),
-            Self::Python(python) => {
-                let program = source("security/secure_client.py");
-                lint_python(python, &program)?;
-                Ok(vec![python.into(), program])
-            }
-            Self::Go => {
-                let (dir, program) = (source("go/secure"), cache::dir().join("go/secure"));
-                system::run(Command::new("go").arg("vet").current_dir(&dir))?;
-                system::run(Command::new("go").args(["build", "-o"]).arg(&program).current_dir(&dir))?;
-                Ok(vec![program])
-            }
-            Self::Node(dir) => {
+            Self::Python => Ok(vec![python()?.into(), cache::repository().join("compat/security/secure_client.py")]),
+            Self::Go => Ok(vec![build_go("compat/go/secure")?]),
+            Self::Node => {
+                let dir = &node_project(Tool::NodeSecure, &["secure-client.mjs", "eslint.config.mjs"])?;
                 system::run(Command::new(dir.join("node_modules/.bin/eslint")).current_dir(dir))?;
                 Ok(vec!["node".into(), dir.join("secure-client.mjs")])
             }
@@ -71,8 +41,7 @@ impl Client {
     }
 
     /// Runs the client with a certificate and with each mechanism, and the Java client also on a secured cluster.
-    /// Returns the number of runs.
-    pub fn check(&self, suite: &Suite) -> Result<usize> {
+    pub(super) fn check(&self, suite: &Suite) -> Result<()> {
         let command = self.build()?;
         let mutual = Node::start(suite, "ssl p12 required", Vec::new())?;
         let sasl = Node::start(suite, "sasl-ssl jks oauth", Vec::new())?;
@@ -89,9 +58,8 @@ impl Client {
         }
         if matches!(self, Self::Java) {
             local_cluster::check(suite).context("Java with `milena start --nodes 3 --secure`")?;
-            return Ok(runs.len() + 1);
         }
-        Ok(runs.len())
+        Ok(())
     }
 }
 
@@ -108,10 +76,10 @@ fn round_trip(suite: &Suite, command: &[PathBuf], node: &Node, login: &Value) ->
         let mut command = suite.fixtures.command("timeout", "120");
         system::output(command.arg(program).args(args).args([&node.addr()?.to_string(), name, user, &password(login)]))?
     } else {
-        let sent = suite.java.run(node, login, json!({"action": "produce", "topic": name, "values": values}))?;
+        let sent = suite.java()?.run(node, login, json!({"action": "produce", "topic": name, "values": values}))?;
         ensure!(sent["sent"] == values.len(), "{sent}");
         let consume = json!({"action": "consume", "topic": name, "group": name, "count": values.len()});
-        let consumed = suite.java.run(node, login, consume)?;
+        let consumed = suite.java()?.run(node, login, consume)?;
         ensure!(consumed["exception"].is_null(), "{consumed}");
         items(&consumed["values"]).iter().map(text).collect::<Vec<_>>().join("\n")
     };

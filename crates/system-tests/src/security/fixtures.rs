@@ -41,9 +41,16 @@ const CERTIFICATES: &[[&str; 5]] = &[
 pub struct Fixtures(tempfile::TempDir);
 
 impl Fixtures {
+    /// A folder with only the keytab, which needs no OpenSSL.
+    pub(super) fn without_keys() -> Result<Self> {
+        let fixtures = Self(tempfile::Builder::new().prefix("milena-keys-").tempdir()?);
+        fs::write(fixtures.dir().join("kafka.keytab"), keytab())?;
+        Ok(fixtures)
+    }
+
     /// Generates the keys, certificates and stores.
     pub fn create() -> Result<Self> {
-        let fixtures = Self(tempfile::Builder::new().prefix("milena-keys-").tempdir()?);
+        let fixtures = Self::without_keys()?;
         fixtures.openssl("genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048 -out rsa.key")?;
         for key in ["ca", "second-ca", "intermediate", "ec"] {
             fixtures.openssl(&format!("genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out {key}.key"))?;
@@ -54,7 +61,6 @@ impl Fixtures {
         CERTIFICATES.iter().try_for_each(|certificate| fixtures.issue(certificate))?;
         fixtures.add_stores()?;
         fs::write(fixtures.dir().join("jwks.json"), jwt::key_set(fixtures.dir())?.to_string())?;
-        fs::write(fixtures.dir().join("kafka.keytab"), keytab())?;
         Ok(fixtures)
     }
 

@@ -37,7 +37,7 @@ pub(super) fn check(suite: &Suite) -> Result<()> {
     let admin: Value = text.lines().filter_map(|line| line.split_once('=')).collect();
     let run = |mut command: Value, properties: Value| {
         command["properties"] = merge(admin.clone(), &properties);
-        suite.java.run_configured(&command)
+        suite.java()?.run_configured(&command)
     };
     let values = json!(["one", "two"]);
     let sent =

@@ -27,7 +27,7 @@ const EXPECTED_WARNINGS: [&str; 4] =
 
 /// Runs the comparisons and returns their number.
 pub(crate) fn compare(options: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
+    let libs = &oracle::jars()?;
     let (milena, kafka) = (options.kind(), &Kind::Kafka(libs.to_owned()));
     let mut checked = 0;
     for seed in 0..super::rounds() {

@@ -37,7 +37,7 @@ const STRIDE: usize = 4;
 
 /// Checks or updates the table. Returns the number of comparisons.
 pub(crate) fn compare(options: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
+    let libs = &oracle::jars()?;
     let path = cache::repository().join(TABLE);
     let mut known = rows::all(&fs::read_to_string(&path)?)?;
     let bases = Bases { full: Base::fill(options, &known)?, lean: Base::fill(options, &[])? };

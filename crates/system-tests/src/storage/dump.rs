@@ -19,7 +19,7 @@ const DAMAGES: u64 = 60;
 
 /// Runs the comparisons and returns their number.
 pub(crate) fn compare(milena: &Path) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
+    let libs = &oracle::jars()?;
     let mut both = DumpTools::start(milena, libs)?;
     let dir = tempfile::Builder::new().prefix("milena-dump-").tempdir()?;
     both.all_records(&dir.path().join("records"))?;

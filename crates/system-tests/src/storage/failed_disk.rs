@@ -14,8 +14,6 @@ use milena_testkit::server::{Options, Server};
 use milena_testkit::wait::poll;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::system;
-
 /// The failing calls: writes, fsyncs, reads, and zero-copy sends.
 const CALLS: [&str; 4] = ["pwrite64,pwritev,pwritev2", "fsync,fdatasync", READS, SENDS];
 const READS: &str = "pread64,preadv,preadv2";
@@ -25,16 +23,15 @@ const SENT_FROM_FILE: usize = 40 << 10;
 const PARTITIONS: i32 = 4;
 const KAFKA_STORAGE_ERROR: i64 = 56;
 
-/// Injects each kind of failure once. Returns the number of checks.
-pub(crate) fn run(options: &Options) -> Result<usize> {
-    system::need("strace")?;
+/// Injects each kind of failure once.
+pub(crate) fn run(options: &Options) -> Result<()> {
     for calls in CALLS {
         let dir = tempfile::Builder::new().prefix("milena-failing-").tempdir()?;
         if let Err(error) = fail(options, dir.path(), calls) {
             return Err(error.context(format!("{calls} fail; the directory is {}", dir.keep().display())));
         }
     }
-    Ok(CALLS.len() * (3 + PARTITIONS as usize))
+    Ok(())
 }
 
 fn fail(options: &Options, dir: &Path, calls: &str) -> Result<()> {

@@ -24,7 +24,7 @@ const DIRECTORIES: [&str; 2] = ["data", "data-b"];
 
 /// Runs the handovers twice, so that each server is stopped in one pass and killed in the other.
 pub(crate) fn run(milena: &Path) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
+    let libs = &oracle::jars()?;
     let mut both = DumpTools::start(milena, libs)?;
     let mut checked = 0;
     for first_is_killed in [false, true] {

@@ -18,7 +18,6 @@ use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 
 use crate::small_disk::SmallDisk;
-use crate::system::Unavailable;
 use partition::{Kind, Partition};
 
 /// How often the process is killed in one round.
@@ -39,7 +38,7 @@ pub(crate) fn run(options: &Options) -> Result<usize> {
 /// The same on a disk that is full now and then. Every other start has no floor, so that the appends themselves fail.
 pub(crate) fn on_full_disk(options: &Options) -> Result<usize> {
     let seed = seed()?;
-    let disk = SmallDisk::mount()?.context(Unavailable("user namespaces".to_owned()))?;
+    let disk = SmallDisk::mount()?;
     let options = &options.clone().set("milena.log.min.free.bytes", "0");
     storm(options, &disk.path(), Some(&disk), seed).with_context(|| format!("MILENA_SEED={seed}"))
 }

@@ -12,8 +12,7 @@ const TOPICS: i32 = 50;
 /// Partitions per topic. Only one topic gets records.
 const PARTITIONS: i32 = 200;
 
-/// Returns the number of checks.
-pub(crate) fn starts(options: &Options) -> Result<usize> {
+pub(crate) fn starts(options: &Options) -> Result<()> {
     let options = options.clone().under(&["/usr/bin/env", "MILENA_LOG=info,milena_replica::storage::open=debug"]);
     let mut server = options.set("num.recovery.threads.per.data.dir", "4").start()?;
     let mut client = server.client()?;
@@ -35,7 +34,7 @@ pub(crate) fn starts(options: &Options) -> Result<usize> {
         server.log().lines().filter(|line| line.contains("/10000 completed") && line.contains(TOPIC)).count();
     ensure!(recovered == PARTITIONS as usize, "{recovered} non-empty logs are reported as recovered");
     append(&server, 2)?;
-    Ok(3)
+    Ok(())
 }
 
 /// Appends one record to each partition of the topic and checks its offset.

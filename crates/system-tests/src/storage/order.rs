@@ -18,9 +18,7 @@ const BATCHES: i64 = 20;
 /// The traced system calls.
 const CALLS: &str = "pwritev,pwrite64,fsync,fdatasync,syncfs,rename,ftruncate,unlink";
 
-/// Runs the check and returns the number of traced calls.
-pub(crate) fn check(options: &Options) -> Result<usize> {
-    system::need("strace")?;
+pub(crate) fn check(options: &Options) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("milena-order-").tempdir()?;
     let trace = dir.path().join("trace");
     let wrapper = dir.path().join("traced");
@@ -37,9 +35,9 @@ pub(crate) fn check(options: &Options) -> Result<usize> {
     let text = whole(&trace)?;
     let threads = by_thread(&text)?;
     threads.values().try_for_each(|calls| in_order(calls))?;
-    let all = threads.values().map(Vec::len).sum();
+    let all: usize = threads.values().map(Vec::len).sum();
     ensure!(all > 100, "{all} calls were traced");
-    Ok(all)
+    Ok(())
 }
 
 /// Runs the workload on a server and stops it.

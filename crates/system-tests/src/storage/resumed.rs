@@ -12,9 +12,8 @@ const RECORDS: i32 = 1000;
 /// Enough for a resume point.
 const MIN_BYTES: u64 = 1 << 20;
 
-/// Returns the number of starts after a kill.
-pub(crate) fn run(options: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let libs = &oracle::jars()?;
     let mut server = options.clone().set("milena.log.flush.lag.ms", "1").start()?;
     create(&mut server.client()?, TOPIC, 1)?;
     let dir = server.data_dir().join(format!("{TOPIC}-0"));
@@ -37,7 +36,7 @@ pub(crate) fn run(options: &Options) -> Result<usize> {
         last += 1;
         send(&server, last)?;
     }
-    Ok(turns.len())
+    Ok(())
 }
 
 /// Sends an idempotent producer's batch with this number, and checks its offset.

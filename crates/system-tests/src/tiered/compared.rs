@@ -42,7 +42,7 @@ pub(super) fn replay(milena: &Options) -> Result<usize> {
 }
 
 pub(super) fn check_recording(_: &Options) -> Result<usize> {
-    let (mut observed, metrics) = observe(Options::new(Kind::Kafka(oracle::ensure_jars()?)))?;
+    let (mut observed, metrics) = observe(Options::new(Kind::Kafka(oracle::jars()?)))?;
     observed.push((METRICS.to_owned(), metrics.join("\n")));
     RECORDING.check(&observed)
 }

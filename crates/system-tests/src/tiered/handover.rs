@@ -12,8 +12,8 @@ use super::topic::{EARLIEST_LOCAL, Topic};
 use crate::storage::binary;
 use crate::system;
 
-pub(super) fn run(milena: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
+pub(super) fn run(milena: &Options) -> Result<()> {
+    let libs = &oracle::jars()?;
     let temp = tempfile::tempdir()?;
     let store = temp.path();
     let kafka = Kind::Kafka(libs.to_owned());
@@ -57,7 +57,7 @@ pub(super) fn run(milena: &Options) -> Result<usize> {
         aborted.check(0)?;
         aborted.delete()?;
         await_segments(store, &aborted.id, &[])?;
-        Ok(3)
+        Ok(())
     })
 }
 

@@ -22,10 +22,9 @@ use crate::system;
 const TOPIC: &str = "mixed";
 const KAFKA: i32 = 1;
 
-pub(super) fn run(milena: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
-    let programs = Programs::install(libs.to_owned())?;
-    programs.build()?;
+pub(super) fn run(milena: &Options) -> Result<()> {
+    let libs = &oracle::jars()?;
+    let programs = Programs::build()?;
     let program = binary(milena)?;
     let store = tempfile::tempdir()?;
     let kafka = stores::directory(Options::new(Kind::Kafka(libs.to_owned())), store.path(), 3)?;
@@ -37,7 +36,7 @@ pub(super) fn run(milena: &Options) -> Result<usize> {
         .and_then(|()| verify(&cluster, program))
         .and_then(|()| expire(&cluster, store.path()));
     result.with_context(|| format!("the store is {}, and {}", store.keep().display(), cluster.keep()))?;
-    Ok(4)
+    Ok(())
 }
 
 fn under_load(cluster: &mut Cluster, programs: &Programs) -> Result<Vec<Entry>> {

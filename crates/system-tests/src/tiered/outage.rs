@@ -14,7 +14,7 @@ use milena_testkit::{ports, scrape};
 use super::stores::{self, await_segments};
 use super::topic::{CONFIGS, EARLIEST, EARLIEST_LOCAL, OFFSET_OUT_OF_RANGE, Topic, has_records};
 
-pub(super) fn run(options: &Options) -> Result<usize> {
+pub(super) fn run(options: &Options) -> Result<()> {
     let s3 = ObjectServer::s3()?;
     let proxy = Proxy::start(s3.addr(), Duration::ZERO)?;
     let node = stores::s3(options.clone(), proxy.addr())
@@ -30,7 +30,7 @@ pub(super) fn run(options: &Options) -> Result<usize> {
         });
         result.with_context(|| format!("{mode:?}; {}", cluster.keep()))?;
     }
-    Ok(2)
+    Ok(())
 }
 
 fn outage(cluster: &mut Cluster, proxy: &Proxy, mode: Mode, metrics: &str) -> Result<Topic> {

@@ -19,7 +19,7 @@ use crate::storage::binary;
 use crate::system;
 
 /// A new user's commands. The other settings only shorten the waits and choose free ports.
-pub(super) fn one_flag(options: &Options) -> Result<usize> {
+pub(super) fn one_flag(options: &Options) -> Result<()> {
     let s3 = ObjectServer::s3()?;
     let dir = tempfile::tempdir()?;
     let binary = binary(options)?;
@@ -49,11 +49,11 @@ pub(super) fn one_flag(options: &Options) -> Result<usize> {
     ensure!(!stores::objects(&s3.dir().join(BUCKET).join("cluster"), &topic.id).is_empty(), "the bucket is empty");
     let consumed = system::output(&mut milena(&format!("consume orders --from beginning -e -b {addr}")))?;
     ensure!(consumed == orders.trim_end(), "the consumer printed {consumed}");
-    Ok(1)
+    Ok(())
 }
 
 /// The configuration of Aiven's plugin, with compression. A segment stays readable when that is switched off.
-pub(super) fn aiven(options: &Options) -> Result<usize> {
+pub(super) fn aiven(options: &Options) -> Result<()> {
     let s3 = ObjectServer::s3()?;
     let proxy = Proxy::start(s3.addr(), Duration::ZERO)?;
     let options = stores::plugin(options.clone(), "io.aiven.kafka.tieredstorage.RemoteStorageManager", 1)
@@ -90,11 +90,11 @@ pub(super) fn aiven(options: &Options) -> Result<usize> {
         topic.delete()?;
         await_segments(&dir, &topic.id, &[])?;
         ensure!(!server.log().contains(S3_SECRET), "the log shows the secret key");
-        Ok(2)
+        Ok(())
     })
 }
 
-pub(super) fn azure(options: &Options) -> Result<usize> {
+pub(super) fn azure(options: &Options) -> Result<()> {
     let azure = ObjectServer::azure()?;
     let url = format!("az://{BUCKET}/cluster?endpoint={}", azure.endpoint());
     let variables = [format!("AZURE_STORAGE_ACCOUNT={AZURE_ACCOUNT}"), format!("AZURE_STORAGE_KEY={AZURE_KEY}")];
@@ -103,7 +103,7 @@ pub(super) fn azure(options: &Options) -> Result<usize> {
         topic.configure(&[("retention.bytes", "500000")])?;
         topic.await_offset(EARLIEST, 100)?;
         topic.check(100)?;
-        Ok(2)
+        Ok(())
     })
 }
 

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use milena_testkit::objects::{BUCKET, REGION, S3_KEY, S3_SECRET};
-use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::tool::Tool;
 use milena_testkit::wait::poll;
 
 use crate::storage::listed;
@@ -24,7 +24,7 @@ pub(super) const SHORT_INTERVALS: [(&str, &str); 3] = [
 /// Kafka's `LocalTieredStorage` in `dir`, for a cluster of this many brokers.
 pub fn directory(options: Options, dir: &Path, brokers: usize) -> Result<Options> {
     let jars = match options.kind() {
-        Kind::Kafka(_) => oracle::ensure_tiered_jars()?,
+        Kind::Kafka(_) => Tool::KafkaTiered.find()?,
         // Milena accepts the setting, but loads no jar.
         Kind::Milena(_) => PathBuf::from("/opt/tiered-storage"),
     };

@@ -23,8 +23,8 @@ const TOPIC_CONFIGS: [(&str, &str); 3] =
 const BATCHES: i64 = 4;
 
 /// One node is handed to Milena and back, once with a clean shutdown and once with a kill.
-pub(super) fn single_node(milena: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
+pub(super) fn single_node(milena: &Options) -> Result<()> {
+    let libs = &oracle::jars()?;
     let store = tempfile::tempdir()?;
     let kafka = kafka(libs, store.path(), 1)?;
     let mut server = kafka.clone().log_dirs(2).start()?;
@@ -47,12 +47,12 @@ pub(super) fn single_node(milena: &Options) -> Result<usize> {
         start_as(&mut server, &kafka)?;
         check_whole(&server)?;
     }
-    Ok(2)
+    Ok(())
 }
 
 /// Milena follows and leads a Kafka broker, which also rebuilds its replica from the remote tier under that leader.
-pub(super) fn cluster(milena: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
+pub(super) fn cluster(milena: &Options) -> Result<()> {
+    let libs = &oracle::jars()?;
     let store = tempfile::tempdir()?;
     let kafka = kafka(libs, store.path(), 2)?;
     let mut cluster = Cluster::start(kafka.clone(), vec![kafka.clone(); 2])?;
@@ -73,7 +73,7 @@ pub(super) fn cluster(milena: &Options) -> Result<usize> {
     start_as(cluster.node_mut(2), &kafka)?;
     stop_when_in_sync(&mut cluster, 1)?;
     check_whole(cluster.node(2)).context("the directory of Milena")?;
-    Ok(2)
+    Ok(())
 }
 
 fn kafka(libs: &Path, store: &Path, brokers: usize) -> Result<Options> {

@@ -66,21 +66,21 @@ const ALIASES: &[(&str, &str)] = &[
 
 /// Runs all tools against two Kafkas. Returns the number of comparisons.
 pub(crate) fn compare_on_kafka(options: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
+    let libs = &oracle::jars()?;
     let runs = RUNS.lines().filter(|line| !line.starts_with('=')).chain(RUNS_OF_KAFKA.lines());
     compare_on(&Options::new(Kind::Kafka(libs.to_owned())), binary(options)?, libs, hanging::leave, runs)
 }
 
 /// Runs the tools for share groups, Streams groups and client metrics against two Kafkas.
 pub(crate) fn compare_group_tools_on_kafka(options: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
+    let libs = &oracle::jars()?;
     let kafka = groups::configure(Options::new(Kind::Kafka(libs.to_owned())));
     compare_on(&kafka, binary(options)?, libs, groups::prepare, GROUP_RUNS.lines())
 }
 
 /// Runs the tools of [`CONSUMER_RUNS`] against two Milenas, and then against two Kafkas.
 pub(crate) fn compare_consumer_tools(options: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
+    let libs = &oracle::jars()?;
     let servers = [options.clone(), Options::new(Kind::Kafka(libs.to_owned()))].map(groups::configure);
     servers
         .iter()

@@ -12,7 +12,7 @@ use milena_testkit::{cache, oracle};
 
 /// Compiles programs of a folder in `compat/`, cached by a hash of their sources, and returns the class directory.
 fn classes(libs: &Path, folder: &str, programs: &[&str]) -> Result<PathBuf> {
-    // Concurrent parts would compile into the same temporary directory.
+    // The threads of a test would compile into the same temporary directory.
     static JAVAC: Mutex<()> = Mutex::new(());
     let _javac = JAVAC.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = cache::repository().join("compat").join(folder);

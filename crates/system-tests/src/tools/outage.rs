@@ -75,7 +75,7 @@ pub(crate) fn replay(options: &Options) -> Result<usize> {
 
 /// Checks the recording against Kafka's tools. Returns the number of runs.
 pub(crate) fn check_recording(options: &Options) -> Result<usize> {
-    let mut tools = Tools::start(&oracle::ensure_jars()?)?;
+    let mut tools = Tools::start(&oracle::jars()?)?;
     RECORDING.check(&run_tools(options, |run, server, dir| run.run_on(&mut tools, server, dir))?)
 }
 

@@ -56,7 +56,7 @@ impl Table {
     pub(crate) fn check_recording(&self, options: &Options) -> Result<usize> {
         // Only a Milena server is recorded.
         binary(options)?;
-        let mut tools = Tools::start(&oracle::ensure_jars()?)?;
+        let mut tools = Tools::start(&oracle::jars()?)?;
         self.recording.check(&self.run(options, |run, server, dir| run.run_on(&mut tools, server, dir))?)
     }
 

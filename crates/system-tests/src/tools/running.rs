@@ -25,14 +25,14 @@ const TIME: i64 = 1_700_000_000_000;
 /// The exit code after SIGTERM.
 pub(super) const TERMINATED: i32 = 143;
 
-/// Returns the number of comparisons.
-pub(crate) fn compare(options: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
+pub(crate) fn compare(options: &Options) -> Result<()> {
+    let libs = &oracle::jars()?;
     let tools = BothTools { libs, binary: binary(options)? };
-    Ok(stop_consumers(&tools, options)? + verify_replicas(&tools, options)?)
+    stop_consumers(&tools, options)?;
+    verify_replicas(&tools, options)
 }
 
-fn stop_consumers(tools: &BothTools<'_>, options: &Options) -> Result<usize> {
+fn stop_consumers(tools: &BothTools<'_>, options: &Options) -> Result<()> {
     let server = groups::configure(options.clone()).start()?;
     groups::prepare(&server)?;
     let runs = [
@@ -43,11 +43,11 @@ fn stop_consumers(tools: &BothTools<'_>, options: &Options) -> Result<usize> {
         let arguments = format!("--bootstrap-server {} --topic lines {arguments}", server.addr());
         tools.compare(class, &arguments, last, TERMINATED)?;
     }
-    Ok(runs.len())
+    Ok(())
 }
 
 /// Replicates from a Milena broker to a Kafka broker, and replaces the follower's batches with other valid ones.
-fn verify_replicas(tools: &BothTools<'_>, options: &Options) -> Result<usize> {
+fn verify_replicas(tools: &BothTools<'_>, options: &Options) -> Result<()> {
     let kafka = Options::new(Kind::Kafka(tools.libs.to_owned()));
     let mut cluster = Cluster::start(options.clone(), vec![options.clone(), kafka])?;
     let batch = |base_offset, count, time| Batch { base_offset, leader_epoch: 0, ..Batch::of(count, time) }.build();
@@ -86,7 +86,7 @@ fn verify_replicas(tools: &BothTools<'_>, options: &Options) -> Result<usize> {
     for (arguments, last, code) in runs {
         tools.compare("ReplicaVerificationTool", &format!("{common} --topics-include {arguments}"), last, code)?;
     }
-    Ok(runs.len())
+    Ok(())
 }
 
 struct BothTools<'t> {

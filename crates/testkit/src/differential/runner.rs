@@ -64,7 +64,7 @@ impl fmt::Display for CaseResult {
             Status::Known(reason) => write!(f, "known {id}: {reason}"),
             Status::Stale(reason) => write!(f, "AGREES {id}, though it is listed as different: {reason}"),
             Status::Failed(error) => write!(f, "FAILED {id}: {text}\n  recorded {outcome}\n  {error}"),
-            Status::InCompat => write!(f, "runs in the step compat: {id}"),
+            Status::InCompat => write!(f, "runs in the test compat/clients: {id}"),
         }
     }
 }
@@ -188,7 +188,7 @@ pub fn summary(all: &[CaseResult]) -> String {
             Status::Known(_) => "known to differ",
             Status::Stale(_) => "agree but are listed as different",
             Status::Failed(_) => "failed",
-            Status::InCompat => "run in the step compat",
+            Status::InCompat => "run in the test compat/clients",
         };
         *counts.entry(name).or_default() += 1;
     }

@@ -10,11 +10,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use milena_testkit::oracle;
 use milena_testkit::server::process::Process;
+use milena_testkit::tool::Tool::Kafka;
 use serde_json::{Value, json};
 
 use super::cells::{Cell, Load, REPLICATED, retention};
 use super::{Bench, PACED_TIMEOUT_S, Retries, Side, table};
 use crate::bench::field;
+use crate::setup;
 
 /// The longest wait for a tool's next report.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -119,7 +121,7 @@ struct Tool {
 impl Tool {
     /// Starts a class of Kafka's tools. Its arguments follow its name.
     fn start(line: &str) -> Result<Self> {
-        let mut command = oracle::java(&oracle::ensure_jars()?, 512);
+        let mut command = oracle::java(&setup::fetch(Kafka)?, 512);
         command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error");
         command.args(format!("org.apache.kafka.tools.{line}").split_whitespace());
         let mut process = Process::spawn(command.stdout(Stdio::piped()))?;

@@ -6,12 +6,13 @@ use std::path::Path;
 use anyhow::{Result, bail, ensure};
 use milena_testkit::client::RawClient;
 use milena_testkit::cluster::{Cluster, Quorum};
-use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options};
+use milena_testkit::tool::Tool;
 use serde_json::json;
 
 use crate::bench::floor::Floor;
 use crate::bench::{Args, JVM, milena};
+use crate::setup;
 
 pub(super) trait Side {
     /// The name in `--servers`.
@@ -77,7 +78,7 @@ pub(super) fn start_with(
     edit: impl FnOnce(Options) -> Options,
 ) -> Result<Cluster> {
     let kind = match name {
-        "kafka" => Kind::Kafka(oracle::ensure_jars()?),
+        "kafka" => Kind::Kafka(setup::fetch(Tool::Kafka)?),
         "milena" => milena(args)?,
         other => bail!("no cluster named {other}: floor, milena and kafka exist"),
     };

@@ -5,11 +5,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::Result;
-use milena_testkit::oracle;
 use milena_testkit::server::Server;
 use milena_testkit::server::process::Process;
+use milena_testkit::tool::Tool;
 
 use crate::bench::JVM;
+use crate::setup;
 
 /// One direction between single nodes. The producer's batches are as large as the load's, where the default is a quarter.
 const SETTINGS: &str = "\
@@ -32,7 +33,7 @@ config.storage.replication.factor=1
 
 /// Copies the topics that exist, and logs to `mirror-maker.log` in `dir`.
 pub(super) fn start(dir: &Path, source: &Server, target: &Server) -> Result<Process> {
-    let jars = oracle::ensure_mirror_maker_jars()?;
+    let jars = setup::fetch(Tool::MirrorMaker)?;
     let config = dir.join("mirror-maker.properties");
     let addresses = format!("a.bootstrap.servers={}\nb.bootstrap.servers={}\n", source.addr(), target.addr());
     fs::write(&config, addresses + SETTINGS)?;

@@ -9,12 +9,14 @@ use milena_testkit::batch::Batch;
 use milena_testkit::cluster::{Cluster, Quorum};
 use milena_testkit::requests::{Fetch, Produce};
 use milena_testkit::server::Kind;
-use milena_testkit::{oracle, ports, registry};
+use milena_testkit::tool::Tool;
+use milena_testkit::{ports, registry};
 use serde_json::{Value, json};
 
 use super::{Bench, LOAD, latency_ms, print_latency};
 use crate::bench::rounds::{digits, summary, take_turns};
 use crate::bench::{field, figures, is_warm, jit_share, now_ms};
+use crate::setup;
 
 /// The seconds of a run whose CPU time is compared, and of any other.
 const LONG: u64 = 60;
@@ -86,7 +88,8 @@ fn print_requests<'a>(runs: impl Iterator<Item = &'a Value> + Clone, brokers: u3
 
 /// The relay, Milena's direct replication and Kafka's take turns.
 pub(super) fn beside_direct(bench: &Bench<'_>) -> Result<()> {
-    let kafka = Cluster::with_quorum(Quorum::Static, Vec::new(), bench.nodes(&Kind::Kafka(oracle::ensure_jars()?), 3))?;
+    let kafka =
+        Cluster::with_quorum(Quorum::Static, Vec::new(), bench.nodes(&Kind::Kafka(setup::fetch(Tool::Kafka)?), 3))?;
     let on_kafka =
         |seconds| figures(bench.produce(&kafka, false, &format!("{LOAD} --warmup 2 --duration {seconds}"))?);
     let started = Instant::now();

@@ -10,11 +10,13 @@ use milena_testkit::objects::{BUCKET, ObjectServer, REGION, S3_KEY, S3_SECRET};
 use milena_testkit::proxy::{Mode, Proxy};
 use milena_testkit::server::{Options, Server};
 use milena_testkit::system;
+use milena_testkit::tool::Tool;
 use serde_json::json;
 
 use super::{Bench, Filled, is_log, print_ratio};
 use crate::bench::rounds::{summary, take_turns};
 use crate::bench::{field, milena};
+use crate::setup;
 
 const DELAY: Duration = Duration::from_millis(30);
 /// The plain download has this many requests in flight, each for a range of this size.
@@ -27,7 +29,7 @@ fn start(bench: &Bench<'_>, dir: &Path, proxy: &Proxy) -> Result<Server> {
 
 /// One consumer against a plain download, and the downloads that ten consumers cause.
 pub(super) fn download(bench: &Bench<'_>, dir: &Path) -> Result<()> {
-    system::need("curl")?;
+    setup::install(&[Tool::Curl, Tool::Minio])?;
     let s3 = ObjectServer::s3()?;
     let proxy = Proxy::start(s3.addr(), DELAY)?;
     let mut server = start(bench, dir, &proxy)?;

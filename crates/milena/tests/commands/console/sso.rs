@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use milena_testkit::server::process::Process;
-use milena_testkit::{cache, oidc, ports};
+use milena_testkit::tool::Tool;
+use milena_testkit::{cache, ports};
 
 use super::nginx::Nginx;
 use super::site::{Page, send};
@@ -23,7 +24,8 @@ struct Provider {
 impl Provider {
     fn start(port: u16, consoles: &[&str]) -> Self {
         let mut node = Command::new("node");
-        node.arg(cache::repository().join("crates/console/fixtures/provider.js")).arg(oidc::ensure_provider().unwrap());
+        node.arg(cache::repository().join("crates/console/fixtures/provider.js"))
+            .arg(Tool::OidcProvider.find().unwrap().join("node_modules/oidc-provider/lib/index.js"));
         node.arg(port.to_string()).args(consoles.iter().map(|url| format!("{url}/login/callback")));
         let process = Process::spawn(node.stdout(Stdio::null())).unwrap();
         let site = Site::at(&format!("http://127.0.0.1:{port}"));

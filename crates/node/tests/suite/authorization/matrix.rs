@@ -261,9 +261,9 @@ fn every_api_and_version_is_authorized_as_by_kafka() {
 }
 
 #[test]
-#[ignore = "needs Apache Kafka, which `cargo xtask oracle` fetches"]
+#[ignore = "needs Apache Kafka"]
 fn apache_kafka_has_the_same_permission_matrix() {
-    let mut kafka = Options::new(Kind::Kafka(oracle::libs())).start().unwrap();
+    let mut kafka = Options::new(Kind::Kafka(oracle::jars().unwrap())).start().unwrap();
     kafka.stop().unwrap();
     let server = Secured { admin: kafka.addr(), ..Secured::new() };
     kafka.set("controller.quorum.voters", &format!("1@{}", server.quorum)).unwrap();

@@ -4,14 +4,17 @@ use std::process::Command;
 
 use milena_schema::{Direction, Format, ParsedSchema, Policy, References};
 use milena_testkit::recording::Recording;
-use milena_testkit::{cache, oracle, rounds};
+use milena_testkit::tool::Tool;
+use milena_testkit::{cache, rounds};
 use twox_hash::XxHash32;
 
 use super::{avro, generate, quoted, rows};
 
 /// A case's id is the digest of its pair.
-const RECORDING: Recording =
-    Recording { path: "crates/schema/tests/data/avro_verdicts.txt", command: "cargo xtask test --only avro" };
+const RECORDING: Recording = Recording {
+    path: "crates/schema/tests/data/avro_verdicts.txt",
+    command: "cargo xtask test -p schema apache_avro -- --ignored",
+};
 const RECORDED_SEEDS: u64 = 5000;
 
 /// The pairs of the tables, followed by generated ones.
@@ -50,7 +53,7 @@ fn outcome(pair: &[String; 2]) -> String {
 
 fn java_outcomes(pairs: &[[String; 2]]) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
-    let classes = format!("{}/*:.", oracle::ensure_avro_jars().unwrap().display());
+    let classes = format!("{}/*:.", Tool::Avro.find().unwrap().display());
     let run = |program: &str, args: &[&str]| {
         let output = Command::new(program).current_dir(&dir).args(["-cp", &classes]).args(args).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -91,7 +94,7 @@ fn avro_texts_and_verdicts_are_the_recorded_ones() {
 
 /// Checks the recording. Also compares the whole texts, and the pairs of further rounds.
 #[test]
-#[ignore = "needs Java and Maven"]
+#[ignore = "needs Apache Avro"]
 fn apache_avro_has_the_same_texts_and_verdicts() {
     let all = pairs(RECORDED_SEEDS * rounds());
     let java = java_outcomes(&all);

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::{Batch, Record};
 use milena_testkit::cluster::{CONTROLLER_ID, Cluster, Quorum};
 use milena_testkit::server::{Kind, Options};
-use milena_testkit::system::{self, Unavailable};
+use milena_testkit::system;
 use milena_testkit::wait::{poll, wait_for};
 use serde_json::Value;
 
@@ -124,7 +124,7 @@ impl Site {
 
     /// Restarts a node on a small disk of its own, and returns the path of that.
     pub(super) fn move_to_small_disk(&mut self, id: i32) -> Result<PathBuf> {
-        let disk = SmallDisk::mount()?.context(Unavailable("user namespaces".to_owned()))?;
+        let disk = SmallDisk::mount()?;
         let path = disk.path();
         self.disks.push(disk);
         self.stop(id)?;

@@ -19,7 +19,7 @@ pub(crate) const ACCIDENTS: &str = "accidents";
 
 /// The damage of a failed attempt would remain, so none is repeated.
 const fn scenario(name: &'static str, run: fn(&mut Stage) -> Result<String>) -> Scenario {
-    Scenario { name, run, is_repeatable: false }
+    Scenario { name, run }
 }
 
 /// The emptied voter is first and Kafka's takeover last, so that Kafka starts on the result of every repair.

@@ -22,7 +22,7 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<String> {
 }
 
 fn run_tools(cluster: &Cluster, leader: i32, follower: i32) -> Result<()> {
-    let libs = oracle::ensure_jars()?;
+    let libs = oracle::jars()?;
     // `@` stands for the option with the leader's address. The output must include `expected`, apart from spacing.
     let tool = |line: &str, expected: &str| {
         let line = line.replacen('@', &format!("--bootstrap-controller {}", cluster.controller_addr(leader)), 1);

@@ -4,7 +4,6 @@ use anyhow::{Context, Result, ensure};
 
 use super::ALL;
 use super::stage::Stage;
-use crate::Level;
 use crate::cluster::quorum;
 use crate::cluster::workload::{INTERNAL_TOPICS, Timeouts, Workload};
 
@@ -45,7 +44,7 @@ pub(super) fn faults(stage: &mut Stage<'_>) -> Result<String> {
     if has_failover {
         faults.extend([(Bounce, widest, 1), (Bounce, AllNodes, 2)]);
     }
-    if stage.plan.level > Level::Quick {
+    if stage.plan.has_random_faults {
         let kinds = [(Kill, widest), (Pause, widest), (Restart, widest), (Bounce, BrokerAndController)];
         for mut random in milena_testkit::seeds(1).map(fastrand::Rng::with_seed) {
             faults.extend((0..RANDOM_FAULTS).map(|_| {

@@ -37,7 +37,7 @@ pub(super) fn settings(scenario: &str) -> [(&'static str, &'static str); 5] {
 }
 
 const fn scenario(name: &'static str, run: fn(&mut Stage) -> Result<String>) -> Scenario {
-    Scenario { name, run, is_repeatable: true }
+    Scenario { name, run }
 }
 
 pub(super) const GROUPS: &[Group] = &[

@@ -27,7 +27,7 @@ pub(super) const ALL: Procedures = &[
 fn java_principal(cx: &mut Context<'_>) -> Result<Value> {
     cx.node.create_identity_topics()?;
     let command = json!({"action": "list", "properties": cx.case["properties"]});
-    let result = cx.suite.java.run(cx.node, &cx.signed(&cx.case["client"])?, command)?;
+    let result = cx.suite.java()?.run(cx.node, &cx.signed(&cx.case["client"])?, command)?;
     Ok(match result["topics"].as_array() {
         Some(topics) => principal(topics.iter()),
         None if cx.case["view"] == "verdict" => json!({"verdict": "fails"}),
@@ -40,7 +40,7 @@ fn java(cx: &mut Context<'_>, command: &Value) -> Result<Value> {
     cx.prepare_node()?;
     cx.prepare_topic()?;
     let common = json!({"topic": cx.topic, "group": cx.fill("$R.g"), "properties": cx.case["properties"]});
-    cx.suite.java.run(cx.node, &merge(login("PLAIN", &cx.user), &cx.case["client"]), merge(common, command))
+    cx.suite.java()?.run(cx.node, &merge(login("PLAIN", &cx.user), &cx.case["client"]), merge(common, command))
 }
 
 fn produce_one(cx: &mut Context<'_>, bytes: usize) -> Result<Value> {

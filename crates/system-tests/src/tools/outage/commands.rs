@@ -24,8 +24,7 @@ const CASES: &str = include_str!("../../../data/outage_commands.txt");
 const EXEMPT: &str = "console,cluster restore,start,log,storage,profile,install-aliases,completion,man,kafka-dump-log,\
     kafka-metadata-shell,kafka-server-start,kafka-server-stop,kafka-storage";
 
-/// Returns the number of runs.
-pub(crate) fn run(options: &Options) -> Result<usize> {
+pub(crate) fn run(options: &Options) -> Result<()> {
     let mut fixture = Fixture::start(options)?;
     check_coverage(&fixture.binary)?;
 
@@ -45,7 +44,7 @@ pub(crate) fn run(options: &Options) -> Result<usize> {
     fixture.cluster.node_mut(3).stop()?;
     fixture.cluster.wait_for_brokers()?;
     results.extend(section("[without coordinators]").iter().map(|case| check(&fixture, case)));
-    crate::count_passed(results)
+    crate::expect_all(results)
 }
 
 fn section(heading: &str) -> Vec<&'static str> {

@@ -21,7 +21,7 @@ use crate::system;
 /// The second log directory fills up under a follower and a new replica, and later under a leader, which needs a restart.
 /// Without a floor, the appends themselves fail.
 pub(super) fn full_disk(stage: &mut Stage<'_>) -> Result<String> {
-    let disk = SmallDisk::mount()?.context("a tmpfs cannot be mounted")?;
+    let disk = SmallDisk::mount()?;
     let dir = stage.stop(1)?.log_dirs().remove(1);
     stage.cluster.node_mut(1).set("milena.log.min.free.bytes", "0")?;
     let mounted = disk.path().join("data");
@@ -71,7 +71,6 @@ fn fill_twice(stage: &mut Stage<'_>, disk: &SmallDisk, dir: &Path) -> Result<Led
 /// A write of the leader does not return while strace holds it.
 pub(super) fn hung_write(stage: &mut Stage<'_>) -> Result<String> {
     const CALLS: &str = "write,writev,pwrite64,pwritev,pwritev2";
-    system::need("strace")?;
     let ledger = Ledger::create(stage, &[ALL], &[MIN_ISR])?;
     let pid = stage.cluster.node(1).pid().context("node 1 runs")?;
     let dir = logs::partition_dir(stage.cluster.node(1), &ledger.topic, 0).context("no replica")?;

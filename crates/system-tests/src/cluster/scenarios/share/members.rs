@@ -10,13 +10,14 @@ use std::sync::mpsc::{Receiver, channel};
 use anyhow::{Context, Result, bail};
 use milena_testkit::batch::{Batch, Record};
 use milena_testkit::cluster::Cluster;
+use milena_testkit::oracle;
 use milena_testkit::wait::poll;
-use milena_testkit::{cache, oracle};
 
 use super::PARTITIONS;
 use super::history::{ShareEntry, ShareEvent};
 use crate::cluster::requests::{TIMESTAMP, serving_leaders};
 use crate::cluster::workload::{self, Programs};
+use crate::languages;
 use crate::system;
 
 /// Records per partition that keep the members busy while a fault begins.
@@ -59,11 +60,10 @@ pub(super) struct Members<'a> {
 }
 
 impl<'a> Members<'a> {
-    /// Vets and builds the Go program, and starts all members.
+    /// Builds the Go program, and starts all members.
     pub(super) fn start(cluster: &Cluster, programs: &'a Programs, topic: &str) -> Result<Self> {
-        let (dir, source) = (cluster.node(1).dir().to_owned(), cache::repository().join("compat/go/share"));
-        system::run(Command::new("go").arg("vet").current_dir(&source))?;
-        system::run(Command::new("go").args(["build", "-o"]).arg(dir.join("franz-go")).current_dir(&source))?;
+        let dir = cluster.node(1).dir().to_owned();
+        system::run(languages::go("compat/go/share").args(["build", "-o"]).arg(dir.join("franz-go")))?;
         let mut members = Self {
             programs,
             bootstrap: cluster.bootstrap(),

@@ -7,12 +7,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
-use milena_testkit::server::Server;
-use milena_testkit::system;
+use milena_testkit::server::{Options, Server};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::turns::{self, Fixture, Turn};
-use super::{Outcome, Settings};
 
 /// Number of measured turns for each fixture. The cluster may still be syncing its 200 new partitions, which takes up to
 /// 600 calls of one kind. Their average must round to 0.
@@ -45,32 +43,24 @@ fn limit(turn: &str) -> u64 {
 }
 
 /// Counts the calls of every turn.
-pub(super) fn run(settings: &Settings) -> Result<Outcome> {
-    system::need("strace")?;
-    let mut outcome = Outcome::default();
+pub(super) fn run(milena: &Options) -> Result<()> {
+    let mut results = Vec::new();
     for (start, turns) in turns::FIXTURES.into_iter().zip(TURNS) {
-        outcome.add(check(&start(settings.milena())?, turns)?);
+        let fixture = start(milena.clone())?;
+        results.extend(fixture.turns.iter().map(|turn| check(&fixture, turn, turns).context(turn.name)));
     }
-    Ok(outcome)
+    crate::expect_all(results)
 }
 
-fn check(fixture: &Fixture, turns: u64) -> Result<Outcome> {
-    let mut outcome = Outcome::default();
-    for turn in &fixture.turns {
-        let calls = count(fixture.measured(), turn, turns)?;
-        // Round each call's average, so that occasional calls of background threads do not count.
-        let each: u64 = calls.values().map(|calls| (calls + turns / 2) / turns).sum();
-        let (name, limit) = (turn.name, limit(turn.name));
-        println!("          {name}: {each} system calls");
-        if each <= limit {
-            outcome.passed += 1;
-        } else {
-            let text =
-                format!("{name}: {each} system calls per turn, the limit is {limit}; in {turns} turns {calls:?}");
-            outcome.failures.push(text);
-        }
-    }
-    Ok(outcome)
+fn check(fixture: &Fixture, turn: &Turn, turns: u64) -> Result<()> {
+    let calls = count(fixture.measured(), turn, turns)?;
+    // Round each call's average, so that occasional calls of background threads do not count.
+    let each: u64 = calls.values().map(|calls| (calls + turns / 2) / turns).sum();
+    println!("{}: {each} system calls", turn.name);
+
+    let limit = limit(turn.name);
+    ensure!(each <= limit, "{each} system calls per turn, the limit is {limit}; in {turns} turns {calls:?}");
+    Ok(())
 }
 
 /// All calls of the server during the turns, by name.

@@ -9,14 +9,11 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
-use milena_system_tests::packages::Arch;
+use anyhow::{Context, Result, ensure};
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::system;
 
 use super::turns::{self, Fixture, LONG, Turn};
-use super::{Outcome, Settings};
-use crate::bench;
 
 /// Number of measured turns. They share the cost of the timers that fire while callgrind takes its two commands.
 const TURNS: u64 = 600;
@@ -65,51 +62,34 @@ struct Counted {
     stores: u64,
 }
 
-/// Counts the instructions of every turn in the release build.
-pub(super) fn release(_: &Settings) -> Result<Outcome> {
-    check("release", bench::build("release", "milena")?)
-}
-
-/// The same in the binary of the packages.
-pub(super) fn dist(_: &Settings) -> Result<Outcome> {
-    check("dist", crate::dist::binary(Arch::HOST, &super::install::profile()))
-}
-
-fn check(profile: &str, binary: PathBuf) -> Result<Outcome> {
-    system::need("valgrind")?;
+/// Counts the instructions of every turn in an optimized binary.
+pub(super) fn check(binary: PathBuf) -> Result<()> {
     let options = Options::new(Kind::Milena(binary));
-    let mut outcome = Outcome::default();
+    let mut results = Vec::new();
     for start in turns::FIXTURES {
         let dir = tempfile::Builder::new().prefix("milena-callgrind-").tempdir()?;
         let file = format!("--callgrind-out-file={}", dir.path().join("out").display());
         let callgrind = ["valgrind", "--tool=callgrind", "--cache-sim=yes", "--separate-threads=yes", &file];
         let fixture = start(options.clone().under(&callgrind))?;
-        outcome.add(check_turns(profile, &fixture, dir.path())?);
+        results.extend(fixture.turns.iter().map(|turn| check_turn(&fixture, turn, dir.path()).context(turn.name)));
     }
-    Ok(outcome)
+    crate::expect_all(results)
 }
 
-/// Counts the turns of a server whose callgrind writes its dumps to `dir`.
-fn check_turns(profile: &str, fixture: &Fixture, dir: &Path) -> Result<Outcome> {
-    let mut outcome = Outcome::default();
-    for turn in &fixture.turns {
-        let (name, limit) = (turn.name, limit(turn.name));
-        let mut stream = turn.warmed_up()?;
-        // Timers can only add instructions, so the lower of two counts is the more exact one.
-        let mut measure = || count(fixture.measured(), turn, &mut stream, dir);
-        let (Counted { instructions, stores }, others) = measure()?.min(measure()?);
-        println!(
-            "          {profile}: {name}: {instructions} instructions, {stores} stores; other threads: {others} instructions"
-        );
-        if instructions > limit {
-            outcome.failures.push(format!("{name}: {instructions} instructions per turn, the limit is {limit}"));
-        } else if name.contains("100 kB") && stores > store_limit(name) {
-            outcome.failures.push(format!("{name}: {stores} stores per turn, so the records are copied"));
-        } else {
-            outcome.passed += 1;
-        }
+/// Counts a turn of a server whose callgrind writes its dumps to `dir`.
+fn check_turn(fixture: &Fixture, turn: &Turn, dir: &Path) -> Result<()> {
+    let name = turn.name;
+    let mut stream = turn.warmed_up()?;
+    // Timers can only add instructions, so the lower of two counts is the more exact one.
+    let mut measure = || count(fixture.measured(), turn, &mut stream, dir);
+    let (Counted { instructions, stores }, others) = measure()?.min(measure()?);
+    println!("{name}: {instructions} instructions, {stores} stores; other threads: {others} instructions");
+
+    ensure!(instructions <= limit(name), "{instructions} instructions per turn, the limit is {}", limit(name));
+    if name.contains("100 kB") {
+        ensure!(stores <= store_limit(name), "{stores} stores per turn, so the records are copied");
     }
-    Ok(outcome)
+    Ok(())
 }
 
 /// The counts of the busiest thread, and the instructions of all others.
