@@ -174,9 +174,7 @@ fn a_power_loss_at_any_step_of_a_cut_or_a_promotion_leaves_the_same_logs() {
             // The copy, the gap, a marker each for the open transaction and the first producer, and the new record.
             assert_eq!(a.ends(sim, TOPIC), [6 + 100 + 2 + 1]);
             // A sole replica reports any torn write as a loss if intact batches follow it.
-            if size > 1 {
-                a.check_replicas(sim);
-            }
+            a.check_replicas_except(sim, (size == 1).then_some("recovery has cut the offsets"));
         });
     });
 }

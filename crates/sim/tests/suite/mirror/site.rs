@@ -104,7 +104,16 @@ impl Site {
 
     /// Checks that the replicas of each partition are identical, and that none reports a loss or damage.
     pub(super) fn check_replicas(&self, sim: &mut Simulation) {
-        let is_note = |(kind, _): &(String, String)| ["kept", "repaired"].contains(&&**kind);
+        self.check_replicas_except(sim, None);
+    }
+
+    /// As [`Self::check_replicas`], but a loss may be reported with this text.
+    pub(super) fn check_replicas_except(&self, sim: &mut Simulation, excused: Option<&str>) {
+        let is_note = |(kind, description): &(String, String)| match kind.as_str() {
+            "kept" | "repaired" => true,
+            "lost" => excused.is_some_and(|text| description.contains(text)),
+            _ => false,
+        };
         self.await_full_isr(sim);
         await_value(sim, |sim| self.conditions(sim), |conditions| conditions.iter().all(is_note));
         for (partition, state) in self.await_full_isr(sim) {
