@@ -34,6 +34,9 @@ fn run_on_thread(seed: u64, traces_io: bool, test: impl FnOnce(&mut Simulation) 
     record_panics();
     let trace = OnceLock::new();
     let simulate = || {
+        // A task that never yields would stop the simulated clock, and with it every timeout.
+        milena_testkit::wait::arm_watchdog();
+
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = Rc::new(runtime.expect("only the I/O driver can fail to start"));
         let _context = runtime.enter();
@@ -49,13 +52,18 @@ fn run_on_thread(seed: u64, traces_io: bool, test: impl FnOnce(&mut Simulation) 
         test(&mut simulation);
         simulation.finish()
     };
-    std::thread::scope(|scope| scope.spawn(simulate).join()).unwrap_or_else(|panic| {
-        if let Some(faults) = trace.get().filter(|_| !traces_io) {
-            println!("{}", faults.text());
-        }
-        println!("MILENA_SEED={seed} repeats this failure");
-        panic::resume_unwind(panic)
-    })
+
+    let name = format!("{} with seed {seed}", std::thread::current().name().unwrap_or("of the simulator"));
+    let thread = std::thread::Builder::new().name(name);
+    std::thread::scope(|scope| thread.spawn_scoped(scope, simulate).expect("a thread can start").join()).unwrap_or_else(
+        |panic| {
+            if let Some(faults) = trace.get().filter(|_| !traces_io) {
+                println!("{}", faults.text());
+            }
+            println!("MILENA_SEED={seed} repeats this failure");
+            panic::resume_unwind(panic)
+        },
+    )
 }
 
 /// tokio and the reactors catch panics, so only a hook sees all of them.

@@ -16,15 +16,14 @@ mod space;
 mod writes;
 
 use std::collections::BTreeSet;
-use std::panic::catch_unwind;
+use std::panic::{RefUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use milena_sim::{Simulation, run, run_traced};
-use milena_testkit::{each_seed, parallel, seeds};
+use milena_testkit::{each_seed, parallel, seeds, seeds_from};
 
 use crate::cluster::operations::await_voters;
 use crate::cluster::{LOG_DIRS, flush_lag_ms};
-use crate::selected_seeds;
 use crate::topology::{Node, Quorum, Topology};
 use crate::{relay, tiered};
 use drills::{DRILLS, Drill, Layout};
@@ -93,6 +92,8 @@ struct Accidents<'a> {
     last_victim: Option<Node>,
     /// Whether the operator has given up a voter's metadata.
     has_moved_metadata: bool,
+    /// Whether a rollback has restored `__consumer_offsets` with a gap or an overlap, which exempts it from most checks.
+    has_torn_offsets: bool,
 }
 
 impl<'a> Accidents<'a> {
@@ -138,6 +139,7 @@ impl<'a> Accidents<'a> {
             backups: Vec::new(),
             last_victim: None,
             has_moved_metadata: false,
+            has_torn_offsets: false,
         }
     }
 
@@ -173,25 +175,38 @@ fn run_accidents(sim: &mut Simulation, seed: u64, is_tiered: bool, overrides: &s
 }
 
 #[test]
+fn a_record_survives_each_drill() {
+    run_seeds(0..DRILLS.len() as u64, &DRILLS, |sim, seed| run_accidents(sim, seed, false, ""));
+}
+
+#[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_record_survives_accidents_while_one_replica_has_it() {
-    run_seeds(&selected_seeds(3 * DRILLS.len()), &DRILLS, |sim, seed| run_accidents(sim, seed, false, ""));
+    let drills = DRILLS.len() as u64;
+    run_seeds(seeds_from(drills, 3 * drills), &DRILLS, |sim, seed| run_accidents(sim, seed, false, ""));
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_record_survives_accidents_in_either_tier() {
-    run_seeds(&Vec::from_iter(seeds(DRILLS.len() as u64)), &DRILLS, |sim, seed| run_accidents(sim, seed, true, ""));
+    run_seeds(seeds(DRILLS.len() as u64), &DRILLS, |sim, seed| run_accidents(sim, seed, true, ""));
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_record_survives_accidents_with_the_relay() {
-    run_seeds(&Vec::from_iter(seeds(DRILLS.len() as u64)), &DRILLS, |sim, seed| {
+    run_seeds(seeds(DRILLS.len() as u64), &DRILLS, |sim, seed| {
         run_accidents(sim, seed, true, relay::UNDER_FAULTS);
         relay::check_used(sim);
     });
 }
 
-fn run_seeds(seeds: &[u64], drills: &[Drill], test: fn(&mut Simulation, u64)) {
-    assert!(!seeds.is_empty(), "no seed is selected");
+fn run_seeds(
+    seeds: impl Iterator<Item = u64>,
+    drills: &[Drill],
+    test: impl Fn(&mut Simulation, u64) + Sync + RefUnwindSafe,
+) {
+    let seeds = Vec::from_iter(seeds);
     let failures = parallel::map(parallel::cores(), seeds.iter(), |&seed| {
         let panic = catch_unwind(|| run(seed, |sim| test(sim, seed))).err()?;
         let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());

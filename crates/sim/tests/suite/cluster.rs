@@ -8,7 +8,7 @@ pub(crate) mod replicas;
 use std::fmt::Write;
 
 use milena_sim::{ClientHost, Crash, QuorumStatus, Simulation, run, run_traced};
-use milena_testkit::{each_seed, parallel};
+use milena_testkit::{each_seed, parallel, seeds};
 
 use crate::history::{INVOICES, ORDERS, PAYMENTS};
 use crate::load::{Load, SETTINGS, pause};
@@ -197,8 +197,9 @@ fn run_with_relay(sim: &mut Simulation, seed: u64, faults: usize) {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_cluster_loses_nothing_under_faults_and_its_replicas_are_identical() {
-    let runs = parallel::map(parallel::cores(), crate::selected_seeds(32).into_iter(), |seed| {
+    let runs = parallel::map(parallel::cores(), seeds(32), |seed| {
         let mut result = None;
         run(seed, |sim| result = Some((run_with_faults(sim, seed, 8, &[]), sim.quorum())));
         result.unwrap()
@@ -213,6 +214,7 @@ fn a_cluster_loses_nothing_under_faults_and_its_replicas_are_identical() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_cluster_loses_nothing_under_faults_of_its_nodes_and_its_object_store() {
     each_seed(4, |seed| {
         run(seed, |sim| drop(run_with_faults(sim, seed, 8, TIERED_TOPICS)));
@@ -220,6 +222,7 @@ fn a_cluster_loses_nothing_under_faults_of_its_nodes_and_its_object_store() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_cluster_with_the_relay_loses_nothing_under_faults() {
     each_seed(6, |seed| run(seed, |sim| run_with_relay(sim, seed, 8)));
 }
@@ -231,6 +234,7 @@ fn the_same_seed_gives_the_same_trace_of_the_relay() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn the_schema_registry_gives_out_no_id_twice_and_no_stale_version_under_faults() {
     each_seed(4, |seed| {
         run(seed, |sim| {

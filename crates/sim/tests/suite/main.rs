@@ -24,24 +24,12 @@ mod topology;
 mod watcher;
 mod workload;
 
-use std::env;
 use std::panic::catch_unwind;
 
 use milena_sim::{Crash, run, run_traced};
 use milena_testkit::seeds;
 
 use scenario::Scenario;
-
-/// The range in `MILENA_SEEDS`, or else the usual [`seeds`].
-fn selected_seeds(default_count: usize) -> Vec<u64> {
-    match env::var("MILENA_SEEDS") {
-        Ok(range) if env::var_os("MILENA_SEED").is_none() => {
-            let parsed = range.split_once("..").and_then(|(start, end)| Some(start.parse().ok()?..end.parse().ok()?));
-            parsed.expect("MILENA_SEEDS is a range such as 0..100").collect()
-        }
-        _ => seeds(default_count as u64).collect(),
-    }
-}
 
 #[test]
 fn the_same_seed_gives_the_same_trace_and_another_seed_a_different_one() {

@@ -4,18 +4,22 @@
 mod drills;
 mod planted;
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use milena_operations::recovery::Impact;
 use milena_sim::{Crash, Simulation, run_traced};
-use milena_testkit::each_seed;
+use milena_testkit::{each_seed, seeds_from};
 
 use super::drills::Layout;
 use super::rollback::{METHODS, Method};
 use super::writes::{BULK, WriteId};
-use super::{Accidents, BROKERS, run_seeds, selected_seeds};
+use super::{Accidents, BROKERS, run_seeds};
 use crate::load::pause;
 use crate::topology::Node;
 use drills::DRILLS;
 
+/// The share of the runs in which a rollback may exempt `__consumer_offsets` from most checks. It is rounded up to whole runs.
+const MAX_EXEMPT_PERCENT: usize = 5;
 /// The scrubber begins a pass 10 s after the start or the last pass.
 const SCRUB_MS: u64 = 11_000;
 /// Longer than a broker's session.
@@ -99,7 +103,8 @@ impl<'a> Accidents<'a> {
     }
 }
 
-fn run_harm(sim: &mut Simulation, seed: u64) {
+/// Returns whether `__consumer_offsets` was exempt from most checks.
+fn run_harm(sim: &mut Simulation, seed: u64) -> bool {
     let (name, layout, drill) = DRILLS[seed as usize % DRILLS.len()];
     sim.record(format_args!("drill: {name}"));
     let mut cluster = Accidents::start_attended(sim, seed, layout);
@@ -113,17 +118,39 @@ fn run_harm(sim: &mut Simulation, seed: u64) {
         if cluster.sim.random_below(3) == 0 { cluster.inject_fault() } else { cluster.inject_harmful_fault() }
     }
     cluster.settle_and_check();
+    cluster.has_torn_offsets
+}
+
+fn check_seeds(seeds: impl Iterator<Item = u64>) {
+    let seeds = Vec::from_iter(seeds);
+    let exempt = AtomicUsize::new(0);
+    run_seeds(seeds.iter().copied(), &DRILLS, |sim, seed| {
+        if run_harm(sim, seed) {
+            exempt.fetch_add(1, Ordering::Relaxed);
+        }
+    });
+
+    let exempt = exempt.into_inner();
+    println!("{exempt} of {} runs did not check the committed offsets", seeds.len());
+    assert!(exempt <= (seeds.len() * MAX_EXEMPT_PERCENT).div_ceil(100), "more than {MAX_EXEMPT_PERCENT} % are exempt");
 }
 
 #[test]
+fn no_drill_does_harm() {
+    check_seeds(0..DRILLS.len() as u64);
+}
+
+#[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn recovery_does_no_harm() {
-    run_seeds(&selected_seeds(4 * DRILLS.len()), &DRILLS, run_harm);
+    let drills = DRILLS.len() as u64;
+    check_seeds(seeds_from(drills, 4 * drills));
 }
 
 #[test]
 fn the_same_seed_gives_the_same_trace_of_an_operator() {
     each_seed(1, |seed| {
-        let trace = || run_traced(seed, |sim| run_harm(sim, seed));
+        let trace = || run_traced(seed, |sim| _ = run_harm(sim, seed));
         assert_eq!(trace().first_difference(&trace()), None, "two runs of seed {seed} differ");
     });
 }

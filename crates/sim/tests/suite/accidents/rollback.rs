@@ -108,6 +108,7 @@ impl Accidents<'_> {
         if replica.is_some_and(|it| it.batches.windows(2).any(|pair| pair[0].offsets.end != pair[1].offsets.start)) {
             self.sim.record(format_args!("{OFFSETS_LOG} is beyond repair"));
             self.oracle.beyond_repair.insert(OFFSETS_LOG.to_owned());
+            self.has_torn_offsets = true;
         }
     }
 }
