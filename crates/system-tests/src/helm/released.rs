@@ -1,27 +1,46 @@
-//! The chart's values of commit 5100c318 are accepted and take effect. Never change a value in `data/chart`.
+//! The chart's released values are accepted and take effect. Never change a value in `data/chart`.
 //!
-//! `values.yaml` is that commit's file, and the others together set every value of its schema. Their comments
-//! `#= KIND/NAME has TEXT` and `#= KIND/NAME lacks TEXT` state the effect on an object, or with `*` on the whole output.
+//! A release's `values.yaml` is that commit's file, and its other files together set every value that it added to the
+//! schema. Their comments `#= KIND/NAME has TEXT` and `#= KIND/NAME lacks TEXT` state the effect on an object, or with
+//! `*` on the whole output.
 
 use std::fs;
 
 use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::cache;
 
-/// Relative to the repository, which is three levels above the chart.
-const DATA: &str = "crates/system-tests/data/chart";
-const FILES: [&str; 5] = ["pods", "features", "cert-manager", "own-certificate", "plaintext"];
 const TEMPLATE: &str = "template shop . --namespace default";
+
+/// Commits 5100c318 and 40413cad.
+const RELEASES: [Release; 2] = [
+    Release {
+        dir: "crates/system-tests/data/chart",
+        files: &["pods", "features", "cert-manager", "own-certificate", "plaintext"],
+    },
+    Release { dir: "crates/system-tests/data/chart/40413cad", files: &["listeners", "features", "maintenance"] },
+];
+
+struct Release {
+    /// Relative to the repository, which is three levels above the chart.
+    dir: &'static str,
+    files: &'static [&'static str],
+}
 
 /// Returns the number of checked files. `helm` runs in the chart's directory.
 pub(super) fn check(helm: &dyn Fn(&str) -> Result<String>) -> Result<usize> {
-    let with_old_defaults = format!("{TEMPLATE} -f ../../../{DATA}/values.yaml");
+    RELEASES.iter().map(|release| check_release(helm, release)).sum()
+}
+
+fn check_release(helm: &dyn Fn(&str) -> Result<String>, Release { dir, files }: &Release) -> Result<usize> {
+    let with_old_defaults = format!("{TEMPLATE} -f ../../../{dir}/values.yaml");
     helm(&with_old_defaults)?;
-    for name in FILES {
-        let path = format!("{DATA}/{name}.yaml");
+
+    for name in *files {
+        let path = format!("{dir}/{name}.yaml");
         let values = fs::read_to_string(cache::repository().join(&path))?;
         let effects = Vec::from_iter(values.lines().flat_map(|line| line.split("#= ").skip(1)));
         ensure!(!effects.is_empty(), "{path} states no effect");
+
         for command in [TEMPLATE, &with_old_defaults] {
             let output = helm(&format!("{command} -f ../../../{path}"))?;
             for effect in &effects {
@@ -29,7 +48,7 @@ pub(super) fn check(helm: &dyn Fn(&str) -> Result<String>) -> Result<usize> {
             }
         }
     }
-    Ok(1 + FILES.len())
+    Ok(1 + files.len())
 }
 
 fn check_effect(output: &str, effect: &str) -> Result<()> {
