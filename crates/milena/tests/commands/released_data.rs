@@ -3,6 +3,7 @@
 //! Never regenerate them; add directories for later releases.
 
 mod format_3;
+mod format_4;
 mod secured;
 
 use std::path::Path;
