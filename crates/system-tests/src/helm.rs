@@ -140,7 +140,7 @@ fn render() -> Result<()> {
     for (values, cause) in REJECTED {
         expect_failure(helm(format!("template shop . --set {values}")), cause)?;
     }
-    released::check(&|line| helm(line.to_owned())).map(drop)
+    released::check(&|line| helm(line.to_owned()))
 }
 
 fn lint_scripts() -> Result<()> {

@@ -26,12 +26,12 @@ struct Release {
     files: &'static [&'static str],
 }
 
-/// Returns the number of checked files. `helm` runs in the chart's directory.
-pub(super) fn check(helm: &dyn Fn(&str) -> Result<String>) -> Result<usize> {
-    RELEASES.iter().map(|release| check_release(helm, release)).sum()
+/// `helm` runs in the chart's directory.
+pub(super) fn check(helm: &dyn Fn(&str) -> Result<String>) -> Result<()> {
+    RELEASES.iter().try_for_each(|release| check_release(helm, release))
 }
 
-fn check_release(helm: &dyn Fn(&str) -> Result<String>, Release { dir, files }: &Release) -> Result<usize> {
+fn check_release(helm: &dyn Fn(&str) -> Result<String>, Release { dir, files }: &Release) -> Result<()> {
     let with_old_defaults = format!("{TEMPLATE} -f ../../../{dir}/values.yaml");
     helm(&with_old_defaults)?;
 
@@ -48,7 +48,7 @@ fn check_release(helm: &dyn Fn(&str) -> Result<String>, Release { dir, files }: 
             }
         }
     }
-    Ok(1 + files.len())
+    Ok(())
 }
 
 fn check_effect(output: &str, effect: &str) -> Result<()> {
