@@ -1,11 +1,11 @@
-//! Running out of file descriptors. These tests lower the limit of their process, so they run one at a time.
+//! Running out of file descriptors. Each test has its own process, whose limit it lowers. A lock would not be enough,
+//! because the C library briefly opens files for other threads.
 
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
 use milena_io::{Disk, File, FileExt, OpenMode, RealDisk, close_idle_file, is_disk_failure, is_out_of_files};
-use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 fn set_limit(limit: u64) {
@@ -14,14 +14,12 @@ fn set_limit(limit: u64) {
 
 /// Runs a test in an empty directory, under a limit of 64 open files.
 fn alone(test: impl FnOnce(&RealDisk, &Path)) {
-    static ALONE: Mutex<()> = Mutex::new(());
-    let _alone = ALONE.lock();
-    milena_testkit::wait::arm_watchdog();
-
-    set_limit(64);
-    let dir = tempfile::tempdir().unwrap();
-    test(&RealDisk::new(), dir.path());
-    set_limit(64);
+    milena_testkit::in_own_process(|| {
+        set_limit(64);
+        let dir = tempfile::tempdir().unwrap();
+        test(&RealDisk::new(), dir.path());
+        set_limit(64);
+    });
 }
 
 fn create(disk: &RealDisk, path: &Path, content: &str) -> Arc<dyn File> {

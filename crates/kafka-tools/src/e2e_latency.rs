@@ -51,7 +51,15 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
 }
 
 fn execute(arguments: &[String]) -> Result<(), ToolError> {
-    let options = read_with(&[], FLAGS, ABOUT, &to_named(arguments)?)?;
+    let named = to_named(arguments)?;
+    if named != arguments {
+        print(
+            "WARNING: Positional argument usage is deprecated and will be removed in Apache Kafka 5.0. Please use named \
+             arguments instead: --bootstrap-server, --topic, --num-records, --producer-acks, --record-size, --command-config\n",
+        );
+    }
+
+    let options = read_with(&[], FLAGS, ABOUT, &named)?;
     require(&options, &REQUIRED)?;
     let test = Test::new(&options)?;
     let mut settings = properties(&options, &["command-config"], &[])?;
@@ -83,10 +91,6 @@ fn to_named(arguments: &[String]) -> Result<Vec<String>, ToolError> {
         ))
         .into());
     }
-    print(
-        "WARNING: Positional argument usage is deprecated and will be removed in Apache Kafka 5.0. Please use named \
-         arguments instead: --bootstrap-server, --topic, --num-records, --producer-acks, --record-size, --command-config\n",
-    );
     let names = REQUIRED.into_iter().chain(["command-config"]);
     Ok(names.zip(arguments).flat_map(|(name, value)| [format!("--{name}"), value.clone()]).collect())
 }

@@ -13,6 +13,7 @@ pub mod hostile;
 pub mod objects;
 mod open_files;
 pub mod oracle;
+mod own_process;
 pub mod parallel;
 pub mod ports;
 pub mod proxy;
@@ -31,6 +32,7 @@ pub mod wire;
 use std::env;
 
 pub use open_files::raise_open_file_limit;
+pub use own_process::in_own_process;
 
 /// The multiplier for test iterations: `MILENA_ROUNDS`, 1 by default.
 #[must_use]

@@ -161,18 +161,21 @@ mod tests {
 
     #[test]
     fn a_taken_port_is_an_error_only_if_the_user_chose_it() {
-        let (taken, mut settings) = (TcpListener::bind("127.0.0.1:0").unwrap(), Settings::new());
-        set_defaults(
-            &mut settings,
-            "test",
-            [CONSOLE, METRICS, REGISTRY].map(|key| (key, taken.local_addr().unwrap().to_string())),
-        );
-        let config = BrokerConfig::load(&settings).unwrap();
-        let start = |keys| HttpServers::start(&[(&config, &Monitor::new(&config))], &DefaultListeners(keys));
-        let http = start(vec![CONSOLE, METRICS, REGISTRY]).unwrap();
-        assert!(http.console.is_none() && http.metrics_url.is_none() && http.registry_setting().is_empty());
-        assert!(start(vec![CONSOLE, REGISTRY]).is_err());
-        assert!(start(vec![CONSOLE, METRICS]).is_err());
+        // The warnings go to the standard error of the process.
+        milena_testkit::in_own_process(|| {
+            let (taken, mut settings) = (TcpListener::bind("127.0.0.1:0").unwrap(), Settings::new());
+            set_defaults(
+                &mut settings,
+                "test",
+                [CONSOLE, METRICS, REGISTRY].map(|key| (key, taken.local_addr().unwrap().to_string())),
+            );
+            let config = BrokerConfig::load(&settings).unwrap();
+            let start = |keys| HttpServers::start(&[(&config, &Monitor::new(&config))], &DefaultListeners(keys));
+            let http = start(vec![CONSOLE, METRICS, REGISTRY]).unwrap();
+            assert!(http.console.is_none() && http.metrics_url.is_none() && http.registry_setting().is_empty());
+            assert!(start(vec![CONSOLE, REGISTRY]).is_err());
+            assert!(start(vec![CONSOLE, METRICS]).is_err());
+        });
     }
 
     #[test]
