@@ -68,7 +68,7 @@ impl Selection {
         // An `#[ignore]` names its tools only as text.
         let of_crates: &[Tool] = match self.part {
             Some(Part::Default) => &[Tool::Chromium, Tool::Clippy, Tool::Nginx, Tool::OidcProvider],
-            Some(Part::Compatibility) => &[Tool::Avro, Tool::KafkaShell, Tool::OidcProvider],
+            Some(Part::Compatibility) => &[Tool::Avro, Tool::KafkaShell, Tool::Minio, Tool::OidcProvider],
             _ => &[],
         };
         self.system_tests

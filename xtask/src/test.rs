@@ -133,24 +133,29 @@ fn steps(args: &Args, selection: &Selection) -> Vec<(&'static str, Step)> {
 
 fn tests(args: &Args, selection: &Selection) -> Result<()> {
     let filterset = format!("({}) & ({})", selection.filterset(), args.filterset.as_deref().unwrap_or("all()"));
-    show(nextest(args, selection, &filterset)?.args(["--run-ignored", if args.rest { "only" } else { "all" }]))
+    show(&mut nextest(args, selection, &filterset, if args.rest { "only" } else { "all" })?)
 }
 
 /// Runs integration tests with the portable implementation of the platform module.
 fn portable(args: &Args, selection: &Selection) -> Result<()> {
     let operator = if selection.part() == Some(Part::Default) { '&' } else { '-' };
-    show(nextest(args, selection, &format!("binary(suite) {operator} {PORTABLE}"))?.env("MILENA_PORTABLE_IO", "1"))
+    // The simulator makes none of these calls.
+    let suites = format!("({}) & binary(suite) - package(milena-sim)", Selection::of(Part::Default).filterset());
+    show(nextest(args, selection, &format!("({suites}) {operator} {PORTABLE}"), "all")?.env("MILENA_PORTABLE_IO", "1"))
 }
 
 fn client_on_kafka(args: &Args, selection: &Selection) -> Result<()> {
     let kafka = Options::new(Kind::Kafka(oracle::jars()?)).start()?;
-    show(nextest(args, selection, "binary_id(milena::client)")?.env("MILENA_TEST_BOOTSTRAP", kafka.addr().to_string()))
+    show(
+        nextest(args, selection, "binary_id(milena::client)", "all")?
+            .env("MILENA_TEST_BOOTSTRAP", kafka.addr().to_string()),
+    )
 }
 
-fn nextest(args: &Args, selection: &Selection, filterset: &str) -> Result<Command> {
+fn nextest(args: &Args, selection: &Selection, filterset: &str, ignored: &str) -> Result<Command> {
     let program = Tool::Nextest.find()?.join("bin/cargo-nextest");
     let mut command = in_repository(Command::new(program), &["nextest", "run", "--filterset", filterset]);
-    command.args(targets(selection)).args(&args.options);
+    command.args(["--run-ignored", ignored]).args(targets(selection)).args(&args.options);
 
     // As variables, these yield to the user's options.
     command.env("NEXTEST_TEST_THREADS", (TESTS_PER_CORE * parallel::cores()).to_string());

@@ -170,6 +170,7 @@ fn a_produce_request_allocates_nothing() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn small_requests_of_many_connections_at_once_allocate_nothing() {
     let mut line = Line::new();
     let small = produce(1, &batch(1, 100, Codec::None));

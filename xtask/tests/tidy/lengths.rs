@@ -48,6 +48,7 @@ impl<'a> Visit<'a> for Functions {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn functions_have_at_most_a_hundred_lines() {
     let tidy = table("tidy.toml");
     let mut long = Vec::new();

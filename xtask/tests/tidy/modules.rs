@@ -183,6 +183,7 @@ fn cycles(files: &[(&str, &str)]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn server_crates_have_no_import_cycle_between_top_level_modules() {
     let sources = sources();
     let mut crates: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();

@@ -359,6 +359,7 @@ async fn the_epoch_is_bumped_when_the_broker_loses_the_producer_state() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long; `cargo xtask test` runs it"]
 async fn an_undeliverable_record_times_out_and_later_records_succeed() {
     let broker = FakeBroker::new(1, 100, usize::MAX);
     let long_timeout = client(&broker).producer().delivery_timeout(Duration::from_secs(40));

@@ -278,6 +278,7 @@ fn verify(disk: &SimDisk, log: &Log) {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn the_last_value_of_each_key_stays_and_tombstones_stay_until_their_horizon() {
     for seed in 0..150 * rounds() {
         let (disk, mut rng) = (disk(seed), SimRng::new(seed));
@@ -522,6 +523,7 @@ fn crash(seed: u64, at: Option<u64>, disruption: Disruption) -> u64 {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_crash_or_failure_at_any_step_keeps_the_last_value_of_each_key_and_no_temporary_file() {
     if let Ok(one) = std::env::var("MILENA_SEED") {
         let (seed, step) = one.split_once(':').expect("MILENA_SEED is seed:step");

@@ -605,6 +605,7 @@ fn fail(seed: u64, at: u64, kind: FaultKind) -> bool {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn acknowledged_records_survive_a_failure_at_any_step_and_a_restart() {
     if let Ok(one) = std::env::var("MILENA_SEED") {
         let fields: Vec<u64> = one.split(':').map(|field| field.parse().expect("seed:step:0 or 1")).collect();

@@ -158,6 +158,7 @@ async fn received(members: &[&Running], count: usize) {
 }
 
 #[tokio::test]
+#[ignore = "long; `cargo xtask test` runs it"]
 async fn members_share_the_partitions_and_no_record_is_missed_while_they_come_and_go() {
     let cluster = Cluster::start();
     let client = cluster.client();
@@ -283,6 +284,7 @@ async fn a_dead_member_is_removed_by_member_id_or_instance_id() {
 }
 
 #[tokio::test]
+#[ignore = "long; `cargo xtask test` runs it"]
 async fn a_stalled_member_loses_its_partitions_and_is_notified_at_its_next_poll() {
     let cluster = Cluster::start();
     let client = cluster.client();

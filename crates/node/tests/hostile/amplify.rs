@@ -108,6 +108,7 @@ fn create_groups(client: &mut RawClient) {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn naming_the_same_thing_again_and_again_takes_little_memory() {
     let _alone = alone();
     let node = Node::start_with(&["group.initial.rebalance.delay.ms=0", "offset.metadata.max.bytes=4096"]);

@@ -70,6 +70,7 @@ fn a_decompression_bomb_takes_little_memory() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_request_of_many_bombs_takes_little_time() {
     let _alone = alone();
     let node = Node::start();
@@ -88,6 +89,7 @@ fn a_request_of_many_bombs_takes_little_time() {
 
 /// Many batches, each with ten thousand records whose timestamps are in the future.
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn lists_of_rejected_records_take_little_memory() {
     let _alone = alone();
     let node = Node::start();
@@ -108,6 +110,7 @@ fn lists_of_rejected_records_take_little_memory() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn requests_that_take_long_together_are_all_stored_and_nothing_overtakes_them() {
     let _alone = alone();
     let node = Node::start();

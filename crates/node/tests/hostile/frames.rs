@@ -140,6 +140,7 @@ fn ten_thousand_malformed_frames_leave_memory_and_other_connections_as_they_were
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn array_lengths_without_elements_take_no_memory() {
     let _alone = alone();
     let node = Node::start();

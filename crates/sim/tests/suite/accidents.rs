@@ -218,6 +218,7 @@ fn run_seeds(
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn the_same_seed_gives_the_same_trace_of_a_recovery() {
     each_seed(3, |seed| {
         let trace = || run_traced(seed, |sim| run_accidents(sim, seed, false, ""));

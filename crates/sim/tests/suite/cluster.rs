@@ -228,6 +228,7 @@ fn a_cluster_with_the_relay_loses_nothing_under_faults() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn the_same_seed_gives_the_same_trace_of_the_relay() {
     let trace = || run_traced(0, |sim| run_with_relay(sim, 0, 1));
     assert_eq!(trace().first_difference(&trace()), None);
@@ -248,6 +249,7 @@ fn the_schema_registry_gives_out_no_id_twice_and_no_stale_version_under_faults()
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn the_same_seed_gives_the_same_trace_of_a_cluster() {
     each_seed(4, |seed| {
         let tiered_topics = if seed % 4 == 3 { TIERED_TOPICS } else { &[] };

@@ -234,6 +234,7 @@ fn directories(sim: &Simulation, node: Node) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn topics_that_were_deleted_while_a_broker_was_down_leave_its_disk() {
     let short_log =
         "metadata.log.max.snapshot.interval.ms=2000\nmetadata.log.segment.ms=1000\nmetadata.max.retention.bytes=1";

@@ -144,6 +144,7 @@ fn a_node_that_lost_its_end_and_returns_last_is_repaired() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_node_that_is_gone_for_good_is_awaited_only_if_it_has_records_that_the_others_lost() {
     for (replicas, records, leader) in [(&[1, 2, 3][..], RECORDS, 1), (&[1, 3], RECORDS, 1), (&[1, 3], 5, -1)] {
         run(0, |sim| {
@@ -159,6 +160,7 @@ fn a_node_that_is_gone_for_good_is_awaited_only_if_it_has_records_that_the_other
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn committed_records_that_an_operators_election_has_lost_are_reported_and_kept() {
     run(0, |sim| {
         start(sim, &[1, 2, 3], 2);

@@ -143,6 +143,7 @@ fn with_each_role(rounds: u64, properties: &str, test: impl Fn(&mut Cluster<'_>,
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn writes_transactions_and_commits_resume_at_once_after_a_kill() {
     with_each_role(4, "", |cluster, node| {
         cluster.sim.crash_node(node, Crash::Kill);
@@ -151,6 +152,7 @@ fn writes_transactions_and_commits_resume_at_once_after_a_kill() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn failover_is_as_fast_when_a_separate_controller_dies_with_the_broker() {
     for seed in seeds(2) {
         run(seed, |sim| {
@@ -164,6 +166,7 @@ fn failover_is_as_fast_when_a_separate_controller_dies_with_the_broker() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn with_a_longer_session_a_node_without_power_gets_kafkas_timeouts() {
     with_each_role(1, LONGER_SESSION, |cluster, node| {
         cluster.sim.crash_node(node, Crash::PowerLoss);
@@ -172,6 +175,7 @@ fn with_a_longer_session_a_node_without_power_gets_kafkas_timeouts() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_node_whose_connections_close_and_that_is_then_silent_is_not_taken_for_dead() {
     with_each_role(1, LONGER_SESSION, |cluster, node| {
         for peer in cluster.topology.nodes {
@@ -183,6 +187,7 @@ fn a_node_whose_connections_close_and_that_is_then_silent_is_not_taken_for_dead(
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn without_fast_failover_a_killed_node_gets_kafkas_timeouts() {
     with_each_role(1, "milena.fast.failover.enable=false", |cluster, node| {
         cluster.sim.crash_node(node, Crash::Kill);
@@ -192,6 +197,7 @@ fn without_fast_failover_a_killed_node_gets_kafkas_timeouts() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_dropped_connection_fences_no_broker_and_causes_no_election() {
     with_each_role(1, "", |Cluster { sim, watcher, .. }, node| {
         let (partitions, quorum, connections) = (watcher.await_full_isr(sim), sim.quorum(), sim.connections(node));
@@ -207,6 +213,7 @@ fn a_dropped_connection_fences_no_broker_and_causes_no_election() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_restarted_broker_registers_at_once() {
     for (crash, downtime_ms) in [(None, 0), (Some(Crash::Kill), 0), (Some(Crash::Kill), 500)] {
         with_each_role(1, "", |cluster, node| {

@@ -113,6 +113,7 @@ fn read(sim: &mut Simulation) -> usize {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_producer_that_fills_all_volumes_stops_only_producers_until_records_are_deleted() {
     let delete_records = |sim: &mut Simulation| {
         admin(sim, async |it| it.delete_records(vec![(TopicPartition::new("t", 0), -1)]).await).remove(0).1.unwrap();
@@ -153,6 +154,7 @@ fn space_that_many_partitions_have_reserved_goes_to_records() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_full_leader_or_follower_leaves_the_writes_to_the_others_and_returns() {
     for (full, free, after) in
         [(1, 0, (2, 2)), (1, FLOOR - 1, (2, 2)), (3, 0, (1, 2)), (3, FLOOR / 2, (1, 2)), (3, FLOOR - 1, (1, 3))]
@@ -198,6 +200,7 @@ fn an_open_transaction_commits_after_other_processes_have_filled_all_volumes() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn nodes_start_on_volumes_without_a_free_byte_and_serve_reads_and_deletions() {
     let apart = ("metadata.log.dir=/metadata", &["/data", "/metadata"][..]);
     let shared = ("log.dirs=/data,/more", &["/"][..]);

@@ -32,6 +32,7 @@ use milena_testkit::seeds;
 use scenario::Scenario;
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn the_same_seed_gives_the_same_trace_and_another_seed_a_different_one() {
     let trace = |seed| run_traced(seed, |sim| Scenario { fsync: true, crash: Crash::PowerLoss, faults: 3 }.run(sim));
     let mut hashes = Vec::new();
@@ -47,6 +48,7 @@ fn the_same_seed_gives_the_same_trace_and_another_seed_a_different_one() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn acknowledged_records_survive_restarts_kills_and_network_faults() {
     for seed in seeds(2) {
         run(seed, |sim| Scenario { fsync: false, crash: Crash::Kill, faults: 6 }.run(sim));
@@ -54,6 +56,7 @@ fn acknowledged_records_survive_restarts_kills_and_network_faults() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn with_flush_messages_acknowledged_records_survive_power_loss() {
     for seed in seeds(2) {
         run(seed, |sim| Scenario { fsync: true, crash: Crash::PowerLoss, faults: 6 }.run(sim));

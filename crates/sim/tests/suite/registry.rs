@@ -144,6 +144,7 @@ fn the_first_write_creates_the_topic_and_survives_a_power_loss_of_all_nodes() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_deposed_leader_serves_only_known_ids_and_its_write_is_decided_again() {
     for is_created in [true, false] {
         run(0, |sim| {
@@ -191,6 +192,7 @@ fn a_distant_node_gets_its_turn_beside_a_leader_that_writes_constantly() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_hard_deletion_lasts_and_its_id_is_not_reused_after_compaction() {
     run(0, |sim| {
         let brokers = start(sim, 4);

@@ -213,6 +213,7 @@ fn with_topic(properties: &str, test: impl Fn(&mut Zones<'_>) + Sync) {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn no_isr_shrinks_in_ten_busy_minutes() {
     with_topic("", |zones| {
         let writer = zones.write(TOPIC, 1, "all");
@@ -227,6 +228,7 @@ fn no_isr_shrinks_in_ten_busy_minutes() {
 
 /// The followers then never reach the log end of their previous fetch.
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn no_isr_shrinks_while_several_uploads_overlap() {
     with_topic("milena.relay.linger.ms=10\nreplica.lag.time.max.ms=4000", |zones| {
         zones.disturb_store(&[node(1)], &Faults::delay(5 * STORE_DELAY));
@@ -238,6 +240,7 @@ fn no_isr_shrinks_while_several_uploads_overlap() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_leader_uploads_one_object_for_all_partitions_and_each_follower_downloads_only_its_own_once() {
     run(0, |sim| {
         let mut zones = Zones::start(sim, 6, "");
@@ -257,6 +260,7 @@ fn a_leader_uploads_one_object_for_all_partitions_and_each_follower_downloads_on
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn the_setting_is_switched_under_load_and_all_objects_expire_also_those_of_an_absent_broker() {
     with_topic("milena.relay.retention.ms=20000", |zones| {
         let writer = zones.write(TOPIC, 1, "all");

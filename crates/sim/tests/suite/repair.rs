@@ -147,6 +147,7 @@ fn no_space_to_rewrite() -> Fault {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn three_replicas_that_are_damaged_in_one_segment_all_heal() {
     for (configs, base_offset, is_killed) in [(&[][..], 0, false), (&COMPACTED, 0, false), (&[], 8, true)] {
         run(0, |sim| {
@@ -167,6 +168,7 @@ fn three_replicas_that_are_damaged_in_one_segment_all_heal() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_follower_copies_no_damage_and_makes_the_leader_repair_it() {
     // The base offset of a segment's last batch has no successor in its response.
     for (offset, byte) in [(3, RECORD), (7, 6), (3, 14)] {
@@ -217,6 +219,7 @@ fn only_a_batch_that_every_replica_lacks_is_lost() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_compacted_log_is_replicated_and_cleaned_past_a_batch_that_no_replica_has() {
     for byte in [RECORD, LENGTH] {
         run(0, |sim| {
@@ -244,6 +247,7 @@ fn a_compacted_log_is_replicated_and_cleaned_past_a_batch_that_no_replica_has() 
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_lost_marker_does_not_become_a_gap_of_a_compacted_log() {
     run(0, |sim| {
         start(sim, "", &[COMPACTED[0], ("min.compaction.lag.ms", "9000000000000")]);
@@ -272,6 +276,7 @@ fn a_lost_marker_does_not_become_a_gap_of_a_compacted_log() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_coordinator_loads_the_offsets_around_a_batch_that_no_replica_has() {
     run(0, |sim| {
         start(sim, "offsets.topic.num.partitions=1\n", &[]);
@@ -304,6 +309,7 @@ fn tombstones_stay_on_all_replicas_until_an_absent_one_is_back() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_replica_that_has_lost_tombstones_keeps_no_value_that_they_delete() {
     // A hole, and a lost tail.
     for lost in [&[16][..], &[16, 24, 32, 40]] {
@@ -342,6 +348,7 @@ fn the_scrubber_keeps_its_place_across_a_restart() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_leader_whose_hole_hides_an_epoch_takes_the_records_of_a_follower_that_ends_there() {
     run(0, |sim| {
         let watcher = start(sim, "replica.high.watermark.checkpoint.interval.ms=3600000\n", &[]);
@@ -405,6 +412,7 @@ fn a_coordinator_loads_an_intact_log_whose_index_can_not_be_rewritten() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_corrupt_batch_that_was_given_up_goes_once_another_replica_has_compacted_it() {
     run(0, |sim| {
         start(sim, "", &COMPACTED);
@@ -434,6 +442,7 @@ fn move_to(sim: &mut Simulation, dir: &'static str) {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_move_copies_no_damage() {
     // The base offset and the epoch, inside a segment, at its end and at the log's end.
     for (offset, byte) in [3, 5, 7, 15].into_iter().flat_map(|offset| [6, 7, 15].map(|byte| (offset, byte))) {

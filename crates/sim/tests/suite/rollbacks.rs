@@ -140,6 +140,7 @@ fn a_replica_that_returns_long_after_an_unclean_election_keeps_its_tail() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn snapshots_that_are_seconds_apart_start_in_any_order_with_the_records_of_the_newest() {
     let orders: [(&[i32], &[i32]); 5] =
         [(&[1, 2], &[3]), (&[1, 3], &[2]), (&[3, 2], &[1]), (&[4, 5, 1], &[2, 6, 3]), (&[4, 6, 3], &[5, 1, 2])];
@@ -166,6 +167,7 @@ fn snapshots_that_are_seconds_apart_start_in_any_order_with_the_records_of_the_n
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn backups_of_nodes_that_were_stopped_in_turn_start_with_the_records_of_the_newest() {
     run(0, |sim| {
         start(sim, 3, 3, Quorum::Static);
@@ -193,6 +195,7 @@ enum Brokers {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn restored_controllers_lose_no_record_although_a_stale_replica_starts_first() {
     use Brokers::*;
     for (controllers, brokers) in [(&[4][..], Running), (&[4], Stopped), (&[4], WithoutMetadata), (&[4, 5, 6], Running)]
@@ -225,6 +228,7 @@ fn restored_controllers_lose_no_record_although_a_stale_replica_starts_first() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_node_that_outlasts_the_rollback_of_a_majority_keeps_what_differs() {
     for (bounces, creates_topic) in [(0, false), (1, true), (4, false)] {
         run(0, |sim| {

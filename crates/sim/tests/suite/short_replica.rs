@@ -99,6 +99,7 @@ fn a_short_replica_fetches_its_missing_records_before_it_is_in_sync() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_short_replica_that_stopped_last_and_returns_first_is_not_elected() {
     for loss in LOSSES.chunks(1) {
         run(0, |sim| {

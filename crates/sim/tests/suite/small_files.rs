@@ -69,6 +69,7 @@ fn offsets(sim: &Simulation) -> Vec<Vec<i64>> {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_wrong_value_on_the_last_leader_removes_no_record_anywhere() {
     run(0, |sim| {
         let watcher = start(sim);

@@ -51,6 +51,7 @@ async fn heartbeats_continue_while_metadata_is_unavailable() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long; `cargo xtask test` runs it"]
 async fn an_unauthorized_topic_is_reported_once_and_consumed_once_authorized() {
     for protocol in ["classic", "consumer"] {
         for code in [ErrorCode::TOPIC_AUTHORIZATION_FAILED, ErrorCode::INVALID_TOPIC_EXCEPTION] {

@@ -295,6 +295,7 @@ fn a_group_that_cannot_be_downgraded_keeps_working() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn the_coordinator_may_crash_at_every_step() {
     let mixes = [&[CONSUMER][..], &[EAGER], &[CONSUMER, COOPERATIVE]];
     for seed in seeds(3) {

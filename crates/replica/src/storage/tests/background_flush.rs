@@ -151,6 +151,7 @@ fn a_shutdown_leaves_a_point_for_a_crash_after_the_next_start_unless_the_flushes
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn after_a_power_loss_at_any_step_the_checkpoint_covers_only_durable_records_and_epochs() {
     for partitions in [FEW, MANY] {
         for step in 1..=Broker::new(partitions, 0).flush().len() as u64 {

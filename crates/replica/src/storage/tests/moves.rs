@@ -320,6 +320,7 @@ fn crash(at: Option<u64>, power_loss: bool) -> u64 {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_crash_at_any_step_keeps_all_records_once_and_the_move_resumes() {
     let steps = crash(None, true);
     assert!(steps > 50, "{steps}");

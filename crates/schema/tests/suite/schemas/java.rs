@@ -87,6 +87,7 @@ fn assert_same_outcomes(pairs: &[[String; 2]], java: &[String], form: fn(&str) -
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn avro_texts_and_verdicts_are_the_recorded_ones() {
     let pairs = pairs(RECORDED_SEEDS);
     assert_same_outcomes(&pairs, &RECORDING.outcomes(pairs.iter().map(id)).unwrap(), abridged);

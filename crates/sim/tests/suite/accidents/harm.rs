@@ -148,6 +148,7 @@ fn recovery_does_no_harm() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn the_same_seed_gives_the_same_trace_of_an_operator() {
     each_seed(1, |seed| {
         let trace = || run_traced(seed, |sim| _ = run_harm(sim, seed));

@@ -35,6 +35,7 @@ fn the_check_detects_a_broker_that_has_left_an_isr() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_distant_broker_is_not_slow() {
     check(|cluster| {
         cluster.disturb(cluster.brokers::<3>()[0], LinkFault::Distance(150));
@@ -43,6 +44,7 @@ fn a_distant_broker_is_not_slow() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn nothing_moves_if_all_nodes_are_overloaded() {
     for waits_ms in [200, 800] {
         check(|cluster| {
@@ -57,6 +59,7 @@ fn nothing_moves_if_all_nodes_are_overloaded() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn nothing_moves_if_all_links_are_slow() {
     check(|cluster| {
         cluster.topology.nodes.iter().for_each(|node| cluster.disturb(node, LinkFault::Distance(300)));
@@ -65,6 +68,7 @@ fn nothing_moves_if_all_links_are_slow() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn nothing_moves_if_all_nodes_pause_together() {
     check(|cluster| {
         for seconds in [1, 2, 3, 5] {
@@ -90,6 +94,7 @@ fn fill(cluster: &mut Machines<'_>, topic: &'static str) {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_follower_that_is_still_receiving_a_response_is_not_silent() {
     check(|cluster| {
         let [leader, follower, _] = cluster.brokers();
@@ -100,6 +105,7 @@ fn a_follower_that_is_still_receiving_a_response_is_not_silent() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_reassignment_over_a_slow_link_costs_its_destination_no_other_isr() {
     check(|cluster| {
         let [leader, destination, _] = cluster.brokers();
@@ -115,6 +121,7 @@ fn a_reassignment_over_a_slow_link_costs_its_destination_no_other_isr() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_rolling_restart_affects_only_the_node_that_restarts() {
     on_three("", |cluster| {
         load(cluster);

@@ -10,6 +10,7 @@ use super::*;
 const LONG_SESSION: &str = "broker.session.timeout.ms=60000\n";
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_silent_follower_pauses_writes_for_two_seconds_or_four_if_it_was_the_controller() {
     for silence in SILENCES {
         // The positions of the leader, the silent follower and the other one.
@@ -58,6 +59,7 @@ fn transactions_and_offset_commits_pause_no_longer_than_writes() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_limping_follower_stays_out_until_it_is_well() {
     for position in [1, 2] {
         on_three("", |cluster| {
@@ -73,6 +75,7 @@ fn a_limping_follower_stays_out_until_it_is_well() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_follower_stays_out_twice_as_long_the_second_time_unless_it_has_restarted() {
     on_three(LONG_SESSION, |cluster| {
         let brokers @ [leader, sick, _] = cluster.brokers();
@@ -108,6 +111,7 @@ fn an_excluded_follower_returns_at_once_when_it_is_needed() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_silent_follower_stays_if_the_isr_needs_it_or_the_operator_wants_that() {
     for (replicas, racks, setting, stays) in [
         (3, "abb", "", false),
@@ -151,6 +155,7 @@ fn with_relay(overrides: &str, test: impl Fn(&mut Machines<'_>, [Node; 3], Ackno
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_silent_or_limping_follower_leaves_the_isr_of_a_relayed_topic() {
     for silence in SILENCES {
         with_relay("", |cluster, [_, silent, _], writes| {
@@ -172,6 +177,7 @@ fn a_silent_or_limping_follower_leaves_the_isr_of_a_relayed_topic() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn waiting_for_the_relays_store_makes_no_follower_slow_or_silent() {
     for faults in [Faults::delay(SECOND * 19 / 20), Faults::hang()] {
         with_relay("", |cluster, [_, waiting, _], writes| {

@@ -48,6 +48,7 @@ fn checkpoints(sim: &Simulation, node: Node) -> usize {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_new_record_is_flushed_and_checkpointed() {
     when_idle(|cluster, nodes| {
         write(cluster.sim, Acks::All);
@@ -61,6 +62,7 @@ fn a_new_record_is_flushed_and_checkpointed() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_record_expires_on_time() {
     when_idle(|cluster, nodes| {
         for (days, batches) in [(6, 1), (7, 0)] {
@@ -73,6 +75,7 @@ fn a_record_expires_on_time() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_follower_has_the_whole_lag_limit_for_a_new_record_and_no_more() {
     when_idle(|cluster, [leader, follower, _]| {
         cluster.sim.disturb_port(follower, leader, PORT, LinkFault::Hold);
@@ -83,6 +86,7 @@ fn a_follower_has_the_whole_lag_limit_for_a_new_record_and_no_more() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_failed_disk_is_noticed() {
     when_idle(|cluster, [leader, other, _]| {
         cluster.sim.allow_exits(leader);

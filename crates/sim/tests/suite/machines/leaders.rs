@@ -35,6 +35,7 @@ impl Machines<'_> {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_silent_leader_is_replaced_in_three_seconds_or_four_if_it_was_the_controller() {
     for silence in SILENCES {
         for (position, limit) in [(1, 3), (2, 4)] {
@@ -100,6 +101,7 @@ fn the_brokers_of_one_rack_are_replaced_together_unless_they_are_half_of_all() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_broker_that_was_fenced_needlessly_has_its_whole_session_the_next_time() {
     on_three("", |cluster| {
         let brokers @ [leader, observer, _] = cluster.brokers();
@@ -153,6 +155,7 @@ fn an_unclean_election_waits_for_the_end_of_the_session() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_leader_that_is_cut_off_stops_acknowledging_and_keeps_what_it_has_acknowledged() {
     for position in [1, 2] {
         on_three("", |cluster| {
@@ -176,6 +179,7 @@ fn a_leader_that_is_cut_off_stops_acknowledging_and_keeps_what_it_has_acknowledg
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_slow_leader_gives_up_its_leaderships_until_it_is_well() {
     for position in [1, 2] {
         on_three("leader.imbalance.check.interval.seconds=2", |cluster| {

@@ -36,6 +36,7 @@ fn follow(sim: &mut Simulation, link: Link<'_>) {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_planned_promotion_gets_the_records_and_offsets_that_a_deposed_broker_of_the_source_lacks() {
     for id in 1..=3 {
         with_sites([3, 1], |sim, [source, target]| {
@@ -53,6 +54,7 @@ fn a_planned_promotion_gets_the_records_and_offsets_that_a_deposed_broker_of_the
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_broker_of_the_target_that_has_missed_the_promotion_copies_nothing_more() {
     with_sites([1, 3], |sim, [source, target]| {
         let link = Link { source, target };

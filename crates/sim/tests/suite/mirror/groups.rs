@@ -13,6 +13,7 @@ use crate::share::{self, DEAD_LETTERS};
 use crate::workload::client;
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn an_offset_is_lowered_with_the_source_but_a_group_that_has_moved_is_not_rewound() {
     with_link(|sim, link @ Link { source, target }| {
         link.follow(sim, "a b c d", &[(key::EXCLUDED_GROUPS, "excluded")]);
@@ -34,6 +35,7 @@ fn an_offset_is_lowered_with_the_source_but_a_group_that_has_moved_is_not_rewoun
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn an_open_transaction_holds_back_the_offsets_and_a_planned_promotion() {
     with_link(|sim, link @ Link { source, target }| {
         link.follow(sim, "a", &[]);
@@ -64,6 +66,7 @@ fn the_start_offset_of_a_share_group_is_copied() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_share_group_passes_fillers_and_its_dead_letters_wait_for_a_frozen_queue() {
     run(0, |sim| {
         let [source, target] = &[0, 1].map(|index| Site::start(sim, index, 1, share::PROPERTIES));

@@ -61,6 +61,7 @@ fn roll_back(sim: &mut Simulation, link: Link<'_>, words: &str) {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_source_that_was_restored_from_a_backup_halts_whether_it_is_shorter_as_long_or_longer() {
     for (words, is_forced) in [("", true), ("", false), ("x y", false), ("x y z", true)] {
         let reason = if words.is_empty() { "source ends at" } else { "different record" };
@@ -73,6 +74,7 @@ fn a_source_that_was_restored_from_a_backup_halts_whether_it_is_shorter_as_long_
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn an_unclean_election_at_the_source_halts() {
     with_sites([3, 3], |sim, [source, target]| {
         let link = Link { source, target };
@@ -107,6 +109,7 @@ fn a_deleted_topic_halts_and_cannot_rejoin() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_topic_that_was_created_again_halts_and_its_configs_and_log_start_delete_nothing() {
     for is_forced in [true, false] {
         with_link(|sim, link| {
@@ -136,6 +139,7 @@ fn miss_marker(sim: &mut Simulation, link: Link<'_>) {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_missed_marker_also_halts_if_the_log_start_passes_its_transaction() {
     for end in [Command::Force { gap: 0 }, Command::Rejoin(&[TOPIC])] {
         with_link(|sim, link| {
@@ -150,6 +154,7 @@ fn a_missed_marker_also_halts_if_the_log_start_passes_its_transaction() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_transaction_whose_marker_the_source_has_deleted_halts() {
     for is_forced in [true, false] {
         with_link(|sim, link| {
@@ -169,6 +174,7 @@ fn a_transaction_whose_marker_the_source_has_deleted_halts() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_compacted_topic_halts_if_it_may_have_missed_a_tombstone() {
     for is_forced in [true, false] {
         with_link(|sim, link| {

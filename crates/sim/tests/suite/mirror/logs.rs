@@ -42,6 +42,7 @@ fn check_durable(sim: &mut Simulation, link: Link<'_>, topic: &'static str) {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_compacted_topic_keeps_its_gaps_and_the_target_compacts_by_itself() {
     with_link(|sim, link| {
         link.source.create_topic(sim, COMPACTED, &COMPACTION);
@@ -56,6 +57,7 @@ fn a_compacted_topic_keeps_its_gaps_and_the_target_compacts_by_itself() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn the_gaps_of_a_topic_that_was_once_compacted_are_no_damage() {
     for is_mirrored_first in [false, true] {
         with_link(|sim, link| {
@@ -78,6 +80,7 @@ fn the_gaps_of_a_topic_that_was_once_compacted_are_no_damage() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_source_may_start_at_five_billion() {
     const START: i64 = 5_000_000_000;
     for policy in ["delete", "compact,delete"] {
@@ -98,6 +101,7 @@ fn a_source_may_start_at_five_billion() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_paused_mirror_that_retention_has_overtaken_skips_the_deleted_offsets() {
     with_link(|sim, link| {
         link.follow(sim, "a b", &[]);
@@ -117,6 +121,7 @@ fn a_paused_mirror_that_retention_has_overtaken_skips_the_deleted_offsets() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn the_log_start_follows_the_source_also_without_new_records() {
     with_link(|sim, link| {
         link.follow(sim, "a b c", &[]);
@@ -142,6 +147,7 @@ fn with_its_own_retention_the_target_keeps_the_records_that_the_source_deletes()
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_throttle_sets_the_pace_until_it_is_raised() {
     with_link(|sim, link| {
         link.source.create_topic(sim, TOPIC, &[]);
@@ -158,6 +164,7 @@ fn a_throttle_sets_the_pace_until_it_is_raised() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_failover_during_the_first_copy_leaves_no_group_beyond_the_records() {
     with_link(|sim, link @ Link { source, target }| {
         source.create_topic(sim, TOPIC, &[]);
@@ -179,6 +186,7 @@ fn a_failover_during_the_first_copy_leaves_no_group_beyond_the_records() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn tiered_clusters_share_a_bucket_and_a_cut_into_remote_segments_is_refused() {
     run(0, |sim| {
         let [source, target] = &[0, 1].map(|index| Site::start(sim, index, 3, tiered::PROPERTIES));

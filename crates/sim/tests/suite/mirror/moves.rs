@@ -227,16 +227,19 @@ fn move_back_and_forth(sim: &mut Simulation, seed: u64, faults: usize, forced: &
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_planned_promotion_loses_and_repeats_nothing() {
     each_seed(1, |seed| run(seed, |sim| move_back_and_forth(sim, seed, 6, &[false])));
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_forced_promotion_loses_no_output_and_leaves_no_transaction_open() {
     each_seed(1, |seed| run(seed, |sim| move_back_and_forth(sim, seed, 4, &[true])));
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn an_application_moves_away_and_back_up_to_three_times() {
     each_seed(1, |seed| {
         // Consecutive seeds have different sequences of planned and forced moves.
@@ -247,6 +250,7 @@ fn an_application_moves_away_and_back_up_to_three_times() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_mirror_of_a_mirror_follows_through_the_promotion_of_its_source() {
     each_seed(1, |seed| {
         run(seed, |sim| {
@@ -264,6 +268,7 @@ fn a_mirror_of_a_mirror_follows_through_the_promotion_of_its_source() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn the_same_seed_gives_the_same_trace_of_two_clusters() {
     each_seed(1, |seed| {
         let forced = &[true, false][..=seed as usize % 2];

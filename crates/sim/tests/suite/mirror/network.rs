@@ -8,6 +8,7 @@ use super::operator::Command;
 use super::{TOPIC, with_link};
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_slow_response_completes_and_a_silent_connection_is_replaced_after_ten_seconds() {
     with_link(|sim, link| {
         link.source.create_topic(sim, TOPIC, &[]);

@@ -69,6 +69,7 @@ fn produce(sim: &mut Simulation, site: &Site, producer_id: i64, sequence: i32, k
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn producers_that_arrive_early_wait_for_the_promotion() {
     with_link(|sim, link| {
         link.follow(sim, "a", &[]);
@@ -88,6 +89,7 @@ fn producers_that_arrive_early_wait_for_the_promotion() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_local_transaction_that_names_a_mirror_topic_ends_without_taking_an_offset() {
     // Before Kafka 4.0, a producer adds the partition to its transaction before it sends a record.
     for release in ["3.9", "4.4"] {
@@ -111,6 +113,7 @@ fn a_local_transaction_that_names_a_mirror_topic_ends_without_taking_an_offset()
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn an_old_local_producer_with_a_copied_id_is_no_duplicate() {
     for restarts in [false, true] {
         with_link(|sim, link @ Link { source, target }| {
@@ -145,6 +148,7 @@ fn a_batch_that_is_retried_on_the_target_is_a_duplicate_and_new_producers_get_ot
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_frozen_topic_takes_the_marker_of_an_open_transaction_and_no_record() {
     with_link(|sim, link @ Link { source, target }| {
         link.follow(sim, "a", &[]);

@@ -32,6 +32,7 @@ fn cut_words(sim: &Simulation, node: Node) -> String {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_replica_that_was_offline_cuts_its_stranded_writes_when_it_returns() {
     for (offline, new) in [(1, ""), (2, "x"), (3, "x y z")] {
         with_sites([3, 1], |sim, [a, b]| {
@@ -52,6 +53,7 @@ fn a_replica_that_was_offline_cuts_its_stranded_writes_when_it_returns() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_replica_may_be_offline_during_two_rejoins_and_their_promotions() {
     with_sites([3, 1], |sim, [a, b]| {
         let link = Link { source: a, target: b };
@@ -74,6 +76,7 @@ fn a_replica_may_be_offline_during_two_rejoins_and_their_promotions() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_transaction_that_the_failover_has_aborted_is_aborted_on_the_old_cluster_too() {
     with_sites([3, 1], |sim, [a, b]| {
         let link = Link { source: a, target: b };
@@ -90,6 +93,7 @@ fn a_transaction_that_the_failover_has_aborted_is_aborted_on_the_old_cluster_too
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_second_standby_with_stranded_writes_halts_and_may_rejoin_either_cluster() {
     for follows_new in [false, true] {
         with_sites([1, 1, 1], |sim, [a, b, c]| {
@@ -150,6 +154,7 @@ fn lose_power_during(sim: &mut Simulation, link: Link<'_>, command: Command, max
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_power_loss_at_any_step_of_a_cut_or_a_promotion_leaves_the_same_logs() {
     each_seed(2, |seed| {
         run(seed, |sim| {

@@ -11,6 +11,7 @@ use super::{A_WHILE, TOPIC, await_value, with_link, with_sites};
 use crate::registry::{call, register};
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn added_topics_and_partitions_are_copied_until_the_promotion() {
     with_link(|sim, link @ Link { source, target }| {
         target.create_topic(sim, "local", &[]);
@@ -60,6 +61,7 @@ fn a_planned_promotion_includes_a_topic_and_a_partition_that_were_added_just_bef
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn configs_are_the_effective_ones_of_the_source_unless_the_mirror_sets_them() {
     run(0, |sim| {
         let source = &Site::start(sim, 0, 1, "log.retention.ms=-1\nlog.message.timestamp.type=LogAppendTime");
@@ -82,6 +84,7 @@ fn configs_are_the_effective_ones_of_the_source_unless_the_mirror_sets_them() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn nothing_is_copied_while_the_name_of_the_source_leads_to_another_cluster() {
     for is_target in [false, true] {
         with_sites([1, 3, 1], |sim, [source, target, other]| {
@@ -110,6 +113,7 @@ fn nothing_is_copied_while_the_name_of_the_source_leads_to_another_cluster() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn schemas_keep_their_ids_and_a_failover_gives_out_none_twice() {
     const SCHEMAS: &str = milena_registry::TOPIC;
     for is_forced in [false, true] {

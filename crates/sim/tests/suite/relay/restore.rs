@@ -98,6 +98,7 @@ async fn restore(bucket: MemoryStore, partition: &TopicIdPartition, cluster: mil
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_restore_lacks_only_the_last_seconds_however_the_followers_got_the_records() {
     for properties in ["", "milena.relay.min.bytes=262144", "broker.rack=same", "milena.relay.retention.ms=10000"] {
         run(0, |sim| Restores::start(sim, properties, &[]).expect_last_seconds(12));
@@ -105,6 +106,7 @@ fn a_restore_lacks_only_the_last_seconds_however_the_followers_got_the_records()
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_roll_closes_the_gap_after_a_switch_an_outage_or_a_crash() {
     for cause in ["switch", "outage", "lost upload", "crash"] {
         run(0, |sim| {
@@ -141,6 +143,7 @@ fn a_cluster_that_was_stopped_is_restored_whole() {
 
 /// A leader that is cut off goes on uploading records that never commit.
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_restore_at_any_moment_is_a_prefix_of_a_log_that_a_leader_had() {
     each_seed(3, |seed| {
         run(seed, |sim| {

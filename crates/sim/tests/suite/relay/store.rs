@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn writes_go_directly_while_the_store_fails_and_return_to_it() {
     let spoiled = Faults { spoiled_percent: 100, ..Faults::default() };
     let of_leader = (&[Route::UploadFailed][..], "uploads fail on broker 1:");
@@ -40,6 +41,7 @@ fn writes_go_directly_while_the_store_fails_and_return_to_it() {
 
 /// Every second record is spoiled for one follower, so no pause begins.
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn each_download_with_wrong_bytes_is_replaced_by_one_direct_fetch() {
     with_topic("", |zones| {
         for spoiled_percent in [100, 0].repeat(12) {
@@ -57,6 +59,7 @@ fn each_download_with_wrong_bytes_is_replaced_by_one_direct_fetch() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_batch_that_exceeds_the_buffer_goes_directly() {
     with_topic("milena.relay.buffer.bytes=16777216\nmessage.max.bytes=20000000", |zones| {
         zones.sim.block_on(async |clients| {

@@ -35,6 +35,7 @@ fn remove_partition(sim: &Simulation, node: Node) {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_lost_batch_is_reported_across_restarts_until_the_log_start_passes_it() {
     run(0, |sim| {
         let watcher = start(sim, "", &[]);
@@ -54,6 +55,7 @@ fn a_lost_batch_is_reported_across_restarts_until_the_log_start_passes_it() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_batch_that_was_cut_from_a_compacted_log_is_reported_until_its_file_is_deleted() {
     run(0, |sim| {
         start(sim, "", &COMPACTED);
@@ -123,6 +125,7 @@ fn a_single_node_reports_the_records_that_it_starts_without() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_repair_waits_for_space_if_it_must_write_records() {
     const FLOOR: u64 = 1 << 20;
     type Accident = fn(&Simulation);

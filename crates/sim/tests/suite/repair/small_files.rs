@@ -21,6 +21,7 @@ fn epochs(sim: &Simulation, node: Node, end: i64) -> Vec<[i64; 2]> {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_wrong_epoch_checkpoint_makes_no_replica_drop_a_record() {
     let changes: [fn(&mut Vec<[i64; 2]>); 5] =
         [|it| it[1][1] -= 1, |it| it[1][1] += 1, |it| it[1][0] += 70, |it| it[0][0] += 70, |it| it.truncate(1)];
@@ -61,6 +62,7 @@ fn a_wrong_epoch_checkpoint_makes_no_replica_drop_a_record() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_wrong_first_offset_of_the_epochs_neither_hides_records_nor_reports_a_loss() {
     for (victim, offset) in [(0, 3), (2, 3), (2, 10)] {
         run(0, |sim| {

@@ -17,6 +17,7 @@ const PROPERTIES: &str = "
 
 /// Only the leader has checkpointed the new log start offset, and the follower is elected.
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_power_loss_brings_back_no_segment_whose_objects_are_deleted() {
     for seed in 0..6 {
         run(seed, |sim| {

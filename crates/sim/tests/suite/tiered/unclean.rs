@@ -170,6 +170,7 @@ fn run_unclean(sim: &mut Simulation, replication_factor: usize, overrides: &str)
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn every_offset_stays_readable_after_unclean_elections_and_lost_disks() {
     each_seed(6, |seed| {
         run(seed, |sim| run_unclean(sim, [2, 2, 1][seed as usize % 3], ""));
@@ -177,6 +178,7 @@ fn every_offset_stays_readable_after_unclean_elections_and_lost_disks() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn the_relay_leaves_every_offset_readable_after_unclean_elections() {
     each_seed(2, |seed| run(seed, |sim| run_unclean(sim, 2, crate::relay::UNDER_FAULTS)));
 }
