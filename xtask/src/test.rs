@@ -9,13 +9,15 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use milena_system_tests::Part;
 use milena_system_tests::cargo::{cargo, in_repository};
-use milena_system_tests::harness::{BINARY_VARIABLE, TESTS_PER_CORE};
+use milena_system_tests::harness::BINARY_VARIABLE;
 use milena_testkit::server::{Kind, Options};
 use milena_testkit::tool::Tool;
 use milena_testkit::{oracle, parallel};
 
 use crate::selection::Selection;
 
+/// Most tests wait for their servers more than half of the time.
+const TESTS_PER_CORE: usize = 2;
 /// The tests that the default part repeats with the system calls that macOS uses. `--full` repeats the other suites.
 const PORTABLE: &str = "test(/(conformance|bytes|flush|restart|transcripts)::/)";
 

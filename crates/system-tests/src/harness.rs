@@ -7,22 +7,20 @@ use std::{env, fs, thread};
 
 use anyhow::{Result, bail};
 use libtest_mimic::{Arguments, Completion, Trial};
+use milena_testkit::cache;
 use milena_testkit::server::process::Process;
 use milena_testkit::server::{Kind, Options};
-use milena_testkit::{cache, parallel};
 
 use crate::{Part, Test};
 
 /// Names a binary to test instead of the debug build.
 pub const BINARY_VARIABLE: &str = "MILENA_TEST_BINARY";
-/// A test waits for its servers more than half of the time.
-pub const TESTS_PER_CORE: usize = 2;
 
 /// The `main` of the test binary. It takes libtest's arguments.
 pub fn main(debug_binary: &Path) -> ExitCode {
     let mut args = Arguments::from_args();
     let threads = env::var("RUST_TEST_THREADS").ok().and_then(|threads| threads.parse().ok());
-    args.test_threads = args.test_threads.or(threads).or(Some(TESTS_PER_CORE * parallel::cores()));
+    args.test_threads = args.test_threads.or(threads);
 
     let binary = env::var_os(BINARY_VARIABLE).map_or(debug_binary.to_owned(), |path| cache::repository().join(path));
     let milena = Options::new(Kind::Milena(binary));

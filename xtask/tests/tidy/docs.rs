@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::{files, members, root, table};
+use crate::{files, members, root, sources, table};
 
 #[test]
 fn no_forbidden_words() {
@@ -22,6 +22,23 @@ fn no_forbidden_words() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Cargo starts rustdoc for one crate after the other, which takes seconds each, so a crate without examples opts out.
+#[test]
+fn every_example_in_a_doc_comment_is_tested() {
+    let sources = sources();
+    for (name, manifest) in members() {
+        if manifest.get("lib").and_then(|lib| lib.get("doctest")).is_none() {
+            continue;
+        }
+        for (path, text) in sources.iter().filter(|(path, _)| path.starts_with(&format!("crates/{name}/src/"))) {
+            let fences = text.lines().map(str::trim).filter(|line| line.starts_with("//") && line.contains("```"));
+            let has_example =
+                fences.step_by(2).any(|line| !line.ends_with("```text")) || text.contains("doc = include");
+            assert!(!has_example, "{path} has an example; remove `doctest = false` from its manifest");
+        }
+    }
 }
 
 /// A URL would tie every installation to the registry that wrote the file.
