@@ -197,13 +197,21 @@ impl Writer {
         value: Option<&[T]>,
         version: i16,
     ) -> Result<()> {
-        self.len(flexible, "array", value.map(<[T]>::len))?;
-        value.unwrap_or_default().iter().try_for_each(|item| item.enc(self, version))
+        match value {
+            Some(items) => self.structs(flexible, items, version),
+            None => self.len(flexible, "array", None),
+        }
     }
 
     /// An array of structs.
     pub(crate) fn structs<'a, T: Wire<'a>>(&mut self, flexible: bool, value: &[T], version: i16) -> Result<()> {
-        self.opt_structs(flexible, Some(value), version)
+        self.len(flexible, "array", Some(value.len()))?;
+
+        // This is compiled for hundreds of structs, and a loop generates less code than `try_for_each`.
+        for item in value {
+            item.enc(self, version)?;
+        }
+        Ok(())
     }
 
     /// A nullable struct, prefixed by a signed byte: -1 for null, 1 for present.

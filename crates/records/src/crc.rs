@@ -1,7 +1,8 @@
 //! CRC-32C (Castagnoli), the checksum of record batches.
 
 /// CRC-32C of `bytes`, with the processor's carry-less multiplication where it has one.
-#[inline]
+// Inlining would compile all of `crc_fast`'s SIMD variants again in each crate that calls it.
+#[inline(never)]
 pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
