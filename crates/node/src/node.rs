@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 
+use futures_util::future::LocalBoxFuture;
 use milena_audit::AuditLog;
 use milena_broker::{Broker, BrokerError, BrokerSetup, StoppedBroker, net_config};
 use milena_config::BrokerConfig;
@@ -63,14 +64,24 @@ impl Node {
     /// # Errors
     /// [`NodeError`]. Nothing was changed when the configuration, a listener or the directories are at fault.
     pub async fn start(config: BrokerConfig, env: Env, may_format: bool) -> Result<Self, NodeError> {
-        Self::start_unless(config, env, may_format, pending()).await
+        Self::start_unless(config, env, may_format, Box::pin(pending())).await
     }
 
     /// [`start`](Self::start), which `interrupt` ends while it waits for other nodes.
     ///
     /// # Errors
     /// As `start`, and [`BrokerError::Interrupted`].
-    pub async fn start_unless(
+    pub fn start_unless<'a>(
+        config: BrokerConfig,
+        env: Env,
+        may_format: bool,
+        interrupt: LocalBoxFuture<'a, ()>,
+    ) -> LocalBoxFuture<'a, Result<Self, NodeError>> {
+        // The futures are boxed, so that the startup is compiled once for all callers.
+        Box::pin(Self::start_parts(config, env, may_format, interrupt))
+    }
+
+    async fn start_parts(
         config: BrokerConfig,
         env: Env,
         may_format: bool,
