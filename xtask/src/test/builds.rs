@@ -1,14 +1,12 @@
 //! The steps that compile: further builds for the system tests, Clippy and rustdoc.
 
-use std::collections::BTreeSet;
 use std::env;
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use milena_system_tests::Build;
 use milena_system_tests::cargo::cargo;
 use milena_testkit::{cache, system};
-use serde_json::Value;
 
 use super::show;
 
@@ -37,34 +35,11 @@ fn build_commit(commit: &str) -> Result<()> {
 
 /// Fails for a warning.
 pub(super) fn clippy() -> Result<()> {
-    if env::var_os("RUSTC_WORKSPACE_WRAPPER").is_none_or(|wrapper| wrapper != "clippy-driver") {
-        return show(&mut cargo(&["clippy", "--workspace", "--all-targets", "--", "--deny", "warnings"]));
-    }
-
-    // Clippy has compiled the tests, as in CI. Cargo repeats the warnings of the crates that are up to date.
-    let messages = system::output(&mut cargo(&["test", "--workspace", "--no-run", "--message-format", "json"]))?;
-    let warnings = warnings(&messages);
-    ensure!(warnings.is_empty(), "{}", Vec::from_iter(warnings).join("\n"));
-    Ok(())
-}
-
-fn warnings(messages: &str) -> BTreeSet<String> {
-    let messages = messages.lines().filter_map(|line| line.parse::<Value>().ok());
-    messages.filter_map(|message| Some(message["message"]["rendered"].as_str()?.trim_end().to_owned())).collect()
+    show(&mut cargo(&["clippy", "--workspace", "--all-targets", "--keep-going", "--", "--deny", "warnings"]))
 }
 
 /// Builds the crates' documentation, and fails for a warning.
 pub(super) fn rustdoc() -> Result<()> {
     let mut command = cargo(&["doc", "--workspace", "--no-deps", "--keep-going"]);
-    show(command.env("RUSTDOCFLAGS", "--deny warnings").env_remove("RUSTC_WORKSPACE_WRAPPER"))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_warning_of_several_targets_is_reported_once() {
-        let warning = r#"{"reason":"compiler-message","message":{"level":"warning","rendered":"warning: unused\n"}}"#;
-        let messages = format!("{warning}\n{{\"reason\":\"compiler-artifact\"}}\n{warning}\n");
-        assert_eq!(Vec::from_iter(super::warnings(&messages)), ["warning: unused"]);
-    }
+    show(command.env("RUSTDOCFLAGS", "--deny warnings"))
 }
