@@ -4,7 +4,7 @@
 //! The seed decides every latency, fault and random number, so a run can be replayed, with its logs:
 //!
 //! ```text
-//! MILENA_SEED=7 RUST_LOG=debug cargo xtask test -p sim power_loss -- --nocapture
+//! MILENA_SEED=7 RUST_LOG=debug cargo xtask test -p sim power_loss -- --include-ignored --nocapture
 //! ```
 //!
 //! A simulation can hold several clusters. Hosts whose names have the same domain, as `node-1.b` and `clients.b`, belong to one.

@@ -176,7 +176,7 @@ fn run_accidents(sim: &mut Simulation, seed: u64, is_tiered: bool, overrides: &s
 
 #[test]
 fn a_record_survives_each_drill() {
-    run_seeds(0..DRILLS.len() as u64, &DRILLS, |sim, seed| run_accidents(sim, seed, false, ""));
+    run_seeds(crate::fixed_seeds(DRILLS.len()), &DRILLS, |sim, seed| run_accidents(sim, seed, false, ""));
 }
 
 #[test]

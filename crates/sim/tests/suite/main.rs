@@ -31,6 +31,12 @@ use milena_testkit::seeds;
 
 use scenario::Scenario;
 
+/// The first `count` seeds, or `MILENA_SEED`. They are for single cases, which further rounds do not vary.
+fn fixed_seeds(count: usize) -> impl Iterator<Item = u64> {
+    let selected = std::env::var("MILENA_SEED").map(|seed| seed.parse().expect("MILENA_SEED is a number"));
+    selected.map_or(0..=count as u64 - 1, |seed| seed..=seed)
+}
+
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
 fn the_same_seed_gives_the_same_trace_and_another_seed_a_different_one() {

@@ -39,9 +39,7 @@ fn with_link(test: impl FnOnce(&mut Simulation, Link<'_>) + Send) {
 
 /// Runs a test with clusters of these sizes.
 fn with_sites<const N: usize>(sizes: [usize; N], test: impl FnOnce(&mut Simulation, &[Site; N]) + Send) {
-    // These are single cases, so further rounds do not vary them.
-    let seed = std::env::var("MILENA_SEED").map_or(0, |seed| seed.parse().expect("MILENA_SEED is a number"));
-    run(seed, |sim| {
+    run(crate::fixed_seeds(1).next().unwrap(), |sim| {
         let sites = std::array::from_fn(|index| Site::start(sim, index, sizes[index], ""));
         test(sim, &sites);
     });

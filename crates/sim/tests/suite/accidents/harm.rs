@@ -137,7 +137,7 @@ fn check_seeds(seeds: impl Iterator<Item = u64>) {
 
 #[test]
 fn no_drill_does_harm() {
-    check_seeds(0..DRILLS.len() as u64);
+    check_seeds(crate::fixed_seeds(DRILLS.len()));
 }
 
 #[test]
