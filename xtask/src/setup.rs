@@ -44,7 +44,11 @@ pub(crate) fn install(tools: &[Tool]) -> Result<()> {
     lock.lock()?;
 
     let mut missing = BTreeSet::from_iter(tools.iter().chain(tools.iter().flat_map(|tool| runtime(*tool))).copied());
-    missing.retain(|tool| !tool.is_present());
+    missing.retain(|tool| match tool.source() {
+        // Only Go and Maven know whether their own caches still have the files.
+        Source::Cache(_, Installer::GoModules(_) | Installer::MavenTests(_)) => true,
+        _ => !tool.is_present(),
+    });
     if let Some(tool) = missing.iter().find(|tool| matches!(tool.source(), Source::Cache(_, Installer::Conda(_)))) {
         ensure!(
             system::exists("micromamba"),

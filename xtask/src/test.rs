@@ -11,7 +11,7 @@ use milena_system_tests::Part;
 use milena_system_tests::cargo::{cargo, in_repository};
 use milena_system_tests::harness::BINARY_VARIABLE;
 use milena_testkit::server::{Kind, Options};
-use milena_testkit::tool::Tool;
+use milena_testkit::tool::{Source, Tool};
 use milena_testkit::{oracle, parallel};
 
 use crate::selection::Selection;
@@ -88,9 +88,11 @@ fn run_all(args: &Args, selections: &[Selection]) -> Result<()> {
     if let Some(binary) = &args.binary {
         ensure!(binary.is_file(), "{} is not a file", binary.display());
     }
-    // Before the builds, which take long. A filterset may leave out the tests of any tool.
+    // Before the builds, which take long. A filterset may leave out the tests of any tool. A right cannot be
+    // installed, so it fails only its own tests.
     if args.filterset.is_none() {
-        selections.iter().flat_map(Selection::tools).try_for_each(Tool::require)?;
+        let tools = selections.iter().flat_map(Selection::tools);
+        tools.filter(|tool| !matches!(tool.source(), Source::Right(_))).try_for_each(Tool::require)?;
     }
 
     let mut failed = Vec::new();

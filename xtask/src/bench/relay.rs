@@ -11,10 +11,12 @@ use anyhow::{Result, ensure};
 use milena_system_tests::relay::Zones;
 use milena_testkit::cluster::Cluster;
 use milena_testkit::server::{Kind, Options};
+use milena_testkit::tool::Tool;
 use serde_json::Value;
 
 use super::rounds::digits;
 use super::{Args, JVM, field, kbench, run_cells};
+use crate::setup;
 
 type Cell = fn(&Bench<'_>) -> Result<()>;
 
@@ -39,6 +41,7 @@ struct Bench<'a> {
 
 pub(super) fn run(args: &Args) -> Result<()> {
     ensure!(args.rounds > 0, "--rounds must be above 0");
+    setup::install(&[Tool::Iproute2, Tool::Minio])?;
     let kbench = &kbench(args)?;
     let milena = &super::milena(args)?;
     run_cells(args, &CELLS, |name, cell, dir| {

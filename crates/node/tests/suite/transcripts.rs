@@ -87,7 +87,8 @@ const DIFFERENT_FROM_KAFKA: [&str; 6] = [
 #[test]
 #[ignore = "needs Apache Kafka"]
 fn apache_kafka_has_the_same_transcripts() {
-    let apis = advertised(&mut Node::start().client()).into_iter();
+    // A node gives its thread ten minutes, which is too short for a new Kafka for each API.
+    let apis = std::thread::spawn(|| advertised(&mut Node::start().client())).join().unwrap().into_iter();
     let only = std::env::var("MILENA_APIS").ok();
     let is_selected = |api: &str| {
         !DIFFERENT_FROM_KAFKA.contains(&api) && only.as_deref().is_none_or(|only| only.split(',').any(|it| it == api))

@@ -7,16 +7,19 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use milena_system_tests::tiered::stores;
 use milena_testkit::server::Server;
+use milena_testkit::tool::Tool;
 use milena_testkit::wait::poll;
 use serde_json::{Value, json};
 
 use super::{Bench, Filled, pid, print_ratio};
 use crate::bench::rounds::{summary, take_turns};
 use crate::bench::{WARM_JIT_SHARE, field, jit_share, server_options};
+use crate::setup;
 
 const WARM_UP_LIMIT: Duration = Duration::from_secs(100);
 
 pub(super) fn run(bench: &Bench<'_>, dir: &Path) -> Result<()> {
+    setup::install(&[Tool::KafkaTiered])?;
     let start = |name| {
         let dir = dir.join(name);
         stores::directory(server_options(bench.args, name, &dir)?, &dir.join("store"), 1)?.start()

@@ -86,6 +86,7 @@ fn download_plainly(s3: &ObjectServer, proxy: &Proxy, filled: &Filled) -> Result
 
 /// A producer's latency while copies hang and ten consumers wait for remote records, and on a node without tiering.
 pub(super) fn hung(bench: &Bench<'_>, dir: &Path) -> Result<()> {
+    setup::install(&[Tool::Minio])?;
     let s3 = ObjectServer::s3()?;
     let proxy = Proxy::start(s3.addr(), Duration::ZERO)?;
     let tiered = start(bench, &dir.join("tiered"), &proxy)?;

@@ -17,7 +17,6 @@ use super::{Group, Scenario};
 /// The name that selects all of these scenarios that fit the cluster.
 pub(crate) const ACCIDENTS: &str = "accidents";
 
-/// The damage of a failed attempt would remain, so none is repeated.
 const fn scenario(name: &'static str, run: fn(&mut Stage) -> Result<String>) -> Scenario {
     Scenario { name, run }
 }
