@@ -40,6 +40,8 @@ impl Process {
         let sign = if is_group { "-" } else { "" };
         let mut watchdog = Command::new("/bin/sh");
         watchdog.args(["-c", &format!("trap '' INT TERM HUP; read _; kill -9 {sign}{}", child.id())]);
+        // It must outlive a SIGKILL to the test's whole group, which a timeout sends.
+        watchdog.process_group(0);
         let watchdog = watchdog.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         Ok(Self { child, watchdog, is_group, is_paused: false })
     }
