@@ -3,6 +3,7 @@
 
 mod builds;
 
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -71,7 +72,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 
     if args.list {
         for test in selections.iter().flat_map(Selection::system_tests) {
-            println!("{:38} {}", test.name, Vec::from_iter(test.tools.iter().map(Tool::to_string)).join(", "));
+            let tools = Vec::from_iter(test.tools.iter().map(Tool::to_string)).join(", ");
+            writeln!(io::stdout(), "{:38} {tools}", test.name)?;
         }
         return Ok(());
     }
