@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 
 use milena_acl::{Authorized, kind};
 use milena_config::logger::{self, LOGGERS, ROOT};
+use milena_ordered::CollectOrdered;
 use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 
@@ -51,7 +52,7 @@ pub fn alter<'a>(_: &Authorized<'_, kind::Cluster>, changes: impl IntoIterator<I
 /// The effective level of every logger.
 pub fn describe(_: &Authorized<'_, kind::Cluster>) -> BTreeMap<&'static str, String> {
     let (levels, _) = &*INSTALLED.lock();
-    logger::names().chain([ROOT]).map(|name| (name, levels.level_of(name).to_owned())).collect()
+    logger::names().chain([ROOT]).map(|name| (name, levels.level_of(name).to_owned())).collect_map()
 }
 
 /// Log levels, named as in Kafka (`INFO`, `FATAL`) or `OFF`.
@@ -113,7 +114,7 @@ impl LogLevels {
     /// loggers' names.
     pub fn directives(&self) -> String {
         let filter = |level| if level == "FATAL" { "OFF" } else { level };
-        let mut targets: BTreeMap<&str, &str> = self.modules.iter().map(|(path, level)| (&**path, &**level)).collect();
+        let mut targets = self.modules.iter().map(|(path, level)| (&**path, &**level)).collect_map();
         for (logger, own) in LOGGERS {
             targets.extend(own.iter().map(|target| (*target, self.effective(logger, target))));
         }

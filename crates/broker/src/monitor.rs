@@ -3,11 +3,11 @@
 mod cluster;
 mod partitions;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_metadata::PartitionSet;
 use milena_metrics::{Collector, Exposition, Labels};
+use milena_ordered::CollectOrdered;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_replica::metrics::{collect_purgatory, lock_deadline};
 use milena_replica::partition::{DelayedOperation, Partition};
@@ -130,7 +130,7 @@ impl BrokerMonitor {
         self.replicas.topics().partitions().for_each(|partition| partition.waiters().list(&mut waiters));
         for operation in [Produce, Fetch, ShareFetch, DeleteRecords] {
             let wakers = waiters.iter().filter(|(kind, _)| *kind == operation).map(|(_, waker)| waker);
-            let requests = BTreeSet::from_iter(wakers.clone()).len();
+            let requests = wakers.clone().collect_set().len();
             collect_purgatory(&format!("{operation:?}"), requests, wakers.count(), out);
         }
     }

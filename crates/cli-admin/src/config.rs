@@ -10,6 +10,7 @@ use milena_cli::output::{Output, Table, warn};
 use milena_client::Admin;
 use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ResourceType};
 use milena_config::dynamic::definition_of;
+use milena_ordered::SortIndirect;
 use serde_json::{Value, json};
 
 use super::{ItemResults, relay};
@@ -135,7 +136,7 @@ async fn describe(admin: &Admin, output: Output, resource: &Resource, all: bool)
     for (_, entries) in admin.describe_configs(vec![resource.config_resource()?], true).await? {
         let mut entries = entries?;
         entries.retain(|entry| all || !entry.is_default());
-        entries.sort_by(|one, other| one.name.cmp(&other.name));
+        entries.sort_indirect_by(|one, other| one.name.cmp(&other.name));
         for entry in &entries {
             table.row(row(entry));
         }

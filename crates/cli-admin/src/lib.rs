@@ -29,6 +29,7 @@ use anyhow::{Result, anyhow};
 use milena_cli::output::{Output, Table, print_error};
 use milena_cli::{advertised, failure};
 use milena_client::Error;
+use milena_ordered::SortIndirect;
 use serde_json::json;
 
 /// The outcome for each item that a command operates on.
@@ -76,7 +77,7 @@ fn check_complete(mut incomplete: Vec<String>) -> Result<()> {
     if incomplete.is_empty() {
         return Ok(());
     }
-    incomplete.sort();
+    incomplete.sort_indirect();
     incomplete.dedup();
     let advice = advertised::diagnosis().unwrap_or_else(|| "`milena offsets TOPIC` shows the cause.".to_owned());
     let message = format!("some offsets are unavailable in {}", milena_operations::abbreviate(incomplete));

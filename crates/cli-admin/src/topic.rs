@@ -15,6 +15,7 @@ use milena_client::admin::{
 use milena_operations::mirror;
 use milena_operations::relay::Reports;
 use milena_operations::{is_internal, throttle};
+use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
 
@@ -162,7 +163,7 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
             .filter(|topic| !is_internal(&topic.name, topic.internal))
             .map(|topic| topic.name)
             .collect();
-        names.sort();
+        names.sort_indirect();
     }
     let mut results = ItemResults::new("described");
     let mut topics = Vec::new();

@@ -1,10 +1,9 @@
 //! What `milena acl` and kafka-acls share: the operations that apply to a resource type, and a note on its name.
 
-use std::collections::BTreeSet;
-
 use milena_acl::ResourceType;
 use milena_client::admin::{Acl, AclOperation, AclResourceType};
 use milena_operations::acls::wildcard_note;
+use milena_ordered::CollectOrdered;
 
 use crate::output::{escape, print_error};
 
@@ -16,7 +15,7 @@ pub fn operations(kind: AclResourceType) -> Vec<AclOperation> {
 
 /// Prints a note for each name whose `*` may be meant as a wildcard.
 pub fn note_wildcards<'a>(acls: impl IntoIterator<Item = &'a Acl>) {
-    for note in BTreeSet::from_iter(acls.into_iter().filter_map(wildcard_note)) {
+    for note in acls.into_iter().filter_map(wildcard_note).collect_set() {
         print_error(&format!("milena: note: {}\n", escape(&note)));
     }
 }

@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
+use milena_ordered::CollectOrdered;
+
 pub use listeners::{Listener, SecurityProtocol, Voter};
 
 use crate::Overrides;
@@ -87,7 +89,8 @@ impl BrokerConfig {
         }
         settings.apply_listen_flag();
         settings.apply_remote_storage_url();
-        let statics = with_node_id_synonyms(settings.iter().map(|(n, s)| (n.to_owned(), s.value.clone())).collect());
+        let statics =
+            with_node_id_synonyms(settings.iter().map(|(n, s)| (n.to_owned(), s.value.clone())).collect_map());
         let located = |error: ConfigError| {
             let mut setting = settings.get(error.name());
             let mut advice = None;

@@ -8,6 +8,8 @@ pub use client::{CLIENT_KEYS, check_client};
 pub use settings::{Mirror, NameFilter, key};
 pub use topic::{Cut, Origin, Promotion, State, TOPIC_KEY, TopicMirror, cut_key, cuts, halt_key, halts};
 
+use milena_ordered::CollectOrdered;
+
 use crate::Overrides;
 use crate::error::AlterError;
 
@@ -47,7 +49,7 @@ pub fn reject_keys<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<(), A
 
 /// The configs of a topic or of the cluster without the keys of mirroring.
 pub fn without_keys(stored: &Overrides) -> Overrides {
-    plain(stored).map(|(name, value)| (name.clone(), value.clone())).collect()
+    plain(stored).map(|(name, value)| (name.clone(), value.clone())).collect_map()
 }
 
 /// Whether the configs of a resource differ in keys of mirroring, and in no others.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use milena_ordered::CollectOrdered;
 use regex_lite::Regex;
 
 use self::files::Files;
@@ -34,7 +35,7 @@ pub fn is_provider_setting(name: &str) -> bool {
 /// # Errors
 /// Those of [`Providers::new`] and [`Providers::resolve`].
 pub fn resolve_all(settings: &mut Vec<(String, String)>) -> Result<(), ConfigError> {
-    let mut providers = Providers::new(&settings.iter().cloned().collect())?;
+    let mut providers = Providers::new(&settings.iter().cloned().collect_map())?;
     let mut seen = HashSet::new();
     settings.reverse();
     settings.retain(|(name, _)| seen.insert(name.clone()));

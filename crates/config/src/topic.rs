@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_ordered::CollectOrdered;
 use milena_types::BrokerId;
 
 use crate::Overrides;
@@ -85,7 +86,7 @@ impl FromValue for ThrottledReplicas {
         };
         match value {
             Some(Value::List(entries)) if *entries == ["*"] => Self::All,
-            Some(Value::List(entries)) => Self::Listed(entries.iter().filter_map(pair).collect()),
+            Some(Value::List(entries)) => Self::Listed(entries.iter().filter_map(pair).collect_set()),
             _ => Self::Listed(BTreeSet::new()),
         }
     }
@@ -208,7 +209,7 @@ impl TopicConfig {
     pub fn new(broker: &BrokerConfig, overrides: &Overrides) -> Self {
         let parsed = |d: &Definition| overrides.get(d.name).and_then(|text| d.parse(text).ok());
         let value = |d: &Definition| parsed(d).unwrap_or_else(|| default_value(broker, d));
-        Self::from_values(definition::topic().iter().map(|d| (d.name, value(d))).collect())
+        Self::from_values(definition::topic().iter().map(|d| (d.name, value(d))).collect_map())
     }
 
     /// `local.retention.ms`, or `retention.ms` in place of -2.

@@ -12,6 +12,7 @@ use milena_operations::doctor::{self, Findings, Stores};
 use milena_operations::groups::{self, PartitionLag};
 use milena_operations::mirror::{Report, State};
 use milena_operations::{is_internal, offsets};
+use milena_ordered::CollectOrdered;
 
 use crate::error::{PageError, Result};
 use crate::rebalance::Rebalance;
@@ -169,7 +170,7 @@ impl ClusterView {
         }
         let load = async {
             let sizes = offsets::sizes(&self.part().skipping(&self.status.reports.stalled())).await?;
-            Ok(sizes.into_iter().map(|(partition, size)| (partition, size.bytes)).collect())
+            Ok(sizes.into_iter().map(|(partition, size)| (partition, size.bytes)).collect_map())
         };
         self.cached(&self.shared.sizes, Box::pin(load)).await.unwrap_or_default()
     }
@@ -181,7 +182,7 @@ impl ClusterView {
         }
         let admin = self.part().skipping(&self.status.reports.stalled());
         let sizes = Box::pin(offsets::sizes_of(&admin, topics)).await.unwrap_or_default();
-        sizes.into_iter().map(|(partition, size)| (partition, size.bytes)).collect()
+        sizes.into_iter().map(|(partition, size)| (partition, size.bytes)).collect_map()
     }
 
     /// The groups that the user may describe, sorted by id.

@@ -7,6 +7,7 @@ use milena_client::{Admin, Error, TopicPartition};
 use milena_operations::cluster_state::topics;
 use milena_operations::rebalance::{Event, Moves, Proposal, execute};
 use milena_operations::throttle::Throttled;
+use milena_ordered::CollectOrdered;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -117,7 +118,7 @@ impl Job {
             Throttled::read(admin, &topics(admin).await?).await?.clear(admin).await?;
         } else if !has_ended && is_cancelled {
             // A move that cannot be cancelled is listed again in the next round.
-            admin.alter_reassignments(&started.into_iter().map(|name| (name, None)).collect(), true).await?;
+            admin.alter_reassignments(&started.into_iter().map(|name| (name, None)).collect_map(), true).await?;
         }
         Ok(has_ended)
     }

@@ -11,6 +11,7 @@ use milena_client::{Admin, Error, Partition, Target, Topic, TopicPartition};
 use milena_operations::cluster_state::{is_denied, lacks_majority};
 use milena_operations::recovery::{Impact, ReplicaCondition, Reports, brokers};
 use milena_operations::tiers::RemoteStatus;
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::DescribeClusterRequest;
 
 /// A node that takes longer counts as unresponsive.
@@ -145,7 +146,7 @@ impl Probe {
         let is_costly = quorum.is_err() || started.elapsed() >= PROBE_TIMEOUT;
         self.expires = Instant::now() + if is_costly { MAX_AGE } else { Duration::ZERO };
         let status = Arc::new(Status::new(quorum, reports, started));
-        let brokers = admin.client().known().brokers().map(|broker| broker.id).collect();
+        let brokers = admin.client().known().brokers().map(|broker| broker.id).collect_set();
         let has_changed =
             self.brokers != brokers || self.last.as_ref().is_some_and(|last| last.alerts != status.alerts);
         self.brokers = brokers;
@@ -180,7 +181,7 @@ async fn reports(admin: &Admin, is_denied: bool) -> Reports {
     let mut reports = if is_denied {
         let responses = join_all(ids.iter().map(|id| may_describe_cluster(&admin, Target::Broker(*id)))).await;
         let failed = ids.iter().zip(responses).filter(|(_, response)| response.is_err()).map(|(id, _)| *id);
-        Reports { unresponsive: Vec::from_iter(BTreeSet::from_iter(failed)), ..Reports::default() }
+        Reports { unresponsive: Vec::from_iter(failed.into_iter().collect_set()), ..Reports::default() }
     } else {
         Reports::read(&admin, &ids).await
     };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use milena_config::BrokerConfig;
 use milena_metadata::{Broker, Cluster};
+use milena_ordered::CollectOrdered;
 use milena_protocol::extended::broker_heartbeat_request::PeerReport;
 use milena_protocol::extended::broker_heartbeat_response::{FailoverState, ProbedBroker};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
@@ -110,7 +111,7 @@ impl Failover {
         let process = self.entry(broker);
         let Some(peers) = peers else { return };
         let peers = peers.into_iter().map(|peer| (BrokerId(peer.broker_id), peer));
-        process.peers = Some(peers.filter(|(id, _)| cluster.broker(*id).is_some()).collect());
+        process.peers = Some(peers.filter(|(id, _)| cluster.broker(*id).is_some()).collect_map());
         process.reported_at = now;
         process.gives_up_leaderships = gives_up_leaderships;
         // A broker that can only send never reads its fencing.

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use milena_io::Disk;
+use milena_ordered::CollectOrdered;
 use milena_types::Offset;
 
 use crate::error::{IoContext, Result};
@@ -42,6 +43,6 @@ pub(crate) fn read_cleaned_segments(files: &PartitionFiles, cleaned_to: Offset) 
     let path = files.dir.join(FILE);
     let text = read_text(&*files.disk, &path).ok()??;
     let lines = parse_checkpoint(&path, &text, |fields| fields.first()?.parse().ok().zip(fields.get(1)?.parse().ok()));
-    let mut sizes = BTreeMap::from_iter(lines.ok()?);
+    let mut sizes = lines.ok()?.into_iter().collect_map();
     (sizes.pop_last() == Some((cleaned_to, 0))).then_some(sizes)
 }

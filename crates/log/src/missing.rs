@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use milena_io::Disk;
+use milena_ordered::CollectOrdered;
 use milena_types::Offset;
 
 use crate::cleaned_segments::read_cleaned_segments;
@@ -63,7 +64,7 @@ impl Survey {
             return Ok(survey);
         }
         let offsets_of = |suffix| entries.iter().filter_map(move |entry| segment_offset(&entry.name, suffix));
-        let logs: BTreeSet<Offset> = offsets_of(LOG).collect();
+        let logs = offsets_of(LOG).collect_set();
         let mut orphans = BTreeSet::new();
         // A crash can leave the indexes of a deleted segment behind, and a late reader can create empty ones.
         for base in offsets_of(TIME_INDEX).filter(|base| !logs.contains(base)) {

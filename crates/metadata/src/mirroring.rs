@@ -1,7 +1,6 @@
 //! Which nodes support mirrors.
 
-use std::collections::BTreeSet;
-
+use milena_ordered::CollectOrdered;
 use milena_types::BrokerId;
 
 use crate::features::MIRROR_VERSION;
@@ -13,6 +12,6 @@ pub fn nodes_without_mirroring(image: &Image) -> Vec<BrokerId> {
     let brokers = image.cluster().brokers().map(|broker| (broker.id, &broker.features));
     let controllers = image.cluster().controllers().map(|controller| (controller.id, &controller.features));
     let lacking = brokers.chain(controllers).filter(|(_, features)| !features.contains_key(MIRROR_VERSION));
-    let ids: BTreeSet<BrokerId> = lacking.map(|(id, _)| id).collect();
+    let ids = lacking.map(|(id, _)| id).collect_set();
     ids.into_iter().collect()
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use milena_client::admin::{CommittedOffset, GroupDescription, GroupListing, OffsetSpec, Outcomes, TopicPartition};
 use milena_client::{Admin, Error};
+use milena_ordered::CollectOrdered;
 
 use crate::offsets;
 
@@ -59,14 +60,14 @@ async fn progress(admin: &Admin, id: &str, kind: &str) -> Result<Vec<PartitionLa
 pub async fn committed(admin: &Admin, id: &str, kind: &str) -> Result<BTreeMap<TopicPartition, i64>, Error> {
     if kind == SHARE {
         let offsets = admin.share_offsets(id).await?.into_iter();
-        return Ok(offsets.filter_map(|(name, it)| Some((name, it.start_offset?))).collect());
+        return Ok(offsets.filter_map(|(name, it)| Some((name, it.start_offset?))).collect_map());
     }
     available_offsets(admin, id, kind).await
 }
 
 /// As [`committed`], without the offsets of a share group in offline partitions, which brokers do not report.
 pub async fn available_offsets(admin: &Admin, id: &str, kind: &str) -> Result<BTreeMap<TopicPartition, i64>, Error> {
-    Ok(progress(admin, id, kind).await?.into_iter().filter_map(|it| Some((it.partition, it.committed?))).collect())
+    Ok(progress(admin, id, kind).await?.into_iter().filter_map(|it| Some((it.partition, it.committed?))).collect_map())
 }
 
 /// Sets the offsets of a group of the type `kind`, which must have no members.
@@ -86,7 +87,7 @@ pub async fn alter_offsets(
 /// The lag of each partition that is assigned in the group or has a committed offset, sorted by partition.
 pub async fn partition_lags(admin: &Admin, group: &GroupDescription) -> Result<Vec<PartitionLag>, Error> {
     let progress = progress(admin, &group.id, group.kind).await?;
-    let mut lags: BTreeMap<_, _> = progress.into_iter().map(|it| (it.partition.clone(), it)).collect();
+    let mut lags = progress.into_iter().map(|it| (it.partition.clone(), it)).collect_map();
     for member in &group.members {
         for partition in &member.assignment {
             let lag = lags.entry(partition.clone()).or_insert_with(|| PartitionLag::new(partition.clone(), None));

@@ -8,6 +8,7 @@ use std::fmt;
 use futures_util::future::join_all;
 use milena_client::admin::{PartitionDescription, TopicDescription};
 use milena_client::{Admin, Error, Target, TopicPartition, check};
+use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use milena_types::Condition;
@@ -149,8 +150,8 @@ impl Reports {
                 Err(_) => reports.unresponsive.push(broker),
             }
         }
-        reports.conditions.sort_by(|one, other| (one.impact(), one).cmp(&(other.impact(), other)));
-        reports.spaces.sort_by_key(|space| space.broker);
+        reports.conditions.sort_indirect_by(|one, other| (one.impact(), one).cmp(&(other.impact(), other)));
+        reports.spaces.sort_indirect_by_key(|space| space.broker);
         reports.unresponsive.sort_unstable();
         reports
     }
@@ -219,12 +220,12 @@ impl Reports {
 
     /// A line about the damaged partitions that have replicas on `fenced` or unresponsive brokers, if there are any.
     pub fn repair_summary(&self, topics: &[TopicDescription], fenced: &[i32]) -> Option<String> {
-        let damaged: BTreeSet<_> = self
+        let damaged = self
             .conditions
             .iter()
             .filter(|it| it.condition() == Some(Condition::Damaged))
             .map(|it| &it.partition)
-            .collect();
+            .collect_set();
         let list =
             abbreviate(partitions(topics).filter(|(name, _)| damaged.contains(name)).filter_map(|(name, it)| {
                 let absent: Vec<_> =
@@ -241,7 +242,7 @@ impl Reports {
             .conditions
             .iter()
             .filter(|it| matches!(it.condition(), Some(Condition::Damaged | Condition::Incomplete)));
-        let lacking: BTreeSet<_> = lacking.map(|it| (it.partition.clone(), it.broker)).collect();
+        let lacking = lacking.map(|it| (it.partition.clone(), it.broker)).collect_set();
         move |name, partition, leaving| {
             let may_lack = |id: &i32| self.unresponsive.contains(id) || lacking.contains(&(name.clone(), *id));
             let stays = |id: &&i32| !leaving.contains(id);
@@ -254,13 +255,13 @@ impl Reports {
     /// The brokers with a hung disk. A request that locks their logs would hang too.
     pub fn stalled(&self) -> Vec<i32> {
         let stalled = self.conditions.iter().filter(|it| it.condition() == Some(Condition::Stalled));
-        Vec::from_iter(stalled.map(|it| it.broker).collect::<BTreeSet<_>>())
+        Vec::from_iter(stalled.map(|it| it.broker).collect_set())
     }
 
     /// A test of whether a replica's broker responds, and reports no unhealthy condition for it.
     pub fn soundness(&self) -> impl Fn(&TopicPartition, i32) -> bool {
         let unhealthy = self.conditions.iter().filter(|it| it.impact() == Impact::Unhealthy);
-        let unhealthy: BTreeSet<_> = unhealthy.map(|it| (it.partition.clone(), it.broker)).collect();
+        let unhealthy = unhealthy.map(|it| (it.partition.clone(), it.broker)).collect_set();
         move |partition, broker| {
             !self.unresponsive.contains(&broker) && !unhealthy.contains(&(partition.clone(), broker))
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use milena_client::admin::{OffsetSpec, TopicPartition};
 use milena_client::{Admin, Error};
+use milena_ordered::CollectOrdered;
 
 use crate::time::Position;
 
@@ -72,7 +73,7 @@ pub async fn plan(
             outcome.empty = empty;
         }
         ResetTarget::Offset(offset) => {
-            let targets = partitions.into_iter().map(|partition| (partition, *offset)).collect();
+            let targets = partitions.into_iter().map(|partition| (partition, *offset)).collect_map();
             outcome.offsets = clamp(admin, targets).await?;
         }
         ResetTarget::Shift(by) => {
@@ -126,5 +127,5 @@ async fn clamp(admin: &Admin, targets: BTreeMap<TopicPartition, i64>) -> Result<
         let end = ends.get(&partition).copied().unwrap_or(i64::MAX);
         (partition, offset.max(start).min(end))
     };
-    Ok(targets.into_iter().map(bound).collect())
+    Ok(targets.into_iter().map(bound).collect_map())
 }

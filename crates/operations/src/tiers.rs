@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, Error, Target, TopicPartition, check};
+use milena_ordered::CollectOrdered;
 use milena_protocol::extended::DescribeLogDirsRequest;
 use milena_protocol::extended::describe_log_dirs_request::RemoteQuery;
 use milena_protocol::extended::describe_log_dirs_response::{BackupReport, RemoteReport};
@@ -50,7 +51,7 @@ pub async fn bounds(admin: &Admin, partitions: &[TopicPartition]) -> BTreeMap<To
         let bounds = Bounds::new(*starts.get(&partition)?, local_start, tiered.get(&partition).copied());
         Some((partition, bounds))
     });
-    all.collect()
+    all.collect_map()
 }
 
 /// A tiered partition, according to its leader.

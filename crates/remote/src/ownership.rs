@@ -13,6 +13,7 @@ use std::sync::Arc;
 use futures_util::TryStreamExt;
 use milena_io::objects::{Body, ObjectStore};
 use milena_metadata::Image;
+use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
@@ -184,7 +185,7 @@ impl Ownership {
         numbers.retain(|topic_id, number| is_new(*topic_id, *number));
         let damaged =
             numbers.into_iter().map(|(topic_id, number)| (topic_id, Arc::new(Claim { number, ..Claim::default() })));
-        Ok(self.known.lock().clone().into_iter().chain(damaged).collect())
+        Ok(self.known.lock().clone().into_iter().chain(damaged).collect_map())
     }
 
     /// Writes `last` in the place of each claim up to it that is missing or damaged. Returns whether there was one.

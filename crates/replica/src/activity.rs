@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use milena_log::Log;
 use milena_metadata::PartitionId;
+use milena_ordered::SortIndirect;
 use parking_lot::{Mutex, MutexGuard};
 
 /// The values of [`TrackedLog::idle_until`] that are no times.
@@ -66,7 +67,7 @@ impl Activity {
         let first = lists.rested.len().checked_sub(missed)?;
         let mut ids = Vec::from_iter(lists.rested.range(first..).chain(&lists.active).copied());
         drop(lists);
-        ids.sort();
+        ids.sort_indirect();
         ids.dedup();
         Some(ids)
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_log::{Checkpoint, CleanError, CleanTask, Cleaned, Cleaner, CleanerConfig, CleanerHost};
+use milena_ordered::CollectOrdered;
 use milena_runtime::{Shutdown, Task};
 use milena_types::Offset;
 use parking_lot::{Condvar, Mutex};
@@ -273,7 +274,7 @@ fn record_segments(partition: &Partition, cleaned_to: Offset) -> Result<(), Clea
     let log = partition.log();
     let disk = Arc::clone(log.disk());
     let dir = log.dir().to_owned();
-    let sizes = log.segment_bytes().collect();
+    let sizes = log.segment_bytes().collect_map();
     drop(log);
     match milena_log::write_cleaned_segments(disk, &dir, sizes, cleaned_to) {
         // A deletion or a move has renamed the directory.

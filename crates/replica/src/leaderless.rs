@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_metadata::PartitionId;
+use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::extended::broker_heartbeat_request::LogReport;
 use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
 use milena_types::{BrokerId, Offset};
@@ -89,8 +90,8 @@ impl LeaderlessLogs {
         }
         let mut next = Vec::from_iter(unsent.iter().copied());
         // Without ELR, an incomplete replica that is not reported is elected.
-        next.sort_by_key(|id| !logs[id].report.is_incomplete);
-        *unsent = next.split_off(next.len().min(MAX_REPORTS)).into_iter().collect();
+        next.sort_indirect_by_key(|id| !logs[id].report.is_incomplete);
+        *unsent = next.split_off(next.len().min(MAX_REPORTS)).into_iter().collect_set();
         next.iter().map(|id| logs[id].report.clone()).collect()
     }
 
@@ -107,7 +108,7 @@ impl LeaderlessLogs {
                 log.best = BrokerId::from_wire(election.best);
             }
         }
-        let awaited: BTreeSet<BrokerId> = state.logs.values().flat_map(|log| &log.awaited).copied().collect();
+        let awaited = state.logs.values().flat_map(|log| &log.awaited).copied().collect_set();
         if !awaited.is_empty() && awaited != state.awaited {
             tracing::warn!(
                 partitions = elections.len(), brokers = ?awaited,

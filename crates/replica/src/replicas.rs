@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use arc_swap::{ArcSwap, Guard};
 use milena_metadata::MAX_NAME_LENGTH;
 use milena_metadata::PartitionId;
+use milena_ordered::SortIndirect;
 use milena_protocol::{ErrorCode, Uuid};
 use rpds::HashTrieMapSync;
 use rustc_hash::FxBuildHasher;
@@ -217,7 +218,7 @@ impl Replicas {
         if added.is_empty() {
             return;
         }
-        added.sort_by_key(|(topic, ..)| topic.id);
+        added.sort_indirect_by_key(|(topic, ..)| topic.id);
         let mut topics = Topics::clone(&self.topics.load());
         for of_topic in added.chunk_by(|(one, ..), (other, ..)| one.id == other.id) {
             topics.put(of_topic);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use milena_coordinator::share::ShareKey;
 use milena_metrics::{Collector, Exposition, Labels};
+use milena_ordered::CollectOrdered;
 use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, Route, TopicClient};
 use milena_protocol::Uuid;
 use milena_replica::metrics::lock_deadline;
@@ -75,7 +76,7 @@ impl Coordinators {
     fn collect_groups(&self, out: &mut Exposition) {
         const PREFIX: &str = "kafka_server_group_coordinator_metrics";
         const LEGACY: &str = "kafka_coordinator_group_groupmetadatamanager";
-        let zeros = STATES.map(|(protocol, states)| (protocol, states.iter().map(|state| (*state, 0)).collect()));
+        let zeros = STATES.map(|(protocol, states)| (protocol, states.iter().map(|state| (*state, 0)).collect_map()));
         let mut counts = BTreeMap::<_, BTreeMap<_, usize>>::from(zeros);
         let mut offsets = 0;
         let shards = self.groups.inspect(lock_deadline(out), &mut |groups| {

@@ -1,6 +1,5 @@
 //! `milena cluster health`.
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -13,6 +12,7 @@ use milena_operations::abbreviate;
 use milena_operations::cluster_state::{ClusterState, GRANT_DESCRIBE, NEEDS_DESCRIBE, is_denied, with_fenced};
 use milena_operations::recovery::{Impact, Reports};
 use milena_operations::tiers::RemoteReports;
+use milena_ordered::CollectOrdered;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -124,8 +124,7 @@ impl Health {
             reassigning: moving.len(),
             ..Self::default()
         };
-        let adding: BTreeMap<_, _> =
-            moving.iter().map(|it| (TopicPartition::new(&*it.topic, it.partition), &it.adding)).collect();
+        let adding = moving.iter().map(|it| (TopicPartition::new(&*it.topic, it.partition), &it.adding)).collect_map();
         for (name, partition) in state.partitions() {
             health.partitions += 1;
             let is_adding = |id| adding.get(&name).is_some_and(|ids| ids.contains(id));

@@ -1,6 +1,6 @@
 //! `milena cluster shrink`: takes several nodes out of a cluster, for an orchestrator that then stops them together.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -11,6 +11,7 @@ use milena_client::{Admin, Error};
 use milena_operations::abbreviate;
 use milena_operations::cluster_state::{ClusterState, UPGRADE_QUORUM, is_caught_up, is_static};
 use milena_operations::rebalance::{Goal, Moves};
+use milena_ordered::{CollectOrdered, SortIndirect};
 use serde_json::json;
 
 use super::decommission::{remove_voter, setting, unregister_broker, unregister_controller};
@@ -67,12 +68,12 @@ pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) ->
 
 impl Arguments {
     fn registered(&self, state: &ClusterState) -> BTreeSet<i32> {
-        state.brokers.iter().map(|broker| broker.id).filter(|id| self.brokers.contains(id)).collect()
+        state.brokers.iter().map(|broker| broker.id).filter(|id| self.brokers.contains(id)).collect_set()
     }
 
     fn with_replicas(&self, state: &ClusterState) -> BTreeSet<i32> {
-        let all: BTreeSet<_> = state.partitions().flat_map(|(_, partition)| &partition.replicas).collect();
-        self.brokers.iter().copied().filter(|id| all.contains(id)).collect()
+        let all = state.partitions().flat_map(|(_, partition)| &partition.replicas).collect_set();
+        self.brokers.iter().copied().filter(|id| all.contains(id)).collect_set()
     }
 
     /// The voters go last, because one with auto-join adds itself again if it restarts. Each step starts from a new state:
@@ -153,10 +154,10 @@ fn check_factors(state: &ClusterState, moving: &[Reassignment], leaving: &[i32])
     let remaining = state.brokers.iter().filter(|broker| !leaving.contains(&broker.id)).count();
     ensure!(remaining > 0, "no broker would remain");
     // A partition that is moving has its old and its new replicas.
-    let targets: BTreeMap<_, _> = moving
+    let targets = moving
         .iter()
         .map(|it| ((&it.topic, it.partition), it.replicas.len().saturating_sub(it.removing.len())))
-        .collect();
+        .collect_map();
     for topic in &state.topics {
         let factors = topic
             .partitions
@@ -186,7 +187,7 @@ fn removal_order<'s>(state: &'s ClusterState, leaving: &[i32]) -> Result<Vec<&'s
     let healthy = state.healthy_voters();
     let down = abbreviate(staying.iter().map(|voter| voter.id).filter(|id| !healthy.contains(id)));
     ensure!(down.is_empty(), "the smaller quorum needs voters that are down or lagging: {down}; start them first");
-    order.sort_by_key(|voter| (healthy.contains(&voter.id), voter.id == quorum.leader));
+    order.sort_indirect_by_key(|voter| (healthy.contains(&voter.id), voter.id == quorum.leader));
     Ok(order)
 }
 

@@ -10,6 +10,7 @@ use milena_client::{Admin, Client, Error, Target};
 use milena_config::Overrides;
 use milena_config::mirror::{CLIENT_KEYS, check_client};
 use milena_operations::mirror::{MirrorError, Report, Settings, key};
+use milena_ordered::CollectOrdered;
 use milena_security::{Protocol, inline_stores};
 
 const LIBRDKAFKA_ADVICE: &str = "--from-config takes the settings of Kafka's Java client, not librdkafka's. Give the \
@@ -40,7 +41,8 @@ impl SourceFlags {
         let path = self.from_profile.as_deref().map(profiles::find).transpose()?.or_else(|| self.from_config.clone());
         let read =
             connect::without_units(path.as_deref().map(connect::properties_in).transpose()?.unwrap_or_default())?;
-        let mut properties: Overrides = read.into_iter().map(|(key, value)| (key, value.trim().to_owned())).collect();
+        let mut properties: Overrides =
+            read.into_iter().map(|(key, value)| (key, value.trim().to_owned())).collect_map();
         if properties.contains_key("sasl.username") && !properties.contains_key("sasl.jaas.config") {
             return Err(usage!("{LIBRDKAFKA_ADVICE}"));
         }
@@ -94,7 +96,7 @@ impl Source {
         // `alter` does not connect, so nothing else would parse the login.
         let client = Client::builder().bootstrap_servers("localhost").properties(&properties).and_then(|it| it.build());
         client.context("--from-config")?;
-        Ok(CLIENT_KEYS.iter().map(|name| (format!("{}{name}", key::CLIENT), properties.remove(*name))).collect())
+        Ok(CLIENT_KEYS.iter().map(|name| (format!("{}{name}", key::CLIENT), properties.remove(*name))).collect_map())
     }
 }
 

@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use anyhow::{Context, Result, bail, ensure};
 use milena_cli::input::text::{self, MAX_BYTES};
+use milena_ordered::SortIndirect;
 
 use super::schemas;
 use super::source::Source;
@@ -95,6 +96,6 @@ fn walk(root: &Path, entries: &mut usize) -> Result<Vec<PathBuf>> {
             }
         }
     }
-    files.sort();
+    files.sort_indirect();
     Ok(files)
 }

@@ -7,6 +7,7 @@ use milena_client::Admin;
 use milena_client::admin::QuotaEntity;
 use milena_operations::quotas::{self, QUOTA_KEYS};
 use milena_operations::units::config_value;
+use milena_ordered::CollectOrdered;
 use serde_json::{Value, json};
 
 use super::plan::{Field, Kind, Plan, Target, Values};
@@ -58,7 +59,7 @@ fn parse_quota(node: &Node) -> Parsed<Field> {
 async fn read(admin: &Admin) -> Result<BTreeMap<QuotaEntity, Values>> {
     let all = admin.describe_client_quotas(&QuotaEntity::new()).await?;
     let text = |(key, value): (String, f64)| (key, value.to_string());
-    Ok(all.into_iter().map(|(entity, quotas)| (entity, quotas.into_iter().map(text).collect())).collect())
+    Ok(all.into_iter().map(|(entity, quotas)| (entity, quotas.into_iter().map(text).collect_map())).collect_map())
 }
 
 pub(super) async fn compare(admin: &Admin, wanted: &Quotas, plan: &mut Plan) -> Result<()> {

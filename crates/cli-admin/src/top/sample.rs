@@ -10,6 +10,7 @@ use milena_client::admin::{GroupListing, OffsetSpec};
 use milena_client::{Admin, TopicPartition};
 use milena_operations::groups::{self, PartitionLag};
 use milena_operations::{offsets, time};
+use milena_ordered::CollectOrdered;
 use serde_json::json;
 
 type Counters = BTreeMap<TopicPartition, i64>;
@@ -38,7 +39,7 @@ impl Group {
         Self {
             listing,
             lag,
-            consumed: lags.iter().filter_map(|it| Some((it.partition.clone(), it.committed?))).collect(),
+            consumed: lags.iter().filter_map(|it| Some((it.partition.clone(), it.committed?))).collect_map(),
         }
     }
 }
@@ -52,7 +53,7 @@ impl Sample {
         let taken = Instant::now();
         let ends = offsets::list(admin, partitions.clone(), OffsetSpec::Latest);
         let (ends, sizes, lags) = tokio::join!(ends, offsets::sizes(admin), groups::lags(admin, &listings));
-        let sizes = sizes.into_iter().flatten().map(|(partition, size)| (partition, size.bytes)).collect();
+        let sizes = sizes.into_iter().flatten().map(|(partition, size)| (partition, size.bytes)).collect_map();
         let mut groups = BTreeMap::new();
         for (listing, mut lags) in listings.into_iter().zip(lags.into_iter().map(Result::unwrap_or_default)) {
             lags.retain(|it| filter.is_empty() || partitions.binary_search(&it.partition).is_ok());

@@ -16,6 +16,7 @@ use milena_client::admin::OffsetSpec;
 use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
 use milena_operations::time::Position;
 use milena_operations::{abbreviate, groups};
+use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 
 use crate::connect::{self, Connection, Properties, run_client};
@@ -328,7 +329,7 @@ pub(super) async fn partitions(client: &Client, topics: &[String]) -> Result<Vec
             None => partitions.extend(topic.partitions.iter().map(|each| TopicPartition::new(name, each.index))),
         }
     }
-    partitions.sort();
+    partitions.sort_indirect();
     partitions.dedup();
     Ok(partitions)
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::RemoveRaftVoterRequest;
 use milena_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
 use milena_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
@@ -88,7 +89,7 @@ impl Admin {
                 high_watermark: partition.high_watermark,
                 voters: partition.current_voters.iter().map(replica).collect(),
                 observers: partition.observers.iter().map(replica).collect(),
-                endpoints: endpoints.collect(),
+                endpoints: endpoints.collect_map(),
             })
         });
         read.await

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
 use milena_protocol::messages::describe_client_quotas_request::{ComponentData, DescribeClientQuotasRequest};
@@ -37,9 +38,9 @@ impl Admin {
             let entries = response.entries.iter().flatten().map(|entry| {
                 let parts = entry.entity.iter();
                 let entity = parts.map(|it| (it.entity_type.to_string(), it.entity_name.as_deref().map(str::to_owned)));
-                (entity.collect(), entry.values.iter().map(|it| (it.key.to_string(), it.value)).collect())
+                (entity.collect_map(), entry.values.iter().map(|it| (it.key.to_string(), it.value)).collect_map())
             });
-            Ok(entries.collect())
+            Ok(entries.collect_map())
         });
         read.await
     }

@@ -5,6 +5,8 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use milena_ordered::CollectOrdered;
+
 use crate::{Overrides, properties};
 
 /// Maximum number of files read.
@@ -33,7 +35,7 @@ impl Files {
         let path = fs::canonicalize(path)?;
         if !self.parsed.contains_key(&path) {
             let entries = properties::parse(&self.text(&path)?).map_err(io::Error::other)?;
-            self.parsed.insert(path.clone(), entries.into_iter().map(|entry| (entry.name, entry.value)).collect());
+            self.parsed.insert(path.clone(), entries.into_iter().map(|entry| (entry.name, entry.value)).collect_map());
         }
         Ok(&self.parsed[&path])
     }

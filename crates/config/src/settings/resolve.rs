@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use encoding_rs::mem::decode_latin1;
+use milena_ordered::CollectOrdered;
 
 use super::{FLAG, Settings, StartError, Warning};
 use crate::Overrides;
@@ -42,7 +43,7 @@ impl Settings {
 
     /// Returns the original text of the values that changed.
     fn resolve_references(&mut self) -> Result<Overrides, ConfigError> {
-        let written = self.iter().map(|(name, setting)| (name.to_owned(), setting.value.clone())).collect();
+        let written = self.iter().map(|(name, setting)| (name.to_owned(), setting.value.clone())).collect_map();
         let mut providers = Providers::new(&written)?;
         let warning = |error| Warning { message: format!("{error}. No value can refer to this provider") };
         self.notes.extend(providers.unavailable().map(warning));

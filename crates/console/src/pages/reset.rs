@@ -8,6 +8,7 @@ use milena_client::admin::GroupDescription;
 use milena_http::Response;
 use milena_operations::reset::{self, ResetTarget};
 use milena_operations::{abbreviate, groups};
+use milena_ordered::CollectOrdered;
 
 use super::groups::named_group;
 use crate::cluster::PerPartition;
@@ -51,7 +52,7 @@ impl OffsetChange {
 pub(crate) async fn preview(cx: &Context) -> Result<Response> {
     let group = named_group(cx).await?;
     let committed = groups::committed(cx.admin(), &group.id, group.kind).await?;
-    let topics: BTreeSet<_> = committed.keys().map(|it| &*it.topic).chain(cx.params.all("topic")).collect();
+    let topics = committed.keys().map(|it| &*it.topic).chain(cx.params.all("topic")).collect_set();
     let mut partitions = own_positions(cx)?;
     let is_by_partition = !partitions.is_empty();
     let is_submitted = is_by_partition || cx.params.has("to") || cx.params.has("topic");
@@ -85,7 +86,7 @@ async fn plan<'a>(
         }
     }
     if let Some(to) = cx.params.get("to") {
-        for name in cx.params.all("topic").collect::<BTreeSet<_>>() {
+        for name in cx.params.all("topic").collect_set() {
             for partition in &topic(name).await?.partitions {
                 positions.entry(TopicPartition::new(name, partition.index)).or_insert(to);
             }

@@ -13,6 +13,7 @@ use milena_http::Response;
 use milena_operations::is_internal;
 use milena_operations::relay::{Reports, Traffic};
 use milena_operations::units;
+use milena_ordered::SortIndirect;
 
 use crate::chart::Line;
 use crate::cluster::{GroupOffsets, PerPartition, optional, topic_sum, total_lag};
@@ -79,7 +80,7 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
         let consumers = consumers(&groups);
         topics.sort_by_cached_key(|topic| Reverse(consumers.get(&*topic.name).and_then(|groups| groups[0].1)));
     } else if cx.params.has("sort") {
-        topics.sort_by_key(|topic| Reverse(topic.partitions.len()));
+        topics.sort_indirect_by_key(|topic| Reverse(topic.partitions.len()));
     }
     let (topics, pager) = cx.paginate(&topics);
     let sizes = match sizes {
@@ -98,7 +99,7 @@ fn largest_first(topics: Vec<Arc<Topic>>, sizes: &PerPartition) -> Vec<Arc<Topic
         let own = passed.filter(|(at, _)| at.topic == topic.name).map(|(_, bytes)| *bytes);
         sums.push((own.fold(0, i64::saturating_add), topic));
     }
-    sums.sort_by_key(|(bytes, _)| Reverse(*bytes));
+    sums.sort_indirect_by_key(|(bytes, _)| Reverse(*bytes));
     sums.into_iter().map(|(_, topic)| topic).collect()
 }
 
@@ -111,7 +112,7 @@ fn consumers(groups: &[GroupOffsets]) -> BTreeMap<&str, Vec<(String, Option<i64>
             topics.entry(&partitions[0].partition.topic).or_default().push(consumer);
         }
     }
-    topics.values_mut().for_each(|groups| groups.sort_by_key(|(_, lag)| Reverse(*lag)));
+    topics.values_mut().for_each(|groups| groups.sort_indirect_by_key(|(_, lag)| Reverse(*lag)));
     topics
 }
 

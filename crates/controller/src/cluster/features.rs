@@ -7,6 +7,7 @@ use milena_metadata::{
     ConfigResource, ConfigResourceType, ELR_VERSION, FeatureError, KRAFT_VERSION, METADATA_VERSION, MetadataVersion,
     VersionRange, feature,
 };
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::update_features_response::UpdatableFeatureResult;
 use milena_protocol::messages::{ConfigRecord, FeatureLevelRecord, UpdateFeaturesRequest, UpdateFeaturesResponse};
@@ -43,7 +44,7 @@ pub(crate) fn update_features<'a>(
         };
         (&*update.feature, (update.max_version_level, kind))
     });
-    match decide(view, &updates.collect()) {
+    match decide(view, &updates.collect_map()) {
         Err(error) => (Records::new(), reject(error)),
         Ok(records) => {
             let records = if request.validate_only { Records::new() } else { records };

@@ -1,10 +1,10 @@
 //! BrokerHeartbeat: unfencing, fencing, controlled shutdown, and the state of a broker's log directories. The records
 //! and their order match Kafka's controller. v1: offline directories. v2: cordoned directories.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use milena_metadata::{Broker, Partition, PartitionSet};
+use milena_ordered::CollectOrdered;
 use milena_protocol::extended::BrokerHeartbeatResponse;
 use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
 use milena_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationChangeRecord};
@@ -133,7 +133,7 @@ pub(crate) fn fence(view: View<'_>, broker: &Broker) -> Records {
 fn hand_over(view: View<'_>, broker: &Broker) -> Records {
     let cluster = view.image.cluster();
     let well = cluster.brokers().filter(|it| it.is_active() && view.reports.failover.is_well(cluster, it, broker.id));
-    let well = BTreeSet::from_iter(well.map(|it| it.id));
+    let well = well.map(|it| it.id).collect_set();
     let hosted = view.image.topics().partitions_in(PartitionSet::OnBroker(broker.id));
     let changes = hosted.filter(|(.., it)| it.leader == Some(broker.id)).filter_map(|(topic, index, partition)| {
         let builder = PartitionChangeBuilder::new(view, topic, index, partition);
@@ -173,11 +173,16 @@ fn elect_leaderless(view: View<'_>, broker: &Broker, affected: fn(&Partition) ->
 /// The partitions whose logs the broker has reported, and that `records` leave without a leader.
 fn waiting_elections(view: View<'_>, broker: &Broker, records: &Records) -> Option<Vec<WaitingElection<'static>>> {
     let reported = view.reports.logs(broker)?.keys();
-    let elected = BTreeSet::from_iter(records.iter().filter_map(|record| match record {
-        MetadataRecord::PartitionChange(change) if change.leader >= 0 => Some((change.topic_id, change.partition_id)),
-        MetadataRecord::Partition(state) if state.leader >= 0 => Some((state.topic_id, state.partition_id)),
-        _ => None,
-    }));
+    let elected = records
+        .iter()
+        .filter_map(|record| match record {
+            MetadataRecord::PartitionChange(change) if change.leader >= 0 => {
+                Some((change.topic_id, change.partition_id))
+            }
+            MetadataRecord::Partition(state) if state.leader >= 0 => Some((state.topic_id, state.partition_id)),
+            _ => None,
+        })
+        .collect_set();
     let waiting = reported.filter(|id| !elected.contains(id)).filter_map(|&(topic, index)| {
         let topic = view.image.topics().get_by_id(topic)?;
         let builder = PartitionChangeBuilder::new(view, topic, index, topic.partition(index)?);

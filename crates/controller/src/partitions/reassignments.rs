@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use milena_metadata::{Image, Partition, PartitionSet, Topic};
+use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
 use milena_protocol::messages::alter_partition_reassignments_response::{
@@ -160,7 +161,7 @@ pub(crate) fn list_partition_reassignments<'a>(
     let topics = match &request.topics {
         None => {
             let mut all: Vec<_> = image.topics().partitions_in(PartitionSet::Reassigning).collect();
-            all.sort_by_key(|(topic, ..)| &topic.name);
+            all.sort_indirect_by_key(|(topic, ..)| &topic.name);
             let by_topic = all.chunk_by(|(a, ..), (b, ..)| a.id == b.id);
             by_topic
                 .filter_map(|of_topic| ongoing(of_topic[0].0, of_topic.iter().map(|(_, index, _)| *index)))

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use milena_metadata::QuotaEntity;
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_client_quotas_request::OpData;
 use milena_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
@@ -33,7 +34,7 @@ pub(crate) fn alter_client_quotas(
             entry.entity.iter().map(|it| (it.entity_type.to_string(), it.entity_name.as_deref().map(Into::into)));
         let duplicate = |outcome: &mut _| *outcome = Err(invalid("Ignoring duplicate entity".into()));
         outcomes
-            .entry(parts.collect())
+            .entry(parts.collect_map())
             .and_modify(duplicate)
             .or_insert_with_key(|entity| alter(view, entity, &entry.ops));
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use milena_ordered::SortIndirect;
 use milena_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -48,7 +49,7 @@ pub(crate) fn alter_user_scram_credentials<'a>(
         results.push(AlterUserScramCredentialsResult { user, error_code: error.code.0, error_message: error.message });
     }
     // Kafka lists the failures last.
-    results.sort_by_key(|result| result.error_code != ErrorCode::NONE.0);
+    results.sort_indirect_by_key(|result| result.error_code != ErrorCode::NONE.0);
     Ok((records, AlterUserScramCredentialsResponse { results, ..Default::default() }))
 }
 

@@ -10,6 +10,7 @@ use milena_config::describe::{self, Options};
 use milena_config::{Overrides, topic};
 use milena_io::Rng;
 use milena_metadata::{is_internal, validate_topic_name};
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::create_topics_request::{MirroredTopic, RestoredTopic};
 use milena_protocol::extended::create_topics_response::{
@@ -68,9 +69,9 @@ fn decide<'a>(
     if !restored.iter().all(|topic| ids.insert(topic.topic_id)) {
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, "Duplicate topic id."));
     }
-    let restored: BTreeMap<&str, _> = restored.iter().map(|topic| (&*topic.name, topic)).collect();
+    let restored = restored.iter().map(|topic| (&*topic.name, topic)).collect_map();
     let mirrors = (!mirrored.is_empty()).then(|| view.mirrors()).transpose()?;
-    let mirrored: BTreeMap<&str, _> = mirrored.iter().map(|topic| (&*topic.name, topic)).collect();
+    let mirrored = mirrored.iter().map(|topic| (&*topic.name, topic)).collect_map();
     let mut requested = Vec::new();
     let mut denied = Vec::new();
     for topic in request.topics.iter().filter(is_valid) {
@@ -211,7 +212,7 @@ fn check_configs(view: GuardedView<'_>, topic: &CreatableTopic<'_>) -> Result<Ov
         return Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
     }
     let set = topic.configs.iter().filter_map(|c| Some((c.name.to_string(), c.value.as_deref()?.to_owned())));
-    let overrides: Overrides = set.collect();
+    let overrides: Overrides = set.collect_map();
     if overrides.values().any(|value| value.len() > MAX_VALUE_LENGTH) {
         return Err(value_too_long());
     }

@@ -13,6 +13,7 @@ mod record;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::ConsumerProtocolSubscription;
 use milena_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use milena_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -391,8 +392,12 @@ impl ClassicGroup {
     /// Selects the group's protocol. Each member votes for its first choice among the protocols that all members
     /// support. Ties are broken as in Kafka, by Java's hash table order.
     fn select_protocol(&self) -> Option<String> {
-        let candidates: BTreeSet<&str> =
-            self.supported.iter().filter(|(_, count)| **count == self.members.len()).map(|(name, _)| &**name).collect();
+        let candidates = self
+            .supported
+            .iter()
+            .filter(|(_, count)| **count == self.members.len())
+            .map(|(name, _)| &**name)
+            .collect_set();
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
             if let Some(name) = member.protocols.names().find(|name| candidates.contains(name)) {

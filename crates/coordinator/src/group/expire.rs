@@ -1,7 +1,6 @@
 //! Removal of offsets that have expired or whose topic was deleted. A group without offsets and members is removed too.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::{GroupMetadataKey, OffsetCommitKey};
 
 use super::api::Reply;
@@ -92,11 +91,11 @@ impl Groups {
 
     pub(super) fn topics_deleted(&self, ticket: Ticket, topics: &[DeletedTopic], cx: &mut GroupCx<'_, '_>) {
         let mut records = cx.records().splittable();
-        let keys: BTreeSet<_> = topics.iter().flat_map(|topic| self.offsets.keys_of_topic(&topic.name)).collect();
+        let keys = topics.iter().flat_map(|topic| self.offsets.keys_of_topic(&topic.name)).collect_set();
         for (group, topic, partition) in keys {
             records.remove(&offset_key(group, topic, partition));
         }
-        let groups: BTreeMap<_, _> = topics.iter().flat_map(|topic| self.groups.share_groups_of(topic.id)).collect();
+        let groups = topics.iter().flat_map(|topic| self.groups.share_groups_of(topic.id)).collect_map();
         for (id, group) in groups {
             group.remove_deleted_topics(id, &*cx.settings().metadata, &mut records);
         }

@@ -1,10 +1,10 @@
 //! The groups' view of the cluster metadata, and Kafka's hash of it. A changed hash triggers a new assignment.
 
-use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use milena_config::group_key::GroupKey;
+use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
 use twox_hash::XxHash3_64;
 
@@ -82,7 +82,7 @@ impl TopicInfo {
         for (partition, racks) in self.racks.iter().enumerate() {
             put_int(partition, &mut hashed);
             let mut racks = racks.clone();
-            racks.sort();
+            racks.sort_indirect();
             for rack in &racks {
                 put_int(rack.encode_utf16().count(), &mut hashed);
                 put_text(rack, &mut hashed);
@@ -102,7 +102,7 @@ pub(super) fn skip_unrelated_changes(version: &mut i64, metadata: &dyn Metadata,
 
 /// Kafka's hash of the named topics that exist: the hash of their hashes in name order, or 0 if none exists.
 pub(super) fn hash_of<'n>(names: impl IntoIterator<Item = &'n String>, metadata: &dyn Metadata) -> i64 {
-    let names: BTreeSet<_> = names.into_iter().collect();
+    let names = names.into_iter().collect_set();
     let mut hashed = Vec::new();
     for name in names {
         if let Some(topic) = metadata.topic(name) {

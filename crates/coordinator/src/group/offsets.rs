@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_protocol::messages::OffsetCommitValue;
 use milena_types::Offset;
@@ -230,7 +231,7 @@ impl Offsets {
         let all = self.of_group(group).into_iter().chain(pending);
         all.flat_map(|topics| topics.iter())
             .flat_map(|(topic, partitions)| partitions.keys().map(move |partition| (&**topic, *partition)))
-            .collect()
+            .collect_set()
     }
 
     /// Group, topic and partition of all committed and pending offsets of a topic.
@@ -245,12 +246,12 @@ impl Offsets {
 
     pub(super) fn assert_invariants(&self) {
         let pending = self.pending.iter().flat_map(|(producer, offsets)| offsets.holders(Some(*producer)));
-        assert_eq!(self.by_topic, self.committed.holders(None).chain(pending).collect(), "the index of offsets");
+        assert_eq!(self.by_topic, self.committed.holders(None).chain(pending).collect_set(), "the index of offsets");
     }
 
     /// The groups that have committed or pending offsets.
     pub(super) fn groups(&self) -> BTreeSet<&str> {
-        self.committed.0.keys().chain(self.open.keys()).map(|group| &**group).collect()
+        self.committed.0.keys().chain(self.open.keys()).map(|group| &**group).collect_set()
     }
 }
 

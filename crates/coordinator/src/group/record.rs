@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::consumer_group_target_assignment_member_value::TopicPartition;
 use milena_protocol::messages::{
     ConsumerGroupMemberMetadataKey as MemberKey, ConsumerGroupMetadataKey as GroupKey,
@@ -123,8 +124,8 @@ pub(super) fn value<'a, M: Message<'a>>(record: &Replayed<'a>) -> Result<Option<
 
 /// The value that [`GroupWriter::target`] has written.
 pub(super) fn target_value(record: &Replayed<'_>) -> Result<Option<Partitions>, DecodeError> {
-    let topic = |topic: &TopicPartition<'_>| (topic.topic_id, topic.partitions.iter().copied().collect());
-    Ok(value::<TargetValue<'_>>(record)?.map(|value| value.topic_partitions.iter().map(topic).collect()))
+    let topic = |topic: &TopicPartition<'_>| (topic.topic_id, topic.partitions.iter().copied().collect_set());
+    Ok(value::<TargetValue<'_>>(record)?.map(|value| value.topic_partitions.iter().map(topic).collect_map()))
 }
 
 /// Partitions as an array of the protocol.

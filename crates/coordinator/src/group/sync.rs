@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::SyncGroupRequest;
 
@@ -98,8 +99,7 @@ impl ClassicGroup {
 
     fn store_assignment(&self, request: &SyncGroupRequest<'_>, cx: &mut GroupCx<'_, '_>) {
         let assignment = request.assignments.iter();
-        let assignment: BTreeMap<String, Vec<u8>> =
-            assignment.map(|given| (given.member_id.to_string(), given.assignment.to_vec())).collect();
+        let assignment = assignment.map(|given| (given.member_id.to_string(), given.assignment.to_vec())).collect_map();
         let mut records = cx.records();
         self.put(|member| assignment.get(&*member.id).map(Vec::as_slice).unwrap_or_default(), &mut records);
         let assigned = Assigned { group: Arc::clone(self.id()), generation: self.generation(), assignment };

@@ -1,10 +1,11 @@
 //! Finds the read-only partitions of a mirror that this broker leads.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use milena_config::mirror::{self, State, TopicMirror};
+use milena_ordered::CollectOrdered;
 use parking_lot::Mutex;
 
 use crate::context::Context;
@@ -25,7 +26,7 @@ pub(super) fn update(Context { host, name, status, .. }: &Context) -> Vec<Arc<As
             continue;
         }
         let total = status.totals.lock().get(&*topic.name).cloned().unwrap_or_default();
-        let halted: BTreeSet<i32> = mirror::halts(configs).map(|(index, _)| index).collect();
+        let halted = mirror::halts(configs).map(|(index, _)| index).collect_set();
         for partition in hosted.partitions() {
             let led = topic.partition(partition.index).filter(|it| it.leader == Some(host.metadata.node.id));
             let Some(epoch) = led.map(|it| it.leader_epoch) else { continue };

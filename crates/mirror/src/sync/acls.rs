@@ -4,6 +4,7 @@ use milena_client::{Error, check};
 use milena_config::Overrides;
 use milena_config::mirror::Mirror;
 use milena_metadata::Acls;
+use milena_ordered::CollectOrdered;
 use milena_protocol::extended::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedAcl, MirrorChange};
 use milena_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
@@ -87,7 +88,7 @@ async fn mirror_settings(source: &Source<'_>) -> Result<Overrides, Error> {
     let request = DescribeLogDirsRequest { topics: Some(Vec::new()), mirrors: Some(query), ..Default::default() };
     let read = source.call(source.any(), &request).versions(FIRST_REPORT_VERSION..).read(|response| {
         let settings = response.mirrors.iter().flat_map(|report| &report.settings);
-        Ok(settings.map(|it| (it.name.to_string(), it.value.to_string())).collect())
+        Ok(settings.map(|it| (it.name.to_string(), it.value.to_string())).collect_map())
     });
     match read.await {
         Err(Error::UnsupportedVersion { .. }) => Ok(Overrides::new()),

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use milena_config::mirror::State;
 use milena_metadata::{ApiError, Configs, Image, Topics};
+use milena_ordered::CollectOrdered;
 use milena_peers::topic_client::{Route, TopicClient};
 use milena_protocol::extended::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
 use milena_protocol::extended::describe_log_dirs_response::CopiedTopic;
@@ -94,7 +95,7 @@ impl<'a> Target<'a> {
         let topics = view.values().filter(|topic| has_state(topic.state));
         let mut leaders = BTreeSet::new();
         leaders.extend(topics.clone().flat_map(|topic| &topic.leaders).filter_map(|(leader, _)| *leader));
-        let mut logs = topics.map(|topic| (Arc::clone(&topic.name), vec![None; topic.leaders.len()])).collect();
+        let mut logs = topics.map(|topic| (Arc::clone(&topic.name), vec![None; topic.leaders.len()])).collect_map();
         let has_local = leaders.remove(&self.context.host.metadata.node.id);
         let name = self.context.name.as_str();
         let query = MirrorQuery { name: name.into(), include_partitions: true, ..Default::default() };

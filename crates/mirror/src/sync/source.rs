@@ -12,6 +12,7 @@ use std::time::Duration;
 use milena_client::{Call, Client, Error, Target, check};
 use milena_config::Overrides;
 use milena_metadata::ConfigResourceType;
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::DescribeConfigsRequest;
 use milena_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use milena_protocol::{ErrorCode, Request};
@@ -63,7 +64,7 @@ impl<'a> Source<'a> {
                 for topic in &response.results {
                     let values = topic.configs.iter();
                     let values = values.filter_map(|it| Some((it.name.to_string(), it.value.as_deref()?.to_owned())));
-                    let result = check(topic.error_code, topic.error_message.as_deref()).map(|()| values.collect());
+                    let result = check(topic.error_code, topic.error_message.as_deref()).map(|()| values.collect_map());
                     described.insert((*topic.resource_name).into(), result);
                 }
                 Ok(())
@@ -73,6 +74,9 @@ impl<'a> Source<'a> {
                 break;
             }
         }
-        names.iter().map(|it| (Arc::clone(it), described.remove(it).unwrap_or_else(|| Err(failure.clone())))).collect()
+        names
+            .iter()
+            .map(|it| (Arc::clone(it), described.remove(it).unwrap_or_else(|| Err(failure.clone()))))
+            .collect_map()
     }
 }

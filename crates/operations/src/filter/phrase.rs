@@ -3,6 +3,8 @@
 
 use std::fmt::Write;
 
+use milena_ordered::SortIndirect;
+
 use crate::json_text::{Number, Tokens, is_structured, string, unescape};
 
 /// Stands between the tokens of the normal form, so that punctuation does not match inside a string.
@@ -34,7 +36,7 @@ impl Phrase {
         }
         let text = lowercase(typed);
         forms.retain(|form| *form != text);
-        forms.sort();
+        forms.sort_indirect();
         forms.dedup();
         Self { text, forms, numbers }
     }

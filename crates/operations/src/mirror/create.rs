@@ -9,6 +9,7 @@ use milena_client::Admin;
 use milena_client::admin::TopicListing;
 use milena_config::Overrides;
 use milena_config::mirror::TopicMirror;
+use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::extended::describe_log_dirs_request::MirrorQuery;
 use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
 
@@ -140,7 +141,7 @@ pub async fn plan(
         return Err(MirrorError::refused(format!("mirror {name} exists with other settings; `alter` or `delete` it")));
     }
     send(target, plan.change(), true).await?;
-    let mut own_topics = BTreeSet::from_iter(target.list_topics().await?.into_iter().map(|topic| topic.name));
+    let mut own_topics = target.list_topics().await?.into_iter().map(|topic| topic.name).collect_set();
     for topic in report.mirrors.get(name).into_iter().flat_map(|existing| report.topics_of(existing)) {
         if topic.state.is_copied() {
             own_topics.remove(&topic.name);
@@ -160,7 +161,7 @@ async fn add_topics(
 ) -> Result<(), milena_client::Error> {
     let mut topics = source.list_topics().await?;
     topics.retain(|topic| !is_internal(&topic.name, topic.internal) && plan.mirror.selects_topic(&topic.name));
-    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    topics.sort_indirect_by(|one, other| one.name.cmp(&other.name));
     let mut configs = logs::configs(source, &Vec::from_iter(topics.iter().map(|topic| topic.name.clone()))).await?;
     let overrides = &plan.mirror.topic_configs;
     let has_retention = plan.mirror.has_own_retention || overrides.contains_key("retention.ms");

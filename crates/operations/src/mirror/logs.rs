@@ -7,6 +7,7 @@ use milena_client::admin::{OffsetSpec, TopicDescription};
 use milena_client::{Admin, Error, Target, TopicPartition, check};
 use milena_config::Overrides;
 use milena_config::mirror::{Origin, State, TOPIC_KEY, TopicMirror};
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use milena_protocol::messages::offset_for_leader_epoch_request::{
@@ -105,7 +106,7 @@ pub(super) async fn configs(admin: &Admin, names: &[String]) -> Result<BTreeMap<
             check(result.error_code, result.error_message.as_deref())?;
             let values =
                 result.configs.iter().filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())));
-            Ok((result.resource_name.to_string(), values.collect()))
+            Ok((result.resource_name.to_string(), values.collect_map()))
         });
         topics.collect()
     });
@@ -120,7 +121,7 @@ pub async fn read_only(admin: &Admin, names: &[String]) -> Result<BTreeMap<Strin
         (state, Some(origin)) => Some(format!("{} in mirror {}", state.name(), origin.mirror)),
     };
     let topics = configs(admin, names).await?.into_iter();
-    Ok(topics.filter_map(|(name, configs)| Some((name, reason(TopicMirror::of(&configs)?)?))).collect())
+    Ok(topics.filter_map(|(name, configs)| Some((name, reason(TopicMirror::of(&configs)?)?))).collect_map())
 }
 
 /// Fails if any partition does.

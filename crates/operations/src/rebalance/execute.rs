@@ -1,10 +1,11 @@
 //! Carries out a plan. All progress is in the cluster's metadata, so a later run continues an interrupted one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use milena_client::admin::{ElectionType, Reassignment, TopicPartition};
 use milena_client::{Admin, Error};
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_types::Condition;
 use tokio::time::sleep;
@@ -57,12 +58,12 @@ pub async fn execute(
         None => Ok(()),
     };
     limit(&moves.in_progress, &Assignment::new()).await?;
-    wait(admin, moves.in_progress.iter().map(name).collect(), report).await?;
+    wait(admin, moves.in_progress.iter().map(name).collect_set(), report).await?;
     for batch in Vec::from_iter(moves.target.clone()).chunks(MAX_MOVING) {
-        let batch: Assignment = batch.iter().cloned().collect();
+        let batch: Assignment = batch.iter().cloned().collect_map();
         limit(&[], &batch).await?;
         start(admin, &batch, &moves.current).await?;
-        wait(admin, batch.into_keys().collect(), report).await?;
+        wait(admin, batch.into_keys().collect_set(), report).await?;
     }
     if moves.scope.is_some() {
         throttled.keep_needed_rates(admin).await?;
@@ -77,7 +78,7 @@ fn name(moving: &Reassignment) -> TopicPartition {
 }
 
 async fn start(admin: &Admin, batch: &Assignment, current: &Assignment) -> Result<(), MoveError> {
-    let targets = batch.iter().map(|(name, replicas)| (name.clone(), Some(replicas.clone()))).collect();
+    let targets = batch.iter().map(|(name, replicas)| (name.clone(), Some(replicas.clone()))).collect_map();
     // Stale metadata can list both the old and the new replicas of a move. The controller then rejects the plan.
     let changes_factor = batch.iter().any(|(name, replicas)| replicas.len() != current[name].len());
     let outcomes = match admin.alter_reassignments(&targets, changes_factor).await {
@@ -103,7 +104,7 @@ async fn wait(
         let before = moving.len();
         let mut running = admin.list_reassignments().await?;
         running.retain(|it| moving.contains(&name(it)));
-        moving = running.iter().map(name).collect();
+        moving = running.iter().map(name).collect_set();
         report(Event::Moved(before - moving.len()));
         if !moving.is_empty() && checked.elapsed() >= CHECK_INTERVAL {
             if let Ok(state) = ClusterState::read_within(admin, CHECK_INTERVAL).await {
@@ -120,10 +121,10 @@ async fn wait(
 
 /// What these moves wait for, other than their records.
 fn obstacles(state: &ClusterState, reports: &Reports, running: &[Reassignment]) -> BTreeSet<String> {
-    let adding: BTreeMap<_, _> = running.iter().map(|it| (name(it), &it.adding)).collect();
+    let adding = running.iter().map(|it| (name(it), &it.adding)).collect_map();
     let active = state.active_brokers();
     let down = running.iter().flat_map(|it| &it.adding).filter(|id| !active.contains(id));
-    let mut lines: BTreeSet<_> = down.map(|id| format!("moves wait for broker {id}, which is down")).collect();
+    let mut lines = down.map(|id| format!("moves wait for broker {id}, which is down")).collect_set();
     let full = reports.conditions.iter().filter(|it| {
         matches!(it.condition(), Some(Condition::AwaitsSpace | Condition::DiskFull))
             && adding.get(&it.partition).is_some_and(|ids| ids.contains(&it.broker))
@@ -154,7 +155,7 @@ async fn elect(admin: &Admin, partitions: &[TopicPartition], report: &mut dyn Fn
 /// Waits until the metadata shows the planned replicas. A reassignment also ends when it is cancelled.
 async fn verify(admin: &Admin, moves: &Moves) -> Result<(), MoveError> {
     let resumed = moves.in_progress.iter().map(name).map(|name| (name.clone(), moves.current[&name].clone()));
-    let expected: Assignment = resumed.chain(moves.target.clone()).collect();
+    let expected: Assignment = resumed.chain(moves.target.clone()).collect_map();
     let started = Instant::now();
     loop {
         let topics = topics(admin).await?;

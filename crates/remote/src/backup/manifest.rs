@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_config::{BrokerConfig, TopicConfig, mirror};
 use milena_metadata::{ConfigMap, ConfigResourceType, Image, QuotaEntity, QuotaValues, Topic, is_internal};
+use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use serde::{Deserialize, Serialize};
 
@@ -132,11 +133,11 @@ impl Backup {
         Self {
             next_producer_id: image.next_producer_id(),
             topic_defaults: topic_defaults(config),
-            topics: topics.collect(),
-            group_configs: groups.map(|(group, configs)| (group.name.clone(), ConfigMap::clone(configs))).collect(),
+            topics: topics.collect_map(),
+            group_configs: groups.map(|(group, configs)| (group.name.clone(), ConfigMap::clone(configs))).collect_map(),
             acls: acls.collect(),
             quotas: image.client_quotas().iter().map(|(entity, it)| (entity.clone(), QuotaValues::clone(it))).collect(),
-            users: image.scram().iter().map(|(_, user, _)| user.to_owned()).collect(),
+            users: image.scram().iter().map(|(_, user, _)| user.to_owned()).collect_set(),
             registry: previous.registry,
             ..Self::default()
         }

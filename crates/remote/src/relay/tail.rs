@@ -3,7 +3,6 @@
 mod chain;
 mod export;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +11,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use milena_io::objects::ObjectInfo;
 use milena_log::RemoteState;
 use milena_metadata::PartitionId;
+use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_types::{LeaderEpoch, Offset};
 
@@ -107,9 +107,8 @@ pub async fn find(
     patience: Duration,
     mut progress: impl FnMut(),
 ) -> io::Result<Vec<io::Error>> {
-    let mut tails = BTreeMap::from_iter(
-        tails.into_iter().map(|((topic, index), tail)| ((rehearsal::original(topic), index), tail)),
-    );
+    let mut tails =
+        tails.into_iter().map(|((topic, index), tail)| ((rehearsal::original(topic), index), tail)).collect_map();
     let read =
         async |object: ObjectInfo| (retry(patience, async |_| read_index(store, &object.key).await).await, object);
     let mut indexes = stream::iter(objects).map(read).buffer_unordered(CONCURRENCY);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_metadata::Endpoint;
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
@@ -71,7 +72,7 @@ impl LeaderOffsets<'_> {
             partitions
                 .map(|it| ((&*topic.name, it.partition_index), checked(it.error_code, it.offset, it.leader_epoch)))
         });
-        Ok(in_order(partitions, &found.collect()))
+        Ok(in_order(partitions, &found.collect_map()))
     }
 
     /// Each follower restarts at the leader's local log start offset, or if it `skips_copied`, at the first offset that
@@ -123,7 +124,7 @@ impl LeaderOffsets<'_> {
             let partitions = topic.partitions.iter();
             partitions.map(|it| ((&*topic.topic, it.partition), checked(it.error_code, it.end_offset, it.leader_epoch)))
         });
-        Ok(in_order(partitions, &found.collect()))
+        Ok(in_order(partitions, &found.collect_map()))
     }
 }
 

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use milena_log::{Damage, DamageKind, Log, counted, kept_bytes, kept_offsets, read_file, replace_file};
+use milena_ordered::SortIndirect;
 use milena_types::{Condition, Offset};
 
 use super::Partition;
@@ -97,7 +98,7 @@ impl Partition {
         let mut losses = self.repair.losses.lock();
         let result = change(&mut losses);
         losses.retain(|loss| loss.trace == Trace::Kept || loss.offsets.end > self.log_start_offset());
-        losses.sort_by_key(|loss| (loss.trace, loss.offsets.start));
+        losses.sort_indirect_by_key(|loss| (loss.trace, loss.offsets.start));
         let describe = |loss: &Loss| match loss.trace {
             Trace::Damage => loss.description.clone(),
             Trace::Kept => format!(

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use milena_log::{ScrubCursor, read_file, replace_file};
 use milena_metadata::PartitionId;
+use milena_ordered::CollectOrdered;
 use milena_types::Offset;
 use tokio::time::{Instant, sleep};
 
@@ -87,7 +88,7 @@ impl<'s> Scrubber<'s> {
         let topics = self.context.replicas.topics();
         let sole = topics.partitions().filter(|it| !it.has_peers() && has_records(it));
         self.none_due_in = None;
-        self.sole = sole.map(|it| it.id()).collect();
+        self.sole = sole.map(|it| it.id()).collect_set();
         Instant::now() + SOLE_INTERVAL
     }
 

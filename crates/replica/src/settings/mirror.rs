@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use milena_config::Overrides;
 use milena_config::mirror::{Cut, Promotion, State, TopicMirror, cuts};
+use milena_ordered::CollectOrdered;
 use milena_types::LeaderEpoch;
 
 /// The state of a topic that is frozen, or is or was a mirror.
@@ -21,7 +22,7 @@ impl MirrorSettings {
         let TopicMirror { state, origin } = TopicMirror::of(topic)?;
         let promotion = origin.as_ref().and_then(|origin| origin.promotion);
         let foreign_epochs = origin.map(|origin| origin.foreign_epochs).unwrap_or_default();
-        Some(Self { state, foreign_epochs, promotion, cuts: cuts(topic).collect() })
+        Some(Self { state, foreign_epochs, promotion, cuts: cuts(topic).collect_map() })
     }
 
     /// A partition's cuts, with the oldest first.

@@ -5,6 +5,8 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use milena_ordered::SortIndirect;
+
 use super::log_sizes::{LogSizes, Sizes};
 use crate::directory::FreeSpace;
 
@@ -48,7 +50,7 @@ impl Growth {
         }));
         self.bytes_per_hour = rates.iter().map(|(_, rate)| rate).sum();
         rates.retain(|(_, rate)| *rate > 0);
-        rates.sort_by_key(|(_, rate)| Reverse(*rate));
+        rates.sort_indirect_by_key(|(_, rate)| Reverse(*rate));
         self.fastest = rates.into_iter().take(MAX_TOPICS).map(|(name, rate)| (name.clone(), rate)).collect();
         if now - newer.0 >= PERIOD && !is_full {
             *older = std::mem::replace(newer, (now, sizes));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 
 use crate::partition::Partition;
@@ -31,7 +32,7 @@ impl LogSizes {
         let totals = self.topics.values().filter_map(|(topic, logs)| {
             Some((topic.id, (Arc::clone(topic), logs.iter().flatten().copied().reduce(u64::saturating_add)?)))
         });
-        totals.collect()
+        totals.collect_map()
     }
 
     fn read(&mut self, directory: usize, partition: &Partition) {

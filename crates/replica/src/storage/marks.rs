@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use milena_log::{Checkpoint, DirKind, LogError, Recovery, TopicIdMatch, read_file, replace_file};
 use milena_metadata::{Delta, Image, Partition as Registration, PartitionId, PartitionSet, Topic};
+use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_protocol::extended::broker_heartbeat_request::{EpochStart, LogReport};
 use milena_types::{BrokerId, Condition, Offset};
@@ -100,7 +101,7 @@ impl Storage {
         }
         *self.marks.state.lock() = State { current, previous_cache_ids, ..State::default() };
         let opened = open()?;
-        let cache_ids = self.online().filter_map(|it| Some((it.id, self.disk.cache_id(it.path())?))).collect();
+        let cache_ids = self.online().filter_map(|it| Some((it.id, self.disk.cache_id(it.path())?))).collect_map();
         self.marks.state.lock().cache_ids = cache_ids;
         self.review_marks(replicas, image);
         self.retry_stale_checkpoints(replicas);
@@ -255,7 +256,7 @@ impl Storage {
             let is_same = state.previous_cache_ids.get(&directory.id) == Some(cache_id);
             (is_same || !self.has_deferred_log(directory)).then(|| (directory.id, cache_id.clone()))
         };
-        self.online().filter_map(trusted).collect()
+        self.online().filter_map(trusted).collect_map()
     }
 
     fn read_marks_file(&self) -> Option<MarksFile> {

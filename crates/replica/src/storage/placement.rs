@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use milena_log::{DirKind, Log, LogError, OpenParams, PartitionDirName};
 use milena_metadata::PartitionId;
+use milena_ordered::SortIndirect;
 use milena_protocol::Uuid;
 use milena_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
@@ -121,7 +122,7 @@ impl Storage {
     /// has only cordoned ones.
     fn candidates(&self, named: Uuid) -> Vec<&Arc<Directory>> {
         let mut directories: Vec<&Arc<Directory>> = self.online().collect();
-        directories.sort_by_key(|directory| {
+        directories.sort_indirect_by_key(|directory| {
             let partitions = directory.partitions.load(Ordering::Relaxed);
             (directory.id != named, directory.is_cordoned(), directory.is_full(), partitions)
         });

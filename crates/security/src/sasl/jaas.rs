@@ -5,6 +5,7 @@ mod syntax;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use milena_ordered::SortIndirect;
 use percent_encoding::percent_decode_str;
 
 use super::Mechanism;
@@ -71,7 +72,7 @@ pub(super) fn load(
                 return Err(properties.error(&key, format!("it is not set, and KAFKA_OPTS has no -D{FILE}")));
             }
         };
-    context.modules.sort_by_key(|module| !module.is_for(mechanism));
+    context.modules.sort_indirect_by_key(|module| !module.is_for(mechanism));
     let is_known = |class: &str| class == KERBEROS || matches!(kafka_class(class), Some(PLAIN | SCRAM | OAUTH));
     match context.modules.iter().find(|module| !is_known(&module.class)) {
         Some(Module { class, .. }) => {

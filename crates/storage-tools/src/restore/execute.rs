@@ -1,7 +1,7 @@
 //! Applies a plan. A topic's claim comes first and is completed last, so a later run continues an interrupted one, and no
 //! cluster deletes a segment in between.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,7 @@ use milena_cli::failure;
 use milena_cli::output::{Output, Progress};
 use milena_client::admin::{ConfigChange, ConfigResource, OffsetSpec};
 use milena_client::{Admin, CommittedOffset, Error, TopicPartition};
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_remote::backup::GroupKind;
 use milena_remote::ownership::Claim;
@@ -125,8 +126,10 @@ async fn await_leaders(
     progress: &mut Progress,
     last_progress: &mut Instant,
 ) -> Result<()> {
-    let mut ends: BTreeMap<_, _> =
-        (0..).zip(&plan.extents).map(|(index, it)| (TopicPartition::new(&*plan.name, index), it.offsets.end)).collect();
+    let mut ends = (0..)
+        .zip(&plan.extents)
+        .map(|(index, it)| (TopicPartition::new(&*plan.name, index), it.offsets.end))
+        .collect_map();
     loop {
         let latest = ends.keys().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
         for (partition, outcome) in admin.list_offsets(latest).await {
@@ -186,11 +189,11 @@ async fn set_missing_offsets(
 ) -> Result<(), Error> {
     let existing: BTreeSet<_> = match kind {
         GroupKind::Consumer => {
-            admin.committed_offsets(group).await?.into_iter().map(|(partition, _)| partition).collect()
+            admin.committed_offsets(group).await?.into_iter().map(|(partition, _)| partition).collect_set()
         }
         GroupKind::Share => {
             let starts = admin.share_offsets(group).await?.into_iter();
-            starts.filter_map(|(partition, it)| it.start_offset.and(Some(partition))).collect()
+            starts.filter_map(|(partition, it)| it.start_offset.and(Some(partition))).collect_set()
         }
     };
     offsets.retain(|(partition, _)| !existing.contains(partition));

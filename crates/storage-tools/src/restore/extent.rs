@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use milena_log::{RemoteState, counted};
 use milena_operations::abbreviate;
+use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
 use milena_remote::layout::{SegmentStore, is_lasting};
 use milena_remote::lineage::{Lineage, newest};
@@ -62,7 +63,7 @@ impl Extent {
             let attempt = async {
                 let mut found = search.run(store, &partition, |_| true).await?;
                 let last_epoch = |it: &RemoteSegment| (it.id, it.epochs.last().map_or(0, |last| last.epoch.0));
-                let epochs: BTreeMap<_, _> = found.segments.iter().map(last_epoch).collect();
+                let epochs = found.segments.iter().map(last_epoch).collect_map();
                 found.segments.retain(|segment| !abandoned.contains(&segment.id) && epochs[&segment.id] <= max_epoch);
                 found.unreadable.retain(|segment| !abandoned.contains(&segment.id));
                 Ok(Self { epochs, ..Self::of(store, found, log_start, skips).await? })
@@ -123,7 +124,7 @@ impl Extent {
         extent.unreadable.extend(
             incomplete.into_iter().filter(|it| it.start_offset.0 >= extent.log_start && is_lost(it.start_offset.0)),
         );
-        extent.unreadable.sort_by_key(|it| it.start_offset);
+        extent.unreadable.sort_indirect_by_key(|it| it.start_offset);
         Ok(extent)
     }
 

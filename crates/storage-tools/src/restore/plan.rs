@@ -11,6 +11,7 @@ use milena_cli::output::{Progress, warn};
 use milena_log::counted;
 use milena_metadata::{ConfigMap, SCHEMAS_TOPIC};
 use milena_operations::abbreviate;
+use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
 use milena_remote::backup::{Backup, PRODUCER_ID_STEP, TopicBackup};
 use milena_remote::ownership::{Claim, RESTORED_EPOCH_MARGIN};
@@ -227,8 +228,7 @@ impl<'a> Planner<'a> {
                 known.insert(topic.id, TopicPlan { name, topic, source: source.incarnation, ..TopicPlan::default() });
             }
         }
-        let listed: BTreeSet<_> =
-            self.bucket.others.values().flat_map(|it| it.topics.values()).map(|it| it.id).collect();
+        let listed = self.bucket.others.values().flat_map(|it| it.topics.values()).map(|it| it.id).collect_set();
         for (id, (name, highest)) in self.bucket.stored_topics().await? {
             if !listed.contains(&id) {
                 known.insert(id, unlisted(&name, id, self.target.brokers));
@@ -239,7 +239,7 @@ impl<'a> Planner<'a> {
             plan.topic.is_tiered |= !plan.topic.configs.contains_key("remote.log.delete.on.disable");
         }
         let mut known = Vec::from_iter(known.into_values());
-        known.sort_by(|one, other| one.name.cmp(&other.name));
+        known.sort_indirect_by(|one, other| one.name.cmp(&other.name));
         Ok(known)
     }
 
@@ -384,7 +384,7 @@ impl<'a> Planner<'a> {
     /// Sets the claim, the leader epoch and the producer ids.
     fn continue_after_records(&self, plan: &mut TopicPlan) {
         plan.claim.offsets = plan.extents.iter().map(|it| it.offsets.clone()).collect();
-        plan.claim.unreadable = plan.extents.iter().flat_map(|it| &it.unreadable).map(|it| it.id).collect();
+        plan.claim.unreadable = plan.extents.iter().flat_map(|it| &it.unreadable).map(|it| it.id).collect_set();
         let last_epoch = plan
             .extents
             .iter()

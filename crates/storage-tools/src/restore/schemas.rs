@@ -1,12 +1,12 @@
 //! Restores the records of `_schemas`. Writing them again changes nothing, so a later run repeats an interrupted one.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, OffsetReset, Record, TopicPartition};
 use milena_metadata::SCHEMAS_TOPIC;
+use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_remote::backup::{Backup, SchemaRecord};
 use milena_remote::layout::is_lasting;
@@ -90,11 +90,11 @@ impl Schemas {
 
     /// Fails if the topic has a version that is not in the backup, because its id may name another schema there.
     async fn check_no_others(&self, admin: &Admin) -> Result<()> {
-        let known: BTreeSet<_> = self
+        let known = self
             .records
             .iter()
             .filter_map(|(key, value, ..)| Some((key.as_bytes(), value.as_ref()?.as_bytes())))
-            .collect();
+            .collect_set();
         let partition = TopicPartition::new(SCHEMAS_TOPIC, 0);
         let listed = admin.list_offsets(vec![(partition.clone(), OffsetSpec::Latest)]).await;
         let end = listed.into_iter().next().context("it has no end offset")?.1?.offset;

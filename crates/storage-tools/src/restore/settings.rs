@@ -8,6 +8,7 @@ use milena_client::admin::{
     ConfigSource, QuotaEntity, Quotas, ResourceType,
 };
 use milena_client::{Admin, Error};
+use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_remote::backup::{AclBackup, Backup};
 
@@ -39,7 +40,7 @@ impl Missing {
     pub(crate) async fn all(source: &Backup, bucket: &Bucket, admin: &Admin) -> Result<Self> {
         let is_restored = |part| bucket.is_restored(source.incarnation, part);
         let mut missing = Self { were_restored: is_restored(SETTINGS).await?, ..Self::default() };
-        if !is_restored(ACLS).await? && missing.add_acls(source.acls.iter().map(acl).collect(), admin).await? {
+        if !is_restored(ACLS).await? && missing.add_acls(source.acls.iter().map(acl).collect_set(), admin).await? {
             missing.parts.push(ACLS.to_owned());
         }
         if !missing.were_restored {
@@ -75,7 +76,7 @@ impl Missing {
                 && acl.pattern_type == AclPatternType::LITERAL
                 && parts.contains_key(&*acl.resource_name)
         });
-        if missing.add_acls(acls.collect(), admin).await? {
+        if missing.add_acls(acls.collect_set(), admin).await? {
             missing.parts.extend(parts.into_values());
         }
         Ok(missing)
@@ -89,11 +90,11 @@ impl Missing {
                 Ok(false)
             }
             existing => {
-                let existing = BTreeSet::from_iter(existing.context("describing ACLs")?);
+                let existing = existing.context("describing ACLs")?.into_iter().collect_set();
                 self.acls = acls.difference(&existing).cloned().collect();
                 self.warnings.extend(self.acls.iter().filter_map(milena_operations::acls::warning));
                 // An interruption must not leave an allowance without its exception.
-                self.acls.sort_by_key(|acl| acl.permission != AclPermission::DENY);
+                self.acls.sort_indirect_by_key(|acl| acl.permission != AclPermission::DENY);
                 Ok(true)
             }
         }
@@ -106,7 +107,7 @@ impl Missing {
             let changes = unset.map(|(key, value)| (&**key, Some(*value))).collect();
             let validate = async |changes: &[_]| admin.alter_client_quotas(entity, changes, true).await;
             let accepted = self.accepted(changes, "a quota", validate).await;
-            let values: Quotas = accepted.into_iter().map(|(key, _)| (key.to_owned(), values[key])).collect();
+            let values: Quotas = accepted.into_iter().map(|(key, _)| (key.to_owned(), values[key])).collect_map();
             if !values.is_empty() {
                 self.quotas.push((entity.clone(), values));
             }

@@ -8,6 +8,7 @@ use milena_client::{Admin, check};
 use milena_metadata::ConfigMap;
 use milena_operations::cluster_state::running_brokers;
 use milena_operations::tiers::RemoteReports;
+use milena_ordered::CollectOrdered;
 use milena_protocol::extended::create_partitions_request::CreatePartitionsTopic;
 use milena_protocol::extended::create_topics_request::{CreatableTopic, CreatableTopicConfig, RestoredTopic};
 use milena_protocol::extended::{CreatePartitionsRequest, CreateTopicsRequest, DescribeLogDirsRequest};
@@ -36,10 +37,10 @@ impl<'a> Target<'a> {
         check_stores(admin, &brokers).await?;
         let groups = admin.list_groups(&[], &[]).await.context("listing the groups")?;
         let active = groups.into_iter().filter(|group| !matches!(&*group.state, "Empty" | "Dead"));
-        let active_groups = active.map(|group| group.id).collect();
+        let active_groups = active.map(|group| group.id).collect_set();
         let started = Instant::now();
         loop {
-            let topics: BTreeMap<_, _> = admin.list_topics().await?.into_iter().map(|it| (it.name, it.id)).collect();
+            let topics = admin.list_topics().await?.into_iter().map(|it| (it.name, it.id)).collect_map();
             if let Some(&incarnation) = topics.get(catalog::TOPIC) {
                 return Ok(Self { admin, incarnation, brokers: brokers.len(), topics, active_groups });
             }

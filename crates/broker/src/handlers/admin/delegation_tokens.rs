@@ -12,6 +12,7 @@ use milena_api::{
 use milena_config::BrokerConfig;
 use milena_metadata::DelegationToken;
 use milena_net::Outgoing;
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
 };
@@ -132,8 +133,10 @@ pub fn describe_tokens(
 ) -> Result<(), RequestError> {
     let request: DescribeDelegationTokenRequest<'_> = call.request()?;
     let (mut response, mut budget) = (DescribeDelegationTokenResponse::default(), ResponseBudget::default());
-    let owners: Option<BTreeSet<_>> =
-        request.owners.as_ref().map(|all| all.iter().map(|it| (&*it.principal_type, &*it.principal_name)).collect());
+    let owners: Option<BTreeSet<_>> = request
+        .owners
+        .as_ref()
+        .map(|all| all.iter().map(|it| (&*it.principal_type, &*it.principal_name)).collect_set());
     match (allowed_principal(call), TokenSecret::new(config.delegation_token_secret_key())) {
         (None, _) => response.error_code = NOT_ALLOWED.0,
         (_, None) => response.error_code = ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED.0,

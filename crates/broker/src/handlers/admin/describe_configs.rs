@@ -10,6 +10,7 @@ use milena_config::{BrokerConfig, Overrides};
 use milena_metadata::{ApiError, validate_topic_name};
 use milena_metadata::{ConfigResource, ConfigResourceType};
 use milena_net::{Outgoing, Replies};
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use milena_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -133,7 +134,7 @@ impl Described<'_> {
         request: &DescribeConfigsRequest<'_>,
     ) -> Result<Vec<Entry>, ApiError> {
         let keys: Option<BTreeSet<&str>> =
-            resource.configuration_keys.as_ref().map(|keys| keys.iter().map(|key| &**key).collect());
+            resource.configuration_keys.as_ref().map(|keys| keys.iter().map(|key| &**key).collect_set());
         let options = Options {
             keys: keys.as_ref(),
             synonyms: request.include_synonyms,

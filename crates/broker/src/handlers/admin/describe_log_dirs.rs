@@ -17,6 +17,7 @@ use milena_api::{frame, run_on};
 use milena_log::Log;
 use milena_mirror::Mirrors;
 use milena_net::Outgoing;
+use milena_ordered::SortIndirect;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::extended::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use milena_protocol::extended::describe_log_dirs_response::{
@@ -231,7 +232,7 @@ fn describe<'r>(dir: &Path, is_offline: bool, hosted: TopicsOfDirectory<'r>) -> 
         return DescribeLogDirsResult { error_code: ErrorCode::KAFKA_STORAGE_ERROR.0, log_dir, ..Default::default() };
     };
     let topics = hosted.into_iter().map(|(name, mut partitions)| {
-        partitions.sort_by_key(|partition| partition.partition_index);
+        partitions.sort_indirect_by_key(|partition| partition.partition_index);
         DescribeLogDirsTopic { name: Cow::Borrowed(name), partitions }
     });
     DescribeLogDirsResult { log_dir, topics: topics.collect(), total_bytes, usable_bytes, ..Default::default() }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use milena_acl::Operation;
 use milena_api::{Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
 use milena_coordinator::group::{GroupError, PartitionChange, Reply, Request};
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition as PartitionResult, AlterShareGroupOffsetsResponseTopic as TopicResult,
 };
@@ -57,7 +58,7 @@ async fn alter<'r>(
     }
     let reply = send(coordinators, &group, Request::AlterShareOffsets(id, changes.into_values().collect())).await?;
     let Reply::ShareState(changes) = reply else { return Err(rejection(reply)) };
-    let errors: BTreeMap<_, _> = changes.iter().map(|it| ((it.topic, it.partition), it.error)).collect();
+    let errors = changes.iter().map(|it| ((it.topic, it.partition), it.error)).collect_map();
     let responses = request.topics.iter().zip(found).map(|(requested, topic)| {
         let partitions = requested.partitions.iter().map(|it| {
             let error = topic.map_or_else(Some, |topic| errors.get(&(topic, it.partition_index)).copied());

@@ -1,11 +1,11 @@
 //! ListTransactions. v0: flexible. v1: by duration. v2: by a pattern of transactional ids.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_acl::Caller;
 use milena_coordinator::transaction::{ListFilter, Reply as TransactionReply, State};
 use milena_coordinator::whole_match;
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
@@ -26,7 +26,7 @@ fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> Hand
         let mut response = list(&requested, &call.session.caller, &coordinators).await;
         if response.error_code == 0 {
             let unknown = requested.state_filters.iter().filter(|name| !State::is_name(name)).cloned();
-            response.unknown_state_filters = unknown.collect::<BTreeSet<_>>().into_iter().collect();
+            response.unknown_state_filters = unknown.collect_set().into_iter().collect();
         }
         frame(|out| call.respond(out, &response))
     })
@@ -42,8 +42,8 @@ async fn list<'r>(
         return failed(ErrorCode::INVALID_REGULAR_EXPRESSION);
     };
     let matches_id = |id: &str| pattern.as_ref().is_none_or(|matches| matches(id));
-    let states: BTreeSet<&str> = requested.state_filters.iter().map(|state| &**state).collect();
-    let producer_ids: BTreeSet<i64> = requested.producer_id_filters.iter().copied().collect();
+    let states = requested.state_filters.iter().map(|state| &**state).collect_set();
+    let producer_ids = requested.producer_id_filters.iter().copied().collect_set();
     let filter = || ListFilter {
         states: &states,
         producer_ids: &producer_ids,

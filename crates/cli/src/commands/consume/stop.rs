@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, Consumer, ConsumerRecords, TopicPartition};
 use milena_operations::time::{Position, now_ms};
+use milena_ordered::CollectOrdered;
 
 use super::{Arguments, EndOffsets};
 use crate::output::warn;
@@ -34,7 +35,7 @@ impl Stop {
     ) -> Result<Self> {
         let mut stop = Self {
             admin,
-            ends: latest.partitions().into_iter().map(|partition| (partition, i64::MAX)).collect(),
+            ends: latest.partitions().into_iter().map(|partition| (partition, i64::MAX)).collect_map(),
             time: None,
             unfinished: latest.partitions(),
             assignment_timeout: arguments.group.is_some().then_some(arguments.at.timeout()?),

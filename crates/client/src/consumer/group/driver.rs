@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::MetadataRequest;
 use milena_protocol::messages::metadata_request::MetadataRequestTopic;
 use milena_protocol::{ErrorCode, Uuid};
@@ -389,7 +390,7 @@ pub(super) fn anchored_regex(pattern: &str) -> Result<Regex, Error> {
 async fn search(client: Client, pattern: Regex, exclude_internal: bool) -> Result<MetadataLookup, Error> {
     let metadata = client.all_topics().await?;
     let matches = |topic: &&Arc<Topic>| pattern.is_match(&topic.name) && !(topic.is_internal && exclude_internal);
-    Ok(MetadataLookup::Matching(metadata.topics().filter(matches).map(|topic| topic.name.to_string()).collect()))
+    Ok(MetadataLookup::Matching(metadata.topics().filter(matches).map(|topic| topic.name.to_string()).collect_set()))
 }
 
 /// Returns topic metadata, refreshing stale entries. Topics that do not exist are omitted.
@@ -439,5 +440,5 @@ async fn names(client: Client, ids: Vec<Uuid>) -> Result<Vec<(Uuid, String)>, Er
 /// The racks of each partition's replicas.
 fn racks(metadata: &Metadata, topic: &Topic) -> Vec<BTreeSet<String>> {
     let rack = |broker: &i32| metadata.broker(*broker)?.rack.clone();
-    topic.partitions.iter().map(|partition| partition.replicas.iter().filter_map(rack).collect()).collect()
+    topic.partitions.iter().map(|partition| partition.replicas.iter().filter_map(rack).collect_set()).collect()
 }

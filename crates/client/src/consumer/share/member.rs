@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::ShareGroupHeartbeatRequest;
 use milena_protocol::{ErrorCode, Uuid};
 use parking_lot::Mutex;
@@ -172,7 +173,8 @@ impl Heartbeats {
             state.epoch = response.member_epoch.max(JOIN_EPOCH);
             if let Some(assignment) = &response.assignment {
                 let topics = assignment.topic_partitions.iter();
-                state.assignment = Arc::new(topics.map(|topic| (topic.topic_id, topic.partitions.to_vec())).collect());
+                state.assignment =
+                    Arc::new(topics.map(|topic| (topic.topic_id, topic.partitions.to_vec())).collect_map());
             }
             Ok(Duration::from_millis(response.heartbeat_interval_ms.max(1).unsigned_abs().into()))
         });

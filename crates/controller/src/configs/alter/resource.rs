@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use milena_config::alter::{self, Change, Edit, Operation, Resource};
 use milena_config::{Overrides, client_metrics, group, mirror, topic};
 use milena_metadata::{ConfigResource, ConfigResourceType, validate_topic_name};
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_types::BrokerId;
 
@@ -72,7 +73,7 @@ fn check_node(view: GuardedView<'_>, name: &str) -> Result<(), ApiError> {
 }
 
 fn replacement(edits: &[Edit<'_>]) -> Overrides {
-    edits.iter().filter_map(|edit| Some((edit.name.to_owned(), edit.value?.to_owned()))).collect()
+    edits.iter().filter_map(|edit| Some((edit.name.to_owned(), edit.value?.to_owned()))).collect_map()
 }
 
 /// Checks the per-key rules that only the controller can enforce.

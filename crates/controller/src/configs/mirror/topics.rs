@@ -1,11 +1,12 @@
 //! The records of one topic's change: its state, leader epochs, cuts, halts and copied configs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use milena_config::alter::Resource;
 use milena_config::mirror::{self, Cut, Mirror, State, TOPIC_KEY, TopicMirror, key};
 use milena_config::{Overrides, topic};
 use milena_metadata::{ConfigResource, Topic};
+use milena_ordered::CollectOrdered;
 use milena_protocol::extended::incremental_alter_configs_request::{
     CopiedConfig, PartitionCut, PartitionHalt, TopicChange,
 };
@@ -96,7 +97,7 @@ fn add_halts(topic: &Topic, halts: &[PartitionHalt<'_>], configs: &mut Overrides
 }
 
 fn add_cuts(topic: &Topic, cuts: &[PartitionCut], epoch: LeaderEpoch, configs: &mut Overrides) -> Result<(), ApiError> {
-    let mut earlier: BTreeMap<i32, Vec<Cut>> = mirror::cuts(configs).collect();
+    let mut earlier = mirror::cuts(configs).collect_map();
     let mut seen = BTreeSet::new();
     for &PartitionCut { partition: index, offset } in cuts {
         let partition = topic.partition(index).filter(|_| offset >= 0 && seen.insert(index)).ok_or_else(|| {

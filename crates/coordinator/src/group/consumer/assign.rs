@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
 
 use crate::group::membership::Partitions;
@@ -37,8 +38,8 @@ pub(super) fn assign(name: &str, all: &Assignees) -> Assignments {
 /// Assigns contiguous ranges, to static members in instance id order first, then to the others in member id order.
 fn range(all: &Assignees) -> Assignments {
     let mut order: Vec<_> = all.members.iter().collect();
-    order.sort_by_key(|(id, member)| (member.instance.is_none(), member.instance.clone(), Arc::clone(id)));
-    let mut assignments: Assignments = all.members.keys().map(|id| (Arc::clone(id), Partitions::new())).collect();
+    order.sort_indirect_by_key(|(id, member)| (member.instance.is_none(), member.instance.clone(), Arc::clone(id)));
+    let mut assignments: Assignments = all.members.keys().map(|id| (Arc::clone(id), Partitions::new())).collect_map();
     for (topic, partitions) in &all.partitions {
         let readers: Vec<_> = order.iter().filter(|(_, member)| member.topics.contains(topic)).collect();
         let count = i32::try_from(readers.len()).unwrap_or(i32::MAX).max(1);
@@ -49,7 +50,7 @@ fn range(all: &Assignees) -> Assignments {
             if end > next
                 && let Some(own) = assignments.get_mut(*id)
             {
-                own.insert(*topic, (next..end).collect());
+                own.insert(*topic, (next..end).collect_set());
             }
             next = end;
         }
@@ -141,7 +142,7 @@ impl Load {
         };
         let mut topics: Vec<_> =
             all.partitions.iter().map(|(topic, count)| (readers_of(topic), topic, count)).collect();
-        topics.sort_by_key(|(readers, topic, _)| (readers.len(), **topic));
+        topics.sort_indirect_by_key(|(readers, topic, _)| (readers.len(), **topic));
         for (readers, topic, count) in topics {
             for partition in
                 (0..*count).filter(|partition| !self.owned.contains(&(*topic, *partition))).collect::<Vec<_>>()
@@ -164,7 +165,7 @@ impl Load {
 
     fn unfair(&self, all: &Assignees) -> Option<(Arc<str>, Arc<str>, Uuid, i32)> {
         let mut by_count: Vec<_> = self.counts.iter().collect();
-        by_count.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+        by_count.sort_indirect_by_key(|(_, count)| std::cmp::Reverse(**count));
         for (from, count) in by_count {
             for (topic, partitions) in self.assignments.get(from)? {
                 let readers = all.members.iter().filter(|(_, member)| member.topics.contains(topic));

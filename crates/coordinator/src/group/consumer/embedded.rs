@@ -1,8 +1,9 @@
 //! The consumer protocol embedded in classic JoinGroup and SyncGroup messages: a version, followed by a subscription or
 //! an assignment.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::consumer_group_heartbeat_request::TopicPartitions as OwnedPartitions;
 use milena_protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
 use milena_protocol::messages::{ConsumerProtocolSubscription, consumer_protocol_subscription};
@@ -31,7 +32,7 @@ impl Subscription {
             (topic.topic.to_string(), topic.partitions.iter().copied().collect())
         };
         Some(Self {
-            topics: read.topics.iter().map(ToString::to_string).collect(),
+            topics: read.topics.iter().map(ToString::to_string).collect_set(),
             rack: read.rack_id.map(Into::into),
             owned: read.owned_partitions.iter().map(owned).collect(),
         })
@@ -81,8 +82,7 @@ pub(in crate::group) fn assignment<'p>(
     metadata: &dyn Metadata,
 ) -> Vec<u8> {
     let version = version_of(subscription).unwrap_or(0);
-    let named: BTreeMap<String, Vec<i32>> =
-        partitions.filter_map(|(id, partitions)| Some((metadata.name(id)?, partitions))).collect();
+    let named = partitions.filter_map(|(id, partitions)| Some((metadata.name(id)?, partitions))).collect_map();
     let topic =
         |(topic, partitions): (String, Vec<i32>)| TopicPartition { topic: topic.into(), partitions: partitions.into() };
     let value =

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use milena_acl::Caller;
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
 use milena_protocol::messages::consumer_group_heartbeat_response::{
     Assignment, ConsumerGroupHeartbeatResponse, TopicPartitions,
@@ -167,7 +168,7 @@ fn updated_member(before: &Member, heartbeat: &ConsumerHeartbeat<'_>) -> Member 
     let mut after = before.clone();
     let text = |text: &Option<Str<'_>>| text.as_deref().map(str::to_owned);
     if let Some(names) = &request.subscribed_topic_names {
-        after.names = names.iter().map(ToString::to_string).collect();
+        after.names = names.iter().map(ToString::to_string).collect_set();
     }
     if let Some(regex) = text(&request.subscribed_topic_regex) {
         after.regex = regex;

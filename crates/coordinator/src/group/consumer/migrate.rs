@@ -7,10 +7,11 @@
 
 use std::sync::Arc;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
 use super::embedded::{Assigned, Subscription, assignment, read_assignment};
-use super::member::{ClassicSide, Member, Owned};
+use super::member::{ClassicSide, Member};
 use super::{ConsumerGroup, GroupWriter, Metadata};
 use crate::group::api::GroupSettings;
 use crate::group::classic::{self, CONSUMER, ClassicGroup, Protocols, State};
@@ -117,8 +118,8 @@ impl ConsumerGroup {
             group.add_owned(&waiting, &*settings.metadata);
         }
         for member in group.members.values() {
-            let target = member.assigned.iter().map(|(topic, own)| (*topic, own.keys().copied().collect()));
-            group.targets.insert(Arc::clone(&member.id), target.collect());
+            let target = member.assigned.iter().map(|(topic, own)| (*topic, own.keys().copied().collect_set()));
+            group.targets.insert(Arc::clone(&member.id), target.collect_map());
         }
         group.epochs.metadata_hash = group.hash_of(group.members.values(), &*settings.metadata);
         Ok(group)
@@ -251,7 +252,8 @@ fn of_classic_member(
         Assigned::WithUserData => return Err("its assignor's user data would be lost"),
     };
     let epoch = group.generation();
-    let owned = partitions.into_iter().map(|(topic, all)| (topic, all.into_iter().map(|one| (one, epoch)).collect()));
+    let owned =
+        partitions.into_iter().map(|(topic, all)| (topic, all.into_iter().map(|one| (one, epoch)).collect_map()));
     let upgraded = Member {
         id: Arc::clone(&member.id),
         instance: member.instance.clone(),
@@ -266,7 +268,7 @@ fn of_classic_member(
         }),
         epoch,
         previous_epoch: epoch,
-        assigned: owned.collect::<Owned>(),
+        assigned: owned.collect_map(),
         ..Member::default()
     };
     Ok((upgraded, subscription))

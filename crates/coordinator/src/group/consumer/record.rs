@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use milena_config::group_key::{self, GroupKey};
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::consumer_group_current_member_assignment_value::TopicPartitions;
 use milena_protocol::messages::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
 use milena_protocol::messages::{
@@ -128,10 +129,10 @@ fn owned(recorded: &[TopicPartitions<'_>], epoch: i32) -> Owned {
         let partitions = topic.partitions.iter().copied().enumerate();
         (
             topic.topic_id,
-            partitions.map(|(at, partition)| (partition, epochs.get(at).copied().unwrap_or(epoch))).collect(),
+            partitions.map(|(at, partition)| (partition, epochs.get(at).copied().unwrap_or(epoch))).collect_map(),
         )
     };
-    recorded.iter().map(topic).collect()
+    recorded.iter().map(topic).collect_map()
 }
 
 impl Protocol for ConsumerGroup {
@@ -170,7 +171,7 @@ impl Protocol for ConsumerGroup {
                 let regex = decode::<ConsumerGroupRegularExpressionKey<'_>>(record.key, 0)?.regular_expression;
                 match value(record)? {
                     Some(ConsumerGroupRegularExpressionValue { topics, version, timestamp }) => {
-                        let topics = topics.into_iter().map(String::from).collect();
+                        let topics = topics.into_iter().map(String::from).collect_set();
                         self.regexes.insert(regex.into(), Resolved { topics, version, timestamp });
                     }
                     None => drop(self.regexes.remove(&*regex)),
@@ -186,7 +187,7 @@ impl ConsumerGroup {
     fn subscribed(&mut self, id: &str, value: &ConsumerGroupMemberMetadataValue<'_>) {
         let text = |text: &Option<Str<'_>>| text.as_deref().map(str::to_owned);
         let (instance, rack, assignor) = (text(&value.instance_id), text(&value.rack_id), text(&value.server_assignor));
-        let names = value.subscribed_topic_names.iter().map(ToString::to_string).collect();
+        let names = value.subscribed_topic_names.iter().map(ToString::to_string).collect_set();
         let regex = text(&value.subscribed_topic_regex).unwrap_or_default();
         let id = Arc::clone(&self.member_or_new(id).id);
         if let Some(instance) = &instance {

@@ -1,9 +1,9 @@
 //! Regex subscriptions. The coordinator resolves each expression to topic names and stores the result in a record.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_acl::Caller;
+use milena_ordered::CollectOrdered;
 
 use super::member::Member;
 use super::{ConsumerGroup, GroupWriter, Metadata, Resolved};
@@ -38,7 +38,7 @@ pub(super) fn is_due(
         return false;
     }
     let expressions = group.members_with(Some(member), gone).map(|member| &member.regex);
-    let expressions: BTreeSet<_> = expressions.filter(|expression| !expression.is_empty()).collect();
+    let expressions = expressions.filter(|expression| !expression.is_empty()).collect_set();
     let has_expired = |last: &Resolved| {
         metadata.regex_refresh_interval_ms().is_some_and(|ms| now_ms.saturating_sub(last.timestamp) > ms)
     };
@@ -56,14 +56,14 @@ impl Groups {
         let mut writing = GroupWriter::new(id, &mut records);
         let mut resolved = ConsumerGroup::default();
         let mut differ = false;
-        let expressions: BTreeSet<_> = group.members.values().map(|member| &member.regex).collect();
+        let expressions = group.members.values().map(|member| &member.regex).collect_set();
         for expression in expressions.into_iter().filter(|expression| !expression.is_empty()) {
             // Expressions are validated on arrival, but one stored by another release may not compile. It matches
             // nothing.
             let matches = whole_match(expression).ok();
             let matches = |name: &&String| matches.as_ref().is_some_and(|matches| matches(name));
-            let topics: BTreeSet<_> =
-                names.iter().filter(matches).filter(|name| caller.may_describe_topic(name)).cloned().collect();
+            let topics =
+                names.iter().filter(matches).filter(|name| caller.may_describe_topic(name)).cloned().collect_set();
             // An unresolved expression counts as matching no topics.
             differ |= group.regexes.get(expression).map_or(!topics.is_empty(), |known| known.topics != topics);
             let found = Resolved { topics, version: metadata.version(), timestamp: cx.now().wall_ms };

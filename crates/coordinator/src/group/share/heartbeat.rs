@@ -1,8 +1,8 @@
 //! ShareGroupHeartbeat and session timeouts. Changes are computed on copies, and apply when their records are replayed.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use milena_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use milena_protocol::{ErrorCode, Uuid};
@@ -60,7 +60,7 @@ impl ShareHeartbeat<'_> {
         let mut member = before.clone();
         member.rack = self.request.rack_id.as_deref().map(str::to_owned).or(member.rack);
         if let Some(names) = &self.request.subscribed_topic_names {
-            member.names = names.iter().map(ToString::to_string).collect();
+            member.names = names.iter().map(ToString::to_string).collect_set();
         }
         self.client_id.clone_into(&mut member.client_id);
         self.client_host.clone_into(&mut member.client_host);
@@ -177,10 +177,10 @@ impl ShareGroup {
         cx: &GroupCx<'_, '_>,
     ) -> Refreshed {
         let metadata = &*cx.settings().metadata;
-        let mut members: BTreeMap<_, _> = self.members.iter().collect();
+        let mut members = self.members.iter().collect_map();
         let before = members.insert(sender.0, sender.1);
-        let names: BTreeSet<_> = members.values().flat_map(|member| &member.names).collect();
-        let topics: BTreeMap<_, _> = names.into_iter().filter_map(|name| Some((name, metadata.topic(name)?))).collect();
+        let names = members.values().flat_map(|member| &member.names).collect_set();
+        let topics = names.into_iter().filter_map(|name| Some((name, metadata.topic(name)?))).collect_map();
         let hash = hash_of(topics.keys().copied(), metadata);
         let mut missing: Vec<_> = topics.values().flat_map(|topic| self.partitions.uninitialized(topic)).collect();
         let is_initialized = missing.is_empty();
@@ -205,7 +205,7 @@ impl ShareGroup {
         let mut own_target = None;
         if self.epochs.is_assignment_due::<Self>(id, epoch, metadata, cx.now().wall_ms) {
             let assignees = members.iter().map(|(id, member)| Assignee {
-                topics: member.names.iter().filter_map(|name| Some(topics.get(name)?.id)).collect(),
+                topics: member.names.iter().filter_map(|name| Some(topics.get(name)?.id)).collect_set(),
                 previous: self.targets.get(*id),
             });
             for (member, target) in members.keys().zip(assign(&assignees.collect::<Vec<_>>(), self.initialized())) {
@@ -230,7 +230,7 @@ impl ShareGroup {
 
     /// Whether the target assignment has exactly the initialized partitions of a topic.
     fn is_assigned(&self, topic: Uuid) -> bool {
-        let assigned: BTreeSet<_> = self.targets.values().filter_map(|target| target.get(&topic)).flatten().collect();
+        let assigned = self.targets.values().filter_map(|target| target.get(&topic)).flatten().collect_set();
         assigned.into_iter().eq(self.initialized().get(&topic).into_iter().flatten())
     }
 

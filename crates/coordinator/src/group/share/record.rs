@@ -1,6 +1,7 @@
 //! The records of a share group.
 
 use milena_config::group_key::{self, GroupKey};
+use milena_ordered::CollectOrdered;
 use milena_protocol::DecodeError;
 use milena_protocol::messages::share_group_current_member_assignment_value::TopicPartitions;
 use milena_protocol::messages::share_group_state_partition_metadata_value::{TopicInfo, TopicPartitionsInfo};
@@ -104,7 +105,7 @@ impl Protocol for ShareGroup {
                     let member = self.members.entry(id.into()).or_default();
                     member.rack = value.rack_id.map(String::from);
                     (member.client_id, member.client_host) = (value.client_id.into(), value.client_host.into());
-                    member.names = value.subscribed_topic_names.into_iter().map(String::from).collect();
+                    member.names = value.subscribed_topic_names.into_iter().map(String::from).collect_set();
                 }
                 None => drop(self.members.remove(id)),
             },
@@ -117,16 +118,17 @@ impl Protocol for ShareGroup {
                     let member = self.members.entry(id.into()).or_default();
                     (member.epoch, member.previous_epoch) = (value.member_epoch, value.previous_member_epoch);
                     let topics = value.assigned_partitions.iter();
-                    member.assigned = topics.map(|it| (it.topic_id, it.partitions.iter().copied().collect())).collect();
+                    member.assigned =
+                        topics.map(|it| (it.topic_id, it.partitions.iter().copied().collect_set())).collect_map();
                 }
             }
             STATE_PARTITIONS => {
                 let value: ShareGroupStatePartitionMetadataValue<'_> = value(record)?.unwrap_or_default();
-                let topic = |it: &TopicPartitionsInfo<'_>| (it.topic_id, it.partitions.iter().copied().collect());
+                let topic = |it: &TopicPartitionsInfo<'_>| (it.topic_id, it.partitions.iter().copied().collect_set());
                 self.partitions = StatePartitions {
-                    initializing: value.initializing_topics.iter().map(topic).collect(),
-                    initialized: value.initialized_topics.iter().map(topic).collect(),
-                    deleting: value.deleting_topics.iter().map(|topic| topic.topic_id).collect(),
+                    initializing: value.initializing_topics.iter().map(topic).collect_map(),
+                    initialized: value.initialized_topics.iter().map(topic).collect_map(),
+                    deleting: value.deleting_topics.iter().map(|topic| topic.topic_id).collect_set(),
                 };
             }
             _ => {}

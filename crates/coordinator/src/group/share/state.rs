@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::{GroupWriter, ShareGroup};
@@ -70,7 +71,7 @@ fn all_partitions(topic: &TopicInfo, start_offset: i64) -> impl Iterator<Item = 
 
 impl StatePartitions {
     fn topics(&self) -> BTreeSet<Uuid> {
-        self.initializing.keys().chain(self.initialized.keys()).chain(&self.deleting).copied().collect()
+        self.initializing.keys().chain(self.initialized.keys()).chain(&self.deleting).copied().collect_set()
     }
 
     /// The partitions of a topic that need state. Those added to a topic in use start at 0, so no record is skipped.
@@ -94,8 +95,7 @@ impl StatePartitions {
     }
 
     fn finish(&mut self, change: &StateChange) {
-        let failed: BTreeSet<_> =
-            change.partitions.iter().filter(|it| !it.error.is_none()).map(|it| it.topic).collect();
+        let failed = change.partitions.iter().filter(|it| !it.error.is_none()).map(|it| it.topic).collect_set();
         for &PartitionChange { topic, partition, error, .. } in &change.partitions {
             // A heartbeat's topic succeeds as a whole, or its remaining partitions would count as added ones.
             let is_reset = change.state_epoch.is_some() && matches!(change.then, Then::Reply(_)) && error.is_none();

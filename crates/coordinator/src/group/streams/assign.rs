@@ -4,6 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use milena_ordered::{CollectOrdered, SortIndirect};
+
 use super::member::{Role, Task, Tasks};
 use crate::group::balance::Loads;
 
@@ -44,8 +46,8 @@ pub(super) fn assign<'m>(
     // Processes alternate, so that few tasks are spread over processes before they are spread over threads.
     let mut threads = BTreeMap::<&str, usize>::new();
     let mut rank = |process| *threads.entry(process).and_modify(|count| *count += 1).or_default();
-    let ranks: BTreeMap<_, _> = members.iter().map(|member| (member.id, rank(member.process))).collect();
-    members.sort_by_key(|member| (ranks[member.id], member.process));
+    let ranks = members.iter().map(|member| (member.id, rank(member.process))).collect_map();
+    members.sort_indirect_by_key(|member| (ranks[member.id], member.process));
     let mut candidates = candidates(&members);
     let placements = tasks.map(|(task, standbys)| Placement {
         copies: threads.len().min(standbys.saturating_add(1)),
@@ -64,7 +66,7 @@ pub(super) fn assign<'m>(
             targets[member].insert(task.clone(), if at == 0 { Role::Active } else { Role::Standby });
         }
     }
-    members.iter().map(|member| member.id).zip(targets).collect()
+    members.iter().map(|member| member.id).zip(targets).collect_map()
 }
 
 fn candidates<'m>(members: &[Assignee<'m>]) -> BTreeMap<&'m Task, Vec<Candidate>> {
@@ -76,7 +78,7 @@ fn candidates<'m>(members: &[Assignee<'m>]) -> BTreeMap<&'m Task, Vec<Candidate>
             candidates.entry(task).or_default().push(Candidate { role, offset, member });
         }
     }
-    candidates.values_mut().for_each(|candidates| candidates.sort());
+    candidates.values_mut().for_each(|candidates| candidates.sort_indirect());
     candidates
 }
 
@@ -85,7 +87,7 @@ fn place(placements: &mut [Placement], max_copies: usize, members: &[Assignee<'_
     let is_apart =
         |holders: &[usize], member: usize| holders.iter().all(|it| members[*it].process != members[member].process);
     // In this order an overloaded member loses some tasks of each subtopology, instead of all tasks of one.
-    placements.sort_by_key(|placement| placement.task.partition);
+    placements.sort_indirect_by_key(|placement| placement.task.partition);
     for is_owner in [true, false] {
         for Placement { copies, candidates, holders, .. } in placements.iter_mut() {
             for &Candidate { member, .. } in candidates.iter().filter(|it| (it.role == Role::Active) == is_owner) {
@@ -96,7 +98,7 @@ fn place(placements: &mut [Placement], max_copies: usize, members: &[Assignee<'_
             }
         }
     }
-    placements.sort_by(|a, b| a.task.cmp(&b.task));
+    placements.sort_indirect_by(|a, b| a.task.cmp(&b.task));
     for Placement { copies, holders, .. } in placements {
         while holders.len() < max_copies.min(*copies) {
             let member = loads.ascending().find(|member| is_apart(holders, *member));

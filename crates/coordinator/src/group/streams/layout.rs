@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use milena_protocol::messages::streams_group_heartbeat_response::Status;
 use milena_protocol::messages::streams_group_topology_value::{CopartitionGroup, Subtopology, TopicInfo};
@@ -45,10 +46,12 @@ impl Layout {
     /// Fails with STREAMS_INVALID_TOPOLOGY.
     pub(super) fn new(topology: &Topology, metadata: &dyn Metadata) -> Result<Self, GroupError> {
         let names = topology.readers.keys().map(String::as_str).chain(topology.internal_topics().map(|it| &*it.name));
-        let partitions: BTreeMap<_, _> = BTreeSet::from_iter(names)
+        let partitions = names
+            .into_iter()
+            .collect_set()
             .into_iter()
             .filter_map(|name| Some((name.to_owned(), metadata.topic(name)?.partitions())))
-            .collect();
+            .collect_map();
         let metadata_hash = hash_of(partitions.keys(), metadata);
         let mut layout = Self { version: metadata.version(), metadata_hash, partitions, ..Self::default() };
         match layout.derive(topology) {
@@ -76,7 +79,7 @@ impl Layout {
 
     fn derive(&mut self, topology: &Topology) -> Result<(), Failure> {
         let sources = topology.subtopologies().flat_map(|it| &it.source_topics).map(|name| &**name);
-        let missing: BTreeSet<_> = sources.filter(|name| !self.partitions.contains_key(*name)).collect();
+        let missing = sources.filter(|name| !self.partitions.contains_key(*name)).collect_set();
         if !missing.is_empty() {
             return Err(Failure::NotReady(
                 StatusCode::MissingSourceTopics,
@@ -135,10 +138,10 @@ impl<'t> Counts<'t> {
     /// the topics that it is joined with.
     fn of_repartition_topics(topology: &'t Topology, existing: &'t BTreeMap<String, i32>) -> Result<Self, Failure> {
         let declared = topology.subtopologies().flat_map(|it| &it.repartition_source_topics);
-        let declared: BTreeMap<_, _> = declared.map(|topic| (&*topic.name, topic.partitions)).collect();
+        let declared = declared.map(|topic| (&*topic.name, topic.partitions)).collect_map();
         let mut required = declared.clone();
         required.retain(|_, count| *count != 0);
-        let fixed_counts: BTreeSet<i32> = required.values().copied().collect();
+        let fixed_counts = required.values().copied().collect_set();
         let (mut pending, mut before): (Vec<_>, _) = (topology.subtopologies().collect(), usize::MAX);
         while pending.len() < std::mem::replace(&mut before, pending.len()) {
             pending.retain(|&it| {
@@ -161,7 +164,7 @@ impl<'t> Counts<'t> {
             let (internal, external): (Vec<&str>, Vec<&str>) =
                 topics.iter().partition(|topic| declared.contains_key(*topic));
             let fixed = internal.iter().filter(|topic| declared[*topic] != 0);
-            let mut sizes: BTreeSet<_> = external.iter().chain(fixed).map(|topic| counts.get(topic)).collect();
+            let mut sizes = external.iter().chain(fixed).map(|topic| counts.get(topic)).collect_set();
             if external.is_empty() && !internal.is_empty() {
                 // As in Kafka, a fixed size applies even if its topic is not part of this join.
                 sizes.extend(&fixed_counts);
@@ -183,7 +186,7 @@ fn joined<'t>(subtopology: &'t Subtopology<'static>, group: &CopartitionGroup<'_
     let sources = group.source_topics.iter().filter_map(|at| subtopology.source_topics.get(*at as usize));
     let internal =
         group.repartition_source_topics.iter().filter_map(|at| subtopology.repartition_source_topics.get(*at as usize));
-    sources.chain(internal.map(|topic| &topic.name)).map(|name| &**name).collect()
+    sources.chain(internal.map(|topic| &topic.name)).map(|name| &**name).collect_set()
 }
 
 fn creatable(topic: &TopicInfo<'static>, num_partitions: i32) -> CreatableTopic<'static> {

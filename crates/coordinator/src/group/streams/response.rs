@@ -1,8 +1,7 @@
 //! The StreamsGroupHeartbeat response: tasks, statuses, and the endpoints for interactive queries.
 
-use std::collections::BTreeSet;
-
 use milena_config::group_key;
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::StreamsGroupHeartbeatResponse;
 use milena_protocol::messages::create_topics_request::CreatableTopic;
 use milena_protocol::messages::streams_group_heartbeat_response::{
@@ -131,7 +130,7 @@ impl Step<'_> {
     fn endpoints(&self, sender: &Member) -> Vec<EndpointToPartitions<'static>> {
         let subtopologies = self.topology.by_id();
         let partitions_of = |id: &str, tasks: Vec<i32>| {
-            let topics: BTreeSet<_> = subtopologies.get(id).into_iter().flat_map(|it| inputs(it)).collect();
+            let topics = subtopologies.get(id).into_iter().flat_map(|it| inputs(it)).collect_set();
             let topics = topics.into_iter().map(|topic| {
                 let count = self.layout.partitions.get(topic).copied().unwrap_or(0);
                 TopicPartition {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::streams_group_topology_value::{CopartitionGroup, Subtopology, TopicConfig, TopicInfo};
 use milena_protocol::messages::{StreamsGroupTopologyValue, streams_group_heartbeat_request as request};
@@ -85,7 +86,7 @@ impl Topology {
     }
 
     pub(super) fn by_id(&self) -> BTreeMap<&str, &Subtopology<'static>> {
-        self.subtopologies().map(|subtopology| (&*subtopology.subtopology_id, subtopology)).collect()
+        self.subtopologies().map(|subtopology| (&*subtopology.subtopology_id, subtopology)).collect_map()
     }
 
     /// The repartition and changelog topics, which the broker creates.

@@ -1,6 +1,7 @@
 //! Lists a partition's directory, after finishing any interrupted deletion or compaction.
 
 use milena_io::Entry;
+use milena_ordered::SortIndirect;
 use milena_types::Offset;
 
 use super::Loader;
@@ -114,7 +115,7 @@ impl Loader {
                 self.remove(name)?;
             }
         }
-        found.segments.sort_by_key(|segment| segment.base_offset);
+        found.segments.sort_indirect_by_key(|segment| segment.base_offset);
         Ok(found)
     }
 }

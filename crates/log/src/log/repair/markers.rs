@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use milena_ordered::CollectOrdered;
 use milena_types::Offset;
 use parking_lot::Mutex;
 
@@ -21,7 +22,7 @@ pub fn may_hold_marker(log: &Mutex<Log>, lost: &Range<Offset>, host: &dyn Repair
     let (bases, ongoing) = {
         let log = log.lock();
         let ongoing = log.producers().filter(|it| it.current_txn_first_offset.is_some_and(|first| first < lost.start));
-        (Vec::from_iter(log.segment_base_offsets()), BTreeSet::from_iter(ongoing.map(|state| state.producer_id)))
+        (Vec::from_iter(log.segment_base_offsets()), ongoing.map(|state| state.producer_id).collect_set())
     };
     // The producers whose last batch before the range is in a transaction that has not been seen to end.
     let mut open = BTreeSet::new();

@@ -7,6 +7,7 @@ use milena_coordinator::group::{PartitionChange, Reply, Request};
 use milena_coordinator::partition_for;
 use milena_coordinator::share::ShareKey;
 use milena_metadata::OFFSETS_TOPIC;
+use milena_ordered::CollectOrdered;
 use milena_peers::controller_channel::check;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_share_group_offsets_request::{
@@ -66,9 +67,9 @@ impl Target<'_> {
         let topics = fetched.topics.into_iter().map(|(name, partitions)| {
             let partitions =
                 partitions.iter().map(|it| (it.partition, Position::new(it.offset, Some(&it.metadata), it.error.0)));
-            (name.into(), partitions.collect())
+            (name.into(), partitions.collect_map())
         });
-        Ok(topics.collect())
+        Ok(topics.collect_map())
     }
 
     /// Only the partitions that the group has recorded count. Its first member would initialize any other one again.

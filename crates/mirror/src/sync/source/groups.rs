@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use milena_client::{Error, Target, check};
 use milena_config::mirror::NameFilter;
 use milena_metadata::OFFSETS_TOPIC;
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::{FindCoordinatorRequest, ListGroupsRequest};
 use milena_protocol::{ApiKey, ErrorCode};
 use tokio::time::timeout;
@@ -165,7 +166,7 @@ impl Source<'_> {
             let request = offsets::fetch_request(groups, require_stable, version);
             let call = self.call(target, &request).versions(version..=version).read(|response| {
                 let offsets = groups.iter().map(|it| offsets::fetched(&response, version, &it.id).map_err(Error::from));
-                Ok(groups.iter().cloned().zip(offsets).collect::<Fetched>())
+                Ok(groups.iter().cloned().zip(offsets).collect_map())
             });
             call.await
         };

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use milena_client::admin::ClusterDescription;
 use milena_client::{Admin, Error, Target};
+use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 
@@ -82,7 +83,7 @@ async fn check_groups(source: &Admin, plan: &mut Plan) -> Result<(), Error> {
     let filter = &plan.mirror.groups;
     plan.groups =
         source.list_groups(&[], &[]).await?.into_iter().map(|it| it.id).filter(|id| filter.matches(id)).collect();
-    plan.groups.sort();
+    plan.groups.sort_indirect();
     // Describe on the cluster lists groups whose offsets are denied.
     let unlisted = unmatched(&filter.included, plan.groups.iter().map(String::as_str));
     let named = Vec::from_iter(plan.groups.iter().chain(unlisted.iter().copied().filter(|it| !it.contains('*'))));

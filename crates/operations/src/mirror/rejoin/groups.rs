@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use milena_client::admin::{CommittedOffset, GroupListing};
 use milena_client::{Admin, Error, TopicPartition};
+use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::ErrorCode;
 
 use super::PartitionPlan;
@@ -32,9 +33,9 @@ pub(super) async fn plan(
     if partitions.is_empty() {
         return Ok(plans);
     }
-    let partitions = BTreeMap::from_iter(partitions.iter().map(|plan| (&plan.partition, plan)));
+    let partitions = partitions.iter().map(|plan| (&plan.partition, plan)).collect_map();
     let mut listed = target.list_groups(&[], &[]).await?;
-    listed.sort_by(|one, other| one.id.cmp(&other.id));
+    listed.sort_indirect_by(|one, other| one.id.cmp(&other.id));
     // The list lacks the groups of such a partition, without an error.
     if let Some(offline) = offline_partitions(target).await?.iter().find(|it| &*it.topic == "__consumer_offsets") {
         return Err(MirrorError::refused(format!(
@@ -49,10 +50,13 @@ pub(super) async fn plan(
             true => source_offsets(source, &group).await?,
             false => BTreeMap::new(),
         };
-        let lowered = BTreeMap::from_iter(committed.into_iter().filter_map(|(partition, old)| {
-            let new = highest_offset(partitions[&partition], at_source.get(&partition).copied());
-            (new < old).then_some((partition, (old, new)))
-        }));
+        let lowered = committed
+            .into_iter()
+            .filter_map(|(partition, old)| {
+                let new = highest_offset(partitions[&partition], at_source.get(&partition).copied());
+                (new < old).then_some((partition, (old, new)))
+            })
+            .collect_map();
         let mut assigned = members.iter().flat_map(|member| &member.assignment).filter_map(|it| partitions.get(it));
         if !lowered.is_empty() || assigned.any(|plan| plan.cut.offset() < plan.local.end) {
             plans.push(GroupPlan { group, lowered, has_members: !members.is_empty() });

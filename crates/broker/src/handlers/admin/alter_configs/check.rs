@@ -8,6 +8,7 @@ use milena_acl::Caller;
 use milena_config::alter::{self, Edit, Operation, Resource};
 use milena_config::{AlterError, BrokerConfig, Overrides, dynamic, effect, logger};
 use milena_metadata::{ApiError, ConfigResource, ConfigResourceType, SCHEMAS_TOPIC};
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_types::BrokerId;
 
@@ -202,7 +203,7 @@ fn check_changes(
 ) -> Result<(), AlterError> {
     let per_broker = !alteration.name.is_empty();
     let (new_config, changes) = if alteration.replaces {
-        let new = edits.iter().filter_map(|edit| Some((edit.name.to_owned(), edit.value?.to_owned()))).collect();
+        let new = edits.iter().filter_map(|edit| Some((edit.name.to_owned(), edit.value?.to_owned()))).collect_map();
         (dynamic::check_replacement(config, per_broker, &new)?, alter::replace(Resource::Broker, existing, &new))
     } else {
         (dynamic::check_alter(config, per_broker, edits)?, alter::incremental(Resource::Broker, existing, edits)?)

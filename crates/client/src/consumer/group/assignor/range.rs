@@ -4,6 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_ordered::CollectOrdered;
+
 use super::{Participant, Placements, by_instance, is_rack_aware, rack, topics_of};
 
 /// The assignment state of one topic.
@@ -24,7 +26,7 @@ struct Topic<'a> {
 
 impl<'a> Topic<'a> {
     fn new(index: usize, racks: &'a [BTreeSet<String>], members: Vec<(usize, Option<&'a str>)>) -> Self {
-        let known: BTreeSet<&str> = members.iter().filter_map(|(_, rack)| *rack).collect();
+        let known = members.iter().filter_map(|(_, rack)| *rack).collect_set();
         let (count, partitions) = (members.len(), racks.len());
         Self {
             index,
