@@ -48,8 +48,11 @@ impl Wake for Signal {
 impl Process {
     /// `scheduler` is woken whenever the process becomes ready.
     pub(crate) fn new(name: &str, scheduler: &Arc<Mutex<Waker>>, main: impl Future<Output = ()> + 'static) -> Self {
+        // With a box, tokio's task is compiled once and not for each test's client.
+        let main: Pin<Box<dyn Future<Output = ()>>> = Box::pin(main);
         let tasks = LocalSet::new();
         tasks.spawn_local(main);
+
         let signal = Arc::new(Signal {
             is_woken: AtomicBool::new(true),
             has_turn: AtomicBool::new(true),

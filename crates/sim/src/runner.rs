@@ -22,15 +22,16 @@ use crate::trace::Trace;
 /// # Panics
 /// If the test or any task panics, or a node fails.
 pub fn run(seed: u64, test: impl FnOnce(&mut Simulation) + Send) {
-    run_on_thread(seed, false, test);
+    run_on_thread(seed, false, Box::new(test));
 }
 
 /// As [`run`], and returns a trace of every network write and disk operation.
 pub fn run_traced(seed: u64, test: impl FnOnce(&mut Simulation) + Send) -> Trace {
-    run_on_thread(seed, true, test)
+    run_on_thread(seed, true, Box::new(test))
 }
 
-fn run_on_thread(seed: u64, traces_io: bool, test: impl FnOnce(&mut Simulation) + Send) -> Trace {
+/// The test is boxed, or each one would compile the runtime, the thread and the logger again.
+fn run_on_thread(seed: u64, traces_io: bool, test: Box<dyn FnOnce(&mut Simulation) + Send + '_>) -> Trace {
     record_panics();
     let trace = OnceLock::new();
     let simulate = || {

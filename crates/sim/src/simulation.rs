@@ -407,6 +407,11 @@ impl Simulation {
 
     /// Advances simulated time until `condition` holds, or by `limit`. Returns whether it holds.
     pub fn run_at_most(&mut self, limit: Duration, mut condition: impl FnMut(&Self) -> bool) -> bool {
+        self.advance(limit, &mut condition)
+    }
+
+    /// It is not generic, so that the runtime's loop is compiled once.
+    fn advance(&mut self, limit: Duration, condition: &mut dyn FnMut(&Self) -> bool) -> bool {
         let mut timeout = pin!(sleep(limit));
         let mut instant = Instant::now();
         let mut rounds = 0;
