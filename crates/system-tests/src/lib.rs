@@ -34,9 +34,9 @@ pub use test::{Build, Part, Test};
 pub fn tests() -> Vec<Test> {
     let subjects = [
         cluster::tests,
+        security::tests,
         protocol::tests,
         files::tests,
-        security::tests,
         cluster::recovery::tests,
         compat::tests,
         tiered::tests,

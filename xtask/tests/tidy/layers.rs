@@ -82,6 +82,7 @@ fn tree(arguments: &str) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn the_tests_of_one_crate_have_the_features_of_the_workspace() {
     let whole = tree("--workspace");
     for manifest in members().values() {
