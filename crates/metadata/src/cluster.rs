@@ -77,6 +77,12 @@ impl Broker {
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
     }
+
+    /// Whether a controlled shutdown is under way. It ends with the fencing, but the flag stays until the broker registers
+    /// again.
+    pub fn is_stopping(&self) -> bool {
+        self.in_controlled_shutdown && !self.fenced
+    }
 }
 
 /// A registered controller.

@@ -42,7 +42,7 @@ pub(crate) fn heartbeat(
     let is_first = session.metadata_offset.is_none();
     session.metadata_offset = Offset::from_wire(request.current_metadata_offset);
     let is_caught_up = session.metadata_offset >= Some(session.registration_offset);
-    let next = if broker.in_controlled_shutdown && !broker.fenced {
+    let next = if broker.is_stopping() {
         let shutdown_offset = *session.shutdown_offset.get_or_insert(view.next_offset - 1);
         shutdown_progress(view, sessions, shutdown_offset)
     } else {

@@ -102,8 +102,7 @@ struct Racks {
 impl Racks {
     fn new(cluster: &Cluster, rng: &mut dyn Rng) -> Self {
         let mut all = Self { racks: Vec::new(), brokers: 0, unfenced: 0, round: 0, start: 0 };
-        let usable = |b: &&std::sync::Arc<Broker>| !b.in_controlled_shutdown && has_uncordoned_directory(b);
-        for broker in cluster.brokers().filter(usable) {
+        for broker in cluster.brokers().filter(|it| !it.is_stopping() && has_uncordoned_directory(it)) {
             let at = all.racks.iter().position(|rack| rack.name == broker.rack).unwrap_or_else(|| {
                 all.racks.push(Rack { name: broker.rack.clone(), ..Rack::default() });
                 all.racks.len() - 1
@@ -209,6 +208,15 @@ mod tests {
         for replicas in place(image.cluster(), 20, 2, &mut SimRng::new(3)).unwrap() {
             assert!(!replicas.contains(&BrokerId(3)), "{replicas:?}");
         }
+        for replicas in place(image.cluster(), 20, 3, &mut SimRng::new(3)).unwrap() {
+            assert_eq!(replicas[2], BrokerId(3), "{replicas:?}");
+        }
+    }
+
+    #[test]
+    fn a_broker_that_has_finished_its_shutdown_gets_replicas_like_any_fenced_one() {
+        let stopped = Broker { in_controlled_shutdown: true, fenced: true, ..broker(3) };
+        let image = image([broker(1), broker(2), stopped]);
         for replicas in place(image.cluster(), 20, 3, &mut SimRng::new(3)).unwrap() {
             assert_eq!(replicas[2], BrokerId(3), "{replicas:?}");
         }

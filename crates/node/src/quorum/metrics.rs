@@ -111,7 +111,7 @@ impl State {
             out.gauge(&format!("kafka_controller_kafkacontroller_{name}"), help).value(value);
         };
         let count = |set| topics.partitions_in(set).count() as i64;
-        let stopping = brokers().filter(|it| it.in_controlled_shutdown && !it.fenced);
+        let stopping = brokers().filter(|it| it.is_stopping());
         let applied = Offset::to_wire(self.image.provenance().last_contained_offset);
         gauge("activecontrollercount", "1 on the active controller.", self.is_active.into());
         gauge("newactivecontrollerscount", "Quorum leaders that this node has seen.", self.new_leaders);
