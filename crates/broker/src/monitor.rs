@@ -3,6 +3,7 @@
 mod cluster;
 mod partitions;
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use milena_metadata::PartitionSet;
@@ -99,10 +100,13 @@ impl BrokerMonitor {
     }
 
     /// Writes the lag of the groups that this broker coordinates. It needs a runtime with sockets.
-    pub async fn collect_lag(&self, out: &mut Exposition) {
-        if let Some(coordinators) = self.storage.env().metrics().find::<Coordinators>() {
-            Box::pin(coordinators.collect_lag(&self.replicas, out)).await;
-        }
+    pub fn collect_lag<'a>(&'a self, out: &'a mut Exposition) -> Pin<Box<dyn Future<Output = ()> + 'a>> {
+        // The box keeps the loop over all offsets in this crate, which is optimized, and out of the caller's.
+        Box::pin(async move {
+            if let Some(coordinators) = self.storage.env().metrics().find::<Coordinators>() {
+                coordinators.collect_lag(&self.replicas, out).await;
+            }
+        })
     }
 
     fn collect_conditions(&self, out: &mut Exposition) {
