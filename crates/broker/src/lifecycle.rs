@@ -178,10 +178,7 @@ impl LifecycleDriver {
             listeners: self.registration.listeners.load_full(),
             reports_rollback: self.registration.rollback.used.get().is_some(),
             is_unfenced: image.cluster().broker(id).is_some_and(|own| !own.fenced),
-            peer_is_stopping: image
-                .cluster()
-                .brokers()
-                .any(|it| it.id != id && it.in_controlled_shutdown && !it.fenced),
+            peer_is_stopping: image.cluster().brokers().any(|it| it.id != id && it.is_stopping()),
             offline_dirs: self.storage.offline_ids(),
             cordoned_dirs: self.storage.cordoned_ids(),
             leaderless_version: self.storage.leaderless().version(),
