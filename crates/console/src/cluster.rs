@@ -12,7 +12,6 @@ use milena_operations::doctor::{self, Findings, Stores};
 use milena_operations::groups::{self, PartitionLag};
 use milena_operations::mirror::{Report, State};
 use milena_operations::{is_internal, offsets};
-use milena_ordered::CollectOrdered;
 
 use crate::error::{PageError, Result};
 use crate::rebalance::Rebalance;
@@ -170,7 +169,7 @@ impl ClusterView {
         }
         let load = async {
             let sizes = offsets::sizes(&self.part().skipping(&self.status.reports.stalled())).await?;
-            Ok(sizes.into_iter().map(|(partition, size)| (partition, size.bytes)).collect_map())
+            Ok(sizes.into_iter().map(|(partition, size)| (partition, size.bytes)).collect())
         };
         self.cached(&self.shared.sizes, Box::pin(load)).await.unwrap_or_default()
     }
@@ -182,7 +181,7 @@ impl ClusterView {
         }
         let admin = self.part().skipping(&self.status.reports.stalled());
         let sizes = Box::pin(offsets::sizes_of(&admin, topics)).await.unwrap_or_default();
-        sizes.into_iter().map(|(partition, size)| (partition, size.bytes)).collect_map()
+        sizes.into_iter().map(|(partition, size)| (partition, size.bytes)).collect()
     }
 
     /// The groups that the user may describe, sorted by id.

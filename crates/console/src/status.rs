@@ -181,7 +181,7 @@ async fn reports(admin: &Admin, is_denied: bool) -> Reports {
     let mut reports = if is_denied {
         let responses = join_all(ids.iter().map(|id| may_describe_cluster(&admin, Target::Broker(*id)))).await;
         let failed = ids.iter().zip(responses).filter(|(_, response)| response.is_err()).map(|(id, _)| *id);
-        Reports { unresponsive: Vec::from_iter(failed.into_iter().collect_set()), ..Reports::default() }
+        Reports { unresponsive: Vec::from_iter(failed.collect_set()), ..Reports::default() }
     } else {
         Reports::read(&admin, &ids).await
     };

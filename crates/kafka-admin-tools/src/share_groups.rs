@@ -13,6 +13,7 @@ use milena_kafka_tools::{JavaException, ToolError, java, read, reject_combinatio
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
+use super::consumer_groups::offsets_csv::Plan;
 use super::consumer_groups::reset;
 use super::group_tools::{self, ACTIONS, Column, check_exclusive, check_rule, count, print_failure, takes_one_of};
 
@@ -142,7 +143,7 @@ async fn reset_offsets(admin: &Admin, options: &Options) -> Result<(), ToolError
             )
         })?;
     }
-    let plan = (!offsets.is_empty()).then_some((group, offsets)).into_iter().collect_map();
+    let plan: Plan = (!offsets.is_empty()).then_some((group, offsets)).into_iter().collect_map();
     reset::print_plan(options, &plan, reset::table);
     Ok(())
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use futures_util::future::{join_all, join3};
 use milena_client::admin::{OffsetSpec, TopicListing, TopicPartition};
 use milena_client::{Admin, Error, Metadata, Target, Topic, check};
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use milena_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
@@ -55,7 +54,7 @@ pub async fn list(
     }
     let requested = partitions.into_iter().map(|partition| (partition, spec)).collect();
     let listed = admin.list_offsets(requested).await;
-    listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?))).collect_map()
+    listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?))).collect()
 }
 
 fn has_leader(admin: &Admin, metadata: &Metadata, partition: &TopicPartition) -> bool {
@@ -101,7 +100,7 @@ async fn read_sizes(
     }
     // Merging the brokers' sorted lists takes far fewer comparisons than inserting each replica into a map.
     let mut sizes: Vec<_> = described.into_iter().flatten().flatten().collect();
-    sizes.sort_indirect_by(|(one, _), (other, _)| one.cmp(other));
+    sizes.sort_by(|(one, _), (other, _)| one.cmp(other));
     sizes.dedup_by(|(partition, replica), (previous, size)| {
         let is_same = partition == previous;
         if is_same {
@@ -110,7 +109,7 @@ async fn read_sizes(
         }
         is_same
     });
-    Ok(sizes.into_iter().collect_map())
+    Ok(sizes.into_iter().collect())
 }
 
 fn replica_sizes(response: &DescribeLogDirsResponse<'_>) -> Result<Vec<(TopicPartition, Size)>, Error> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Like [`Iterator::collect`], without a sort.
 pub trait CollectOrdered: Iterator + Sized {
-    /// Collects the items into a set.
+    /// Collects the items into a set. Of equal items it keeps the first, where `collect` keeps the last.
     fn collect_set(self) -> BTreeSet<Self::Item>
     where
         Self::Item: Ord,
@@ -16,7 +16,7 @@ pub trait CollectOrdered: Iterator + Sized {
         set
     }
 
-    /// Collects the pairs into a map. A repeated key gets its last value.
+    /// Collects the pairs into a map. Of equal keys it keeps the first, with the last value.
     fn collect_map<K: Ord, V>(self) -> BTreeMap<K, V>
     where
         Self: Iterator<Item = (K, V)>,

@@ -18,7 +18,7 @@ const MAX_NEXT_PRODUCER_ID: i64 = 1 << 62;
 pub(crate) fn skip_epochs(view: View<'_>, request: &BrokerRegistrationRequest<'_>, is_first: bool) -> Records {
     let affects_all = request.is_rolled_back && is_first;
     let logs = request.logs_ahead.iter().map(|log| ((log.topic_id, log.partition), LeaderEpoch(log.leader_epoch)));
-    let logs = logs.into_iter().collect_map();
+    let logs = logs.collect_map();
     if !affects_all && logs.is_empty() {
         return Records::new();
     }

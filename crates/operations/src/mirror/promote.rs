@@ -8,7 +8,7 @@ use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange,
 use tokio::time::Instant;
 
 use super::change::{of_settings, send, transition};
-use super::{MirrorError, Report, State, TopicReport, Wait, key};
+use super::{MirrorError, Report, Settings, State, TopicReport, Wait, key};
 use crate::abbreviate;
 
 /// A request for a promotion.
@@ -49,7 +49,7 @@ impl Promotion {
             TopicChange { is_forced: self.is_forced, gap: self.gap, ..change }
         });
         let whole = self.topics.is_empty().then(|| (key::PROMOTED.to_owned(), Some(true.to_string())));
-        let settings = whole.into_iter().collect_map();
+        let settings: Settings = whole.into_iter().collect_map();
         send(target, MirrorChange { topics: topics.collect(), ..of_settings(&self.mirror, &settings) }, false).await
     }
 }

@@ -6,7 +6,6 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::ErrorCode;
 
 use super::error::MoveError;
@@ -97,12 +96,12 @@ impl Moves {
     async fn read_once(admin: &Admin, goal: Goal) -> Result<Self, MoveError> {
         let in_progress = admin.list_reassignments().await?;
         let state = ClusterState::read(admin).await?;
-        let mut current: Assignment = state.partitions().map(|(name, it)| (name, it.replicas.clone())).collect_map();
+        let mut current: Assignment = state.partitions().map(|(name, it)| (name, it.replicas.clone())).collect();
         for moving in &in_progress {
             let staying = moving.replicas.iter().copied().filter(|id| !moving.removing.contains(id));
             current.insert(TopicPartition::new(&*moving.topic, moving.partition), staying.collect());
         }
-        let racks = state.brokers.iter().filter_map(|broker| Some((broker.id, broker.rack.clone()?))).collect_map();
+        let racks = state.brokers.iter().filter_map(|broker| Some((broker.id, broker.rack.clone()?))).collect();
         let mut brokers = Brokers { racks, ..Brokers::default() };
         let mut sizes = Sizes::new();
         for (broker, dirs) in admin.describe_log_dirs(&state.active_brokers()).await? {
@@ -120,8 +119,7 @@ impl Moves {
             sizes.remove(&name);
         }
         let ids = state.brokers.iter().map(|it| it.id);
-        brokers.unavailable =
-            ids.filter(|id| !brokers.available.contains(id) && goal.drained() != Some(*id)).collect_set();
+        brokers.unavailable = ids.filter(|id| !brokers.available.contains(id) && goal.drained() != Some(*id)).collect();
         Ok(Self {
             state,
             in_progress,
@@ -161,7 +159,7 @@ impl Moves {
         let mut moves = Self::read(admin, Goal::Balance { min_replicas: 1, by: Measure::Count }).await?;
         moves.in_progress.retain(|it| factors.contains_key(&it.topic));
         let target = factor::plan(&moves.state, &moves.current, &moves.brokers, &factors)?;
-        let scope = Some(factors.into_keys().collect_set());
+        let scope = Some(factors.into_keys().collect());
         Ok(Self { elections: Vec::new(), scope, ..moves.with_target(admin, target).await? })
     }
 
@@ -228,7 +226,7 @@ impl Moves {
             PartitionChange { name, old, new, copies, bytes }
         });
         let mut changes: Vec<_> = changes.collect();
-        changes.sort_indirect_by_key(|it| Reverse(it.bytes));
+        changes.sort_by_key(|it| Reverse(it.bytes));
         changes
     }
 
@@ -236,7 +234,7 @@ impl Moves {
     pub fn brokers(&self) -> Vec<BrokerChange<'_>> {
         let old = self.loads(&Assignment::new());
         let new = self.loads(&self.target);
-        let ids = self.state.brokers.iter().map(|it| it.id).chain(old.keys().copied()).collect_set();
+        let ids: BTreeSet<i32> = self.state.brokers.iter().map(|it| it.id).chain(old.keys().copied()).collect();
         let change = |id| {
             let [old, new] = [&old, &new].map(|loads| loads.get(&id).copied().unwrap_or(NO_LOAD));
             BrokerChange { id, rack: self.brokers.racks.get(&id).map(String::as_str), old, new }

@@ -1,13 +1,13 @@
 //! Processing of one member request: the subscription update, a new target assignment if needed, and the member's next
 //! reconciliation step. All changes are computed on copies and written as records.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
-use milena_protocol::ErrorCode;
 use milena_protocol::messages::consumer_group_heartbeat_request::{
     ConsumerGroupHeartbeatRequest, TopicPartitions as OwnedPartitions,
 };
+use milena_protocol::{ErrorCode, Uuid};
 
 use super::heartbeat::{check_epoch, is_static_member};
 use super::member::{Member, Target};
@@ -153,7 +153,7 @@ impl<'s> Step<'s> {
         let (epoch, partitions) = self.target(member, now_ms);
         let owner_is_member = |owner: &Arc<str>| *owner == member.id || self.gone.as_ref() == Some(owner);
         let is_free = |topic, partition| self.group.owners.get(&(topic, partition)).is_none_or(owner_is_member);
-        let topics = self.group.topics_of(member).filter_map(|name| self.metadata.id(name)).collect_set();
+        let topics: BTreeSet<Uuid> = self.group.topics_of(member).filter_map(|name| self.metadata.id(name)).collect();
         let to =
             Target { epoch, partitions: &partitions, topics: &topics, subscription_changed, is_free: &is_free, owned };
         let after = member.reconciled(&to);

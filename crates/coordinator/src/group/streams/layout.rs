@@ -47,7 +47,6 @@ impl Layout {
     pub(super) fn new(topology: &Topology, metadata: &dyn Metadata) -> Result<Self, GroupError> {
         let names = topology.readers.keys().map(String::as_str).chain(topology.internal_topics().map(|it| &*it.name));
         let partitions = names
-            .into_iter()
             .collect_set()
             .into_iter()
             .filter_map(|name| Some((name.to_owned(), metadata.topic(name)?.partitions())))

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::Str;
 use milena_protocol::messages::StreamsGroupHeartbeatRequest;
 use milena_protocol::messages::streams_group_heartbeat_request::{TaskIds, TaskOffset};
@@ -143,7 +142,7 @@ impl StreamsHeartbeat<'_> {
             member.endpoint = request.user_endpoint.as_ref().map(|it| (it.host.to_string(), it.port));
         }
         if let Some(tags) = &request.client_tags {
-            member.tags = tags.iter().map(|tag| (tag.key.to_string(), tag.value.to_string())).collect_map();
+            member.tags = tags.iter().map(|tag| (tag.key.to_string(), tag.value.to_string())).collect();
         }
     }
 }
@@ -159,5 +158,5 @@ pub(super) fn task_offsets(reported: &[TaskOffset<'_>], layout: &Layout) -> Resu
         let task = Task { subtopology: Arc::clone(id), partition: it.partition };
         (0..tasks.count).contains(&it.partition).then_some((task, it.offset))
     });
-    Ok(offsets.collect_map())
+    Ok(offsets.collect())
 }
