@@ -85,9 +85,12 @@ impl Partition {
             return Err(TieringError::Superseded);
         }
         let mut log = self.lock_unchanged(seen)?;
-        let remote_end = self.catch_up(&mut log, check)?;
+        let caught_up = self.catch_up(&mut log, check);
         let restarted = TieredLog { version: log.lineage_version(), ..seen.clone() };
         drop(log);
+        // Also after an error, which may follow a truncation.
+        self.check_kept_files();
+        let remote_end = caught_up?;
         checkpoint()?;
         let mut log = self.lock_unchanged(&restarted)?;
         let aborted = remote_end.map_or(Ok(()), |remote_end| self.abort_lost_transactions(&mut log, remote_end));
@@ -123,11 +126,32 @@ impl Partition {
         }
         if log.is_behind(state) {
             let from = log.log_end_offset().0;
+            if let Some(offset) = log.diverges_from(state) {
+                self.keep_diverged(log, offset)?;
+            }
             self.restart_from_remote(log, state, log_start.max(log.log_start_offset()))?;
             tracing::warn!(partition = %self, from, to = remote_end.0, "the log continues after its remote segments; any later records are lost");
         }
         let is_in_lineage = remote_end <= log.log_end_offset() && log.epoch_for_offset(remote_end - 1) == remote_epoch;
         Ok((is_in_lineage || remote_end <= log.local_log_start_offset()).then_some(remote_end))
+    }
+
+    /// Moves the records from `offset` on to `*.cut` files. The remote segments are from a leader that was elected
+    /// without them, so this may be their only copy.
+    fn keep_diverged(&self, log: &mut Log, offset: Offset) -> Result<(), LogError> {
+        let from = log.log_end_offset().0;
+        let high_watermark = self.high_watermark();
+        let _space = self.reserve_space_to_keep(log, offset)?;
+        self.truncate_with(log, |log| log.truncate_committed(offset).map(drop)).inspect_err(|error| {
+            self.note_error(error);
+            self.fail_if_poisoned(log);
+        })?;
+
+        tracing::warn!(partition = %self, from, to = offset.0, "truncated records that tiered storage lacks: they are kept in *.cut files");
+        if offset < high_watermark {
+            self.report_loss(offset..high_watermark);
+        }
+        Ok(())
     }
 
     fn abort_lost_transactions(&self, log: &mut Log, remote_end: Offset) -> Result<(), LogError> {

@@ -98,6 +98,22 @@ impl Log {
         (ours, self.log_end_offset) < (theirs, state.next_offset)
     }
 
+    /// The first local offset that the history of a remote segment lacks, or has from another leader.
+    ///
+    /// A log with epoch 0 at the offsets 0 to 599 diverges at 100 from a segment whose epoch 1 begins there.
+    pub fn diverges_from(&self, state: &RemoteState) -> Option<Offset> {
+        // Its epochs begin at the log start offset of the time of the copy. The earlier offsets are deleted, not lost.
+        let remote_start = state.epochs().first().map_or(Offset::ZERO, |entry| entry.start_offset);
+        let local = self.local_log_start_offset().max(remote_start)..self.log_end_offset;
+        let is_shared =
+            |offset| offset < state.next_offset && state.epochs.epoch_of(offset) == self.epoch_for_offset(offset);
+
+        // The histories can part only where one of them begins an epoch or ends.
+        let epoch_starts = self.epochs.entries().iter().chain(state.epochs()).map(|entry| entry.start_offset);
+        let candidates = epoch_starts.chain([local.start, state.next_offset]);
+        candidates.filter(|offset| local.contains(offset) && !is_shared(*offset)).min()
+    }
+
     /// Removes all segments of a tiered log, which then continues after `state`. It starts at `log_start`, or with the
     /// first epoch of `state` if that is later. The caller writes the checkpoints.
     ///

@@ -4,7 +4,6 @@
 //! The records move to `*.cut` files, the checkpoints are rewritten, and then a file in the log's directory confirms
 //! the cut. A crash before that repeats all steps.
 
-use std::io;
 use std::sync::atomic::Ordering;
 
 use milena_config::mirror::Cut;
@@ -13,7 +12,6 @@ use milena_types::{LeaderEpoch, Offset};
 
 use crate::partition::follower::{empty_tiered_log, needs_remote_state};
 use crate::partition::{Leadership, Partition};
-use crate::space::Work;
 
 /// A log before it takes a role.
 #[derive(Debug, Clone, Copy)]
@@ -73,11 +71,7 @@ impl Partition {
 
     fn cut(&self, log: &mut Log, offset: Offset) -> Result<(), LogError> {
         let from = log.log_end_offset().0;
-        let _space = self.reserve_space(Work::Cut, log.bytes_to_keep(offset)).map_err(|error| LogError::Io {
-            operation: "truncating",
-            path: log.dir().to_owned(),
-            source: io::Error::new(io::ErrorKind::StorageFull, error),
-        })?;
+        let _space = self.reserve_space_to_keep(log, offset)?;
         let is_remote = needs_remote_state(log, offset);
         self.has_diverged_remotely.fetch_or(is_remote, Ordering::Relaxed);
         self.truncate_with(log, |log| match is_remote {

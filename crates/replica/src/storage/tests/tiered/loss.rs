@@ -3,6 +3,7 @@
 use milena_log::{first_missing_offset, replace_file};
 
 use milena_log::OpenParams;
+use milena_types::Condition;
 
 use super::*;
 use crate::retention::tiered::drop_local_copy;
@@ -92,6 +93,50 @@ fn a_check_keeps_a_newer_lineage_and_a_live_transaction() {
         let node = Tiered::start(&node.stop(), 5, &[]);
         node.finish_check(&check).unwrap();
         assert_eq!(node.offsets(), [0, 0, 1]);
+    });
+}
+
+#[test]
+fn an_adoption_keeps_the_records_that_the_remote_tier_lacks() {
+    run(|| {
+        // The remote segments have epoch 0 at the offsets 0 and 1, and epoch 1 at 2 and 3.
+        let (_, check) = Tiered::offloaded(0);
+        for (records, kept_from) in [(1, None), (2, None), (3, Some(2)), (6, Some(2))] {
+            let node = Tiered::start(&SimDisk::new(0), 0, &[]);
+            for _ in 0..records {
+                append(&node.partition, &[0]);
+            }
+            node.partition.log().set_needs_remote_check(true).unwrap();
+
+            let node = Tiered::start(&node.stop(), 5, &[]);
+            node.finish_check(&check).unwrap();
+            node.assert_continues();
+
+            let kept = milena_log::kept_offsets(&node.disk, Path::new("/a/t-0")).unwrap();
+            assert_eq!(kept, Vec::from_iter(kept_from.map(Offset)), "{records} records");
+            for condition in [Condition::Kept, Condition::Lost] {
+                assert_eq!(node.partition.has_condition(condition), kept_from.is_some(), "{records}: {condition:?}");
+            }
+        }
+    });
+}
+
+#[test]
+fn an_adoption_keeps_no_records_below_the_log_start_of_the_remote_tier() {
+    run(|| {
+        let source = Tiered::filled(0, &[]);
+        source.raise_log_start(1).unwrap();
+        let check = source.adoption(2);
+
+        let node = Tiered::start(&SimDisk::new(0), 0, &[]);
+        append(&node.partition, &[0]);
+        append(&node.partition, &[0]);
+        node.partition.log().set_needs_remote_check(true).unwrap();
+        let node = Tiered::start(&node.stop(), 5, &[]);
+        node.finish_check(&check).unwrap();
+
+        assert_eq!(node.offsets()[..2], [1, 4]);
+        assert!(!node.partition.has_condition(Condition::Kept) && !node.partition.has_condition(Condition::Lost));
     });
 }
 
