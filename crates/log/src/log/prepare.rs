@@ -41,6 +41,8 @@ pub(super) struct Requested {
     pending: bool,
     /// The active segment's successor was begun.
     next_segment: bool,
+    /// One was begun since the log was last [idle](Log::release_reserved_if_idle).
+    since_idle: bool,
 }
 
 /// Work ahead of a log's appends. [`Run`](Self::run) it without holding the log.
@@ -118,6 +120,7 @@ impl Log {
     pub fn begin_preparation(&mut self, now_ms: i64) -> Option<Preparation> {
         self.requested.pending = false;
         self.check_open().ok()?;
+        self.requested.since_idle = true;
         let next_segment = self.is_next_segment_due().then(|| self.next_segment_reservation(now_ms));
         self.requested.next_segment |= next_segment.is_some();
         let reserve = self.due_reservation().and_then(|range| {
@@ -153,6 +156,19 @@ impl Log {
             *bytes = 0;
         }
         self.active().free_ahead(&self.files)
+    }
+
+    /// As [`release_reserved`](Self::release_reserved), if no record is [recent](Self::recent_from). It does no I/O unless
+    /// there was a preparation since the last time.
+    ///
+    /// # Errors
+    /// As `release_reserved`.
+    pub fn release_reserved_if_idle(&mut self) -> Result<()> {
+        if self.recent_from() < self.log_end_offset || !self.requested.since_idle {
+            return Ok(());
+        }
+        self.requested.since_idle = false;
+        self.release_reserved()
     }
 
     /// The bytes to reserve in the active segment, once half of the last reservation is used.

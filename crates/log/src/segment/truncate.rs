@@ -31,10 +31,18 @@ impl Segment {
         if self.size >= RESERVE_FROM || followed_large { self.truncate_to_size(files) } else { Ok(()) }
     }
 
-    /// Frees the space reserved ahead of the appends. The file keeps its length.
+    /// Frees the space reserved ahead of the appends. The file keeps its length and its modification time.
     pub(crate) fn free_ahead(&self, files: &PartitionFiles) -> Result<()> {
         let Some(tail) = self.tail.filter(|tail| tail.reserved > self.size) else { return Ok(()) };
-        self.file(files)?.truncate(self.size.max(tail.length)).context("trimming", &self.path(files))
+        let path = self.path(files);
+        let modified_ms = files.disk.modified_ms(&path).context("reading the modification time of", &path)?;
+        let file = self.file(files)?;
+        file.truncate(self.size.max(tail.length)).context("trimming", &path)?;
+
+        // Recovery would take a later time for a foreign write, and scan the whole segment. That is also the only cost
+        // of a failure: only the file's owner may set the time.
+        _ = file.set_modified_ms(modified_ms);
+        Ok(())
     }
 
     /// Truncates the file to `size`, which also frees reserved space.

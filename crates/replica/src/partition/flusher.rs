@@ -213,7 +213,7 @@ async fn flush_after_hang(partition: Arc<Partition>) {
 mod tests {
     use std::sync::Barrier;
 
-    use milena_io::SimDisk;
+    use milena_io::{Disk, SimDisk};
     use milena_records::BatchBuilder;
 
     use super::*;
@@ -244,5 +244,30 @@ mod tests {
         assert_eq!(disk.trace().iter().filter(|step| step.contains("Allocate ")).count(), 2);
         append();
         assert_eq!(partition.log().segment_base_offsets().count(), 2);
+    }
+
+    #[test]
+    fn reserved_space_is_released_once_the_appends_have_stopped() {
+        let disk = Arc::new(SimDisk::new(0));
+        let partition = Arc::clone(topic_on(&disk, &[&[]]).topics().partitions().next().unwrap());
+        partition.log().set_config(Arc::clone(&settings(&[("segment.bytes", "1048576")]).log));
+        let mut builder = BatchBuilder::new();
+        builder.push(0, None, Some(&vec![0; 600_000]), &[]);
+        partition.append_as_leader(&mut [&mut builder.build().unwrap()], &[], 0).unwrap();
+        partition.flusher.stop();
+
+        let used = || disk.used_bytes("/".as_ref());
+        partition.age_recent();
+        assert!(used() > 2_000_000, "{} bytes after a recent append", used());
+        let segment = partition.log().dir().join("00000000000000000000.log");
+        let modified_ms = disk.modified_ms(&segment).unwrap();
+        disk.set_now_ms(modified_ms + 60_000);
+        partition.age_recent();
+        assert!(used() < 700_000, "{} bytes of an idle log", used());
+        assert_eq!(disk.modified_ms(&segment).unwrap(), modified_ms, "a resume point would no longer match");
+
+        let steps = disk.steps();
+        partition.age_recent();
+        assert_eq!(disk.steps(), steps, "the space is released again");
     }
 }

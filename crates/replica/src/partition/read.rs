@@ -196,6 +196,12 @@ impl Partition {
         let mut log = self.log.lock();
         log.age_recent();
         self.offsets.publish_end(&log);
+
+        if !self.is_retired() {
+            let released = log.release_reserved_if_idle();
+            drop(log);
+            released.unwrap_or_else(|error| self.note_error(&error));
+        }
     }
 
     /// Runs a lookup that may block on disk I/O, without the log's lock where possible. See [`milena_log::read_optimistically`].
