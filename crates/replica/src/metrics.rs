@@ -1,7 +1,7 @@
 //! The counters of a broker's replicas: traffic by topic, fsyncs and ISR changes.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use milena_metrics::{Collector, Counter, Distribution, Exposition, Histogram, Labels, Striped, Window};
@@ -75,6 +75,9 @@ const COUNTS: usize = FIRST_ROUTE + Route::ALL.len();
 
 /// The partitions of a topic share these counters, so the counts outlast a reassignment.
 pub(crate) type TopicTraffic = Striped<[Counter; COUNTS]>;
+/// A topic has series while one of its partitions holds this. A reference to the counters would not do, because a
+/// removed partition lives on in idle fetch sessions.
+pub(crate) struct Hosting;
 /// Indexed by [`Traffic`]. The bytes of each [`Route`] follow.
 pub type TrafficCounts = [u64; COUNTS];
 
@@ -94,11 +97,17 @@ pub struct ReplicaMetrics {
 
 #[derive(Default)]
 struct Topics {
-    by_name: BTreeMap<Box<str>, Arc<TopicTraffic>>,
+    by_name: BTreeMap<Box<str>, Topic>,
     /// The traffic of the topics that are no longer hosted.
     removed: TrafficCounts,
     /// The number of topics at which to prune, on a node that is never scraped.
     prune_at: usize,
+}
+
+#[derive(Default)]
+struct Topic {
+    traffic: Arc<TopicTraffic>,
+    hosting: Weak<Hosting>,
 }
 
 fn plus(mut sums: TrafficCounts, traffic: &TopicTraffic) -> TrafficCounts {
@@ -108,31 +117,39 @@ fn plus(mut sums: TrafficCounts, traffic: &TopicTraffic) -> TrafficCounts {
 
 impl Topics {
     fn prune(&mut self) {
-        let unused = self.by_name.extract_if(.., |_, traffic| Arc::get_mut(traffic).is_some());
-        self.removed = unused.fold(self.removed, |sums, (_, traffic)| plus(sums, &traffic));
+        let unused = self.by_name.extract_if(.., |_, topic| topic.hosting.strong_count() == 0);
+        self.removed = unused.fold(self.removed, |sums, (_, topic)| plus(sums, &topic.traffic));
         self.prune_at = 2 * self.by_name.len();
     }
 }
 
 impl ReplicaMetrics {
-    pub(crate) fn topic(&self, name: &str) -> Arc<TopicTraffic> {
+    pub(crate) fn topic(&self, name: &str) -> (Arc<TopicTraffic>, Arc<Hosting>) {
         let mut topics = self.topics.lock();
         if topics.by_name.len() > topics.prune_at {
             topics.prune();
         }
-        Arc::clone(topics.by_name.entry(name.into()).or_default())
+
+        let topic = topics.by_name.entry(name.into()).or_default();
+        let hosting = topic.hosting.upgrade().unwrap_or_else(|| Arc::new(Hosting));
+        topic.hosting = Arc::downgrade(&hosting);
+        (Arc::clone(&topic.traffic), hosting)
     }
 
     /// The traffic of all topics since the start.
     pub fn traffic(&self) -> TrafficCounts {
         let topics = self.topics.lock();
-        topics.by_name.values().fold(topics.removed, |sums, traffic| plus(sums, traffic))
+        topics.by_name.values().fold(topics.removed, |sums, topic| plus(sums, &topic.traffic))
     }
 
     fn traffic_by_topic(&self) -> Vec<(Labels, TrafficCounts)> {
         let mut topics = self.topics.lock();
         topics.prune();
-        topics.by_name.iter().map(|(name, it)| (Labels::new("topic", name), plus(Default::default(), it))).collect()
+        topics
+            .by_name
+            .iter()
+            .map(|(name, it)| (Labels::new("topic", name), plus(Default::default(), &it.traffic)))
+            .collect()
     }
 }
 
@@ -176,7 +193,7 @@ mod tests {
     #[test]
     fn removed_topics_free_their_counters_and_stay_in_the_total() {
         let metrics = ReplicaMetrics::default();
-        (0..100).for_each(|number| metrics.topic(&number.to_string()).local()[0].add(1));
+        (0..100).for_each(|number| metrics.topic(&number.to_string()).0.local()[0].add(1));
         assert_eq!(metrics.topics.lock().by_name.len(), 1);
         assert_eq!(metrics.traffic()[0], 100);
     }

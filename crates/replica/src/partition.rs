@@ -44,7 +44,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::activity::{Activity, TrackedLog};
 use crate::directory::Directory;
 use crate::floor::Writer;
-use crate::metrics::TopicTraffic;
+use crate::metrics::{Hosting, TopicTraffic};
 use crate::settings::PartitionSettings;
 pub use crate::topic::TopicIdentity;
 use flush::Flushes;
@@ -125,6 +125,8 @@ pub struct Partition {
     write_failures: failure::WriteFailures,
     waiters: Waiters,
     traffic: Arc<TopicTraffic>,
+    /// `None` once the partition is retired.
+    hosting: Mutex<Option<Arc<Hosting>>>,
     follower_lag: AtomicI64,
     flushes: Flushes,
     flusher: Arc<Flusher>,
@@ -144,8 +146,10 @@ impl Partition {
         flusher: &Arc<Flusher>,
     ) -> Self {
         static OPENED: AtomicUsize = AtomicUsize::new(1);
+        let (traffic, hosting) = flusher.metrics.topic(&topic.name);
         Self {
-            traffic: flusher.metrics.topic(&topic.name),
+            traffic,
+            hosting: Mutex::new(Some(hosting)),
             follower_lag: AtomicI64::new(0),
             topic,
             index,
@@ -399,6 +403,7 @@ impl Partition {
         self.retired.store(true, Ordering::Release);
         drop(log);
         self.directory().health.conditions.forget(self.id());
+        *self.hosting.lock() = None;
         self.waiters.wake();
         self.notify_commit_listeners();
     }

@@ -66,3 +66,28 @@ impl Partition {
         if self.is_leader() { 0 } else { self.follower_lag.load(Ordering::Relaxed).max(0) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use milena_metrics::{Collector, Exposition};
+    use tokio::time::Instant;
+
+    use crate::testing::partitions::topic;
+
+    #[test]
+    fn a_topic_has_no_series_once_its_partitions_are_retired_though_they_are_still_referenced() {
+        let replicas = topic(&[&[&[1]]]);
+        let partition = replicas.topics().partitions().next().cloned().unwrap();
+        let has_series = || {
+            let mut out = Exposition::new(Instant::now().into_std());
+            partition.flusher.metrics.collect(&mut out);
+            out.finish().contains(r#"topic="t""#)
+        };
+        let totals = partition.flusher.metrics.traffic();
+
+        assert!(has_series());
+        partition.retire();
+        assert!(!has_series());
+        assert_eq!(partition.flusher.metrics.traffic(), totals);
+    }
+}
