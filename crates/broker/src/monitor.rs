@@ -76,7 +76,11 @@ impl BrokerMonitor {
             conditions.retain(|it| {
                 !matches!(
                     it.condition,
-                    Condition::AwaitsSpace | Condition::Lost | Condition::Kept | Condition::Repaired
+                    Condition::AwaitsSpace
+                        | Condition::FutureTimestamp
+                        | Condition::Lost
+                        | Condition::Kept
+                        | Condition::Repaired
                 )
             });
             let mut leaders =

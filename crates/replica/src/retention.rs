@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use milena_io::background;
 use milena_log::{DueSegments, Log, LogError, LogView, Removal};
+use milena_types::Condition;
 
 use crate::partition::Partition;
 use crate::storage::Storage;
@@ -28,6 +29,7 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
     let due = |view: &LogView| view.due_segments(partition.high_watermark(), now_ms);
     let (due, mut log) = partition.read_optimistically(Log::view_of_all, due);
     let due = log.exclude_damaged(due?);
+    report_future_timestamp(partition, due.future_timestamp);
     if due.count() == 0 || partition.is_retired() {
         return Ok(DueSegments::default());
     }
@@ -67,6 +69,17 @@ fn remove_segments(partition: &Arc<Partition>, storage: &Storage, removal: Remov
     partition.flush_finished_soon();
     storage.remove_later(deleted, partition.settings().file_delete_delay_ms);
     removed
+}
+
+/// Sets or ends the condition of a log whose retention waits for a timestamp, and warns when it begins.
+fn report_future_timestamp(partition: &Partition, timestamp: Option<i64>) {
+    let Some(timestamp) = timestamp else {
+        partition.clear_condition(Condition::FutureTimestamp);
+        return;
+    };
+    if partition.set_condition(Condition::FutureTimestamp, format!("a record has the timestamp {timestamp}")) {
+        tracing::warn!(%partition, timestamp, "old segments are kept, because a record has a timestamp in the future");
+    }
 }
 
 /// Logs one line for each reason for which segments were deleted.
@@ -113,7 +126,7 @@ mod tests {
     use crate::settings::PartitionSettings;
     use crate::storage::AssignedReplica;
     use crate::testing::image::id;
-    use crate::testing::partitions::{NODE, led_by};
+    use crate::testing::partitions::{NODE, append, led_by};
 
     const DAY: Duration = Duration::from_hours(24);
 
@@ -175,6 +188,22 @@ mod tests {
         world.clock.advance(Duration::from_millis(1));
         world.storage.delete_due();
         assert_eq!(world.deleted(), 0);
+    }
+
+    #[test]
+    fn a_future_timestamp_is_reported_while_it_keeps_a_segment_past_retention() {
+        let world = World::new(&[("log.retention.ms", "60000")]);
+        let future = 2 * DAY.as_millis() as i64;
+        world.partition.log().roll(1000).unwrap();
+        append(&world.partition, &[future]);
+        let is_reported = || world.partition.has_condition(Condition::FutureTimestamp);
+
+        assert_eq!((world.run(), is_reported()), (DueSegments::default(), false));
+        world.clock.advance(DAY);
+        assert_eq!(world.run(), DueSegments { by_age: 3, future_timestamp: Some(future), ..DueSegments::default() });
+        assert!(is_reported());
+        world.clock.advance(2 * DAY);
+        assert_eq!((world.run().count(), is_reported()), (1, false));
     }
 
     #[test]

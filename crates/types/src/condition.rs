@@ -13,6 +13,8 @@ pub enum Condition {
     DiskFull,
     /// A repair, a copy, a move or a compaction waits for free space. The replica keeps its role.
     AwaitsSpace,
+    /// A record with a timestamp in the future keeps retention from deleting old segments.
+    FutureTimestamp,
     /// It leads below `min.insync.replicas`, and live eligible replicas do not fetch from it.
     Unreachable,
     /// Committed records were found on no replica.
@@ -25,12 +27,13 @@ pub enum Condition {
 
 impl Condition {
     /// All conditions.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Incomplete,
         Self::Damaged,
         Self::Stalled,
         Self::DiskFull,
         Self::AwaitsSpace,
+        Self::FutureTimestamp,
         Self::Unreachable,
         Self::Lost,
         Self::Kept,
@@ -45,6 +48,7 @@ impl Condition {
             Self::Stalled => "stalled",
             Self::DiskFull => "disk-full",
             Self::AwaitsSpace => "awaits-space",
+            Self::FutureTimestamp => "future-timestamp",
             Self::Unreachable => "unreachable",
             Self::Lost => "lost",
             Self::Kept => "kept",

@@ -5,6 +5,7 @@ use milena_types::Offset;
 use super::{Log, LogView};
 use crate::damage::overlap;
 use crate::error::{IoContext, LogError, Result};
+use crate::segment::Segment;
 
 const UNLIMITED: i64 = -1;
 /// The appends of a shorter time may be a burst.
@@ -20,6 +21,9 @@ pub struct DueSegments {
     pub by_size: usize,
     /// Their largest timestamp is older than `retention.ms`.
     pub by_age: usize,
+    /// The largest timestamp of the next segment, if that is in the future although the segment was last written more
+    /// than `retention.ms` ago. It keeps all later segments too.
+    pub future_timestamp: Option<i64>,
 }
 
 impl DueSegments {
@@ -130,7 +134,22 @@ impl LogView {
             at += 1;
             due.by_age += 1;
         }
+        if at < deletable && retention_ms >= 0 {
+            due.future_timestamp = self.future_timestamp(at, retention_ms, now_ms)?;
+        }
         Ok(due)
+    }
+
+    /// See [`DueSegments::future_timestamp`]. The file's age rules out a producer whose clock is just a little ahead.
+    fn future_timestamp(&self, at: usize, retention_ms: i64, now_ms: i64) -> Result<Option<i64>> {
+        let segment = &self.segments[at];
+        let Some(newest) = segment.known_newest().filter(|newest| newest.timestamp > now_ms) else { return Ok(None) };
+        Ok((now_ms.saturating_sub(self.modified_ms(segment)?) > retention_ms).then_some(newest.timestamp))
+    }
+
+    fn modified_ms(&self, segment: &Segment) -> Result<i64> {
+        let path = segment.path(&self.files);
+        self.files.disk.modified_ms(&path).context("reading the modification time of", &path)
     }
 
     /// The number of oldest segments that end at or below the high watermark, excluding an empty active segment.
@@ -161,7 +180,6 @@ impl LogView {
                 found => Ok(older(found?.timestamp)),
             };
         }
-        let path = segment.path(files);
-        Ok(older(files.disk.modified_ms(&path).context("reading the modification time of", &path)?))
+        Ok(older(self.modified_ms(&segment)?))
     }
 }

@@ -22,7 +22,7 @@ fn unlimited() -> LogConfig {
 }
 
 fn due(log: &mut Log, high_watermark: i64, now_ms: i64) -> [usize; 3] {
-    let DueSegments { below_start, by_size, by_age } = log.due_segments(Offset(high_watermark), now_ms).unwrap();
+    let DueSegments { below_start, by_size, by_age, .. } = log.due_segments(Offset(high_watermark), now_ms).unwrap();
     [below_start, by_size, by_age]
 }
 
@@ -178,7 +178,7 @@ fn a_segment_with_missing_records_expires_by_age_only_with_a_later_one() {
     for (damaged, count) in [(4..5, 4), (8..9, 4), (6..7, 3), (5..7, 2), (0..8, 2)] {
         let mut log = ten_batches(&disk(1), unlimited());
         log.add_damage(Offset(damaged.start)..Offset(damaged.end), DamageKind::Missing);
-        let due = log.exclude_damaged(DueSegments { below_start: 1, by_size: 1, by_age: 2 });
+        let due = log.exclude_damaged(DueSegments { below_start: 1, by_size: 1, by_age: 2, future_timestamp: None });
         assert_eq!(due.count(), count, "{damaged:?}");
     }
 }

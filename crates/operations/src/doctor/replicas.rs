@@ -40,6 +40,11 @@ fn advice(condition: Option<Condition>) -> &'static str {
         Some(Condition::AwaitsSpace) => {
             "Free space on that broker's disk, enlarge it, or lower milena.log.min.free.bytes. The work then resumes by itself."
         }
+        Some(Condition::FutureTimestamp) => {
+            "That record's segment and all later ones stay on the disk until it has expired. In a tiered topic, \
+             local.retention.bytes frees the disk and loses nothing. Otherwise delete the old records with retention.bytes \
+             or `milena topic delete-records`. message.timestamp.after.max.ms rejects further such records."
+        }
         Some(Condition::Unreachable) => {
             "Their followers do not fetch. Check that the other brokers can connect to this broker's inter-broker listener."
         }
@@ -74,5 +79,13 @@ mod tests {
         assert_eq!(findings.all[1].message, "damaged replicas: t-0 on broker 2 (why)");
         let advice = |index: usize| findings.all[index].advice.as_deref().unwrap();
         assert!(advice(0).contains("*.cut") && advice(3).contains("milena log dump"));
+    }
+
+    #[test]
+    fn a_future_timestamp_is_a_warning_with_its_remedy() {
+        let mut findings = Findings::default();
+        check(&reports("future-timestamp"), &mut findings);
+        assert_eq!(findings.all[0].level.name(), "warning");
+        assert!(findings.all[0].advice.as_deref().unwrap().contains("delete-records"));
     }
 }

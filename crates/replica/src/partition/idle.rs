@@ -1,6 +1,7 @@
 //! Decides for how long no periodic task has work in a partition. It applies the tasks' own rules to a later time.
 
-use milena_log::{Log, LogView};
+use milena_log::{DueSegments, Log, LogView};
+use milena_types::Condition;
 
 use super::Partition;
 
@@ -35,15 +36,17 @@ impl Partition {
             && !self.is_retired()
             && !self.has_damage()
             && !self.is_moving()
+            // Only retention ends it, which skips idle partitions.
+            && !self.has_condition(Condition::FutureTimestamp)
             && self.state.lock().leading().is_none_or(|leader| leader.is_settled(end))
     }
 
-    /// Whether neither retention nor compaction is due at this time. An error is left to them.
+    /// Whether neither retention nor compaction is due at this time, or has anything to report. An error is left to them.
     fn keeps_segments(&self, view: &LogView, time_ms: i64) -> bool {
         let settings = self.settings();
         let rules = &settings.compaction;
         let cleanable = || view.cleanable(self.cleaned_to(), &rules.limits(self.last_stable_offset(), time_ms));
-        view.due_segments(self.high_watermark(), time_ms).is_ok_and(|due| due.count() == 0)
+        view.due_segments(self.high_watermark(), time_ms).is_ok_and(|due| due == DueSegments::default())
             && (!settings.log.compact || cleanable().is_ok_and(|it| !it.reset && !rules.is_due(&it)))
     }
 }
@@ -87,7 +90,7 @@ mod tests {
 
     #[test]
     fn a_partition_is_active_again_before_it_has_work() {
-        let cases: [(&str, Change, i64); 10] = [
+        let cases: [(&str, Change, i64); 11] = [
             ("no work", |_| {}, 16 * 60),
             ("retention in a minute", |it| it.set_settings(settings(&[("retention.ms", "60000")])), 0),
             ("retention in an hour", |it| it.set_settings(settings(&[("retention.ms", "3600000")])), 15),
@@ -95,6 +98,7 @@ mod tests {
             ("compaction now", |it| compact_after(it, "0"), 0),
             ("compaction in ten minutes", |it| compact_after(it, "600000"), 2),
             ("tiering", |it| it.set_settings(tiered_settings(&[])), 0),
+            ("a future timestamp", |it| _ = it.set_condition(Condition::FutureTimestamp, String::new()), 0),
             ("damage", |it| it.mark_stale(Offset(1)).unwrap(), 0),
             ("a follower behind", |it| replicate_to(it, 0), 0),
             ("a follower at the end", |it| replicate_to(it, 1), 16 * 60),

@@ -3,21 +3,24 @@
 
 use std::sync::Arc;
 
-use milena_log::{Checkpoint, Log, LogError, LogView, repair_snapshot};
+use milena_log::{Checkpoint, DueSegments, Log, LogError, LogView, repair_snapshot};
 use milena_types::Offset;
 use parking_lot::MutexGuard;
 
-use super::{log_deletion, log_failure, remove_segments};
+use super::{log_deletion, log_failure, remove_segments, report_future_timestamp};
 use crate::partition::Partition;
 use crate::replicas::Replicas;
 use crate::storage::Storage;
 
 /// Removes the segments that are past `retention.*`, and then the copied ones that are past `local.retention.*`.
 pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage, replicas: &Replicas) {
-    if may_delete(partition) {
-        let expired = delete_expired(partition, storage, replicas);
-        report(partition, expired);
-        report(partition, delete_copied(partition, storage));
+    if !may_delete(partition) {
+        return;
+    }
+    let expired = report(partition, delete_expired(partition, storage, replicas));
+    let copied = report(partition, delete_copied(partition, storage));
+    if let Some((expired, copied)) = expired.zip(copied) {
+        report_future_timestamp(partition, expired.future_timestamp.or(copied.future_timestamp));
     }
 }
 
@@ -55,16 +58,17 @@ fn may_delete(partition: &Partition) -> bool {
     !partition.is_retired() && !partition.awaits_remote_check() && !partition.log().is_poisoned()
 }
 
-fn report(partition: &Partition, result: Result<(), LogError>) {
-    match result {
-        Err(error) if !partition.is_retired() && !matches!(error, LogError::Interrupted) => {
-            log_failure(partition, &error)
-        }
-        _ => {}
+fn report<T>(partition: &Partition, result: Result<T, LogError>) -> Option<T> {
+    if let Err(error) = &result
+        && !partition.is_retired()
+        && !matches!(error, LogError::Interrupted)
+    {
+        log_failure(partition, error);
     }
+    result.ok()
 }
 
-fn delete_expired(partition: &Arc<Partition>, storage: &Storage, replicas: &Replicas) -> Result<(), LogError> {
+fn delete_expired(partition: &Arc<Partition>, storage: &Storage, replicas: &Replicas) -> Result<DueSegments, LogError> {
     let now_ms = storage.env().now_ms();
     let high_watermark = partition.high_watermark();
     let (due, mut log) =
@@ -73,7 +77,7 @@ fn delete_expired(partition: &Arc<Partition>, storage: &Storage, replicas: &Repl
     // The active segment may have grown since.
     let Some(end) = end_of(&log, due.count()).filter(|end| *end <= high_watermark.min(partition.high_watermark()))
     else {
-        return Ok(());
+        return Ok(due);
     };
     log.roll_below(end, now_ms)?;
     log.set_log_start_offset(end)?;
@@ -86,23 +90,24 @@ fn delete_expired(partition: &Arc<Partition>, storage: &Storage, replicas: &Repl
         Err(error) if error.is_disk_full() => {}
         Err(error) => {
             tracing::error!(%partition, %error, "old segments are kept, because a checkpoint can't be written");
-            return Ok(());
+            return Ok(due);
         }
         Ok(()) => {}
     }
     remove_below(partition, storage, end)?;
     log_deletion(partition, &due);
-    Ok(())
+    Ok(due)
 }
 
-fn delete_copied(partition: &Arc<Partition>, storage: &Storage) -> Result<(), LogError> {
+fn delete_copied(partition: &Arc<Partition>, storage: &Storage) -> Result<DueSegments, LogError> {
     let now_ms = storage.env().now_ms();
     let limit = local_retention_limit(&partition.log()).min(partition.high_watermark());
     let due = |view: &LogView| view.locally_due_segments(limit, now_ms);
     let (due, log) = partition.read_optimistically(Log::view_of_all, due);
     let due = due?;
-    let Some(end) = end_of(&log, due.count()).filter(|_| due.count() > due.below_start) else { return Ok(()) };
-    remove_copied(partition, storage, log, end, limit)
+    let Some(end) = end_of(&log, due.count()).filter(|_| due.count() > due.below_start) else { return Ok(due) };
+    remove_copied(partition, storage, log, end, limit)?;
+    Ok(due)
 }
 
 /// Removes the copied segments below `end` and `limit`.

@@ -29,6 +29,19 @@ fn local_retention_removes_only_copied_segments_and_rolls_the_last() {
 }
 
 #[test]
+fn a_future_timestamp_that_keeps_a_local_copy_is_reported() {
+    run(|| {
+        let node = Tiered::start(&SimDisk::new(0), 0, &[("local.retention.ms", "1000")]);
+        append(&node.partition, &[i64::MAX / 2]);
+        node.partition.log().roll(0).unwrap();
+        node.clock.advance(MINUTE);
+
+        assert_eq!(node.retain(Some(0)), [0, 0, 1]);
+        assert!(node.partition.has_condition(milena_types::Condition::FutureTimestamp));
+    });
+}
+
+#[test]
 fn total_retention_frees_the_disk_without_copies() {
     run(|| {
         for (limit, start) in [(("retention.bytes", "1"), 6), (("retention.ms", "1000"), 8)] {
