@@ -2,6 +2,7 @@
 //! metadata log. The task in `quorum` runs the driver.
 
 mod connections;
+pub(crate) mod decisions;
 mod describe_quorum;
 mod driver;
 mod membership;

@@ -11,7 +11,7 @@ use milena_quorum::{LogCondition, MetadataLog};
 use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
 
-use crate::controller::top_level_error;
+use crate::controller::{decisions, top_level_error};
 
 pub(crate) struct QuorumMetrics {
     env: Env,
@@ -55,7 +55,7 @@ impl QuorumMetrics {
         let (mut state, leader) = (self.state(), log.engine().current_leader());
         // Only the active controller counts, so that the sum over all nodes is right and a replay adds nothing.
         if state.is_active {
-            updates.iter().for_each(|update| state.count_elections(&update.loaded));
+            updates.iter().for_each(|update| state.record_decisions(&update.loaded));
         }
         if leader.id.is_some() && state.led_epoch.replace(leader.epoch.0) != Some(leader.epoch.0) {
             state.new_leaders += 1;
@@ -90,18 +90,13 @@ impl QuorumMetrics {
 }
 
 impl State {
-    fn count_elections(&mut self, Loaded { image, delta }: &Loaded) {
-        let before = std::mem::replace(&mut self.image, image.clone());
-        for (id, indexes) in &delta.topics.changed {
-            let Some((old, new)) = before.topics().get_by_id(*id).zip(image.topics().get_by_id(*id)) else { continue };
-            for (old, leader) in indexes.iter().filter_map(|at| old.partition(*at).zip(new.partition(*at)?.leader)) {
-                if old.eligible_leader_replicas.contains(&leader) {
-                    self.elr_elections += 1;
-                } else if !old.isr.contains(&leader) && !old.adding_replicas.contains(&leader) && old.replicas.len() > 1
-                {
-                    self.unclean_elections += 1;
-                }
-            }
+    /// Logs a change that this controller has committed, and counts its elections.
+    fn record_decisions(&mut self, loaded: &Loaded) {
+        let before = std::mem::replace(&mut self.image, loaded.image.clone());
+        decisions::log(&before, loaded);
+        for change in decisions::changed_partitions(&before, loaded) {
+            self.elr_elections += u64::from(change.is_elr_election());
+            self.unclean_elections += u64::from(change.unclean_leader().is_some());
         }
     }
 
