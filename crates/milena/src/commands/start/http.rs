@@ -163,7 +163,8 @@ mod tests {
     fn a_taken_port_is_an_error_only_if_the_user_chose_it() {
         // The warnings go to the standard error of the process.
         milena_testkit::in_own_process(|| {
-            let (taken, mut settings) = (TcpListener::bind("127.0.0.1:0").unwrap(), Settings::new());
+            let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+            let mut settings = Settings::new();
             set_defaults(
                 &mut settings,
                 "test",
