@@ -12,8 +12,9 @@ use crate::common::Node;
 use crate::common::requests::{await_completion, create_topic, delete_topic};
 use crate::{MEMORY, TIME, alone};
 
-/// Application lifecycles for warm-up, and measured ones.
-const WARM_UP: usize = 60;
+/// Application lifecycles for warm-up, and measured ones. The group coordinator remembers the last 256 changes of topics,
+/// two for each life, so memory rightly grows until then.
+const WARM_UP: usize = 130;
 const LIVES: usize = 60;
 /// Maximum average growth per lifecycle, in bytes. Each adds records to internal topics, which have index entries.
 const MAX_BYTES: isize = 256;
