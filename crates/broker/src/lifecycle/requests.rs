@@ -102,6 +102,7 @@ pub(super) async fn heartbeat(
         broker_epoch: peer.epoch.0,
         is_silent: peer.is_silent,
         is_slow: peer.is_slow,
+        ..Default::default()
     });
     let logs = if heartbeat.want_fence || heartbeat.want_shut_down { Vec::new() } else { leaderless.next_reports() };
     let request = |version| BrokerHeartbeatRequest {
@@ -119,6 +120,7 @@ pub(super) async fn heartbeat(
         logs: Some(logs.clone()),
         peers: Some(peers.clone().collect()),
         gives_up_leaderships: heartbeat.failover.gives_up_leaderships,
+        ..Default::default()
     };
     let response = channel.call_once(2, request).await?;
     let BrokerHeartbeatResponse {
