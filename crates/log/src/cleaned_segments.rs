@@ -29,13 +29,17 @@ pub fn write_cleaned_segments(
     let path = dir.join(FILE);
     sizes.retain(|base, _| *base < cleaned_to);
     if sizes.is_empty() {
-        let files = PartitionFiles { disk, dir: dir.to_owned() };
-        remove_if_exists(&files, &path)?;
-        return files.disk.sync_dir(dir).context("syncing", dir);
+        return remove_cleaned_segments(&PartitionFiles { disk, dir: dir.to_owned() });
     }
     sizes.insert(cleaned_to, 0);
     let lines = sizes.iter().map(|(base, size)| format!("{base} {size}"));
     replace_file(&*disk, &path, format_checkpoint(sizes.len(), lines).as_bytes())
+}
+
+/// Durably removes the list, before its segments may shrink.
+pub(crate) fn remove_cleaned_segments(files: &PartitionFiles) -> Result<()> {
+    remove_if_exists(files, &files.dir.join(FILE))?;
+    files.disk.sync_dir(&files.dir).context("syncing", &files.dir)
 }
 
 /// `None` without a valid file for this cleaner checkpoint, as after a compaction by Kafka.

@@ -114,6 +114,8 @@ pub struct CleanStats {
     pub messages_written: u64,
     /// Records dropped because they have no key.
     pub invalid_messages: u64,
+    /// The offset after the last tombstone or marker that has expired; 0 if none has.
+    pub expired_to: Offset,
     /// Total duration.
     pub time: Duration,
 }

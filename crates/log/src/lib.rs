@@ -10,6 +10,8 @@ mod aborted;
 mod cleaned_segments;
 /// Log compaction.
 mod cleaner;
+/// The record of what compaction has removed.
+mod compacted;
 /// The topic configs that apply to a log.
 mod config;
 /// The damaged ranges of a log.
@@ -56,6 +58,7 @@ mod verify;
 pub use aborted::AbortedTxn;
 pub use cleaned_segments::write_cleaned_segments;
 pub use cleaner::{CleanError, CleanStats, CleanTask, Cleaned, Cleaner, CleanerConfig, CleanerHost};
+pub use compacted::Compacted;
 pub use config::{LogConfig, OpenParams, TieringConfig};
 pub use damage::{Damage, DamageKind};
 pub use directory::{Checkpoint, CheckpointOffsets, CleanMarker, LogDirectory, PartitionDir};

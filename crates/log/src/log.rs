@@ -4,6 +4,7 @@
 mod append;
 mod clean;
 mod close;
+mod compacted;
 mod flush;
 mod follower;
 mod future;
@@ -33,6 +34,7 @@ use std::sync::atomic::Ordering;
 use milena_io::Disk;
 use milena_types::{LeaderEpoch, Offset};
 
+use crate::compacted::CompactionRecord;
 use crate::config::LogConfig;
 use crate::damage::DamageList;
 use crate::epochs::{EpochCache, EpochEnd, EpochEntry};
@@ -44,6 +46,7 @@ pub use append::Appended;
 pub use clean::{Cleanable, CleaningLimits};
 pub(crate) use clean::{LastWritten, LogVersion, SegmentSizes, Source, Target};
 pub(crate) use close::remove_partition_dir;
+pub(crate) use compacted::record_cleaning;
 pub use flush::{Flush, JointFlush};
 use flush::{FlushState, Shared};
 pub use follower::FetchedBatches;
@@ -94,7 +97,8 @@ pub use view::{LogView, read_optimistically};
 ///   *rename* (add the suffix `.deleted`, oldest segment first, `.log` before indexes). Durable after the next flush.
 ///   Segments that reappear after a power loss are below the log start offset, which stays checkpointed until that
 ///   flush. In a tiered log they may also be local copies of remote records.
-/// - compaction, for each new segment: *clean* (write and fsync the `.cleaned` files), *swap* (rename them to `.swap`;
+/// - compaction, for each new segment: *clean* (write and fsync the `.cleaned` files), *record* (replace
+///   `compaction-checkpoint`), *swap* (rename them to `.swap`;
 ///   from here on startup completes the swap), *replace* (rename the old files to `.deleted` and the new ones to their
 ///   final names), *names*.
 /// - close: *finish*, *spare*, *snapshot* (producer snapshot at the log end), then a flush that includes the active
@@ -121,6 +125,7 @@ pub struct Log {
     epochs: EpochCache,
     remote: RemoteProgress,
     damage: DamageList,
+    compaction: CompactionRecord,
     /// Number of segments that were swapped in.
     swaps: u64,
     recent: Recent,

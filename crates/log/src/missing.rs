@@ -11,12 +11,13 @@ use milena_ordered::CollectOrdered;
 use milena_types::Offset;
 
 use crate::cleaned_segments::read_cleaned_segments;
+use crate::compacted::CompactionRecord;
 use crate::config::{LogConfig, OpenParams};
 use crate::damage::{Damage, DamageKind};
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, LogError, Result};
-use crate::names::{FIRST_SEGMENT, INDEX, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, segment_offset};
-use crate::recover::{has_gaps, valid_prefix};
+use crate::names::{FIRST_SEGMENT, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, segment_offset};
+use crate::recover::valid_prefix;
 use crate::scan::{Window, check_batch};
 use crate::segment::Segment;
 
@@ -52,6 +53,8 @@ pub(crate) struct Survey {
     pub(crate) lost_head: Option<Offset>,
     /// Where the intact batches end, if a clean shutdown has not left them so.
     pub(crate) unexpected_end: Option<Offset>,
+    /// The segments could not be compared.
+    pub(crate) is_skipped: bool,
     durable_end: Offset,
 }
 
@@ -61,7 +64,7 @@ impl Survey {
         let entries = files.disk.list(&files.dir).context("listing", &files.dir)?;
         if entries.iter().any(|entry| entry.name.ends_with(SWAP)) {
             // The segments do not join until opening the log has completed the compaction.
-            return Ok(survey);
+            return Ok(Self { is_skipped: true, ..survey });
         }
         let offsets_of = |suffix| entries.iter().filter_map(move |entry| segment_offset(&entry.name, suffix));
         let logs = offsets_of(LOG).collect_set();
@@ -82,6 +85,7 @@ impl Survey {
                 .or_else(|| former_start(files, params, first).filter(|_| !config.tiered && !config.was_tiered));
             survey.gaps.extend(survey.lost_head.map(|base| Damage { offsets: base..first, kind: DamageKind::Missing }));
         }
+        let compaction = CompactionRecord::read(files, &entries)?.unwrap_or_default();
         let cleaned = LazyCell::new(|| read_cleaned_segments(files, params.cleaned_to).unwrap_or_default());
         for (&base, &next) in logs.iter().zip(logs.iter().skip(1)) {
             if next <= params.log_start_offset || (!params.clean && next > survey.durable_end) {
@@ -93,8 +97,6 @@ impl Survey {
             if offsets.is_empty() {
                 continue;
             }
-            // An interrupted cleaning has not advanced the checkpoint.
-            let is_emptied = config.compact && segment.size == 0 && offsets_of(INDEX).any(|indexed| indexed == base);
             let has_orphan = orphans.range(offsets.clone()).next().is_some();
             let is_removed = cleaned.range(offsets.clone()).any(|(listed, _)| *listed > base);
             let is_shortened = cleaned.get(&base).is_some_and(|size| segment.size < *size);
@@ -106,10 +108,9 @@ impl Survey {
                 || is_indexed(files, &segment, &offsets)?
             {
                 survey.gaps.push(Damage { offsets, kind: DamageKind::Missing });
-            } else if next > params.cleaned_to {
-                // A follower has no cleaner checkpoint for what its leader has compacted.
-                let is_explained = is_emptied || has_gaps(&[segment, Segment::load(files, next)?], files)?;
-                let kind = if is_explained { DamageKind::Doubtful } else { DamageKind::Missing };
+            } else if next > params.cleaned_to.max(compaction.compacted.rewritten_to) {
+                // Kafka and earlier releases record neither an interrupted cleaning nor the gaps that they copy.
+                let kind = if compaction.is_complete { DamageKind::Missing } else { DamageKind::Doubtful };
                 survey.gaps.push(Damage { offsets, kind });
             } else if has_orphan {
                 survey.gaps.push(Damage { offsets, kind: DamageKind::Doubtful });

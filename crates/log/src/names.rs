@@ -22,6 +22,13 @@ pub(crate) const EPOCHS: &str = "leader-epoch-checkpoint";
 pub(crate) const FIRST_SEGMENT: &str = ".first.deleted";
 /// An empty file that marks a tiered log which may end below its remote segments. Kafka ignores it.
 pub(crate) const REMOTE_CHECK: &str = "remote-check-pending";
+/// The [record of compaction](crate::compacted). Kafka ignores it.
+pub(crate) const COMPACTION: &str = "compaction-checkpoint";
+/// The cleaner's next version of that record.
+pub(crate) const NEXT_COMPACTION: &str = "next-compaction.deleted";
+/// An empty file that states that the record is complete. Kafka and earlier releases, which do not keep the record, remove
+/// this file at startup because of its suffix.
+pub(crate) const COMPACTION_TRACKED: &str = "compaction-tracked.deleted";
 /// The [resume point](crate::resume). Kafka ignores it.
 pub(crate) const RESUME_POINT: &str = "resume-point-checkpoint";
 

@@ -63,7 +63,8 @@ pub(crate) struct Tolerance {
     pub(crate) durable: Offset,
     /// The base offset of the next segment, if records follow this one.
     pub(crate) next_segment: Option<Offset>,
-    pub(crate) is_compacted: bool,
+    /// Compaction may have removed offsets below this one.
+    pub(crate) sparse_to: Offset,
 }
 
 impl Tolerance {
@@ -84,7 +85,7 @@ impl Tolerance {
             }
             // No neighbour vouches for the base offset, which the CRC does not cover.
             Step::Batch(batch) if is_last(batch.end()) && !batch.is_legacy() => {
-                let may_skip = so_far.has_gaps || (self.is_compacted && batch.last_offset < self.durable);
+                let may_skip = so_far.has_gaps || batch.base_offset <= self.sparse_to;
                 let skips = batch.base_offset > so_far.next_offset && !may_skip;
                 if skips { Err("a wrong base offset".to_owned()) } else { Ok(step) }
             }

@@ -34,7 +34,10 @@ pub(crate) struct Replacement {
 
 impl Replacement {
     pub(crate) fn write(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<Self> {
-        let tmp = with_suffix(path, ".tmp");
+        Self::write_via(disk, with_suffix(path, ".tmp"), path, content)
+    }
+
+    pub(crate) fn write_via(disk: &dyn Disk, tmp: PathBuf, path: &Path, content: &[u8]) -> Result<Self> {
         let file = disk.open(&tmp, OpenMode::Create).context("opening", &tmp)?;
         // After a truncation to zero, ext4 writes the file out when it is closed.
         if file.len().context("checking the size of", &tmp)? > 0 {

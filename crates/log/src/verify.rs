@@ -16,6 +16,7 @@ use milena_types::Offset;
 
 pub use directory::{verify_directory, verify_snapshot};
 
+use crate::compacted::CompactionRecord;
 use crate::directory::{Checkpoint, LogDirectory};
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, LogError, Result};
@@ -111,7 +112,9 @@ pub fn verify_partition(
     report: &mut dyn VerifyReport,
 ) -> Result<(Verified, Offset)> {
     let files = PartitionFiles { disk: Arc::clone(disk), dir: dir.to_owned() };
-    let names: Vec<String> = disk.list(dir).context("listing", dir)?.into_iter().map(|entry| entry.name).collect();
+    let entries = disk.list(dir).context("listing", dir)?;
+    let compacted = CompactionRecord::read(&files, &entries).ok().flatten().unwrap_or_default().compacted;
+    let names: Vec<String> = entries.into_iter().map(|entry| entry.name).collect();
     let mut bases: Vec<Offset> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
     bases.sort_unstable();
     let in_transaction = HashSet::new();
@@ -142,7 +145,7 @@ pub fn verify_partition(
                 format!("begins at offset {base}, where the segment before ends at {end}"),
             );
         }
-        if only.is_none() && base > end {
+        if only.is_none() && base > end.max(compacted.rewritten_to) {
             partition.gap(end, base);
         }
         let is_last = at + 1 == bases.len();

@@ -2,6 +2,7 @@
 //! `replicas` tracks which partitions exist, and the handlers implement requests on them.
 
 mod checkpoints;
+mod compacted;
 mod damage;
 mod failure;
 mod flush;
@@ -47,6 +48,8 @@ use crate::floor::Writer;
 use crate::metrics::{Hosting, TopicTraffic};
 use crate::settings::PartitionSettings;
 pub use crate::topic::TopicIdentity;
+pub use compacted::CompactionReport;
+pub(crate) use compacted::LeaderCompaction;
 use flush::Flushes;
 pub use flusher::Flusher;
 pub use future::FutureReplica;

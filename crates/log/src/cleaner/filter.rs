@@ -125,6 +125,9 @@ impl Rules<'_> {
         let discard = dead && (!control || is_expired);
         let end = Offset(batch.next_offset());
         let keeps_header = self.is_last_of_producer(batch) || end == self.high_watermark || Some(end) == self.kept_end;
+        if discard && control && batch.count() > 0 {
+            stats.expired_to = end;
+        }
         if discard && !keeps_header {
             return Ok(Kept::Nothing);
         }
@@ -200,6 +203,9 @@ impl Rules<'_> {
             return false;
         }
         let is_live = record.value.is_some() || keeps_tombstones;
+        if !is_live && !superseded {
+            stats.expired_to = Offset(record.offset(batch)) + 1;
+        }
         is_live && !superseded
     }
 

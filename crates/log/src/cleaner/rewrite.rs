@@ -14,7 +14,7 @@ use super::filter::{Kept, Rules};
 use super::transactions::Transactions;
 use super::{CleanError, CleanStats, Cleaner, Round};
 use crate::error::IoContext;
-use crate::log::{SegmentSizes, Source, Target};
+use crate::log::{SegmentSizes, Source, Target, record_cleaning};
 
 /// A byte range to write, from the input chunk or the rewrite buffer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -112,12 +112,24 @@ impl Cleaner {
         group: &[SegmentSizes],
         target: &mut Target,
     ) -> Result<(), CleanError> {
+        let last = group[group.len() - 1].base_offset;
+        let expired_before = round.stats.expired_to;
         let Filtered { modified_ms, .. } = self.filter_group(round, group, Some(target))?;
         let kept = round.transactions.take_kept();
         if !kept.is_empty() {
-            round.log.lock().add_aborted(round.version, target, group[group.len() - 1].base_offset, &kept)?;
+            round.log.lock().add_aborted(round.version, target, last, &kept)?;
         }
-        Ok(target.finish(modified_ms)?)
+        target.finish(modified_ms)?;
+
+        let expired_to = round.stats.expired_to;
+        if !record_cleaning(round.log, round.version, last, expired_to)? {
+            return Err(CleanError::Aborted);
+        }
+        // A replica that has left the ISR meanwhile may rely on the previous record.
+        if expired_to > expired_before && round.host.has_absent_replica() {
+            return Err(CleanError::Aborted);
+        }
+        Ok(())
     }
 
     /// Filters a group's batches, and writes the retained ones if there is a target.
@@ -133,7 +145,7 @@ impl Cleaner {
             let mut source = round.source(segment.base_offset)?;
             let high_watermark = round.host.high_watermark();
             filtered.modified_ms = round.modified_ms(&source)?;
-            // Above the cleaner's checkpoint, startup takes a gap between segments for a loss.
+            // Above the cleaner's checkpoint, earlier releases take a gap between segments for a loss.
             let kept_end = Some(source.offsets.end).filter(|end| round.may_skip && *end > round.task.first_dirty);
             loop {
                 let start = source.position;

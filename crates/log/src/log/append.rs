@@ -214,7 +214,8 @@ impl Log {
         while let Some(batches) = rest {
             let mut run = self.next_run(batches.batches(), now_ms);
             if run.count == 0 {
-                let base_offset = batches.batches().next().map_or(end, |first| Offset(first.base_offset()));
+                let first = batches.batches().next().expect("the rest has a batch");
+                let base_offset = self.next_base_offset(end, &first)?;
                 self.roll_to(base_offset, now_ms)?;
                 run = self.next_run(batches.batches(), now_ms);
                 assert!(run.count > 0, "a batch does not fit into the new segment {base_offset}");

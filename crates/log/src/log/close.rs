@@ -4,13 +4,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use milena_io::{Disk, OpenMode};
+use milena_types::Offset;
 
 use super::Log;
 use super::prepare::BLANKS;
 use crate::error::{IoContext, Result};
 use crate::names::{
-    DirKind, EPOCHS, FIRST_SEGMENT, PartitionDirName, PartitionFiles, SNAPSHOT, offset_before, segment_name,
-    segment_offset,
+    COMPACTION, DirKind, EPOCHS, FIRST_SEGMENT, PartitionDirName, PartitionFiles, SNAPSHOT, offset_before,
+    segment_name, segment_offset,
 };
 use crate::producers::snapshot;
 use crate::text::{Replacement, bad};
@@ -101,6 +102,10 @@ impl Log {
         if self.flushes.has_unsynced_epochs(self.epochs.version()) && !self.lacks_only_empty_epoch() {
             let text = self.epochs.format();
             closing.small.push(Replacement::write(&*files.disk, &files.dir.join(EPOCHS), text.as_bytes())?);
+        }
+        if self.config.compact && self.compaction.caught_up.log_end > Offset::ZERO {
+            let text = self.compaction.format();
+            closing.small.push(Replacement::write(&*files.disk, &files.dir.join(COMPACTION), text.as_bytes())?);
         }
         self.plan_snapshots(&mut closing)?;
         Ok(Some(closing))

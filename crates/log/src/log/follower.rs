@@ -60,7 +60,8 @@ impl<'a> FetchedBatches<'a> {
     /// Whether offsets are missing from `offset` on: between the batches, or with `is_inside` also in them.
     pub fn has_gap(&self, mut offset: Offset, is_inside: bool) -> bool {
         self.bytes.batches().any(|batch| {
-            let expected = std::mem::replace(&mut offset, Offset(batch.next_offset()));
+            let expected = offset;
+            offset = offset.max(Offset(batch.next_offset()));
             let is_sparse = matches!(batch, AnyBatch::Batch(batch) if batch.count() <= batch.last_offset_delta());
             Offset(batch.base_offset()) > expected || (is_inside && is_sparse)
         })

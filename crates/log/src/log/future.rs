@@ -49,6 +49,7 @@ impl Log {
         self.remote = source.remote;
         source.damage().for_each(|damage| self.add_damage(damage.offsets.clone(), damage.kind));
         self.save_damage()?;
+        self.inherit_compaction(source)?;
         // Recovery cannot rebuild the epochs of remote records.
         if self.flushed_to() < source.flushes.durable_to() || self.config.tiered {
             self.flush()?;

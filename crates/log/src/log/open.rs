@@ -18,6 +18,7 @@ use super::Log;
 use super::flush::{FlushState, Shared};
 use super::prepare::Requested;
 use super::tiered::{RemoteProgress, create_remote_check};
+use crate::compacted::CompactionRecord;
 use crate::config::{LogConfig, OpenParams};
 use crate::damage::{DAMAGE, DamageList};
 use crate::epochs::{EpochCache, EpochEntry};
@@ -86,6 +87,7 @@ impl Log {
             params,
             replica,
             damage: DamageList::default(),
+            compaction: CompactionRecord::default(),
             recovery: Recovery::default(),
             epochs: EpochCache::default(),
             epochs_in_file: None,
@@ -94,6 +96,8 @@ impl Log {
             resume_point: None,
         };
         let entries = loader.remove_temporary_files()?;
+        let compaction = CompactionRecord::read(&loader.files, &entries)?;
+        loader.compaction = compaction.unwrap_or_default();
         let mut found = loader.load_segments(&entries)?;
         if entries.iter().any(|entry| entry.name == RESUME_POINT) {
             loader.resume_point = ResumePoint::read(&loader.files);
@@ -115,6 +119,10 @@ impl Log {
             log.damage.truncate_from_end(end);
             log.save_damage()?;
         }
+        match compaction {
+            Some(_) => log.trim_compaction(Offset::MAX)?,
+            None => log.discard_compaction()?,
+        }
         log.remote.needs_check = is_marked;
         log.set_needs_remote_check(needs_check)?;
         Ok((log, recovery))
@@ -130,6 +138,7 @@ struct Loader {
     replica: Option<ReplicaParams>,
     /// The holes that recovery has passed.
     damage: DamageList,
+    compaction: CompactionRecord,
     recovery: Recovery,
     epochs: EpochCache,
     /// The entries of the epoch checkpoint; `None` if it is missing or corrupt.
@@ -323,7 +332,7 @@ impl Loader {
         if base < end {
             return Ok(Some(format!("the next segment begins at {base}, below {end}")));
         }
-        if base == end || base <= self.params.cleaned_to {
+        if base == end || base <= self.rewritten_to() {
             return Ok(None);
         }
         // The cleaner keeps the log's last batch, so it leaves no gap at the log end. Readers could not get past one.
@@ -331,6 +340,11 @@ impl Loader {
             return Ok(None);
         }
         Ok(Some(format!("the next segment begins at {base}, {end} is missing")))
+    }
+
+    /// The offset up to which compaction is known to explain gaps between segments.
+    fn rewritten_to(&self) -> Offset {
+        self.params.cleaned_to.max(self.compaction.compacted.rewritten_to)
     }
 
     /// Records where a segment is corrupt, and why.
@@ -423,7 +437,7 @@ impl Loader {
             // Close files that only startup needed: there may be thousands of logs.
             segments.iter_mut().for_each(Segment::release);
         }
-        let Loader { files, config, params, recovery, mut epochs, epochs_in_file, mut damage, .. } = self;
+        let Loader { files, config, params, recovery, mut epochs, epochs_in_file, mut damage, compaction, .. } = self;
         let at_end = restored.snapshot == Some(end);
         let complete = at_end || (segments.iter().all(|segment| segment.size == 0) && restored.producers.is_empty());
         let lost = epochs_in_file.is_none() && !epochs.entries().is_empty();
@@ -452,6 +466,7 @@ impl Loader {
             epochs,
             remote: RemoteProgress::default(),
             damage,
+            compaction,
             swaps: 0,
             recent: super::Recent::default(),
             producers: restored.producers,

@@ -122,6 +122,21 @@ impl Log {
         (hash >> 1) as i64 % limit
     }
 
+    /// The base offset of a new segment whose `first` batch follows the offset `end`.
+    ///
+    /// A gap that a follower copies goes into the new segment, so that a gap between two segments still shows a loss.
+    #[cold]
+    pub(super) fn next_base_offset(&mut self, end: Offset, first: &AnyBatch<'_>) -> Result<Offset> {
+        if Offset(first.last_offset()) - end <= i64::from(i32::MAX) {
+            return Ok(end);
+        }
+
+        // An index cannot span this gap.
+        let base_offset = Offset(first.base_offset());
+        self.set_compacted(self.compacted().after_rewrite(base_offset, Offset::ZERO))?;
+        Ok(base_offset)
+    }
+
     /// Rolls a new segment at the log end. Does nothing if the active segment is empty.
     ///
     /// # Errors

@@ -37,6 +37,7 @@ impl Log {
         } else {
             self.truncate_log(offset).and_then(|()| self.truncate_gap()).and_then(|()| self.seal_active())
         };
+        let cut = cut.and_then(|()| self.trim_compaction(self.log_end_offset));
         if cut.is_err() {
             self.poison();
         }
@@ -52,7 +53,7 @@ impl Log {
     /// As [`truncate_to`](Self::truncate_to).
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<()> {
         self.writable()?;
-        let restarted = self.restart_at(offset);
+        let restarted = self.restart_at(offset).and_then(|()| self.trim_compaction(Offset::MAX));
         if restarted.is_err() {
             self.poison();
         }

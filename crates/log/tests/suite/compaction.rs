@@ -1,6 +1,7 @@
 //! Compaction of random logs in every codec, against a model without segments, maps or groups. Also injects a kill, a
 //! power loss, an I/O error or a full disk at every step.
 
+mod record;
 mod space;
 
 use std::cmp::Reverse;
@@ -607,7 +608,9 @@ fn recovery_accepts_compaction_gaps_under_another_cleanup_policy() {
     assert_eq!(read_from(&log, 0, 700), left);
     drop(log);
     disk.kill_process();
+    assert_eq!(reopen(Offset(0)).1.truncated_at, None);
     // Nothing shows that the log was compacted.
+    disk.remove_file(&dir().join("compaction-checkpoint")).unwrap();
     assert_eq!(reopen(Offset(0)).1.truncated_at, Some(Offset(1)));
 }
 

@@ -89,7 +89,7 @@ fn a_compacted_log_is_copied_across_segments_and_survives_a_kill() {
     bytes.extend(placed(2000, 2, batch(1, 5000, 7)));
     bytes.extend(pairs(1 << 40, 2, 1));
     assert_eq!(follow(&mut log, &bytes, 2).unwrap(), bytes.len());
-    assert_eq!(log.segment_base_offsets().map(|base| base.0).collect::<Vec<_>>(), [0, 410, 810, 2000, 1 << 40]);
+    assert_eq!(log.segment_base_offsets().map(|base| base.0).collect::<Vec<_>>(), [0, 402, 802, 992, 1 << 40]);
     assert!(log.needs_flush());
     let check = |log: &Log| {
         assert_eq!(read_from(log, 0, 1 << 20), bytes);

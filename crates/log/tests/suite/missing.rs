@@ -16,6 +16,7 @@ const BASES: [i64; 3] = [0, 50, 100];
 fn closed() -> (SimDisk, Vec<u8>) {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &small(), true, 0);
+    log.track_compaction().unwrap();
     for at in 0..END / 2 {
         append(&mut log, sent_by(7, 0, 2 * at as i32, batch(2, 100, 1000 + at)));
     }
@@ -48,6 +49,11 @@ fn remove(disk: &SimDisk, part: &str) {
     for name in names(disk).iter().filter(|name| name.contains(part)) {
         disk.remove_file(&dir().join(name)).unwrap();
     }
+}
+
+/// Removes the files that a startup of Kafka does.
+fn start_kafka(disk: &SimDisk) {
+    remove(disk, ".deleted");
 }
 
 /// Copies the missing records back, and returns the first of them.
@@ -113,6 +119,7 @@ fn a_short_segment_of_a_compacted_log_is_found_and_restored() {
 #[test]
 fn an_index_without_its_segment_shows_a_loss_among_compacted_segments() {
     let (disk, _) = closed();
+    start_kafka(&disk);
     edit(&disk, 100, |bytes| drop(bytes.drain(BATCH..2 * BATCH)));
     remove(&disk, "50.log");
     assert_eq!(first_missing(&disk, &small(), true, END), Some(50));
@@ -142,8 +149,9 @@ fn a_removed_or_shortened_segment_is_found_if_the_last_compaction_has_left_it() 
 }
 
 #[test]
-fn gaps_that_compaction_explains_are_no_loss() {
+fn gaps_that_kafka_may_have_compacted_are_no_loss() {
     let (disk, _) = closed();
+    start_kafka(&disk);
     for suffix in ["log", "index", "timeindex"] {
         write_file(&disk, &format!("00000000000000000050.{suffix}"), &[]);
     }

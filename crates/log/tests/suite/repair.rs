@@ -111,6 +111,7 @@ fn whole() -> Vec<u8> {
 fn written(clean: bool) -> SimDisk {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &config(), true, 0);
+    log.track_compaction().unwrap();
     log.append_copy(&whole(), 0).unwrap();
     if clean {
         log.close().unwrap();

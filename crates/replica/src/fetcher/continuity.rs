@@ -1,9 +1,7 @@
 //! Checks that the leader's batches continue a follower's log, in the respects that no checksum covers.
 
-use milena_log::LogError;
-
-use crate::partition::Partition;
-use crate::partition::follower::{FetchPosition, Fetched};
+use crate::partition::follower::{FetchPosition, Fetched, FollowerError};
+use crate::partition::{LeaderCompaction, Partition};
 
 /// A leader checks its file when a follower repeats an offset. After this many responses, a gap counts as genuine.
 const MAX_REJECTIONS: u8 = 4;
@@ -12,47 +10,57 @@ const MAX_REJECTIONS: u8 = 4;
 pub(super) struct Continuity {
     /// Consecutive ones. Once a gap counts as genuine, so do all until the follower has caught up.
     rejections: u8,
-    /// When the last response for a compacted log came, ms since 1970.
-    last_response_ms: Option<i64>,
-    /// The follower is catching up on records that may be older than `delete.retention.ms`.
-    was_away: bool,
+    /// Known from the leader's response until the follower has caught up.
+    pub leader: Option<LeaderCompaction>,
+    /// The log's record of compaction was consulted under this leader. It may demand a copy from before a restart.
+    is_record_checked: bool,
+}
+
+/// What to do with a response.
+pub(super) enum Verdict {
+    Append,
+    /// Fetch it again after a backoff.
+    Reject,
+    /// Fetch it again once the leader has reported its compaction.
+    AskLeader,
 }
 
 impl Continuity {
-    /// Returns whether to append the batches. Marks the log as stale first if the leader may have removed tombstones or
-    /// markers from them.
-    pub(super) fn admits(
+    /// Judges a response, and records the compaction of one that is to be appended.
+    pub(super) fn check(
         &mut self,
         partition: &Partition,
         from: &FetchPosition,
         fetched: &Fetched<'_>,
         now_ms: i64,
-    ) -> Result<bool, LogError> {
-        let settings = partition.settings();
+    ) -> Result<Verdict, FollowerError> {
+        let is_compact = partition.settings().log.compact;
         let batches = fetched.batches;
         let is_behind = from.offset < fetched.high_watermark;
-        let skips = !settings.log.compact && batches.has_gap(from.offset, false);
+        let has_gap = batches.has_gap(from.offset, is_compact && is_behind);
+
+        let skips = match self.leader {
+            _ if is_compact || !has_gap => false,
+            None => return Ok(Verdict::AskLeader),
+            Some(LeaderCompaction::Reported(leader)) => batches.has_gap(from.offset.max(leader.sparse_to), false),
+            Some(LeaderCompaction::Unreported { .. }) => true,
+        };
         if skips || batches.has_descending_epoch(from.last_epoch) {
             self.rejections = self.rejections.saturating_add(1);
             if self.rejections <= MAX_REJECTIONS {
-                return Ok(false);
+                return Ok(Verdict::Reject);
             }
         } else if !is_behind || (self.rejections <= MAX_REJECTIONS && !batches.is_empty()) {
             self.rejections = 0;
         }
-        if settings.log.compact {
-            let is_old = |ms: i64| now_ms.saturating_sub(ms) >= settings.compaction.delete_retention_ms;
-            self.was_away &= is_behind;
-            if is_behind && self.last_response_ms.is_none_or(is_old) {
-                self.was_away |= partition.log().last_written_ms()?.is_some_and(is_old);
+
+        // The responses of a follower in sync take no lock here.
+        if has_gap || is_behind || !self.is_record_checked {
+            if !partition.adopt_compaction(from, fetched, has_gap, self.leader, now_ms)? {
+                return Ok(Verdict::AskLeader);
             }
-            self.last_response_ms = Some(now_ms);
-            if self.was_away && batches.has_gap(from.offset, true) {
-                tracing::warn!(%partition, "the leader has compacted records that this replica has missed; the log will be copied afresh");
-                partition.mark_stale(from.offset)?;
-                self.was_away = false;
-            }
+            self.is_record_checked = true;
         }
-        Ok(true)
+        Ok(Verdict::Append)
     }
 }

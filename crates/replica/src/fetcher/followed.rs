@@ -16,13 +16,13 @@ use milena_types::{BrokerId, LeaderEpoch, Offset};
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
-use super::continuity::Continuity;
+use super::continuity::{Continuity, Verdict};
 use super::inbox::Assignment;
 use super::session::{FetchSession, PartitionId};
 use super::settings::Failures;
 use super::space::SpaceCheck;
-use crate::partition::Partition;
 use crate::partition::follower::{FetchPosition, Fetched, FollowerError, Truncation};
+use crate::partition::{CompactionReport, LeaderCompaction, Partition};
 use crate::space::NoSpace;
 use crate::storage::TruncationRequest;
 use probes::Probes;
@@ -80,6 +80,8 @@ pub(super) struct Round {
     pub out_of_range: Vec<(Arc<Partition>, FetchPosition)>,
     /// The partitions whose fetch offset the leader has only in tiered storage.
     pub moved: Vec<(Arc<Partition>, FetchPosition)>,
+    /// The partitions whose leader is to be asked for its compaction.
+    pub compacted: Vec<(Arc<Partition>, FetchPosition)>,
     pub truncations: Vec<TruncationRequest>,
     /// The bytes that count towards `follower.replication.throttled.rate`.
     pub throttled_bytes: u64,
@@ -223,6 +225,19 @@ impl FollowedPartitions {
         self.delay(id, backoff);
     }
 
+    /// Takes the leader's report for a partition, which Kafka and earlier releases do not send.
+    pub(super) fn receive_compaction(&mut self, id: PartitionId, report: Option<CompactionReport>) {
+        let Followed { partition, continuity, .. } = self.followed(id);
+        let leader = match report {
+            Some(report) => Ok(LeaderCompaction::Reported(report)),
+            None => partition.log().caught_up_ms().map(|caught_up_ms| LeaderCompaction::Unreported { caught_up_ms }),
+        };
+        match leader {
+            Ok(leader) => continuity.leader = Some(leader),
+            Err(error) => self.fail(id, &FollowerError::Log(error).into()),
+        }
+    }
+
     /// Applies one partition of a response. One that was not requested is ignored.
     pub(super) fn receive(&mut self, id: PartitionId, data: &PartitionData<'_>, now_ms: i64, round: &mut Round) {
         let Some(from) = self.session.position(id) else { return };
@@ -306,10 +321,20 @@ impl FollowedPartitions {
         let Followed { partition, is_in_sync, is_matched, continuity, space, failures, .. } = self.followed(id);
         space.before_append(records.len(), from.offset < high_watermark)?;
         let fetched = Fetched { batches, high_watermark, log_start: Offset(data.log_start_offset) };
-        if !continuity.admits(partition, from, &fetched, now_ms).map_err(FollowerError::Log)? {
-            return Err(PartitionError::Discontinuous);
+        match continuity.check(partition, from, &fetched, now_ms)? {
+            Verdict::Append => {}
+            Verdict::Reject => return Err(PartitionError::Discontinuous),
+            Verdict::AskLeader => {
+                round.compacted.push((Arc::clone(partition), *from));
+                self.delay(id, Duration::ZERO);
+                return Ok(());
+            }
         }
+
         let (next, awaits_flush) = space.append(from, &fetched, now_ms)?;
+        if next.offset >= high_watermark {
+            continuity.leader = None;
+        }
         if awaits_flush {
             round.flushing.push((Arc::clone(partition), from.leader_epoch));
         }

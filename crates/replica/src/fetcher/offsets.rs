@@ -1,4 +1,5 @@
-//! Asks a leader for the offsets and epochs at which its followers restart. One request covers all partitions.
+//! Asks a leader for the offsets and epochs at which its followers restart, and how far it has compacted.
+//! One request covers all partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,14 +7,15 @@ use std::sync::Arc;
 use milena_metadata::Endpoint;
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use milena_protocol::extended::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use milena_protocol::extended::{ListOffsetsRequest, ListOffsetsResponse};
+use milena_protocol::messages::OffsetForLeaderEpochRequest;
 use milena_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
-use milena_protocol::messages::{ListOffsetsRequest, OffsetForLeaderEpochRequest};
 use milena_rpc::{Peer, RpcError};
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
-use crate::partition::Partition;
 use crate::partition::follower::FetchPosition;
+use crate::partition::{CompactionReport, Partition};
 
 /// The first version with [`EARLIEST_PENDING_UPLOAD`]. An older leader gets its own highest.
 const LIST_OFFSETS_VERSION: i16 = 11;
@@ -57,22 +59,34 @@ impl LeaderOffsets<'_> {
         if partitions.is_empty() {
             return Ok(Vec::new());
         }
-        let requested = partitions.iter().map(|(partition, from)| ListOffsetsPartition {
-            partition_index: partition.index,
-            current_leader_epoch: from.leader_epoch.0,
-            timestamp,
-        });
-        let topics = by_topic(partitions, requested)
-            .map(|(name, partitions)| ListOffsetsTopic { name: name.into(), partitions });
-        let request = ListOffsetsRequest { replica_id: self.node_id.0, topics: topics.collect(), ..Default::default() };
+        let request = list_request(self.node_id, partitions, timestamp);
+        let response = self.peer.call(&self.endpoint.host, self.endpoint.port, &request, LIST_OFFSETS_VERSION).await?;
+        Ok(listed_offsets(partitions, &response.decode()?))
+    }
+
+    /// How far the leader's logs are compacted; `None` if it does not report that.
+    pub(super) async fn compaction(
+        &mut self,
+        partitions: &Partitions,
+    ) -> Result<Results<Option<CompactionReport>>, RpcError> {
+        if partitions.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request = ListOffsetsRequest { include_compaction: true, ..list_request(self.node_id, partitions, LATEST) };
         let response = self.peer.call(&self.endpoint.host, self.endpoint.port, &request, LIST_OFFSETS_VERSION).await?;
         let response = response.decode()?;
-        let found = response.topics.iter().flat_map(|topic| {
-            let partitions = topic.partitions.iter();
-            partitions
-                .map(|it| ((&*topic.name, it.partition_index), checked(it.error_code, it.offset, it.leader_epoch)))
-        });
-        Ok(in_order(partitions, &found.collect_map()))
+
+        let mut reports = BTreeMap::new();
+        for log in &response.compaction {
+            let report = CompactionReport {
+                sparse_to: Offset(log.sparse_to),
+                expired_to: Offset(log.expired_to),
+                clean_to: Offset(log.clean_to),
+            };
+            reports.insert((log.topic_id, log.partition), report);
+        }
+        let ends = partitions.iter().zip(listed_offsets(partitions, &response));
+        Ok(ends.map(|((partition, _), end)| end.map(|_| reports.get(&partition.id()).copied())).collect())
     }
 
     /// Each follower restarts at the leader's local log start offset, or if it `skips_copied`, at the first offset that
@@ -126,6 +140,25 @@ impl LeaderOffsets<'_> {
         });
         Ok(in_order(partitions, &found.collect_map()))
     }
+}
+
+fn list_request(node_id: BrokerId, partitions: &Partitions, timestamp: i64) -> ListOffsetsRequest<'_> {
+    let requested = partitions.iter().map(|(partition, from)| ListOffsetsPartition {
+        partition_index: partition.index,
+        current_leader_epoch: from.leader_epoch.0,
+        timestamp,
+    });
+    let topics =
+        by_topic(partitions, requested).map(|(name, partitions)| ListOffsetsTopic { name: name.into(), partitions });
+    ListOffsetsRequest { replica_id: node_id.0, topics: topics.collect(), ..Default::default() }
+}
+
+fn listed_offsets(partitions: &Partitions, response: &ListOffsetsResponse<'_>) -> Results<OffsetAndEpoch> {
+    let found = response.topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|it| ((&*topic.name, it.partition_index), checked(it.error_code, it.offset, it.leader_epoch)))
+    });
+    in_order(partitions, &found.collect_map())
 }
 
 fn tiered_start(

@@ -259,10 +259,10 @@ impl<'t> Fetcher<'t> {
                 }
             }
         }
-        if round.out_of_range.is_empty() && round.moved.is_empty() {
+        if round.out_of_range.is_empty() && round.moved.is_empty() && round.compacted.is_empty() {
             Ok(())
         } else {
-            Box::pin(self.find_range(round)).await
+            Box::pin(self.ask_leader(round)).await
         }
     }
 
@@ -368,6 +368,21 @@ impl<'t> Fetcher<'t> {
 
     fn leader_offsets(&mut self) -> LeaderOffsets<'_> {
         LeaderOffsets { peer: &mut self.peer, endpoint: &self.endpoint, node_id: self.context.node_id }
+    }
+
+    /// Sends the further requests that a response has made necessary. After an error, the next response repeats them.
+    async fn ask_leader(&mut self, round: &mut Round) -> Result<(), RpcError> {
+        let partitions = std::mem::take(&mut round.compacted);
+        self.find_range(round).await?;
+
+        let reports = self.leader_offsets().compaction(&partitions).await?;
+        for ((partition, _), report) in partitions.iter().zip(reports) {
+            match report {
+                Ok(report) => self.followed.receive_compaction(partition.id(), report),
+                Err(code) => self.followed.fail(partition.id(), &PartitionError::Leader(code)),
+            }
+        }
+        Ok(())
     }
 
     /// Asks where the leader's logs start and end, and requests the truncations that bring the fetch offsets in range.

@@ -1,5 +1,6 @@
 //! Fetchers against mock leaders. All times are simulated, so they are exact.
 
+mod compacted;
 mod damage;
 mod forks;
 mod full_disk;

@@ -184,15 +184,6 @@ impl Partition {
         };
     }
 
-    /// Durably marks the records below `end` as [stale](DamageKind::Stale).
-    pub(crate) fn mark_stale(&self, end: Offset) -> Result<(), LogError> {
-        let mut log = self.log();
-        let start = log.local_log_start_offset();
-        log.add_damage(start..end, DamageKind::Stale);
-        self.report_damage(&mut log);
-        log.save_damage()
-    }
-
     /// Makes a future replica copy the log again from `offset` on. Returns the checkpoint to write then.
     pub(crate) fn rewind_future(&self, offset: Offset) -> Option<Checkpoint> {
         let _log = self.log();

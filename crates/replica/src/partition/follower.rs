@@ -101,7 +101,7 @@ impl Partition {
         Ok(log)
     }
 
-    fn lock_at(&self, from: &FetchPosition) -> Result<MutexGuard<'_, Log>, FollowerError> {
+    pub(super) fn lock_at(&self, from: &FetchPosition) -> Result<MutexGuard<'_, Log>, FollowerError> {
         let log = self.lock_as_follower(from.leader_epoch)?;
         let now = FetchPosition::of(&log, from.leader_epoch);
         // Retention may have raised the log start offset, and dropped the last epoch with the last record.
@@ -137,6 +137,9 @@ impl Partition {
         let high_watermark = fetched.high_watermark.min(log.log_end_offset()).max(self.high_watermark());
         log.set_log_start_offset(fetched.log_start.min(high_watermark))?;
         self.publish_offsets(&mut log, high_watermark);
+        if log.log_end_offset() >= fetched.high_watermark {
+            log.note_caught_up(now_ms);
+        }
         if log.needs_remote_check() && log.log_end_offset() >= fetched.high_watermark {
             // The next response retries it.
             log.set_needs_remote_check(false).unwrap_or_else(|error| self.note_error(&error));

@@ -92,9 +92,7 @@ impl Partition {
         let params = ReadParams { offset, max_bytes, end, at_least_one, isolation };
         let mut found = self.find(&params).inspect_err(|error| self.note_error(error))?;
         if let Some(FetchedSlice { slice, .. }) = &mut found {
-            // Missing offsets in the cleaned range were removed by compaction, even if the topic is no longer
-            // compacted.
-            slice.missing.take_if(|missing| self.cleaned_to().is_some_and(|cleaned_to| missing.from < cleaned_to));
+            slice.missing.take_if(|missing| self.may_be_compacted(&self.log(), missing.from));
             if let Some(missing) = &slice.missing {
                 self.request_check(Check::Read(offset, 0));
                 // A sole replica records no damage. The reader retries until the range is left to the remote tier.

@@ -144,6 +144,8 @@ pub(super) enum Action {
     /// Rebuild the transaction indexes and the producer state.
     Replay,
     RaiseLogStart(Offset),
+    /// Record the range as a gap of compaction, and forget it.
+    ConfirmGap,
     /// Change the kind of the range, or forget it.
     Reclassify(Option<DamageKind>),
     GiveUp(Loss),
@@ -203,7 +205,7 @@ impl Round {
         self.replies.add(replies);
         match found {
             Found::Nothing => self.fetch_after(from, accept),
-            Found::SameGap if self.is_doubtful() => Action::Reclassify(None),
+            Found::SameGap if self.is_doubtful() => Action::ConfirmGap,
             Found::SameGap if self.kind() == DamageKind::Lost => self.wait(0),
             Found::SameGap | Found::Different => Action::Copy { only_from_leader: false },
             Found::Equivalent => Action::Install(Install::Patch),
@@ -260,7 +262,7 @@ impl Round {
         let may_exist = self.replies.unavailable || self.replies.uncommitted;
         let rounds = if self.facts.is_compacted { MAX_COMPACTED_ROUNDS } else { MAX_ROUNDS };
         match self.kind() {
-            _ if self.is_doubtful() && !may_exist => Action::Reclassify(None),
+            _ if self.is_doubtful() && !may_exist => Action::ConfirmGap,
             DamageKind::Doubtful => Action::Reclassify(Some(DamageKind::Unanswered)),
             DamageKind::Unanswered | DamageKind::Lost => self.wait(0),
             _ if may_exist => self.count_round(),

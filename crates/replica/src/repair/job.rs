@@ -158,6 +158,7 @@ impl Job<'_> {
                 Action::RebuildIndexes(_) if self.rebuild_indexes(damage)? => return Ok(true),
                 Action::Replay => return Ok(self.replay(damage)?),
                 Action::RaiseLogStart(offset) => return Ok(self.raise_log_start(offset)?),
+                Action::ConfirmGap => return Ok(self.confirm_gap(damage)?),
                 Action::Reclassify(kind) => {
                     if damage.kind == DamageKind::Stale {
                         tracing::warn!(%partition, "no replica has an intact log to copy; {damage} are kept, and may have deleted keys");
@@ -174,6 +175,7 @@ impl Job<'_> {
     }
 
     fn facts(&self, damage: &Damage) -> Facts {
+        let is_compacted = self.is_compacted(damage);
         let has_size = self.begin_patch(damage, damage.offsets.start).remaining_bytes().is_some();
         let log = self.partition.log();
         Facts {
@@ -181,7 +183,7 @@ impl Job<'_> {
             log_start: log.local_log_start_offset(),
             is_leader: self.partition.is_leader(),
             has_leader: self.partition.leader().is_some(),
-            is_compacted: self.is_compacted(damage),
+            is_compacted,
             can_delete: log.config().delete || !log.config().compact,
             has_size,
             is_copied: damage.offsets.end <= log.copied_to(),
@@ -199,16 +201,33 @@ impl Job<'_> {
 
     fn is_compacted(&self, damage: &Damage) -> bool {
         self.partition.settings().log.compact
-            || self.partition.cleaned_to() > Some(damage.offsets.start)
+            || self.partition.may_be_compacted(&self.partition.log(), damage.offsets.start)
             || matches!(damage.kind, DamageKind::Stale | DamageKind::Doubtful | DamageKind::Unanswered)
     }
 
     fn begin_patch(&self, damage: &Damage, from: Offset) -> Patch {
-        self.partition.log().begin_patch(damage, from, self.is_compacted(damage))
+        let is_compacted = self.is_compacted(damage);
+        self.partition.log().begin_patch(damage, from, is_compacted)
     }
 
     fn reclassify(&self, damage: &Damage, kind: Option<DamageKind>) -> bool {
         self.partition.log().reclassify(damage, kind)
+    }
+
+    fn confirm_gap(&self, damage: &Damage) -> Result<bool, LogError> {
+        // Recovery will accept any gap below it, so a power loss must not leave one.
+        self.flush()?;
+
+        let mut log = self.partition.log();
+        if log.damage().any(|known| known == damage) {
+            let compacted = log.compacted().after_rewrite(damage.offsets.end, Offset::ZERO);
+            match log.set_compacted(compacted) {
+                // Readers must not wait for space. The next startup finds the gap again.
+                Err(error) if error.is_disk_full() => {}
+                recorded => recorded?,
+            }
+        }
+        Ok(log.reclassify(damage, None))
     }
 
     /// Replaces `patch` with as much of the range as the other replicas have, from the offset `from` on.
@@ -238,11 +257,13 @@ impl Job<'_> {
                 return Ok((Found::Equivalent, replies));
             }
         }
+        // The other replica may still have a value whose tombstone this one has never copied.
+        let cleaned_to = partition.cleaned_to().unwrap_or(Offset::ZERO).max(partition.log().compacted().expired_to);
         let found = if accept == Accept::SameSize || patch.offsets().is_empty() {
             Found::Nothing
         } else if patch.size() == 0 && patch.remaining_bytes().is_none() {
             Found::SameGap
-        } else if self.is_compacted(damage) && !patch.is_equivalent(partition.cleaned_to().unwrap_or(Offset::ZERO)) {
+        } else if self.is_compacted(damage) && !patch.is_equivalent(cleaned_to) {
             Found::Different
         } else {
             Found::Equivalent

@@ -101,6 +101,7 @@ impl Storage {
             PartitionDirName::format(&partition.topic.name, partition.index, DirKind::Future, self.unique_suffix());
         let path = directory.path().join(name);
         let log = self.create_log(&partition.topic, &path, &partition.settings(), partition.local_log_start_offset());
+        let log = log.and_then(|mut log| log.track_compaction().map(|()| log));
         let log = log.inspect_err(|error| {
             tracing::error!(%partition, %error, "a future replica can't be created");
             directory.note_error(error);

@@ -167,7 +167,14 @@ impl Storage {
             // Left by an older topic whose directory could not be renamed. Its records are not this topic's.
             self.mark_stray(&topic.name, index, &path)?;
         }
-        let mark = |mut log: Log| log.set_needs_remote_check(may_have_history && settings.log.tiered).map(|()| log);
+        let mark = |mut log: Log| {
+            log.set_needs_remote_check(may_have_history && settings.log.tiered)?;
+            // Startup searches only replicated logs for losses.
+            if new.leadership.replicas.len() > 1 {
+                log.track_compaction()?;
+            }
+            Ok(log)
+        };
         let log = self.create_log(topic, &path, settings, Offset::ZERO).and_then(mark).inspect_err(|_| {
             // A dangling link stays: its target may come back with the records. Anything else is empty, and is set aside by the next
             // attempt if it can't be removed.

@@ -1,6 +1,7 @@
 //! Damaged replicas heal each other, and compaction brings no deleted key back.
 
 mod conditions;
+mod gaps;
 mod small_files;
 
 use std::collections::BTreeMap;

@@ -13,9 +13,9 @@ use milena_acl::Operation;
 use milena_api::{defer, frame};
 use milena_log::{Log, LogError, LogView, TimestampOffset};
 use milena_net::{Outgoing, Replies};
-use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
-use milena_protocol::messages::list_offsets_response::{
-    ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
+use milena_protocol::extended::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
+use milena_protocol::extended::list_offsets_response::{
+    CompactedLog, ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 use milena_protocol::{ApiKey, ErrorCode};
 use milena_records::Decompressor;
@@ -77,7 +77,8 @@ async fn serve_search(request: OwnedRequest, state: State) -> Result<Outgoing, R
         let topics = response.topics.into_iter().map(|ListOffsetsTopicResponse { name, partitions }| {
             ListOffsetsTopicResponse { name: Cow::Owned(name.into_owned()), partitions }
         });
-        let response = ListOffsetsResponse { topics: topics.collect(), ..Default::default() };
+        let response =
+            ListOffsetsResponse { topics: topics.collect(), compaction: response.compaction, ..Default::default() };
         Ok::<_, RequestError>((request, response, searches))
     });
     let (request, mut response, mut searches) = local.await.ok_or(RequestError::Abandoned)??;
@@ -120,7 +121,29 @@ fn response<'r>(
         return (ListOffsetsResponse { topics: fail(request), ..Default::default() }, VecDeque::new());
     };
     let mut lookup = Lookup::new(request, version, bound, remote);
-    (ListOffsetsResponse { topics: result(request, &mut lookup, topics), ..Default::default() }, lookup.searches)
+    let results = result(request, &mut lookup, topics);
+    let compaction = if request.include_compaction { compaction(&results, topics) } else { Vec::new() };
+    (ListOffsetsResponse { topics: results, compaction, ..Default::default() }, lookup.searches)
+}
+
+/// How far the partitions without an error are compacted. A follower asks for it before it copies a gap.
+fn compaction(results: &[ListOffsetsTopicResponse<'_>], topics: &GuardedTopics<'_>) -> Vec<CompactedLog> {
+    let mut logs = Vec::new();
+    for topic in results {
+        let Ok(hosted) = topics.by_name(&topic.name) else { continue };
+        for result in topic.partitions.iter().filter(|result| result.error_code == ErrorCode::NONE.0) {
+            let Ok(partition) = hosted.replica(result.partition_index) else { continue };
+            let report = partition.compaction_report();
+            logs.push(CompactedLog {
+                topic_id: partition.topic.id,
+                partition: partition.index,
+                sparse_to: report.sparse_to.0,
+                expired_to: report.expired_to.0,
+                clean_to: report.clean_to.0,
+            });
+        }
+    }
+    logs
 }
 
 /// Upper bound on the offsets visible to the client.

@@ -7,7 +7,8 @@ use milena_types::Offset;
 use super::Loader;
 use crate::error::{IoContext, Result};
 use crate::names::{
-    CLEANED, DELETED, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, offset_before, segment_offset,
+    CLEANED, COMPACTION_TRACKED, DELETED, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, offset_before,
+    segment_offset,
 };
 use crate::segment::Segment;
 
@@ -38,13 +39,16 @@ impl Loader {
     /// entries.
     pub(super) fn remove_temporary_files(&self) -> Result<Vec<Entry>> {
         let entries = self.list()?;
-        let temporary = |entry: &Entry| [DELETED, CLEANED, SWAP].iter().any(|suffix| entry.name.ends_with(suffix));
+        let temporary = |entry: &Entry| {
+            entry.name != COMPACTION_TRACKED
+                && [DELETED, CLEANED, SWAP].iter().any(|suffix| entry.name.ends_with(suffix))
+        };
         if !entries.iter().any(temporary) {
             return Ok(entries);
         }
         let cleaned = |entry: &Entry| offset_before(&entry.name, CLEANED);
         let min_cleaned = entries.iter().filter_map(cleaned).min().unwrap_or(Offset::MAX);
-        for entry in &entries {
+        for entry in entries.iter().filter(|entry| temporary(entry)) {
             let swap = offset_before(&entry.name, SWAP).is_some_and(|offset| offset >= min_cleaned);
             let deleted = entry.name.ends_with(DELETED) && !entry.name.ends_with(".checkpoint.deleted");
             if deleted || entry.name.ends_with(CLEANED) || swap {

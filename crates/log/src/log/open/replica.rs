@@ -77,7 +77,8 @@ impl Log {
             // The survey could not find the end of a corrupt segment.
             let is_corrupt = survey.corrupt.iter().any(|offset| log.segment_at(*offset) == at);
             if is_corrupt && !gap.is_empty() && !log.damage().any(|known| overlap(&known.offsets, &gap)) {
-                let is_compacted = log.config.compact || gap.end <= params.cleaned_to;
+                let is_compacted =
+                    !log.compaction.is_complete || gap.end <= params.cleaned_to.max(log.compacted().rewritten_to);
                 log.damage.add(gap, if is_compacted { DamageKind::Doubtful } else { DamageKind::Missing });
             }
         }
@@ -85,6 +86,11 @@ impl Log {
         if !params.clean && log.config.compact && log.damage().next().is_none() && log.ends_in_gap() {
             // The batches after a compacted range were not fsynced. No follower could reach this log end.
             log.truncate_to(log.log_end_offset - 1)?;
+        }
+
+        // A gap that another replica has yet to confirm would count as a loss at the next startup.
+        if !log.compaction.is_complete && !survey.is_skipped && log.damage().next().is_none() {
+            log.rebuild_compaction(params.cleaned_to)?;
         }
         Ok((log, recovery))
     }
@@ -103,11 +109,15 @@ impl Loader {
         let Some(replica) = self.replica else { return Ok(None) };
         let is_followed = later.iter().filter(|it| it.size > 0).count() > 1 || has_batches(later, &self.files)?;
         let holds_committed = |next: &&Segment| is_followed || (next.size > 0 && next.base_offset < replica.committed);
+        let mut sparse_to = self.compaction.compacted.sparse_to;
+        if !self.compaction.is_complete && self.config.compact {
+            sparse_to = sparse_to.max(self.params.recovery_point);
+        }
         Ok(Some(Tolerance {
             committed: replica.committed,
             durable: self.params.recovery_point,
             next_segment: later.first().filter(holds_committed).map(|next| next.base_offset),
-            is_compacted: self.config.compact,
+            sparse_to,
         }))
     }
 
@@ -124,7 +134,7 @@ impl Loader {
         for hole in segment.holes() {
             self.damage.add(hole.offsets.clone(), kind(hole.offsets.end));
         }
-        let Some(next) = tolerance.next_segment.filter(|next| *next > end.max(self.params.cleaned_to)) else {
+        let Some(next) = tolerance.next_segment.filter(|next| *next > end.max(self.rewritten_to())) else {
             return false;
         };
         let is_hole = has_gap && end < tolerance.committed;

@@ -102,8 +102,16 @@ impl Patch {
     /// Whether compaction has removed the same records from it as from the damaged range, in a log that is compacted
     /// below `cleaned_to`.
     pub fn is_equivalent(&self, cleaned_to: Offset) -> bool {
-        let is_dense = self.records == self.offsets.end - self.offsets.start;
-        self.fills_hole() || (is_dense && self.offsets.start >= cleaned_to)
+        self.fills_hole() || (self.is_dense() && self.offsets.start >= cleaned_to)
+    }
+
+    fn is_dense(&self) -> bool {
+        self.records == self.offsets.end - self.offsets.start
+    }
+
+    /// Whether it leaves gaps of compaction that the log may not have had.
+    pub(super) fn adds_gaps(&self) -> bool {
+        self.is_compacted && !self.is_dense() && (self.size == 0 || !self.fills_hole())
     }
 
     /// Also takes committed batches that contradict the epoch checkpoint, if they fit between the range's neighbours. No

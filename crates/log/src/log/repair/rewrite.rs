@@ -9,6 +9,7 @@ use milena_types::Offset;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{Patch, SegmentView};
+use crate::cleaned_segments::remove_cleaned_segments;
 use crate::damage::{DamageKind, overlap};
 use crate::error::{IoContext, LogError, Result};
 use crate::kept::keep_bytes;
@@ -59,6 +60,13 @@ impl Patch {
         self.version = locked.version();
         let start = locked.segments[locked.segment_at(self.offsets.start)].base_offset;
         let end = locked.segment_end(locked.segment_at(self.offsets.start.max(self.offsets.end - 1)));
+        if self.adds_gaps() {
+            // Tombstones may have expired on the other replica.
+            let expired_to = if self.is_given_up { Offset::ZERO } else { self.offsets.end };
+            let compacted = locked.compacted().after_rewrite(end, expired_to);
+            locked.set_compacted(compacted)?;
+            remove_cleaned_segments(&self.files)?;
+        }
         locked.damage.add(start..end, DamageKind::Restored);
         locked.save_damage()?;
         drop(locked);

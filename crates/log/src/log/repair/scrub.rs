@@ -120,7 +120,8 @@ pub fn scrub(log: &Mutex<Log>, cursor: &mut ScrubCursor) -> Result<Option<Scrubb
     let Some(at) = log.index_of(&view) else { return Ok(Some(Scrubbed::default())) };
     let mut checked = checked?;
     let gap = checked.end..checked.next.offset;
-    if checked.is_dense && !log.config.compact && gap.start >= cursor.dense_from && !gap.is_empty() {
+    let dense_from = cursor.dense_from.max(log.compacted().rewritten_to);
+    if checked.is_dense && !log.config.compact && gap.start >= dense_from && !gap.is_empty() {
         let bytes = checked.bytes.end..checked.bytes.end;
         checked.holes.push(Hole { offsets: gap, bytes, reason: "the next records are missing".to_owned() });
     }

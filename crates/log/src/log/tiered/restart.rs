@@ -151,6 +151,7 @@ impl Log {
 
     fn write_restarted(&mut self) -> Result<()> {
         self.save_damage()?;
+        self.trim_compaction(Offset::MAX)?;
         let files = &self.files;
         let offset = self.log_end_offset;
         remove_snapshots(files)?;

@@ -37,7 +37,7 @@ impl CleanerHost for Scarce<'_> {
     }
 }
 
-fn clean_within(
+pub(super) fn clean_within(
     max_bytes: u64,
     writes: u64,
     disk: &SimDisk,
@@ -57,7 +57,7 @@ fn clean_within(
 }
 
 /// A log with a segment for each word, and a record of 500 bytes for each letter. A capital is an expired tombstone.
-fn log_of(disk: &SimDisk, segments: &str) -> Mutex<Log> {
+pub(super) fn log_of(disk: &SimDisk, segments: &str) -> Mutex<Log> {
     let (mut log, _) = open(disk, &config(), false, 0);
     for keys in segments.split(' ') {
         for key in keys.bytes() {

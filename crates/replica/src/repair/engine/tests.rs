@@ -101,8 +101,8 @@ fn a_patch_is_installed_only_if_it_was_compacted_alike() {
         (Missing, Found::Different, COPY),
         (Doubtful, Found::Different, COPY),
         (Missing, Found::SameGap, COPY),
-        (Doubtful, Found::SameGap, Reclassify(None)),
-        (Unanswered, Found::SameGap, Reclassify(None)),
+        (Doubtful, Found::SameGap, Action::ConfirmGap),
+        (Unanswered, Found::SameGap, Action::ConfirmGap),
         (Lost, Found::SameGap, wait(0)),
     ] {
         let action = round(&compacted(kind), 0).on_fetched(START, Accept::Certain, found, LACKS);
@@ -127,10 +127,10 @@ fn records_are_given_up_only_after_consecutive_negative_rounds() {
         (plain(Torn), 5, LACKS, GiveUp(Loss::Cut)),
         (plain(Torn), 50, DOWN, wait(0)),
         (plain(Lost), 50, LACKS, wait(0)),
-        (compacted(Doubtful), 0, LACKS, Reclassify(None)),
+        (compacted(Doubtful), 0, LACKS, Action::ConfirmGap),
         (compacted(Doubtful), 0, DOWN, Reclassify(Some(Unanswered))),
         (compacted(Doubtful), 0, UNCOMMITTED, Reclassify(Some(Unanswered))),
-        (compacted(Unanswered), 0, LACKS, Reclassify(None)),
+        (compacted(Unanswered), 0, LACKS, Action::ConfirmGap),
         (compacted(Unanswered), 0, UNCOMMITTED, wait(0)),
         // Another replica's log start offset removes no record outside the range.
         (at_head.clone(), 0, deleted_to(15), RaiseLogStart(Offset(15))),
