@@ -53,6 +53,7 @@ use milena_replica::replicas::{Replicas, Topics};
 use milena_runtime::{Env, Shutdown, Task};
 use milena_types::Offset;
 
+use crate::failover::Failover;
 use alarm::Alarm;
 pub(crate) use coordinator::{Coordinator, CoordinatorEngine};
 pub(crate) use groups::GroupProtocol;
@@ -92,14 +93,15 @@ trait HostedCoordinator: Send + Sync {
 /// State shared by all engines.
 pub(crate) struct Shared {
     metadata: Arc<MetadataCache>,
+    failover: Arc<Failover>,
     env: Env,
     alarm: Alarm,
     topic_changes: Arc<TopicChanges>,
 }
 
 impl Shared {
-    fn new(metadata: Arc<MetadataCache>, env: Env) -> Arc<Self> {
-        Arc::new(Self { metadata, env, alarm: Alarm::default(), topic_changes: Arc::default() })
+    fn new(metadata: Arc<MetadataCache>, failover: Arc<Failover>, env: Env) -> Arc<Self> {
+        Arc::new(Self { metadata, failover, env, alarm: Alarm::default(), topic_changes: Arc::default() })
     }
 
     /// The monotonic clock that timers use, in ms.
@@ -128,10 +130,11 @@ impl Coordinators {
         env: &Env,
         metadata: Arc<MetadataCache>,
         replicas: Arc<Replicas>,
+        failover: Arc<Failover>,
         producer_ids: ProducerIds,
         create_topic: persister::CreateInternalTopic,
     ) -> Arc<Self> {
-        let shared = Shared::new(metadata, env.clone());
+        let shared = Shared::new(metadata, failover, env.clone());
         let persister = Persister::new(Arc::clone(&shared), create_topic);
         let groups = Arc::new(Coordinator::new(Arc::clone(&shared), groups::perform(Arc::clone(&persister))));
         let share_lag = TopicClient::new(env, &shared.metadata, "share-lag", Route::Direct(Arc::clone(&replicas)));

@@ -1,22 +1,35 @@
 //! A broker's part in the fast failover from silent and slow machines. It times its followers, probes the other
 //! brokers, reports on them in its heartbeats, and learns from the responses which rules apply.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `followers` | taking silent and slow followers out of ISRs |
+//! | `probes` | timing the other brokers, and telling them this one's state |
+//! | `exemption` | when this broker must not be replaced early |
+//! | `lease` | waiting until this broker knows that it still leads |
 
+mod exemption;
 mod followers;
+mod lease;
 mod probes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use milena_isr::{Delay, Followers, Lease, Symptom};
+use milena_isr::{Barrier, Delay, Followers, Lease, Symptom};
+use milena_protocol::extended::BrokerHeartbeatResponse;
+use milena_protocol::extended::api_versions_request::ProberState;
 use milena_protocol::extended::broker_heartbeat_response::FailoverState;
 use milena_replica::partition::Uncommitted;
-use milena_types::{BrokerEpoch, BrokerId};
+use milena_types::{BrokerEpoch, BrokerId, Offset};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::log_progress::LogProgress;
+use exemption::Exemption;
 pub(crate) use followers::can_spare;
+pub(crate) use lease::{Doubt, POLL_INTERVAL};
 
 /// One process of a broker.
 type Registration = (BrokerId, BrokerEpoch);
@@ -28,13 +41,16 @@ pub(crate) struct Finding {
     pub epoch: BrokerEpoch,
     pub is_silent: bool,
     pub is_slow: bool,
+    pub is_replaceable: bool,
 }
 
 /// The part of a heartbeat that concerns failover.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct FailoverReport {
     pub peers: Vec<Finding>,
+    pub is_replaceable: bool,
     pub gives_up_leaderships: bool,
+    pub barrier: Option<Barrier>,
     /// Whether heartbeats should be frequent, because a fencing or this broker's readiness depends on the next one.
     pub is_urgent: bool,
 }
@@ -46,6 +62,14 @@ pub(crate) struct Failover {
     /// Lock it after `state`.
     pub followers: Mutex<Followers>,
     state: Mutex<State>,
+    /// `broker.session.timeout.ms`.
+    session: Duration,
+    /// For requests, which take no lock: whether the broker needs a lease, and when that ends, in ms.
+    needs_lease: AtomicBool,
+    lease_until_ms: AtomicU64,
+    /// Whether writes with acks=0 and acks=1 may skip [`admit_unreplicated`](Self::admit_unreplicated).
+    admits_unreplicated: AtomicBool,
+    exempted: Notify,
     report_changed: Notify,
     rules_received: Notify,
 }
@@ -56,36 +80,57 @@ struct State {
     rules: FailoverState,
     /// The waits for the probed brokers; `None` until one has responded.
     probes: BTreeMap<Registration, Option<Delay>>,
+    /// The last probe of each registered broker.
+    probers: BTreeMap<BrokerId, ProberState>,
+    /// The probed brokers that may take this one for replaceable.
+    told_replaceable: BTreeSet<Registration>,
+    lease: Lease,
+    exemption: Exemption,
+    was_unfenced: bool,
     /// Once set it stays, so that one node's restart does not make the others unready.
     is_reached: bool,
     report: FailoverReport,
 }
 
 impl Failover {
-    /// The task of the metadata log renews the lease from now on.
-    pub(crate) fn new(uncommitted: &Arc<Uncommitted>, progress: &LogProgress) -> Arc<Self> {
-        progress.attach(Arc::clone(uncommitted));
-        Arc::new(Self { uncommitted: Arc::clone(uncommitted), ..Self::default() })
+    pub(crate) fn new(uncommitted: &Arc<Uncommitted>, session: Duration) -> Arc<Self> {
+        Arc::new(Self { uncommitted: Arc::clone(uncommitted), session, ..Self::default() })
     }
 
-    pub(crate) fn lease(&self) -> &Lease {
-        &self.uncommitted.lease
-    }
-
-    /// Applies the response to a heartbeat.
-    pub(crate) fn on_heartbeat(&self, rules: FailoverState, is_fenced: bool, now: Duration) {
-        self.lease().set_required(rules.fences_early);
-        if rules.is_slow {
-            self.lease().doubt(now);
-        }
+    /// Applies the response to a heartbeat that has carried `sent`.
+    pub(crate) fn on_heartbeat(&self, sent: &FailoverReport, response: &BrokerHeartbeatResponse<'_>, now: Duration) {
+        let rules = response.failover.clone().unwrap_or_default();
         let has_peers = !rules.probed.is_empty();
+
         self.change(|state| {
-            state.is_reached |= !is_fenced && !rules.is_unreached;
+            if let Some(barrier) = sent.barrier {
+                // A controller that knows no barriers sends -1, which is passed at once.
+                state.lease.on_barrier(barrier, Offset(response.barrier_offset));
+            }
+            if sent.gives_up_leaderships {
+                state.exemption.on_given_up();
+            }
+            self.review_exemption(state, rules.is_slow, now);
+
+            state.was_unfenced |= !response.is_fenced;
+            state.is_reached |= !response.is_fenced && !rules.is_unreached;
             state.rules = rules;
         });
         if has_peers {
             self.rules_received.notify_one();
         }
+    }
+
+    /// Records that the metadata log has fenced this node's broker outside of a controlled shutdown.
+    pub(crate) fn on_fenced(&self, now: Duration) {
+        self.change(|state| {
+            // Before the first unfencing, it concerns an earlier process.
+            if state.was_unfenced && state.rules.fences_early {
+                self.uncommitted.on_fenced(now);
+                state.lease.revoke();
+                state.exemption.on_returned(now);
+            }
+        });
     }
 
     /// Whether all other brokers have reached this one since its start, as far as the controller can tell.
@@ -105,15 +150,32 @@ impl Failover {
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state);
+        self.publish(&mut state);
+        result
+    }
+
+    /// Shows a changed state to the requests, the probes and the heartbeats.
+    fn publish(&self, state: &mut State) {
+        self.publish_lease(state);
+
+        let is_replaceable = state.exemption.reason().is_none();
+        if state.report.is_replaceable && !is_replaceable {
+            self.exempted.notify_waiters();
+        }
+
         let peers = state.findings(&self.followers.lock());
         let awaits_fencing = state.rules.fences_early && peers.iter().any(|peer| peer.is_silent);
-        let is_urgent = awaits_fencing || (state.rules.is_unreached && !state.is_reached);
-        let report = FailoverReport { peers, gives_up_leaderships: state.rules.is_slow, is_urgent };
+        let report = FailoverReport {
+            peers,
+            is_replaceable,
+            gives_up_leaderships: state.rules.is_slow && is_replaceable,
+            barrier: state.lease.requested(),
+            is_urgent: awaits_fencing || (state.rules.is_unreached && !state.is_reached),
+        };
         if report != state.report {
             state.report = report;
             self.report_changed.notify_one();
         }
-        result
     }
 }
 
@@ -130,8 +192,13 @@ impl State {
                 epoch,
                 is_silent,
                 is_slow: lateness.is_slow_beside(best),
+                is_replaceable: self.prober((id, epoch)).is_some_and(|prober| prober.is_replaceable),
             })
             .collect()
+    }
+
+    fn prober(&self, (id, epoch): Registration) -> Option<&ProberState> {
+        self.probers.get(&id).filter(|prober| prober.broker_epoch == epoch.0)
     }
 
     fn symptom(&self, id: BrokerId) -> Option<Symptom> {

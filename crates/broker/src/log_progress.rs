@@ -10,9 +10,10 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use milena_metadata::Image;
 use milena_protocol::Uuid;
-use milena_replica::partition::Uncommitted;
 use milena_types::BrokerId;
 use parking_lot::Mutex;
+
+use crate::failover::Failover;
 
 /// Written by the task that owns the metadata log.
 #[derive(Default)]
@@ -23,18 +24,18 @@ pub struct LogProgress {
     is_damaged: AtomicBool,
     deleted_topics: Mutex<BTreeSet<Uuid>>,
     /// Has the lease of the broker, once that starts.
-    broker: OnceLock<Arc<Uncommitted>>,
+    broker: OnceLock<Arc<Failover>>,
 }
 
 impl LogProgress {
-    pub(crate) fn attach(&self, broker: Arc<Uncommitted>) {
+    pub(crate) fn attach(&self, broker: Arc<Failover>) {
         self.broker.get_or_init(|| broker);
     }
 
     /// Records when this node last heard from the quorum's leader, or as the leader from a majority.
     pub fn on_contact(&self, at: Duration) {
         if let Some(broker) = self.broker.get() {
-            broker.lease.on_controller(at);
+            broker.on_contact(at);
         }
     }
 
@@ -44,7 +45,7 @@ impl LogProgress {
             && self.image.load().cluster().is_active(id)
             && let Some(broker) = self.broker.get()
         {
-            broker.lease.doubt(now);
+            broker.on_fenced(now);
         }
     }
 

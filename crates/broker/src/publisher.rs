@@ -26,6 +26,7 @@ use milena_runtime::ThreadPool;
 use milena_types::BrokerId;
 
 use crate::coordinators::Coordinators;
+use crate::failover::Failover;
 use crate::listeners::Listeners;
 use crate::settings::{changes_connection_limits, connection_limits};
 pub(crate) use task::{PublisherHandle, PublisherQueue, RecoveredLeaders};
@@ -49,6 +50,8 @@ pub(crate) struct Publisher {
     pub mirrors: Arc<Mirrors>,
     /// The group and transaction coordinators.
     pub coordinators: Arc<Coordinators>,
+    /// Fast failover.
+    pub failover: Arc<Failover>,
     /// The threads that read from disk for requests.
     pub readers: ThreadPool,
     /// The connection limits.
@@ -66,7 +69,9 @@ impl Publisher {
         self.publish(&image, &delta);
         self.coordinators.record_changes(&image, &delta);
         self.storage.request_review_of(&image, &delta);
+        let applied = image.provenance().end_offset() - 1;
         self.metadata.publish(image, kraft_version);
+        self.failover.on_applied(applied);
         // The new image is visible, so no more offsets are committed for these topics.
         let deleted = delta.topics.deleted.values();
         let deleted: Vec<_> =

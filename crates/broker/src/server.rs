@@ -198,7 +198,8 @@ impl Broker {
         let auto_topics = Arc::<AutoTopics>::default();
         let (handle, queue) = PublisherHandle::new();
         let recovered = RecoveredLeaders::default();
-        let failover = Failover::new(&storage.flusher().uncommitted, &setup.progress);
+        let failover = Failover::new(&storage.flusher().uncommitted, metadata.config().broker_session_timeout());
+        setup.progress.attach(Arc::clone(&failover));
         let driver = LifecycleDriver {
             registration,
             channel: Arc::clone(&channel),
@@ -234,8 +235,14 @@ impl Broker {
             Fetchers::new(Arc::clone(&storage), Arc::clone(&replicas), live, move || registered.broker_epoch());
         let creates = Arc::clone(&auto_topics);
         let create = Box::new(move |name| creates.create_internal(name));
-        let coordinators =
-            Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids.clone(), create);
+        let coordinators = Coordinators::new(
+            &env,
+            Arc::clone(&metadata),
+            Arc::clone(&replicas),
+            Arc::clone(&failover),
+            producer_ids.clone(),
+            create,
+        );
         let mut components = Components {
             coordinators,
             schemas: Schemas(setup.schemas),
@@ -371,6 +378,7 @@ impl Components {
             fetchers: Arc::clone(&self.fetchers),
             mirrors: Arc::clone(&self.mirrors),
             coordinators: Arc::clone(&self.coordinators),
+            failover: Arc::clone(&self.failover),
             readers: self.readers.clone(),
             connections: bound.limits(),
             listeners,

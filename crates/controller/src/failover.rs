@@ -1,5 +1,6 @@
 //! Decides which brokers are replaced during their sessions: the silent ones are fenced, and the slow ones give up
 //! their leaderships. The evidence is not in the metadata log. The brokers repeat it in their heartbeats.
+//! Only a broker that has called itself replaceable is replaced.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use milena_config::BrokerConfig;
 use milena_metadata::{Broker, Cluster};
 use milena_ordered::CollectOrdered;
+use milena_protocol::extended::BrokerHeartbeatRequest;
 use milena_protocol::extended::broker_heartbeat_request::PeerReport;
 use milena_protocol::extended::broker_heartbeat_response::{FailoverState, ProbedBroker};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
@@ -23,8 +25,6 @@ const MAX_STEP: Duration = Duration::from_millis(600);
 const MAX_HEARTBEAT_GAP: Duration = Duration::from_secs(4);
 /// The time that the brokers have to find a new controller.
 const DISCOVERY: Duration = Duration::from_secs(1);
-/// After a needless fencing, a broker has its whole session for this long.
-const IMMUNITY: Duration = Duration::from_secs(600);
 /// A slow broker is well once its peers have not agreed on that for this long.
 const CONVALESCENCE: Duration = Duration::from_secs(10);
 /// Kafka's default `broker.session.timeout.ms`. An operator who raises it wants to wait for brokers.
@@ -55,7 +55,7 @@ struct Process {
     reported_at: Duration,
     /// The offset of its early fencing, until its session ends or it returns.
     fenced_at: Option<Offset>,
-    immune_until: Duration,
+    is_replaceable: bool,
     slow_until: Duration,
     gives_up_leaderships: bool,
 }
@@ -96,28 +96,22 @@ impl Failover {
         self.fetched_at.insert(broker.id, self.now);
     }
 
-    /// Records a heartbeat of a broker that has read the metadata log up to `offset`.
-    pub(crate) fn on_heartbeat(
-        &mut self,
-        cluster: &Cluster,
-        broker: &Broker,
-        offset: Offset,
-        peers: Option<Vec<PeerReport>>,
-        gives_up_leaderships: bool,
-    ) {
+    /// Records a heartbeat.
+    pub(crate) fn on_heartbeat(&mut self, cluster: &Cluster, broker: &Broker, heartbeat: &BrokerHeartbeatRequest<'_>) {
         let now = self.now;
         let is_slow =
             self.is_found_slow(cluster, broker) && (self.is_slow(broker) || self.may_replace(cluster, broker));
         let process = self.entry(broker);
-        let Some(peers) = peers else { return };
-        let peers = peers.into_iter().map(|peer| (BrokerId(peer.broker_id), peer));
+        let Some(peers) = &heartbeat.peers else { return };
+
+        let peers = peers.iter().map(|peer| (BrokerId(peer.broker_id), peer.clone()));
         process.peers = Some(peers.filter(|(id, _)| cluster.broker(*id).is_some()).collect_map());
         process.reported_at = now;
-        process.gives_up_leaderships = gives_up_leaderships;
+        process.is_replaceable = heartbeat.is_replaceable;
+        process.gives_up_leaderships = heartbeat.gives_up_leaderships && heartbeat.is_replaceable;
+
         // A broker that can only send never reads its fencing.
-        if process.fenced_at.take_if(|fenced_at| offset >= *fenced_at).is_some() {
-            process.immune_until = now + IMMUNITY;
-        }
+        process.fenced_at.take_if(|fenced_at| Offset(heartbeat.current_metadata_offset) >= *fenced_at);
         if is_slow {
             process.slow_until = now + CONVALESCENCE;
         }
@@ -200,8 +194,20 @@ impl Failover {
 
     /// Whether a [`silent`](Self::silent) broker may be fenced now.
     pub(crate) fn may_fence(&self, cluster: &Cluster, broker: &Broker) -> bool {
-        let is_immune = self.of(broker).is_some_and(|process| self.now < process.immune_until);
-        self.silence(broker.id) >= MAX_SILENCE && !is_immune && self.may_replace(cluster, broker)
+        self.silence(broker.id) >= MAX_SILENCE
+            && self.is_replaceable(cluster, broker)
+            && self.may_replace(cluster, broker)
+    }
+
+    /// A new controller has never heard a silent broker, and knows its last word only from the peers that it has probed.
+    fn is_replaceable(&self, cluster: &Cluster, broker: &Broker) -> bool {
+        let mut findings = self.observers(cluster, broker).filter_map(|(.., finding)| finding);
+        self.of(broker).is_none_or(|process| process.is_replaceable) && findings.all(|finding| finding.is_replaceable)
+    }
+
+    /// Whether any broker can be replaced early. In a smaller cluster, one would be half of all.
+    pub(crate) fn fences_early(&self, cluster: &Cluster) -> bool {
+        self.fences_early && cluster.brokers().count() >= 3
     }
 
     /// Records an early fencing, whose records begin at this offset.
@@ -224,7 +230,7 @@ impl Failover {
         let has_unheard = cluster.brokers().any(|other| other.is_active() && self.of(other).is_none());
         Some(FailoverState {
             shrinks_early: self.shrinks_early,
-            fences_early: self.fences_early,
+            fences_early: self.fences_early(cluster),
             is_slow: self.is_slow(broker),
             is_unreached: has_unheard || self.observers(cluster, broker).any(|(.., finding)| finding.is_none()),
             probed: probed.collect(),

@@ -62,8 +62,7 @@ impl BrokerReports {
     pub(crate) fn record(&mut self, image: &Image, heartbeat: BrokerHeartbeatRequest<'_>) {
         let id = BrokerId(heartbeat.broker_id);
         let Some(broker) = image.cluster().broker(id).filter(|it| it.epoch.0 == heartbeat.broker_epoch) else { return };
-        let offset = Offset(heartbeat.current_metadata_offset);
-        self.failover.on_heartbeat(image.cluster(), broker, offset, heartbeat.peers, heartbeat.gives_up_leaderships);
+        self.failover.on_heartbeat(image.cluster(), broker, &heartbeat);
         if heartbeat.want_shut_down {
             self.failover.on_session_ended(id);
         }

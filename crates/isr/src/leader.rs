@@ -292,9 +292,27 @@ impl Leader {
         if self.is_under_min_isr(min_isr) {
             return Offset::MIN;
         }
-        let is_proposed = |id| self.proposal.iter().flat_map(|it| &it.isr).any(|(member, _)| *member == id);
-        let awaited = self.followers.iter().filter(|it| it.is_joining || self.is_in_sync(it.id) || is_proposed(it.id));
+        let awaited = self.followers.iter().filter(|it| it.is_joining || self.may_be_in_sync(it.id));
         awaited.map(|follower| follower.log_end().unwrap_or(Offset::MIN)).min().unwrap_or(Offset::MAX)
+    }
+
+    /// Whether the broker is in the ISR, or in the proposed one.
+    #[inline]
+    fn may_be_in_sync(&self, id: BrokerId) -> bool {
+        self.is_in_sync(id) || self.proposal.iter().flat_map(|it| &it.isr).any(|(member, _)| *member == id)
+    }
+
+    /// Whether each follower that a clean election could choose has a recorded fetch after `time`.
+    pub fn have_successors_fetched(&self, time: Duration, min_isr: usize) -> bool {
+        // Under min ISR, any follower may be an eligible leader replica.
+        let mut successors =
+            self.followers.iter().filter(|it| self.is_under_min_isr(min_isr) || self.may_be_in_sync(it.id));
+        successors.all(|follower| follower.last_fetch.is_some_and(|last| last.at > time))
+    }
+
+    /// Whether the partition has other replicas.
+    pub fn has_followers(&self) -> bool {
+        !self.followers.is_empty()
     }
 
     /// Whether the ISR is smaller than `min.insync.replicas`, which the replication factor caps.

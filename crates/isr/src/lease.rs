@@ -1,83 +1,99 @@
-//! Whether a broker may still assume that it leads. A controller that fences early replaces it after 2 s of silence, so
-//! it stops acknowledging unreplicated records before then. The lease limits their number; it is no safety guarantee.
+//! Whether a broker knows that it has not been replaced.
+//!
+//! The controller replaces no broker that it has heard within 2 s, so each contact extends a lease. After a gap, new
+//! contact proves nothing: the message may have waited in a socket, and a successor may exist already. The broker then
+//! needs a *barrier*, a record that the controller commits at its request. Once the broker has applied the metadata up
+//! to that record, it knows every decision from before the request.
 
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-const TERM_MS: u64 = 1500;
-/// The first message after a lapse may have waited in a socket. News of a successor follows within this time.
-const SETTLE_MS: u64 = 250;
-/// Time for a broker that was replaced to apply the metadata that says so.
-const DOUBT_MS: u64 = 30_000;
+use milena_types::Offset;
+
+/// The controller's 2 s, less the time for which it holds a fetch.
+const TERM: Duration = Duration::from_millis(1500);
+
+/// The number of a barrier. One is under way at a time, and all that wait meanwhile share the next.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Barrier(u64);
+
+#[derive(Debug, Clone, Copy)]
+struct Pending {
+    requested_at: Duration,
+    /// The offset of its record, once the controller has responded.
+    offset: Option<Offset>,
+}
 
 /// All times are on the monotonic clock.
 #[derive(Debug, Default)]
 pub struct Lease {
-    is_required: AtomicBool,
-    valid_from: AtomicU64,
-    /// When the contact with the controller, and with the followers, lapses. Zero before the first one.
-    controller_until: AtomicU64,
-    follower_until: AtomicU64,
-    doubted_until: AtomicU64,
-}
-
-#[inline]
-fn millis(time: Duration) -> u64 {
-    time.as_secs().saturating_mul(1000).saturating_add(time.subsec_millis().into())
+    contact_until: Duration,
+    /// The lease is void until this barrier is passed.
+    needed: Barrier,
+    passed: Barrier,
+    /// The barrier after `passed`.
+    pending: Option<Pending>,
+    /// The last metadata record that the broker has applied.
+    applied: Offset,
 }
 
 impl Lease {
-    /// Records whether the controller may replace this broker during its session.
-    pub fn set_required(&self, is_required: bool) {
-        self.is_required.store(is_required, Relaxed);
-    }
-
     /// Records the last contact with the controller. It is `Duration::MAX` on the only voter.
-    pub fn on_controller(&self, at: Duration) {
-        let at_ms = millis(at);
-        if at < Duration::MAX && (1..=at_ms).contains(&self.controller_until.load(Relaxed)) {
-            self.doubt(at);
-            self.settle_after_lapse(at_ms);
+    pub fn on_contact(&mut self, at: Duration) {
+        if at < Duration::MAX && !self.has_contact(at) {
+            self.revoke();
         }
-        self.controller_until.store(at_ms.saturating_add(TERM_MS), Relaxed);
+        self.contact_until = at.saturating_add(TERM);
     }
 
-    /// Records a follower's Fetch.
-    #[inline]
-    pub fn on_follower(&self, now: Duration) {
-        let now = millis(now);
-        self.settle_after_lapse(now);
-        self.follower_until.store(now + TERM_MS, Relaxed);
+    /// Whether the controller was heard recently.
+    pub fn has_contact(&self, now: Duration) -> bool {
+        now < self.contact_until
     }
 
-    #[inline]
-    fn settle_after_lapse(&self, now: u64) {
-        if now >= self.valid_until() {
-            self.valid_from.store(now + SETTLE_MS, Relaxed);
+    /// Voids the lease until the next barrier, because the controller may replace this broker now.
+    pub fn revoke(&mut self) {
+        self.needed = self.next_barrier();
+    }
+
+    /// The time until which the broker has no unknown successor.
+    pub fn valid_until(&self) -> Duration {
+        if self.has_passed(self.needed) { self.contact_until } else { Duration::ZERO }
+    }
+
+    /// The first barrier that is not requested yet.
+    pub fn next_barrier(&self) -> Barrier {
+        Barrier(self.passed.0 + 1 + u64::from(self.pending.is_some()))
+    }
+
+    /// Whether the broker has applied the barrier's record.
+    pub fn has_passed(&self, barrier: Barrier) -> bool {
+        barrier <= self.passed
+    }
+
+    /// Requests a barrier unless one is under way, and returns for how long that one has been.
+    pub fn request_barrier(&mut self, now: Duration) -> Duration {
+        now.saturating_sub(self.pending.get_or_insert(Pending { requested_at: now, offset: None }).requested_at)
+    }
+
+    /// The barrier that heartbeats must ask for.
+    pub fn requested(&self) -> Option<Barrier> {
+        self.pending.is_some_and(|pending| pending.offset.is_none()).then_some(Barrier(self.passed.0 + 1))
+    }
+
+    /// Records the response to a heartbeat that has asked for `barrier`.
+    pub fn on_barrier(&mut self, barrier: Barrier, offset: Offset) {
+        if self.requested() == Some(barrier) {
+            self.pending = self.pending.map(|pending| Pending { offset: Some(offset), ..pending });
+            self.on_applied(self.applied);
         }
     }
 
-    #[inline]
-    fn valid_until(&self) -> u64 {
-        self.controller_until.load(Relaxed).max(self.follower_until.load(Relaxed))
-    }
-
-    /// Whether records that no follower has may be acknowledged.
-    #[inline]
-    pub fn is_valid(&self, now: Duration) -> bool {
-        !self.is_required.load(Relaxed) || (self.valid_from.load(Relaxed)..self.valid_until()).contains(&millis(now))
-    }
-
-    /// Records a reason for which the controller may take this broker's leaderships.
-    pub fn doubt(&self, now: Duration) {
-        self.doubted_until.store(millis(now) + DOUBT_MS, Relaxed);
-    }
-
-    /// Whether a leadership that ends now might have lasted under Kafka's timeouts.
-    pub fn is_doubted(&self, now: Duration) -> bool {
-        let trusted = self.doubted_until.load(Relaxed)..self.controller_until.load(Relaxed);
-        self.is_required.load(Relaxed) && !trusted.contains(&millis(now))
+    /// Records that the broker has applied the metadata up to and including `offset`.
+    pub fn on_applied(&mut self, offset: Offset) {
+        self.applied = offset;
+        if self.pending.take_if(|pending| pending.offset.is_some_and(|barrier| barrier <= offset)).is_some() {
+            self.passed.0 += 1;
+        }
     }
 }
 
@@ -85,33 +101,51 @@ impl Lease {
 mod tests {
     use super::*;
 
+    #[derive(Debug, Clone, Copy)]
+    enum Input {
+        Contact(u64),
+        Revoke,
+        Request,
+        /// The number of the barrier, and its offset.
+        Response(u64, i64),
+        Applied(i64),
+    }
+    use Input::*;
+
     #[test]
-    fn any_contact_renews_the_lease_and_a_gap_in_that_with_the_controller_leaves_a_doubt() {
-        type Input = (fn(&Lease, Duration), u64);
-        let only_voter: Input = (|lease, _| lease.on_controller(Duration::MAX), 0);
-        let not_required: Input = (|lease, _| lease.set_required(false), 0);
-        let rows: [(&[Input], u64, bool, bool); 13] = [
-            (&[], 2499, true, false),
-            (&[], 2500, false, true),
-            (&[not_required], 2500, true, false),
-            (&[only_voter], 9000, true, false),
-            (&[only_voter, (Lease::on_controller, 5000)], 6500, false, true),
-            (&[(Lease::on_controller, 2499)], 2500, true, false),
-            (&[(Lease::on_controller, 2500)], 2749, false, true),
-            (&[(Lease::on_controller, 2500)], 2750, true, true),
-            (&[(Lease::on_follower, 2499)], 2500, true, true),
-            (&[(Lease::on_follower, 2499)], 3999, false, true),
-            (&[(Lease::on_follower, 2500)], 2749, false, true),
-            (&[only_voter, (Lease::doubt, 2000)], 31_999, true, true),
-            (&[only_voter, (Lease::doubt, 2000)], 32_000, true, false),
+    fn after_a_gap_only_an_applied_barrier_that_was_requested_later_restores_the_lease() {
+        let rows: [(&[Input], u64); 11] = [
+            (&[], 2500),
+            (&[Contact(2499)], 3999),
+            (&[Contact(2500)], 0),
+            (&[Contact(2500), Contact(2600), Applied(9)], 0),
+            (&[Contact(2500), Request, Response(2, 7), Applied(6)], 0),
+            (&[Contact(2500), Request, Response(2, 7), Applied(7)], 4000),
+            (&[Contact(2500), Request, Applied(7), Response(2, 7)], 4000),
+            (&[Contact(2500), Request, Response(1, 7), Applied(7)], 0),
+            (&[Request, Contact(2500), Response(2, 7), Applied(7)], 0),
+            (&[Revoke, Contact(1100)], 0),
+            (&[Revoke, Request, Response(2, -1)], 2500),
         ];
-        for (row, (inputs, now_ms, is_valid, is_doubted)) in rows.into_iter().enumerate() {
-            let lease = Lease::default();
-            lease.set_required(true);
-            lease.on_controller(Duration::from_secs(1));
-            inputs.iter().for_each(|(input, ms)| input(&lease, Duration::from_millis(*ms)));
-            let now = Duration::from_millis(now_ms);
-            assert_eq!((lease.is_valid(now), lease.is_doubted(now)), (is_valid, is_doubted), "row {row}");
+        for (inputs, valid_until_ms) in rows {
+            let mut lease = Lease::default();
+            for input in [Contact(1000), Request, Response(1, 3), Applied(3)].iter().chain(inputs) {
+                match *input {
+                    Contact(ms) => lease.on_contact(Duration::from_millis(ms)),
+                    Revoke => lease.revoke(),
+                    Request => _ = lease.request_barrier(Duration::ZERO),
+                    Response(number, offset) => lease.on_barrier(Barrier(number), Offset(offset)),
+                    Applied(offset) => lease.on_applied(Offset(offset)),
+                }
+            }
+            assert_eq!(lease.valid_until(), Duration::from_millis(valid_until_ms), "{inputs:?}");
         }
+    }
+
+    #[test]
+    fn the_only_voter_needs_no_barrier() {
+        let mut lease = Lease::default();
+        lease.on_contact(Duration::MAX);
+        assert_eq!(lease.valid_until(), Duration::MAX);
     }
 }

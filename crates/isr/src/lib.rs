@@ -18,7 +18,7 @@ pub use delay::{Delay, Lateness, Symptom, TICK};
 pub use followers::{Behind, Exclusion, Followers, Sick};
 pub use leader::{AlterPartitionOutcome, FollowerFetch, IsrProposal, Leader, LogOffsets};
 pub use leadership::Leadership;
-pub use lease::Lease;
+pub use lease::{Barrier, Lease};
 pub use quota::ReplicationQuota;
 pub use session_clock::SessionClock;
 pub use state::{ReplicaState, Transition};

@@ -128,6 +128,8 @@ pub struct Reports {
     pub spaces: Vec<DirectorySpace>,
     /// The silent and slow brokers, by id.
     pub sick: BTreeMap<i32, SickBroker>,
+    /// The brokers that are not replaced early, by reason.
+    pub exempt: BTreeMap<String, Vec<i32>>,
     /// By broker.
     pub traffic: BTreeMap<i32, Traffic>,
     /// The version of Milena, by broker. Kafka and 0.1.0 report none.
@@ -171,6 +173,9 @@ impl Reports {
         }
         if !response.software_version.is_empty() {
             self.versions.insert(broker, response.software_version.to_string());
+        }
+        if !response.exemption.is_empty() {
+            self.exempt.entry(response.exemption.to_string()).or_default().push(broker);
         }
         for report in &response.sick_brokers {
             self.sick.entry(report.broker_id).or_default().add(broker, report);

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 
 use super::coordinator::{CommitTimeout, CoordinatorEngine, Perform};
 use super::{CoordinatorResponse, Shared, marker_error};
+use crate::failover::{Doubt, POLL_INTERVAL};
 
 /// One engine with its partition, for one leader epoch.
 pub(super) struct Shard<E: CoordinatorEngine> {
@@ -54,6 +55,14 @@ struct Active<E: CoordinatorEngine> {
     /// Request deadlines, in ticks. The value is the offset that must be committed to avoid the timeout.
     deadlines: BTreeMap<(i64, Ticket), Offset>,
     tickets: u64,
+    held: Vec<Held<E::Reply>>,
+}
+
+/// A reply that waits because this broker may have been replaced.
+struct Held<R> {
+    response: oneshot::Sender<Result<R, ErrorCode>>,
+    reply: R,
+    doubt: Doubt,
 }
 
 /// A request that has no response yet.
@@ -62,6 +71,8 @@ struct Waiter<R> {
     timeout: CommitTimeout,
     /// The request's most recent deadline, in ticks.
     deadline: Option<i64>,
+    /// The log end offset at its arrival. A commit beyond it proves that this broker still led afterwards.
+    arrived_at: Offset,
 }
 
 impl<E: CoordinatorEngine> Active<E> {
@@ -166,8 +177,13 @@ impl<E: CoordinatorEngine> Shard<E> {
     fn activate(&self, loading: &mut Loading<E>) -> (Box<Active<E>>, Vec<E::Effect>) {
         let (deleted, (loader, _)) = (&loading.deleted, *loading.replayed.take().expect("the log was replayed"));
         let runtime = self.with_input(|input| loader.finish(input));
-        let mut active =
-            Box::new(Active { runtime, waiting: FxHashMap::default(), deadlines: BTreeMap::new(), tickets: 0 });
+        let mut active = Box::new(Active {
+            runtime,
+            waiting: FxHashMap::default(),
+            deadlines: BTreeMap::new(),
+            tickets: 0,
+            held: Vec::new(),
+        });
         // Runs before any request, because a request may refer to a new topic with a deleted topic's name.
         let catch_up = |runtime: &mut Runtime<E>, input: &mut Input<'_, E::Settings>| {
             if !deleted.is_empty()
@@ -230,6 +246,7 @@ impl<E: CoordinatorEngine> Shard<E> {
         active.tickets += 1;
         let ticket = Ticket(active.tickets);
         let timeout = active.runtime.engine().commit_timeout(&request, &self.shared.metadata.config());
+        let arrived_at = self.partition.log_end_offset();
         let mut own = None;
         let effects = self.step(
             active,
@@ -244,20 +261,53 @@ impl<E: CoordinatorEngine> Shard<E> {
             },
         );
         let response = match own {
-            Some(reply) => CoordinatorResponse::Now(Ok(reply)),
-            None => self.wait(active, ticket, timeout),
+            Some(reply) if self.has_led_since(arrived_at) => CoordinatorResponse::Now(Ok(reply)),
+            Some(reply) => {
+                let (response, receive) = oneshot::channel();
+                self.hold(&mut active.held, response, reply);
+                CoordinatorResponse::Later(receive)
+            }
+            None => {
+                let (response, receive) = oneshot::channel();
+                active.waiting.insert(ticket, Waiter { response, timeout, deadline: None, arrived_at });
+                self.set_deadline(active, ticket);
+                CoordinatorResponse::Later(receive)
+            }
         };
         drop(state);
         self.perform(effects);
         response
     }
 
-    /// Registers a waiter for the response to `ticket`.
-    fn wait(&self, active: &mut Active<E>, ticket: Ticket, timeout: CommitTimeout) -> CoordinatorResponse<E::Reply> {
-        let (response, receive) = oneshot::channel();
-        active.waiting.insert(ticket, Waiter { response, timeout, deadline: None });
-        self.set_deadline(active, ticket);
-        CoordinatorResponse::Later(receive)
+    /// Whether this broker is known to have had no successor when the log ended at `offset`.
+    fn has_led_since(&self, offset: Offset) -> bool {
+        !self.partition.has_followers()
+            || self.high_watermark() > offset
+            || self.shared.failover.has_lease(self.shared.env.monotonic())
+    }
+
+    #[cold]
+    fn hold(
+        &self,
+        held: &mut Vec<Held<E::Reply>>,
+        response: oneshot::Sender<Result<E::Reply, ErrorCode>>,
+        reply: E::Reply,
+    ) {
+        held.push(Held { response, reply, doubt: self.shared.failover.doubt(self.shared.env.monotonic()) });
+        if held.len() == 1 {
+            self.shared.alarm.ring(self.shared.ticks_ms());
+        }
+    }
+
+    /// Sends the held replies whose wait is over, and returns when to check the others, in ticks.
+    fn release(&self, held: &mut Vec<Held<E::Reply>>, ticks_ms: i64) -> Option<i64> {
+        let Shared { failover, env, .. } = &*self.shared;
+        for it in held.extract_if(.., |it| failover.is_resolved(&mut it.doubt, &self.partition, env.monotonic())) {
+            let leads = self.partition.check_leader(Some(self.leader_epoch)).is_ok();
+            // The caller's connection may have closed.
+            let _ = it.response.send(if leads { Ok(it.reply) } else { Err(ErrorCode::NOT_COORDINATOR) });
+        }
+        (!held.is_empty()).then_some(ticks_ms + POLL_INTERVAL.as_millis() as i64)
     }
 
     /// Makes a pending request time out unless all records written so far are committed in time.
@@ -319,7 +369,8 @@ impl<E: CoordinatorEngine> Shard<E> {
             };
             let ticks_ms = self.shared.ticks_ms();
             let timeout = active.time_out(ticks_ms, self.high_watermark());
-            let next = active.runtime.next_deadline().into_iter().chain(timeout).min()?;
+            let release = self.release(&mut active.held, ticks_ms);
+            let next = active.runtime.next_deadline().into_iter().chain(timeout).chain(release).min()?;
             if next > ticks_ms {
                 return Some(next);
             }
@@ -356,8 +407,12 @@ impl<E: CoordinatorEngine> Shard<E> {
             if let Some(reply) = take(ticket, reply)
                 && let Some(waiter) = active.waiting.remove(&ticket)
             {
-                // The caller's connection may have closed.
-                let _ = waiter.response.send(Ok(reply));
+                if self.has_led_since(waiter.arrived_at) {
+                    // The caller's connection may have closed.
+                    let _ = waiter.response.send(Ok(reply));
+                } else {
+                    self.hold(&mut active.held, waiter.response, reply);
+                }
                 if let Some(ticks_ms) = waiter.deadline {
                     active.deadlines.remove(&(ticks_ms, ticket));
                 }

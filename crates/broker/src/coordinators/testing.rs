@@ -63,8 +63,14 @@ impl TestCluster {
                 .with_connector(Arc::new(Peers([to_second, to_third])));
             let (metadata, replicas) = (MetadataCache::for_test(image([]), &[]), Arc::<Replicas>::default());
             let producer_ids = ProducerIds::new(ControllerChannel::new(Arc::new(NoController), NODE));
-            let coordinators =
-                Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids, Box::new(|_| {}));
+            let coordinators = Coordinators::new(
+                &env,
+                Arc::clone(&metadata),
+                Arc::clone(&replicas),
+                Arc::default(),
+                producer_ids,
+                Box::new(|_| {}),
+            );
             let task = coordinators.start().unwrap();
             let cluster = Self { coordinators, metadata, replicas, requests: [second, third] };
             let records = [

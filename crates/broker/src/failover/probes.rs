@@ -1,18 +1,21 @@
 //! Sends ApiVersions to the brokers that the controller names, and times the responses. Fetches could not serve for
-//! that: not every pair of brokers has them, and their duration depends on their wait and their size.
+//! that: not every pair of brokers has them, and their duration depends on their wait and their size. A probe also
+//! carries its sender's state, so that the peers can speak for a broker that has gone silent.
 
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
 use milena_isr::TICK;
+use milena_metadata::Cluster;
 use milena_peers::metadata_cache::MetadataCache;
-use milena_protocol::messages::ApiVersionsRequest;
+use milena_protocol::extended::ApiVersionsRequest;
+use milena_protocol::extended::api_versions_request::ProberState;
 use milena_rpc::Peer;
 use milena_runtime::Env;
 use milena_types::{BrokerEpoch, BrokerId};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{Failover, Registration};
 
@@ -26,6 +29,17 @@ const NOTABLE_TICKS: u32 = 2;
 const VERSION: i16 = 5;
 
 impl Failover {
+    /// Records another broker's probe of this one.
+    pub(crate) fn on_probed(&self, cluster: &Cluster, prober: ProberState) {
+        let id = BrokerId(prober.broker_id);
+        let mut state = self.state.lock();
+        if state.probers.get(&id) != Some(&prober) {
+            state.probers.insert(id, prober);
+            state.probers.retain(|id, _| cluster.broker(*id).is_some());
+            self.publish(&mut state);
+        }
+    }
+
     /// Starts the `probes` thread once there is another broker, and keeps it until this future is dropped.
     pub(crate) async fn probe_peers(self: &Arc<Self>, env: &Env, metadata: &Arc<MetadataCache>) {
         loop {
@@ -67,7 +81,10 @@ impl Prober {
                 biased;
                 Some(ended) = tasks.join_next() => {
                     let broker = ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
-                    self.failover.change(|state| state.probes.remove(&broker));
+                    self.failover.change(|state| {
+                        state.probes.remove(&broker);
+                        state.told_replaceable.remove(&broker);
+                    });
                 }
                 () = self.failover.rules_received.notified() => {}
             }
@@ -87,10 +104,20 @@ impl Prober {
         let mut is_calm = true;
         while self.is_active(broker) {
             is_calm &= self.tick(broker, 0);
-            sleep(if is_calm { INTERVAL } else { TICK }).await;
+            self.pause(broker, is_calm).await;
             is_calm = self.time(&mut peer, broker).await < NOTABLE_TICKS;
         }
         broker
+    }
+
+    /// Waits until the next probe is due. Writes wait until the broker knows of a new exemption.
+    async fn pause(&self, broker: Registration, is_calm: bool) {
+        let exempted = self.failover.exempted.notified();
+        let has_news = {
+            let state = self.failover.state.lock();
+            !state.report.is_replaceable && state.told_replaceable.contains(&broker)
+        };
+        _ = timeout(if is_calm && !has_news { INTERVAL } else { TICK }, exempted).await;
     }
 
     /// Counts a tick, and returns whether the broker was prompt throughout the window.
@@ -127,7 +154,7 @@ impl Prober {
     /// Returns once the broker has responded, or is no longer active.
     async fn reach(&self, peer: &mut Peer, broker: Registration) {
         let mut backoff = TICK;
-        while self.is_active(broker) && !self.responds(peer, broker.0).await {
+        while self.is_active(broker) && !self.responds(peer, broker).await {
             // Its name may have led to another node.
             peer.close();
             sleep(backoff).await;
@@ -135,15 +162,38 @@ impl Prober {
         }
     }
 
-    async fn responds(&self, peer: &mut Peer, id: BrokerId) -> bool {
+    /// This broker's state, for a probe of `receiver`.
+    fn state_for(&self, receiver: Registration) -> ProberState {
+        let id = self.metadata.node.id;
+        let mut state = self.failover.state.lock();
+        if state.report.is_replaceable {
+            state.told_replaceable.insert(receiver);
+        }
+        ProberState {
+            broker_id: id.0,
+            broker_epoch: BrokerEpoch::to_wire(self.metadata.image().cluster().broker(id).map(|own| own.epoch)),
+            is_replaceable: state.report.is_replaceable,
+            has_returned: state.exemption.has_returned(),
+        }
+    }
+
+    async fn responds(&self, peer: &mut Peer, broker @ (id, _): Registration) -> bool {
         let Some(endpoint) = self.metadata.inter_broker_endpoint(id) else { return false };
+        let own = self.state_for(broker);
+        let is_exempt = !own.is_replaceable;
         let request = ApiVersionsRequest {
             client_software_name: "milena".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             cluster_id: Some(self.metadata.node.cluster_id.as_str().into()),
             node_id: id.0,
+            prober: Some(own),
         };
+
         let response = peer.call(&endpoint.host, endpoint.port, &request, VERSION).await;
-        response.is_ok_and(|response| response.decode().is_ok_and(|body| body.error_code == 0))
+        let has_responded = response.is_ok_and(|response| response.decode().is_ok_and(|body| body.error_code == 0));
+        if has_responded && is_exempt {
+            self.failover.state.lock().told_replaceable.remove(&broker);
+        }
+        has_responded
     }
 }

@@ -102,7 +102,7 @@ pub(super) async fn heartbeat(
         broker_epoch: peer.epoch.0,
         is_silent: peer.is_silent,
         is_slow: peer.is_slow,
-        ..Default::default()
+        is_replaceable: peer.is_replaceable,
     });
     let logs = if heartbeat.want_fence || heartbeat.want_shut_down { Vec::new() } else { leaderless.next_reports() };
     let request = |version| BrokerHeartbeatRequest {
@@ -120,22 +120,21 @@ pub(super) async fn heartbeat(
         logs: Some(logs.clone()),
         peers: Some(peers.clone().collect()),
         gives_up_leaderships: heartbeat.failover.gives_up_leaderships,
+        is_replaceable: heartbeat.failover.is_replaceable,
+        wants_barrier: heartbeat.failover.barrier.is_some(),
         ..Default::default()
     };
+
+    let gives_up = heartbeat.failover.gives_up_leaderships || heartbeat.want_shut_down;
+    failover.before_heartbeat(gives_up, storage.env().monotonic());
     let response = channel.call_once(2, request).await?;
-    let BrokerHeartbeatResponse {
-        error_code,
-        is_caught_up,
-        is_fenced,
-        should_shut_down,
-        elections,
-        failover: rules,
-        ..
-    } = response.decode()?;
-    check(error_code)?;
+    let response: BrokerHeartbeatResponse<'_> = response.decode()?;
+    check(response.error_code)?;
+
+    failover.on_heartbeat(&heartbeat.failover, &response, storage.env().monotonic());
+    let BrokerHeartbeatResponse { is_caught_up, is_fenced, should_shut_down, elections, .. } = response;
     channel.set_compares_logs(elections.is_some());
     leaderless.set_elections(&elections.unwrap_or_default());
-    failover.on_heartbeat(rules.unwrap_or_default(), is_fenced, storage.env().monotonic());
     Ok(HeartbeatReply { is_caught_up, is_fenced, should_shut_down })
 }
 

@@ -45,8 +45,14 @@ impl Cluster {
         let storage = Arc::new(Storage::lock(&env, NODE, directories, Path::new("/metadata")).unwrap());
         let (metadata, replicas) = (MetadataCache::for_test(image([]), &[]), Arc::default());
         let producer_ids = ProducerIds::new(ControllerChannel::new(Arc::new(Unreachable), NODE));
-        let coordinators =
-            Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids, Box::new(|_| {}));
+        let coordinators = Coordinators::new(
+            &env,
+            Arc::clone(&metadata),
+            Arc::clone(&replicas),
+            Arc::default(),
+            producer_ids,
+            Box::new(|_| {}),
+        );
         let (readers, recovered) = (env.pool("reader", 1), Arc::default());
         let bound = milena_net::BoundServer::bind(milena_net::NetConfig::default(), &env).unwrap();
         let (connections, listeners) = (bound.limits(), Listeners::new(&metadata.config(), &bound));
@@ -54,6 +60,7 @@ impl Cluster {
         let fetchers = Arc::new(Fetchers::new(Arc::clone(&storage), Arc::clone(&replicas), live, || None));
         let publisher = Publisher {
             mirrors: Arc::default(),
+            failover: Arc::default(),
             metadata,
             replicas,
             storage,

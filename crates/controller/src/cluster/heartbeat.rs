@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use milena_metadata::{Broker, Partition, PartitionSet};
 use milena_ordered::CollectOrdered;
-use milena_protocol::extended::BrokerHeartbeatResponse;
 use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
-use milena_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationChangeRecord};
+use milena_protocol::extended::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use milena_protocol::messages::{BrokerRegistrationChangeRecord, NoOpRecord};
 use milena_protocol::{ErrorCode, MetadataRecord, Uuid};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
@@ -76,6 +76,13 @@ pub(crate) fn heartbeat(
         let cordoned_log_dirs = Some(cordoned.to_vec().into());
         records.push(BrokerRegistrationChangeRecord { cordoned_log_dirs, ..change_of(broker) }.into());
     }
+
+    // The response waits for the commit of its records, which a deposed controller never gets.
+    let barrier_offset = request.wants_barrier.then_some(view.next_offset + records.len() as i64);
+    if request.wants_barrier {
+        records.push(NoOpRecord {}.into());
+    }
+
     let should_shut_down = next == BrokerState::ShutdownNow;
     if should_shut_down {
         // The broker is fenced for good, so its successor need not wait for the session to expire.
@@ -91,6 +98,7 @@ pub(crate) fn heartbeat(
             should_shut_down,
             elections,
             failover,
+            barrier_offset: Offset::to_wire(barrier_offset),
             ..Default::default()
         },
     ))

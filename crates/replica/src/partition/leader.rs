@@ -120,6 +120,17 @@ impl Partition {
         followers.iter().filter_map(|id| leader.last_fetch_time(*id)).max()
     }
 
+    /// See [`Leader::have_successors_fetched`]. If they have not, their next fetches are recorded.
+    pub fn have_successors_fetched(&self, time: Duration) -> bool {
+        let min_isr = self.settings().min_isr;
+        let have_fetched = self.state.lock().leading().is_some_and(|it| it.have_successors_fetched(time, min_isr));
+        if !have_fetched {
+            // The fetches of a parked partition are not recorded.
+            self.waiters.wake_for(Interest::Append);
+        }
+        have_fetched
+    }
+
     /// The ISR, and the change to it that waits for the controller.
     pub fn isr_proposal(&self) -> Option<(Vec<BrokerId>, IsrProposal)> {
         let mut state = self.state.lock();

@@ -33,6 +33,7 @@ pub fn leadership(metadata: &milena_metadata::Partition) -> Leadership {
 pub(super) struct PublishedRole {
     leader_epoch: AtomicI32,
     is_leader: AtomicBool,
+    has_followers: AtomicBool,
     is_under_min_isr: AtomicBool,
     high_watermark_limit: AtomicOffset,
     /// See [`Partition::resign`].
@@ -45,6 +46,7 @@ impl PublishedRole {
         Self {
             leader_epoch: AtomicI32::new(-1),
             is_leader: AtomicBool::new(false),
+            has_followers: AtomicBool::new(false),
             is_under_min_isr: AtomicBool::new(false),
             high_watermark_limit: AtomicOffset::new(Offset::MIN),
             resigned_epoch: AtomicI32::new(i32::MIN),
@@ -95,6 +97,9 @@ impl Partition {
         }
         self.repair.apply(leadership);
         state.apply(leadership, log_end);
+        if let Some(leader) = state.leading() {
+            self.role.has_followers.store(leader.has_followers(), Ordering::Release);
+        }
         if transition != Transition::SameEpoch {
             // Before the high watermark moves, so that it can't complete a ticket of the previous epoch. A reader
             // that sees the new epoch also sees the new role.
@@ -127,6 +132,12 @@ impl Partition {
     #[inline]
     pub fn is_leader(&self) -> bool {
         self.role.is_leader.load(Ordering::Acquire)
+    }
+
+    /// Whether the partition had other replicas when this broker last led it.
+    #[inline]
+    pub fn has_followers(&self) -> bool {
+        self.role.has_followers.load(Ordering::Acquire)
     }
 
     /// The current leader, if there is one.

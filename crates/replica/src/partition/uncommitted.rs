@@ -1,15 +1,19 @@
-//! A leader's records that wait for followers: which partitions have some, and whether acks=1 may acknowledge them.
+//! A leader's records that wait for followers: which partitions have some, and which of them acks=1 has acknowledged.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use milena_isr::{Behind, CommitTicket, Lease};
+use milena_isr::{Behind, CommitTicket};
 use milena_protocol::ErrorCode;
 use milena_types::{AtomicOffset, BrokerId, Offset};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{Interest, Partition};
+use super::Partition;
+
+/// The time that a broker has to apply the metadata that fences it.
+const FENCING_WINDOW: Duration = Duration::from_secs(30);
 
 /// The partitions of a broker that have had uncommitted records since they were last taken. Idle ones are never visited.
 #[derive(Default)]
@@ -17,11 +21,15 @@ pub struct Uncommitted {
     /// Each at most once.
     listed: Mutex<Vec<Weak<Partition>>>,
     added: Notify,
-    /// The broker's lease.
-    pub lease: Lease,
+    fenced_at: Mutex<Option<Duration>>,
 }
 
 impl Uncommitted {
+    /// Records that the running broker was fenced. The leaderships that end keep a copy of what they have acknowledged.
+    pub fn on_fenced(&self, now: Duration) {
+        *self.fenced_at.lock() = Some(now);
+    }
+
     /// Returns once a partition is listed. For one caller.
     pub async fn until_any(&self) {
         while self.listed.lock().is_empty() {
@@ -29,8 +37,7 @@ impl Uncommitted {
         }
     }
 
-    /// Fills an empty vector with the listed partitions. Those whose commits still wait are listed again, and their
-    /// writes that wait for the lease check it again.
+    /// Fills an empty vector with the listed partitions. Those whose commits still wait are listed again.
     pub fn take(&self, partitions: &mut Vec<Arc<Partition>>) {
         partitions.extend(self.listed.lock().drain(..).filter_map(|partition| partition.upgrade()));
         for partition in partitions {
@@ -41,9 +48,6 @@ impl Uncommitted {
             {
                 partition.list_as_uncommitted();
             }
-            if partition.tail.awaits_lease.swap(false, Ordering::Relaxed) {
-                partition.waiters.wake_for(Interest::Commit);
-            }
         }
     }
 }
@@ -51,10 +55,9 @@ impl Uncommitted {
 /// The state of one partition's uncommitted records.
 pub(super) struct UncommittedTail {
     is_listed: AtomicBool,
-    awaits_lease: AtomicBool,
     /// The end of the records that were acknowledged before their commit.
     acknowledged_to: AtomicI64,
-    /// The same for the leaderships that were ended early, until the log is truncated.
+    /// The same for the leaderships that a fencing has ended, until the log is truncated.
     keep_to: AtomicOffset,
 }
 
@@ -62,7 +65,6 @@ impl UncommittedTail {
     pub(super) fn new() -> Self {
         Self {
             is_listed: AtomicBool::new(false),
-            awaits_lease: AtomicBool::new(false),
             acknowledged_to: AtomicI64::new(0),
             keep_to: AtomicOffset::new(Offset::MIN),
         }
@@ -89,30 +91,22 @@ impl Partition {
         }
     }
 
-    /// Like [`write_status`](Self::write_status), for records that are acknowledged if it succeeds. Uncommitted ones also
-    /// wait for the lease, if another replica could be elected.
+    /// Like [`write_status`](Self::write_status), for records that are acknowledged if it succeeds.
     pub fn acknowledge(&self, ticket: CommitTicket) -> Option<Result<(), ErrorCode>> {
         if ticket.end_offset <= self.high_watermark() {
             return self.write_status(ticket);
-        }
-        if !self.flusher.uncommitted.lease.is_valid(self.flusher.monotonic()) && self.has_successor() {
-            self.tail.awaits_lease.store(true, Ordering::Relaxed);
-            return self.commit_status(ticket);
         }
         // Before the status is read, so that the end of the leadership cannot fall between the two unnoticed.
         self.tail.acknowledged_to.fetch_max(ticket.end_offset.0, Ordering::SeqCst);
         self.write_status(ticket)
     }
 
-    fn has_successor(&self) -> bool {
-        self.state.lock().leading().is_some_and(|leader| leader.isr().len() > 1)
-    }
-
     /// Call it under the log's lock, once the new leader epoch is published.
     pub(super) fn on_leadership_ended(&self) {
         std::sync::atomic::fence(Ordering::SeqCst);
         let has_acknowledged = self.tail.acknowledged_to.load(Ordering::SeqCst) > self.high_watermark().0;
-        if has_acknowledged && self.flusher.uncommitted.lease.is_doubted(self.flusher.monotonic()) {
+        let fenced_at = *self.flusher.uncommitted.fenced_at.lock();
+        if has_acknowledged && fenced_at.is_some_and(|at| self.flusher.monotonic() < at + FENCING_WINDOW) {
             self.tail.keep_to.store(self.log_end_offset(), Ordering::Relaxed);
         }
     }

@@ -1,17 +1,21 @@
 //! Machines that vanish or limp, with the default timeouts and in simulated time.
 
+mod coordinators;
 mod false_alarms;
 mod followers;
 mod idle;
 mod leaders;
+mod unreplicated;
 
 use std::cell::RefCell;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 use milena_client::admin::NewTopic;
 use milena_client::{Acks, Client, Record};
-use milena_sim::{Crash, Limp, LinkFault, Simulation, run};
+use milena_io::{Disk, FileExt, OpenMode};
+use milena_sim::{Crash, Limp, LinkFault, PORT, Simulation, run};
 use milena_testkit::seeds;
 use tokio::time::{Instant, sleep};
 
@@ -99,6 +103,12 @@ impl<'a> Machines<'a> {
 
     /// Writes until the end of the run.
     fn write(&mut self, topic: &'static str, acks: Acks) -> Acknowledged {
+        let writes = self.start_writing(topic, acks);
+        self.sim.run_until("a write succeeds", |_| writes.count() > 0);
+        writes
+    }
+
+    fn start_writing(&mut self, topic: &'static str, acks: Acks) -> Acknowledged {
         let writes = Acknowledged::default();
         let shared = writes.clone();
         self.sim.spawn("producer", async move |clients| {
@@ -109,7 +119,6 @@ impl<'a> Machines<'a> {
                 })
                 .await;
         });
-        self.sim.run_until("a write succeeds", |_| writes.count() > 0);
         writes
     }
 
@@ -146,6 +155,24 @@ impl<'a> Machines<'a> {
         }
         self.watcher.await_full_isr(self.sim);
         start.elapsed()
+    }
+
+    /// The content of a replica's files with this suffix.
+    fn files(&self, node: Node, topic: &str, suffix: &str) -> String {
+        let dir = Path::new("/data").join(format!("{topic}-0"));
+        let disk = self.sim.disk(node);
+        let entries = disk.list(&dir).unwrap().into_iter().filter(|entry| entry.name.ends_with(suffix));
+        let bytes = entries
+            .flat_map(|entry| disk.open(&dir.join(entry.name), OpenMode::Read).unwrap().read_all(u64::MAX).unwrap());
+        String::from_utf8_lossy(&Vec::from_iter(bytes)).into_owned()
+    }
+
+    /// Checks that a replica has each of the first `count` writes once, and that no broker has set any aside.
+    fn check_stored_once(&self, node: Node, topic: &str, count: usize) {
+        let log = self.files(node, topic, ".log");
+        let wrong = Vec::from_iter((0..count).filter(|number| log.matches(&value(*number)).count() != 1));
+        assert!(wrong.is_empty(), "the writes {wrong:?} to {topic} are missing or repeated");
+        assert!(self.topology.brokers.iter().all(|broker| self.files(broker, topic, ".cut").is_empty()));
     }
 
     /// The time until `observer` shows a topic's partition in this state.

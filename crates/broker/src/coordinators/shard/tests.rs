@@ -34,7 +34,7 @@ impl<E: CoordinatorEngine> World<E> {
         let metadata = MetadataCache::for_test(image(topic("t", 1, &[&[1]])), overrides);
         let (disk, clock) = (Arc::new(SimDisk::new(0)), Arc::new(SimClock::new(0)));
         let partition = topic_on(&disk, &[&[]]).topics().by_name("t").unwrap().partition(0).cloned().unwrap();
-        let shared = Shared::new(metadata, Env::threaded(clock.clone(), disk.clone()));
+        let shared = Shared::new(metadata, Arc::default(), Env::threaded(clock.clone(), disk.clone()));
         let shard = Shard::new(partition, shared, perform);
         load(&shard);
         Self { disk, clock, shard }

@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use milena_acl::Operation;
 use milena_api::{Access, ListenerKind};
 use milena_api::{Api, ApiSpec, Handler};
 use milena_api::{Call, RequestError};
@@ -14,14 +15,15 @@ use milena_protocol::messages::ApiVersionsRequest;
 use milena_protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use milena_protocol::{ApiKey, ErrorCode, Message, Writer};
+use milena_protocol::{ApiKey, ErrorCode, Message, Writer, extended};
 use milena_rpc::NodeApiVersions;
 use milena_telemetry::is_exported;
 use milena_types::{BrokerId, Offset};
 
+use crate::failover::Failover;
 use crate::forwarder::Forwarder;
 
-type State = (Arc<MetadataCache>, Arc<Forwarder>, Arc<[ApiSpec]>);
+type State = (Arc<MetadataCache>, Arc<Forwarder>, Arc<[ApiSpec]>, Arc<Failover>);
 
 /// Lists the supported API versions and features.
 pub(in crate::handlers) const API: Api<State> =
@@ -34,7 +36,11 @@ const MAX_SOFTWARE_BYTES: usize = 128;
 /// First version whose clients accept a feature with minimum level 0.
 const FIRST_LEVEL_0_VERSION: i16 = 4;
 
-fn handle(call: &Call<'_>, (metadata, forwarder, apis): &State, out: &mut Outgoing) -> Result<(), RequestError> {
+fn handle(
+    call: &Call<'_>,
+    (metadata, forwarder, apis, failover): &State,
+    out: &mut Outgoing,
+) -> Result<(), RequestError> {
     let request: ApiVersionsRequest<'_> = call.request()?;
     let version = call.header.version;
     if let Err(error) = check_api_versions(&request, version, &metadata.node.cluster_id, metadata.node.id) {
@@ -45,6 +51,16 @@ fn handle(call: &Call<'_>, (metadata, forwarder, apis): &State, out: &mut Outgoi
         call.session.software.get_or_init(|| words.map(|ascii| ascii[..ascii.len().min(MAX_SOFTWARE_BYTES)].into()));
     }
     let image = metadata.image();
+
+    // A probe names its cluster. Only a broker may report a broker's state.
+    if request.cluster_id.is_some()
+        && let Some(prober) = call.request::<extended::ApiVersionsRequest<'_>>()?.prober
+        && call.session.principal.is_some()
+        && call.session.caller.may_on_cluster(Operation::ClusterAction)
+    {
+        failover.on_probed(image.cluster(), prober);
+    }
+
     let body = image.encoded_api_versions(version, || {
         let unstable = metadata.config().unstable_api_versions_enable();
         let mut api_keys = advertised(apis, unstable, forwarder.api_versions().as_deref());

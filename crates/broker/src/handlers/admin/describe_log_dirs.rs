@@ -80,6 +80,7 @@ fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
             leaderless: leaderless_logs(storage),
             remote,
             sick_brokers: sick_brokers(failover),
+            exemption: failover.exemption().unwrap_or_default().into(),
             spaces: spaces(storage),
             traffic: traffic(storage),
             software_version: env!("CARGO_PKG_VERSION").into(),

@@ -3,7 +3,7 @@
 //! first offset that waits for tiering.
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,14 +23,15 @@ use milena_remote::read::ReadError;
 use milena_replica::millis::millis;
 use milena_types::{LeaderEpoch, Offset};
 
-use crate::guarded::{GuardedReplicas, GuardedTopics};
+use crate::failover::{Failover, POLL_INTERVAL};
+use crate::guarded::{GuardedEnv, GuardedReplicas, GuardedTopics};
 use crate::handlers::services::{Readers, RemoteReader};
 use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, OwnedRequest, RequestError};
 use milena_replica::partition::Partition;
 
-type State = (GuardedReplicas, Readers, RemoteReader);
+type State = (GuardedReplicas, Readers, RemoteReader, Arc<Failover>, GuardedEnv);
 
 /// Looks up a partition's offset by timestamp, or its earliest or latest offset.
 pub(in crate::handlers) const API: Api<State> =
@@ -56,15 +57,44 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// Responds inline unless a lookup has to read records.
+/// Responds inline unless a lookup has to read records, or this broker may have been replaced.
 fn serve(call: &Call<'_>, state: &State, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: ListOffsetsRequest<'_> = call.request()?;
+    let (.., failover, env) = state;
+    if request.replica_id == CONSUMER && !failover.has_lease(env.clock().monotonic()) {
+        defer(Box::pin(serve_in_doubt(OwnedRequest::new(call, replies), state.clone())), replies);
+        return Ok(());
+    }
+
     let mut requested = request.topics.iter().flat_map(|topic| &topic.partitions);
     if !requested.any(|requested| is_in_records(requested.timestamp)) {
         return replies.try_ready(|out| call.respond(out, &handle(call, &request, state).0));
     }
     defer(Box::pin(serve_search(OwnedRequest::new(call, replies), state.clone())), replies);
     Ok(())
+}
+
+/// Waits until the leaderships are confirmed. An application that reads up to a former leader's end offset would miss
+/// committed records.
+async fn serve_in_doubt(request: OwnedRequest, state: State) -> Result<Outgoing, RequestError> {
+    let (replicas, .., failover, env) = &state;
+    let clock = env.clock();
+    let doubt = failover.doubt(clock.monotonic());
+
+    let mut doubted = BTreeMap::new();
+    for topic in request.call().request::<ListOffsetsRequest<'_>>()?.topics {
+        let topics = replicas.topics(&request.call().session.caller, Operation::Describe);
+        let led = topic.partitions.iter().flat_map(|it| topics.by_name(&topic.name)?.leader(it.partition_index));
+        doubted.extend(led.map(|partition| (partition.id(), (Arc::clone(partition), doubt))));
+    }
+
+    loop {
+        doubted.retain(|_, (partition, doubt)| !failover.is_resolved(doubt, partition, clock.monotonic()));
+        if doubted.is_empty() {
+            return serve_search(request, state).await;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Searches the local logs on a reader thread. No thread waits for the searches in tiered storage (KIP-1075).
@@ -105,7 +135,7 @@ type RemoteSearch = (Arc<Partition>, BoxFuture<'static, Found>);
 fn handle<'r>(
     call: &Call<'_>,
     request: &'r ListOffsetsRequest<'r>,
-    (replicas, _, remote): &State,
+    (replicas, _, remote, ..): &State,
 ) -> (ListOffsetsResponse<'r>, VecDeque<RemoteSearch>) {
     response(request, call.header.version, &replicas.topics(&call.session.caller, Operation::Describe), remote)
 }

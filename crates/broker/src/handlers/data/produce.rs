@@ -5,7 +5,8 @@
 //! each partition appends all its batches in one write, and the responses are sent in request order. A rejected batch
 //! has no effect, and partitions fail or succeed independently. With acks=all, a response waits until its records are
 //! committed. A batch that opens a transaction waits for verification first. Decompressed bytes are limited per request.
-//! When they exceed the reactor's budget, a `worker` thread continues the append.
+//! When they exceed the reactor's budget, a `worker` thread continues the append. A broker's first write
+//! with acks=0 or acks=1 waits until the broker is exempt from early replacement.
 
 mod append;
 mod check;
@@ -30,10 +31,11 @@ use milena_net::Replies;
 use milena_protocol::ApiKey;
 use milena_runtime::ThreadPool;
 
+use crate::failover::Failover;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas, GuardedTopics};
 use crate::handlers::data::leader_hints::LeaderLookup;
 use crate::handlers::services::{Schemas, guarded_state};
-use plan::Plan;
+use plan::{Plan, ProducePart};
 use records::ValidationBudget;
 use schemas::RegistryView;
 
@@ -46,18 +48,28 @@ pub(in crate::handlers) struct ProduceState {
     replicas: GuardedReplicas,
     metadata: GuardedMetadata,
     coordinators: Arc<GuardedCoordinators>,
+    failover: Arc<Failover>,
     schemas: Schemas,
     workers: ThreadPool,
     clock: Arc<dyn Clock>,
 }
 
-type Components = (GuardedReplicas, GuardedMetadata, Arc<GuardedCoordinators>, Schemas, ThreadPool, GuardedEnv);
+type Components =
+    ((GuardedReplicas, Arc<Failover>), GuardedMetadata, Arc<GuardedCoordinators>, Schemas, ThreadPool, GuardedEnv);
 
 guarded_state!(ProduceState, Components);
 
 impl ProduceState {
-    fn new((replicas, metadata, coordinators, schemas, workers, env): Components) -> Arc<Self> {
-        Arc::new(Self { replicas, metadata, coordinators, schemas, workers, clock: env.clock() })
+    fn new(((replicas, failover), metadata, coordinators, schemas, workers, env): Components) -> Arc<Self> {
+        Arc::new(Self { replicas, metadata, coordinators, failover, schemas, workers, clock: env.clock() })
+    }
+
+    /// Whether the plan has no batch that an early replacement of this broker could lose.
+    #[inline]
+    fn admits(&self, plan: &Plan) -> bool {
+        self.failover.admits_unreplicated()
+            || !plan.parts.iter().any(ProducePart::is_unreplicated)
+            || self.failover.admit_unreplicated(self.clock.monotonic())
     }
 
     fn registry(&self) -> RegistryView<'_> {
@@ -98,6 +110,10 @@ fn serve(
         && let Some(last) = plan.requests.last_mut()
     {
         last.throttle_ms = throttle_ms;
+    }
+    if !state.admits(&plan) {
+        wait::for_exemption(frames, plan, session, state, replies);
+        return checked;
     }
     if plan.requests.iter().any(|request| request.transactional_id.is_some()) {
         if let Some(pending) = verify::verify(frames, &mut plan, 0, state) {

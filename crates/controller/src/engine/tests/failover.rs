@@ -12,6 +12,8 @@ impl Cluster {
         let mut cluster = Self::new();
         (1..=3).for_each(|id| cluster.join(&cluster.registration(id)));
         cluster.create_topic(&[2, 3, 1]);
+        // It calls itself replaceable.
+        cluster.report_peer(2, PeerReport::default(), |_| {});
         cluster
     }
 
@@ -23,13 +25,15 @@ impl Cluster {
         edit: impl FnOnce(&mut extended::BrokerHeartbeatRequest<'_>),
     ) -> extended::BrokerHeartbeatResponse<'static> {
         let BrokerHeartbeatRequest { broker_epoch, current_metadata_offset, .. } = self.heartbeat_request(id);
-        let finding = PeerReport { broker_id: 2, broker_epoch: self.broker(2).epoch.0, ..finding };
+        let finding =
+            PeerReport { broker_id: 2, broker_epoch: self.broker(2).epoch.0, is_replaceable: true, ..finding };
         let peers = Some(Vec::from_iter((id != 2).then_some(finding)));
         let mut request = extended::BrokerHeartbeatRequest {
             broker_id: id,
             broker_epoch,
             current_metadata_offset,
             peers,
+            is_replaceable: true,
             ..Default::default()
         };
         edit(&mut request);
@@ -92,7 +96,7 @@ fn a_broker_returns_from_an_early_fencing_only_once_it_has_read_it() {
     let before = cluster.heartbeat_request(2).current_metadata_offset;
     cluster.steps_to_fence(|cluster, _| cluster.witness(3)).unwrap();
     assert!(cluster.report_peer(2, PeerReport::default(), |it| it.current_metadata_offset = before).is_fenced);
-    assert!(!cluster.report_peer(2, PeerReport::default(), |_| {}).is_fenced);
+    assert!(!cluster.report_peer(2, PeerReport::default(), |it| it.is_replaceable = false).is_fenced);
     assert_eq!(cluster.steps_to_fence(|cluster, _| cluster.witness(3)), None);
 }
 
@@ -134,4 +138,24 @@ fn a_new_controller_calls_no_broker_reached_before_it_has_heard_the_others() {
     cluster.step(Event::LeadershipLost);
     cluster.step(Event::LeadershipGained);
     assert!(cluster.report_peer(2, PeerReport::default(), |_| {}).failover.unwrap().is_unreached);
+}
+
+#[test]
+fn one_peer_that_knows_of_an_exemption_keeps_a_broker_from_being_fenced() {
+    let mut cluster = Cluster::led_by_2();
+    cluster.step(Event::LeadershipLost);
+    cluster.step(Event::LeadershipGained);
+    cluster.report_peer(1, PeerReport::default(), |it| it.peers.as_mut().unwrap()[0].is_replaceable = false);
+    assert_eq!(cluster.steps_to_fence(|cluster, _| cluster.witness(3)), None);
+    cluster.report_peer(1, PeerReport::default(), |_| {});
+    assert_eq!(cluster.steps_to_fence(|cluster, _| cluster.witness(3)), Some(1));
+}
+
+#[test]
+fn each_barrier_is_a_new_record() {
+    let mut cluster = Cluster::led_by_2();
+    let last = cluster.heartbeat_request(2).current_metadata_offset;
+    let offsets = [true, false, true]
+        .map(|wanted| cluster.report_peer(2, PeerReport::default(), |it| it.wants_barrier = wanted).barrier_offset);
+    assert_eq!(offsets, [last + 1, -1, last + 2]);
 }

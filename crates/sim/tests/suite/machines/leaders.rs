@@ -1,9 +1,5 @@
 //! A silent leader is fenced early, and a slow one gives up its leaderships.
 
-use std::path::Path;
-
-use milena_io::{Disk, FileExt, OpenMode};
-
 use super::*;
 
 /// The session, less the heartbeat interval and the time that the watcher may lag.
@@ -13,24 +9,6 @@ impl Machines<'_> {
     /// The time until `observer` names another leader than `node`.
     fn time_to_replace(&mut self, node: Node, observer: Node, topic: &str) -> Duration {
         self.time_until(observer, topic, |it| ![-1, id(node)].contains(&it.leader))
-    }
-
-    /// The content of a replica's files with this suffix.
-    fn files(&self, node: Node, topic: &str, suffix: &str) -> String {
-        let dir = Path::new("/data").join(format!("{topic}-0"));
-        let disk = self.sim.disk(node);
-        let entries = disk.list(&dir).unwrap().into_iter().filter(|entry| entry.name.ends_with(suffix));
-        let bytes = entries
-            .flat_map(|entry| disk.open(&dir.join(entry.name), OpenMode::Read).unwrap().read_all(u64::MAX).unwrap());
-        String::from_utf8_lossy(&Vec::from_iter(bytes)).into_owned()
-    }
-
-    /// Checks that the first `count` writes are in the log or kept by `deposed`, and returns how many are only kept.
-    fn count_kept(&self, deposed: Node, topic: &str, count: usize) -> usize {
-        let [log, cut] = [".log", ".cut"].map(|suffix| self.files(deposed, topic, suffix));
-        let missing = Vec::from_iter((0..count).map(value).filter(|value| !log.contains(value)));
-        assert!(missing.iter().all(|value| cut.contains(value)), "some of {missing:?} are in no file");
-        missing.len()
     }
 }
 
@@ -156,41 +134,14 @@ fn an_unclean_election_waits_for_the_end_of_the_session() {
 
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
-fn a_leader_that_is_cut_off_stops_acknowledging_and_keeps_what_it_has_acknowledged() {
-    for position in [1, 2] {
-        on_three("", |cluster| {
-            let brokers = cluster.brokers::<3>();
-            let leader = brokers[position];
-            ["one", "all"]
-                .into_iter()
-                .for_each(|topic| cluster.create(topic, &[leader, brokers[0], brokers[3 - position]]));
-            cluster.create("alone", &[leader]);
-            let [one, _, alone] = [("one", Acks::Leader), ("all", Acks::All), ("alone", Acks::Leader)]
-                .map(|(topic, acks)| cluster.write(topic, acks));
-            cluster.silence(leader, Silence::CutOff);
-            assert!(alone.longest_pause(cluster.sim, 5 * SECOND) < SECOND / 5);
-            let count = one.count();
-            cluster.heal(leader);
-            let kept = cluster.count_kept(leader, "one", count);
-            assert!(kept > 0 && kept as u32 * WRITE_INTERVAL <= SECOND * 3 / 2, "{kept} writes are kept");
-            assert_eq!(cluster.files(leader, "all", ".cut"), "");
-        });
-    }
-}
-
-#[test]
-#[ignore = "long; `cargo xtask test` runs it"]
 fn a_slow_leader_gives_up_its_leaderships_until_it_is_well() {
     for position in [1, 2] {
         on_three("leader.imbalance.check.interval.seconds=2", |cluster| {
             let brokers = cluster.brokers::<3>();
             let slow = brokers[position];
-            ["one", "all"]
-                .into_iter()
-                .for_each(|topic| cluster.create(topic, &[slow, brokers[0], brokers[3 - position]]));
+            cluster.create("all", &[slow, brokers[0], brokers[3 - position]]);
             cluster.create("idle", &[slow, brokers[0], brokers[3 - position]]);
             cluster.create("pair", &[slow, brokers[0]]);
-            let one = cluster.write("one", Acks::Leader);
             let all = cluster.write("all", Acks::All);
             cluster.sim.set_limp(slow, Some(LIMP));
             cluster.sim.run_for(20 * SECOND);
@@ -198,9 +149,7 @@ fn a_slow_leader_gives_up_its_leaderships_until_it_is_well() {
             assert!(all.longest_pause(cluster.sim, 10 * SECOND) < SECOND / 5);
             assert_eq!(cluster.watcher.partition(brokers[0], "idle"), idle);
             assert_eq!(cluster.watcher.partition(brokers[0], "pair").leader, id(slow));
-            let count = one.count();
             cluster.heal(slow);
-            cluster.count_kept(slow, "one", count);
             cluster.time_until(brokers[0], "all", |it| it.leader == id(slow));
         });
     }

@@ -59,7 +59,6 @@ pub(super) fn record_progress(fetch: &mut Fetch, state: &FetchState, config: &Br
     let is_exceeded = state.quota.is_exceeded(now);
     // If the follower is excluded, the others that can stand in for it.
     let substitutes = registered.filter(|_| !is_stale).and_then(|broker| {
-        state.failover.lease().on_follower(now);
         let mut followers = state.failover.followers.lock();
         let is_excluded = match fetch.relay.is_evidence() {
             true => followers.on_fetch(id, broker.epoch, fetch.max_wait),

@@ -247,6 +247,12 @@ impl ProducePart {
         self.error == ErrorCode::NONE && !self.replaced
     }
 
+    /// Whether its producer will take the batch for written before the followers have it.
+    #[inline]
+    pub(super) fn is_unreplicated(&self) -> bool {
+        !self.awaits_isr && self.partition.as_ref().is_some_and(|it| it.has_followers()) && self.is_accepted()
+    }
+
     /// Whether the batch still has to be appended.
     pub(super) fn is_pending(&self) -> bool {
         self.is_accepted() && self.base_offset < 0

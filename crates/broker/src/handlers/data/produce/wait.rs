@@ -1,12 +1,14 @@
-//! Deferred Produce responses: after transaction verification, after a worker has finished an expensive append, or after
-//! the commit. The reactor is not blocked.
+//! Deferred Produce responses: after the broker's exemption, after transaction verification, after a worker has finished
+//! an expensive append, or after the commit. The reactor is not blocked.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_api::{RequestError, Session};
 use milena_net::{Claim, Pipelining, Replies, Reply, spare};
+use milena_protocol::ErrorCode;
 use milena_replica::partition::DelayedOperation;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
@@ -16,8 +18,13 @@ use super::records::ValidationBudget;
 use super::schemas::{CatchUp, MAX_VALIDATION_TIME, RegistryView};
 use super::verify::{self, PendingVerification};
 use super::{ProduceState, append, check, reply};
+use crate::failover::POLL_INTERVAL;
 use crate::handlers::data::leader_hints::LeaderLookup;
 use crate::purgatory::Waiting;
+
+/// Kafka ignores the timeout of a request with acks=1, so a client may send any value.
+const MIN_EXEMPTION_WAIT: Duration = Duration::from_secs(2);
+const NOT_CONFIRMED: &str = "The broker cannot reach the controller, and may have been replaced as the leader";
 
 /// Responds to each request once its batches are committed. Later requests of the connection are served meanwhile.
 pub(super) fn for_commit(plan: Plan, session: &Arc<Session>, state: &Arc<ProduceState>, replies: &mut Replies<'_>) {
@@ -49,7 +56,19 @@ pub(super) fn for_verification(
     state: &Arc<ProduceState>,
     replies: &mut Replies<'_>,
 ) {
-    tokio::task::spawn_local(Job::new(frames, plan, session, state, replies).verify(pending));
+    tokio::task::spawn_local(Job::new(frames, plan, session, state, replies).verify(Some(pending)));
+}
+
+/// Waits until the broker is exempt from early replacement, then verifies and appends.
+#[cold]
+pub(super) fn for_exemption(
+    frames: &[&mut [u8]],
+    plan: Plan,
+    session: &Arc<Session>,
+    state: &Arc<ProduceState>,
+    replies: &mut Replies<'_>,
+) {
+    tokio::task::spawn_local(Job::new(frames, plan, session, state, replies).await_exemption());
 }
 
 /// Appends that continue with a copy of their frames.
@@ -91,8 +110,28 @@ impl Job {
         Arc::strong_count(OwnedMutexGuard::mutex(&self.plan)) == 1
     }
 
-    async fn verify(mut self, first: PendingVerification) {
-        let mut next = Some(first);
+    async fn await_exemption(mut self) {
+        let started = Instant::now();
+        while !self.state.admits(&self.plan) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if self.is_abandoned() {
+                return;
+            }
+
+            // A client that times out sends its batch again, so this copy must be rejected well before then.
+            let Plan { requests, parts, .. } = &mut *self.plan;
+            for part in parts.iter_mut().filter(|part| part.awaits_leader && part.is_unreplicated()) {
+                if started.elapsed() >= MIN_EXEMPTION_WAIT.max(requests[part.frame].timeout / 2) {
+                    part.fail(ErrorCode::NOT_ENOUGH_REPLICAS, Some(NOT_CONFIRMED));
+                }
+            }
+        }
+
+        let pending = verify::verify(&slices(&mut self.frames), &mut self.plan, 0, &self.state);
+        self.verify(pending).await;
+    }
+
+    async fn verify(mut self, mut next: Option<PendingVerification>) {
         while let Some(pending) = next {
             let from = pending.complete(&mut self.plan).await;
             if self.is_abandoned() {

@@ -1,0 +1,151 @@
+//! When a broker is exempt from early replacement, and so has Kafka's timeouts.
+//!
+//! A successor would lack the last *unreplicated* writes, those with acks=0 or acks=1. So the broker takes the first one
+//! only once the controller knows of the exemption, and its peers too, which tell the next controller.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use milena_isr::Barrier;
+
+use super::{Failover, State};
+
+/// How long the exemption lasts after an unreplicated write.
+const AFTER_WRITE: Duration = Duration::from_secs(300);
+/// How long it lasts after a return, so that a machine that pauses often does not move its partitions each time.
+const AFTER_RETURN: Duration = Duration::from_secs(600);
+
+#[derive(Default)]
+pub(super) struct Exemption {
+    writes: Option<Writes>,
+    returned_at: Option<Duration>,
+    /// Whether the broker has given up its leaderships, and is still slow.
+    has_given_up: bool,
+}
+
+struct Writes {
+    /// Its heartbeat tells the controller of them.
+    barrier: Barrier,
+    last_at: Duration,
+}
+
+impl Exemption {
+    /// Why the broker is exempt, as a clause for operators.
+    pub(super) fn reason(&self) -> Option<&'static str> {
+        if self.writes.is_some() {
+            Some("writes with acks=0 or acks=1 to replicated partitions in the last 5 minutes")
+        } else {
+            self.has_returned().then_some("a return from an early replacement in the last 10 minutes")
+        }
+    }
+
+    pub(super) fn has_returned(&self) -> bool {
+        self.returned_at.is_some()
+    }
+
+    pub(super) fn on_returned(&mut self, now: Duration) {
+        self.returned_at = Some(now);
+    }
+
+    pub(super) fn on_given_up(&mut self) {
+        self.has_given_up = true;
+    }
+}
+
+impl Failover {
+    /// Whether an unreplicated write needs no [admission](Self::admit_unreplicated).
+    #[inline]
+    pub(crate) fn admits_unreplicated(&self) -> bool {
+        self.admits_unreplicated.load(Relaxed)
+    }
+
+    /// Begins or extends the exemption, and returns whether the write may be appended. Otherwise call it again.
+    #[cold]
+    pub(crate) fn admit_unreplicated(&self, now: Duration) -> bool {
+        let state = &mut *self.state.lock();
+        let barrier = state.exemption.writes.as_ref().map_or(state.lease.next_barrier(), |writes| writes.barrier);
+        if state.exemption.writes.replace(Writes { barrier, last_at: now }).is_none() {
+            self.publish(state);
+        }
+
+        let is_admitted = !state.rules.fences_early || (self.poll_barrier(state, barrier, now) && state.peers_know());
+        self.admits_unreplicated.store(is_admitted, Relaxed);
+        is_admitted
+    }
+
+    /// Why this broker has Kafka's timeouts, in a cluster that replaces brokers early.
+    pub(crate) fn exemption(&self) -> Option<&'static str> {
+        let state = self.state.lock();
+        state.exemption.reason().filter(|_| state.rules.fences_early)
+    }
+
+    /// Runs after each heartbeat.
+    pub(super) fn review_exemption(&self, State { exemption, .. }: &mut State, is_slow: bool, now: Duration) {
+        // Only the first write after each review takes the lock. Others may have followed it until now.
+        if self.admits_unreplicated.swap(false, Relaxed)
+            && let Some(writes) = &mut exemption.writes
+        {
+            writes.last_at = now;
+        }
+        if !is_slow && std::mem::take(&mut exemption.has_given_up) {
+            exemption.on_returned(now);
+        }
+
+        exemption.writes.take_if(|writes| now >= writes.last_at + AFTER_WRITE);
+        exemption.returned_at.take_if(|at| now >= *at + AFTER_RETURN);
+    }
+}
+
+impl State {
+    /// Whether each peer knows of the exemption, except for those that do not respond.
+    fn peers_know(&self) -> bool {
+        self.report.peers.iter().all(|peer| peer.is_silent || !self.told_replaceable.contains(&(peer.id, peer.epoch)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::extended::BrokerHeartbeatResponse;
+    use milena_protocol::extended::broker_heartbeat_response::FailoverState;
+    use milena_types::Offset;
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Returns whether the broker is replaceable afterwards. A barrier is at the offset `seconds`.
+    fn heartbeat(failover: &Failover, seconds: u32) -> bool {
+        let rules = Some(FailoverState { fences_early: true, ..Default::default() });
+        let response = BrokerHeartbeatResponse {
+            failover: rules,
+            is_fenced: false,
+            barrier_offset: seconds.into(),
+            ..Default::default()
+        };
+        failover.on_heartbeat(&failover.report(), &response, seconds * SECOND);
+        failover.report().is_replaceable
+    }
+
+    #[test]
+    fn each_exemption_for_writes_begins_with_a_barrier_and_ends_five_minutes_after_the_last() {
+        let failover = Failover::new(&Default::default(), 9 * SECOND);
+        for start in [10, 1000] {
+            assert!(heartbeat(&failover, start));
+            assert!(!failover.admits_unreplicated() && !failover.admit_unreplicated(start * SECOND));
+            assert!(!heartbeat(&failover, start) && !failover.admit_unreplicated(start * SECOND));
+            failover.on_applied(Offset(start.into()));
+            assert!(failover.admit_unreplicated(start * SECOND) && failover.admits_unreplicated());
+
+            assert_eq!([400, 699, 700].map(|later| heartbeat(&failover, start + later)), [false, false, true]);
+        }
+    }
+
+    #[test]
+    fn only_a_fencing_of_this_process_exempts_it_for_ten_minutes() {
+        let failover = Failover::default();
+        failover.on_fenced(Duration::ZERO);
+        assert!(heartbeat(&failover, 1));
+        failover.on_fenced(2 * SECOND);
+        assert_eq!([601, 602].map(|seconds| heartbeat(&failover, seconds)), [false, true]);
+    }
+}

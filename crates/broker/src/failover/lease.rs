@@ -1,0 +1,95 @@
+//! Runs the broker's [lease](milena_isr::Lease). Without it, a response from a leader's own state waits until the
+//! leadership is confirmed: a successor may have committed offsets or transactions that this broker has never seen.
+
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::time::Duration;
+
+use milena_isr::Barrier;
+use milena_replica::partition::Partition;
+use milena_types::Offset;
+
+use super::{Failover, State};
+
+/// How often a request checks whether its wait for a barrier is over. Such waits are rare.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A request's wait for proof that this broker still led a partition when the request arrived.
+#[derive(Clone, Copy)]
+pub(crate) struct Doubt {
+    barrier: Barrier,
+    /// How many more times the possible successors must fetch, and since when. Their first fetches may have been sent
+    /// before an election, but the second ones follow this broker's responses.
+    fetches_left: u8,
+    fetches_since: Duration,
+}
+
+impl Failover {
+    /// Whether this broker has no successor that it does not know of.
+    #[inline]
+    pub(crate) fn has_lease(&self, now: Duration) -> bool {
+        !self.needs_lease.load(Acquire) || now < Duration::from_millis(self.lease_until_ms.load(Acquire))
+    }
+
+    /// Begins the wait of a request that has found no lease.
+    pub(crate) fn doubt(&self, now: Duration) -> Doubt {
+        Doubt { barrier: self.state.lock().lease.next_barrier(), fetches_left: 2, fetches_since: now }
+    }
+
+    /// Whether the wait is over. The caller then checks whether the partition is still this broker's.
+    pub(crate) fn is_resolved(&self, doubt: &mut Doubt, partition: &Partition, now: Duration) -> bool {
+        while doubt.fetches_left > 0 && partition.have_successors_fetched(doubt.fetches_since) {
+            doubt.fetches_left -= 1;
+            doubt.fetches_since = now;
+        }
+        self.has_lease(now)
+            || !partition.is_leader()
+            || self.poll_barrier(&mut self.state.lock(), doubt.barrier, now)
+            || doubt.fetches_left == 0
+    }
+
+    /// Requests a barrier, and returns whether the wait for it is over. That takes at most a session: after so long
+    /// without a controller, a broker of Kafka may have a successor too, and still serves.
+    pub(super) fn poll_barrier(&self, state: &mut State, barrier: Barrier, now: Duration) -> bool {
+        if state.lease.has_passed(barrier) {
+            return true;
+        }
+
+        let waited = state.lease.request_barrier(now);
+        if state.report.barrier != state.lease.requested() {
+            self.publish(state);
+        }
+        waited >= self.session
+    }
+
+    /// Call before a heartbeat is sent. `gives_up` tells whether it asks the controller for successors.
+    pub(crate) fn before_heartbeat(&self, gives_up: bool, now: Duration) {
+        self.change(|state| {
+            if gives_up {
+                state.lease.revoke();
+            }
+            // This starts the session's time, so that no request waits late in an outage of the controllers.
+            if state.rules.fences_early && !state.lease.has_contact(now) {
+                state.lease.request_barrier(now);
+            }
+        });
+    }
+
+    /// Records the last contact with the controller.
+    pub(crate) fn on_contact(&self, at: Duration) {
+        let mut state = self.state.lock();
+        state.lease.on_contact(at);
+        self.publish_lease(&state);
+    }
+
+    /// Records that the partitions and coordinators have their roles as of this metadata offset.
+    pub(crate) fn on_applied(&self, offset: Offset) {
+        let mut state = self.state.lock();
+        state.lease.on_applied(offset);
+        self.publish_lease(&state);
+    }
+
+    pub(super) fn publish_lease(&self, state: &State) {
+        self.lease_until_ms.store(state.lease.valid_until().as_millis().try_into().unwrap_or(u64::MAX), Release);
+        self.needs_lease.store(state.rules.fences_early, Release);
+    }
+}
