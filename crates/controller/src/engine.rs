@@ -21,7 +21,7 @@ use crate::cluster::sessions::BrokerSessions;
 use crate::configs::{warn_of_hidden, with_overrides};
 use crate::failover::Failover;
 use crate::mutations::MutationBuckets;
-use crate::partitions::change::{BrokerChange, elect_all};
+use crate::partitions::change::{BrokerChange, elect_all, leaves_single_copy};
 use crate::partitions::periodic_elections::PeriodicElections;
 use crate::reports::BrokerReports;
 use crate::request::{Request, RequestError};
@@ -189,12 +189,15 @@ impl Engine {
                 let timeout = self.static_config.broker_session_timeout();
                 let local = (self.static_config.node_id(), self.incarnation_id);
                 let sessions = BrokerSessions::new(local, timeout, &self.committed.image, now);
-                let pending = Pending::new(&self.committed, &self.static_config, now);
+                let mut pending = Pending::new(&self.committed, &self.static_config, now);
                 warn_of_hidden(&pending.config);
                 let own = pending.image.cluster().broker(local.0);
                 let has_survivor = own.is_some_and(|own| !own.fenced && own.incarnation_id == self.incarnation_id);
                 let failover = Failover::new(&self.static_config, self.last_leader.take(), now);
                 let reports = BrokerReports::new(timeout, now, pending.end_offset, has_survivor, failover);
+                if pending.image.cluster().brokers().any(|it| reports.may_be_in_session(pending.image.cluster(), it)) {
+                    pending.elections.schedule_unclean(now + timeout);
+                }
                 self.active = Some(Active { pending, sessions, reports, deferred: VecDeque::new() });
             }
             Event::LeadershipLost => {
@@ -363,6 +366,11 @@ impl Active {
         let cluster = self.pending.image.cluster();
         let silent = Vec::from_iter(self.reports.failover.silent(cluster));
         let &(broker, witness) = silent.iter().find(|(broker, _)| self.reports.failover.may_fence(cluster, broker))?;
+        if leaves_single_copy(self.pending.view(&self.reports), broker.id) {
+            self.reports.failover.on_needed(broker);
+            return None;
+        }
+
         tracing::warn!(
             "Fencing broker {} early: neither this controller nor broker {witness} hears from it",
             broker.id

@@ -25,6 +25,8 @@ const MAX_STEP: Duration = Duration::from_millis(600);
 const MAX_HEARTBEAT_GAP: Duration = Duration::from_secs(4);
 /// The time that the brokers have to find a new controller.
 const DISCOVERY: Duration = Duration::from_secs(1);
+/// The time between two scans of a silent broker's partitions.
+const RESCAN: Duration = Duration::from_secs(1);
 /// A slow broker is well once its peers have not agreed on that for this long.
 const CONVALESCENCE: Duration = Duration::from_secs(10);
 /// Kafka's default `broker.session.timeout.ms`. An operator who raises it wants to wait for brokers.
@@ -44,6 +46,8 @@ pub(crate) struct Failover {
     /// When each registered broker last fetched the metadata log.
     fetched_at: BTreeMap<BrokerId, Duration>,
     brokers: BTreeMap<BrokerId, Process>,
+    /// When each silent broker was last found to be needed by a partition.
+    needed_at: BTreeMap<BrokerId, Duration>,
 }
 
 /// What is known of one process of a broker.
@@ -194,7 +198,9 @@ impl Failover {
 
     /// Whether a [`silent`](Self::silent) broker may be fenced now.
     pub(crate) fn may_fence(&self, cluster: &Cluster, broker: &Broker) -> bool {
-        self.silence(broker.id) >= MAX_SILENCE
+        let is_needed = self.needed_at.get(&broker.id).is_some_and(|at| self.now < *at + RESCAN);
+        !is_needed
+            && self.silence(broker.id) >= MAX_SILENCE
             && self.is_replaceable(cluster, broker)
             && self.may_replace(cluster, broker)
     }
@@ -210,6 +216,11 @@ impl Failover {
         self.fences_early && cluster.brokers().count() >= 3
     }
 
+    /// Records that a partition cannot do without a silent broker.
+    pub(crate) fn on_needed(&mut self, broker: &Broker) {
+        self.needed_at.insert(broker.id, self.now);
+    }
+
     /// Records an early fencing, whose records begin at this offset.
     pub(crate) fn on_fenced(&mut self, broker: &Broker, offset: Offset) {
         self.entry(broker).fenced_at = Some(offset);
@@ -217,6 +228,7 @@ impl Failover {
 
     /// Returns whether the broker was fenced early.
     pub(crate) fn on_session_ended(&mut self, id: BrokerId) -> bool {
+        self.needed_at.remove(&id);
         self.brokers.get_mut(&id).and_then(|process| process.fenced_at.take()).is_some()
     }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use milena_metadata::{Broker, Image, PartitionId};
+use milena_metadata::{Broker, Cluster, Image, PartitionId};
 use milena_protocol::extended::BrokerHeartbeatRequest;
 use milena_protocol::extended::broker_heartbeat_request::LogReport;
 use milena_types::{BrokerEpoch, BrokerId, Offset};
@@ -128,6 +128,17 @@ impl BrokerReports {
     /// Whether all of the broker's logs have waited for an election for a whole session.
     pub(crate) fn has_waited(&self, broker: &Broker) -> bool {
         self.of(broker).is_some_and(|heard| self.now.saturating_sub(heard.new_log_at) >= self.session_timeout)
+    }
+
+    /// Whether the broker may be fenced although its session lasts. The metadata does not show why the previous
+    /// controller has fenced a broker, so that one gets a new session.
+    pub(crate) fn may_be_in_session(&self, cluster: &Cluster, broker: &Broker) -> bool {
+        let (activated_at, first_offset) = self.active_since;
+        let is_inherited = broker.fenced
+            && !broker.in_controlled_shutdown
+            && broker.epoch.0 < first_offset.0
+            && self.now < activated_at + self.session_timeout;
+        self.failover.is_fenced_early(broker) || (is_inherited && self.failover.fences_early(cluster))
     }
 
     /// Whether an unfenced broker has probably crashed.

@@ -82,6 +82,14 @@ pub(crate) fn elect_all(view: View<'_>, change: BrokerChange, affected: impl Fn(
     changes.map(Into::into).collect()
 }
 
+/// Whether, without the broker, some partition would commit records that only one replica has.
+pub(crate) fn leaves_single_copy(view: View<'_>, id: BrokerId) -> bool {
+    view.image.topics().partitions_in(PartitionSet::OnBroker(id)).any(|(topic, index, partition)| {
+        let is_one_of_two = partition.isr.len() == 2 && partition.isr.contains(&id);
+        is_one_of_two && PartitionChangeBuilder::new(view, topic, index, partition).min_isr() <= 1
+    })
+}
+
 /// Removes a fenced broker that may have lost data from every ISR and ELR. Without ELR it is at most the last member of
 /// an ISR, and stays there.
 pub(crate) fn distrust_replicas(view: View<'_>, broker: &Broker, directories: &[Uuid]) -> Records {
@@ -299,8 +307,10 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     /// Whether a replica was fenced early, and may return with the records that an unclean election would lose.
     fn awaits_session(&self) -> bool {
-        let mut brokers = self.partition.replicas.iter().filter_map(|id| self.view.image.cluster().broker(*id));
-        brokers.any(|broker| self.view.reports.failover.is_fenced_early(broker))
+        let cluster = self.view.image.cluster();
+        let others =
+            self.partition.replicas.iter().filter(|id| self.broker_change != Some(BrokerChange::Unfenced(**id)));
+        others.filter_map(|id| cluster.broker(*id)).any(|broker| self.view.reports.may_be_in_session(cluster, broker))
     }
 
     fn comparison(&self) -> Comparison<'a> {

@@ -40,6 +40,13 @@ impl PeriodicElections {
         }
     }
 
+    /// Runs the unclean elections at `time`, unless they are due earlier.
+    pub(crate) fn schedule_unclean(&mut self, time: Duration) {
+        for timer in self.0.iter_mut().filter(|timer| timer.election == Election::Online) {
+            timer.due_at = Some(timer.due_at.map_or(time, |due_at| due_at.min(time)));
+        }
+    }
+
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
         self.0.iter().filter_map(|timer| timer.due_at).min()
     }

@@ -114,22 +114,45 @@ fn a_broker_that_only_the_controllers_node_cannot_hear_has_its_whole_session() {
 }
 
 #[test]
-fn an_unclean_election_waits_for_the_end_of_the_session() {
-    on(
-        Topology::new(4, 3, 1, Quorum::Static),
-        |_| "min.insync.replicas=1\nunclean.leader.election.enable=true".to_owned(),
-        |cluster| {
+fn an_unclean_election_waits_for_the_end_of_the_session_also_under_a_new_controller() {
+    let properties = |_| "min.insync.replicas=1\nunclean.leader.election.enable=true".to_owned();
+    for (restarts_controller, limit) in [(false, 10), (true, 14)] {
+        on(Topology::new(4, 3, 1, Quorum::Static), properties, |cluster| {
             let [leader, stale, observer] = cluster.brokers();
             cluster.create("t", &[leader, stale]);
             cluster.sim.stop_node(stale);
             cluster.write("t", Acks::All);
+
+            let start = Instant::now();
             cluster.silence(leader, Silence::Suspended);
             cluster.sim.start_node(stale);
             let fenced = cluster.time_until(observer, "t", |it| it.leader == -1);
-            let elected = fenced + cluster.time_to_replace(leader, observer, "t");
-            assert!(fenced <= 3 * SECOND && (WHOLE_SESSION..10 * SECOND).contains(&elected), "{fenced:?}, {elected:?}");
-        },
-    );
+            if restarts_controller {
+                let controller = active_controller(cluster.sim);
+                cluster.sim.stop_node(controller);
+                cluster.sim.start_node(controller);
+            }
+
+            cluster.time_to_replace(leader, observer, "t");
+            let elected = start.elapsed();
+            assert!(
+                fenced <= 3 * SECOND && (WHOLE_SESSION..limit * SECOND).contains(&elected),
+                "{fenced:?}, {elected:?}"
+            );
+        });
+    }
+}
+
+#[test]
+fn a_silent_broker_has_its_whole_session_if_another_replica_would_commit_alone() {
+    for position in [0, 1] {
+        on_three("min.insync.replicas=1", |cluster| {
+            let brokers @ [.., observer] = cluster.brokers::<3>();
+            cluster.create("t", &brokers[..2]);
+            cluster.silence(brokers[position], Silence::Suspended);
+            assert!(cluster.time_until(observer, "t", |it| it.isr.len() == 1) >= WHOLE_SESSION);
+        });
+    }
 }
 
 #[test]
