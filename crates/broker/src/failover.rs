@@ -7,9 +7,13 @@
 //! | `probes` | timing the other brokers, and telling them this one's state |
 //! | `exemption` | when this broker must not be replaced early |
 //! | `lease` | waiting until this broker knows that it still leads |
+//! | `absences` | which brokers have left ISRs and leaderships |
+//! | `handover` | returning those leaderships |
 
+mod absences;
 mod exemption;
 mod followers;
+mod handover;
 mod lease;
 mod probes;
 
@@ -21,12 +25,14 @@ use std::time::Duration;
 use milena_isr::{Barrier, Delay, Followers, Lease, Symptom};
 use milena_protocol::extended::BrokerHeartbeatResponse;
 use milena_protocol::extended::api_versions_request::ProberState;
+use milena_protocol::extended::broker_heartbeat_request::Handover;
 use milena_protocol::extended::broker_heartbeat_response::FailoverState;
 use milena_replica::partition::Uncommitted;
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use absences::Absences;
 use exemption::Exemption;
 pub(crate) use followers::can_spare;
 pub(crate) use lease::{Doubt, POLL_INTERVAL};
@@ -45,12 +51,13 @@ pub(crate) struct Finding {
 }
 
 /// The part of a heartbeat that concerns failover.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct FailoverReport {
     pub peers: Vec<Finding>,
     pub is_replaceable: bool,
     pub gives_up_leaderships: bool,
     pub barrier: Option<Barrier>,
+    pub handovers: Vec<Handover>,
     /// Whether heartbeats should be frequent, because a fencing or this broker's readiness depends on the next one.
     pub is_urgent: bool,
 }
@@ -69,6 +76,8 @@ pub(crate) struct Failover {
     lease_until_ms: AtomicU64,
     /// Whether writes with acks=0 and acks=1 may skip [`admit_unreplicated`](Self::admit_unreplicated).
     admits_unreplicated: AtomicBool,
+    absences: Mutex<Absences>,
+    peer_returned: Notify,
     exempted: Notify,
     report_changed: Notify,
     rules_received: Notify,
@@ -86,6 +95,7 @@ struct State {
     told_replaceable: BTreeSet<Registration>,
     lease: Lease,
     exemption: Exemption,
+    handovers: Vec<Handover>,
     was_unfenced: bool,
     /// Once set it stays, so that one node's restart does not make the others unready.
     is_reached: bool,
@@ -170,6 +180,7 @@ impl Failover {
             is_replaceable,
             gives_up_leaderships: state.rules.is_slow && is_replaceable,
             barrier: state.lease.requested(),
+            handovers: state.handovers.clone(),
             is_urgent: awaits_fencing || (state.rules.is_unreached && !state.is_reached),
         };
         if report != state.report {

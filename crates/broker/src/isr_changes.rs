@@ -78,6 +78,7 @@ impl IsrChanges {
                     changes.check_lag(env, metadata, replicas, &failover),
                     failover.watch_followers(env, metadata, |partition| changes.submit(partition)),
                     failover.probe_peers(env, metadata),
+                    failover.return_leaderships(env, replicas),
                 )
             };
             shutdown.unless_requested(all).await;

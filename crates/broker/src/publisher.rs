@@ -68,6 +68,7 @@ impl Publisher {
         changes::log(&self.metadata.image(), &image, &delta);
         self.publish(&image, &delta);
         self.coordinators.record_changes(&image, &delta);
+        self.failover.record_absences(&self.metadata, &self.replicas, &image, &delta, self.storage.env().monotonic());
         self.storage.request_review_of(&image, &delta);
         let applied = image.provenance().end_offset() - 1;
         self.metadata.publish(image, kraft_version);

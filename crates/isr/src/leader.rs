@@ -335,6 +335,11 @@ impl Leader {
         has_offset.max_by_key(|fetch| fetch.offset).map(|fetch| fetch.id)
     }
 
+    /// When a follower last had the whole log in this leader epoch.
+    pub fn caught_up_at(&self, id: BrokerId) -> Option<Duration> {
+        self.follower(id)?.caught_up_at
+    }
+
     /// When a follower last fetched in this leader epoch.
     pub fn last_fetch_time(&self, id: BrokerId) -> Option<Duration> {
         Some(self.follower(id)?.last_fetch?.at)

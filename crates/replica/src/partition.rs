@@ -200,7 +200,8 @@ impl Partition {
         now_ms: i64,
     ) -> Result<(Appended, CommitTicket), AppendError> {
         let bytes = batches.iter().map(|batch| batch.len()).sum();
-        let admit = |_: &Log| self.check_writable();
+        let admit =
+            |_: &Log| if self.role.is_handing_over() { Err(AppendError::NotLeader) } else { self.check_writable() };
         self.append_with(Writer::Producer, bytes, admit, |log, leader_epoch| {
             log.append(batches, guards, leader_epoch, now_ms)
         })

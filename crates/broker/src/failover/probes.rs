@@ -31,6 +31,10 @@ const VERSION: i16 = 5;
 impl Failover {
     /// Records another broker's probe of this one.
     pub(crate) fn on_probed(&self, cluster: &Cluster, prober: ProberState) {
+        if prober.has_returned {
+            self.peer_returned.notify_one();
+        }
+
         let id = BrokerId(prober.broker_id);
         let mut state = self.state.lock();
         if state.probers.get(&id) != Some(&prober) {

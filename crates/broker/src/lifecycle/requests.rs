@@ -122,7 +122,7 @@ pub(super) async fn heartbeat(
         gives_up_leaderships: heartbeat.failover.gives_up_leaderships,
         is_replaceable: heartbeat.failover.is_replaceable,
         wants_barrier: heartbeat.failover.barrier.is_some(),
-        ..Default::default()
+        handovers: heartbeat.failover.handovers.clone(),
     };
 
     let gives_up = heartbeat.failover.gives_up_leaderships || heartbeat.want_shut_down;

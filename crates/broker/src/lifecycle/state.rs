@@ -49,7 +49,7 @@ pub(super) struct Timeouts {
 }
 
 /// The facts about the broker that decide what it sends.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct BrokerFacts {
     /// The last offset in the broker's metadata image.
     pub metadata_offset: Option<Offset>,
@@ -81,7 +81,7 @@ struct RegisteredFacts {
 }
 
 /// The contents of a BrokerHeartbeat request.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct Heartbeat {
     pub metadata_offset: Option<Offset>,
     pub want_fence: bool,
@@ -110,7 +110,7 @@ pub(super) enum Event {
     Reported(Result<(), ErrorCode>),
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq)]
 pub(super) enum Effect {
     Register,
     Heartbeat(Heartbeat),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use milena_metadata::{Broker, Partition, PartitionSet};
 use milena_ordered::CollectOrdered;
+use milena_protocol::extended::broker_heartbeat_request::Handover;
 use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
 use milena_protocol::extended::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use milena_protocol::messages::{BrokerRegistrationChangeRecord, NoOpRecord};
@@ -12,7 +13,7 @@ use milena_protocol::{ErrorCode, MetadataRecord, Uuid};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use super::sessions::BrokerSessions;
-use crate::partitions::change::{BrokerChange, PartitionChangeBuilder, elect_all};
+use crate::partitions::change::{BrokerChange, Election, PartitionChangeBuilder, elect_all};
 use crate::view::{Records, View};
 
 /// The values of `BrokerRegistrationChangeRecord.Fenced`.
@@ -67,6 +68,9 @@ pub(crate) fn heartbeat(
     };
     if next == BrokerState::Unfenced && records.is_empty() && view.reports.failover.gives_up_leaderships(broker) {
         records = hand_over(view, broker);
+    }
+    if next == BrokerState::Unfenced && records.is_empty() {
+        records = return_leaderships(view, broker, &request.handovers);
     }
     fail_directories(view, broker, &request.offline_log_dirs, &mut records);
     if let Some(cordoned) = request.cordoned_log_dirs.as_deref()
@@ -158,6 +162,21 @@ fn hand_over(view: View<'_>, broker: &Broker) -> Records {
         );
     }
     records
+}
+
+/// Elects the successors that a leader names. It stays in the ISRs.
+fn return_leaderships(view: View<'_>, broker: &Broker, handovers: &[Handover]) -> Records {
+    let distinct = handovers.iter().map(|it| ((it.topic_id, it.partition), it)).collect_map();
+    let changes = distinct.into_iter().filter_map(|((topic, index), handover)| {
+        let topic = view.image.topics().get_by_id(topic)?;
+        let partition = topic.partition(index)?;
+        if partition.leader != Some(broker.id) || partition.leader_epoch.0 != handover.leader_epoch {
+            return None;
+        }
+        let election = Election::Of(BrokerId(handover.successor));
+        PartitionChangeBuilder::new(view, topic, index, partition).election(election).build()
+    });
+    changes.map(Into::into).collect()
 }
 
 /// Unfences a broker, then elects leaders for the leaderless partitions that can now have one.

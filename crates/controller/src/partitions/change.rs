@@ -57,6 +57,8 @@ pub(crate) enum Election {
     Online,
     /// Elect the first replica if it is valid, or else keep the leader.
     Preferred,
+    /// As `Preferred`, for this replica.
+    Of(BrokerId),
     /// As `Online`, but unclean whatever the topic's config is.
     Unclean,
 }
@@ -260,8 +262,9 @@ impl<'a> PartitionChangeBuilder<'a> {
         };
         let clean = match self.election {
             None => return current,
-            Some(Election::Preferred) => {
-                match replicas.first().copied().filter(|id| is_valid(id) && (current.is_none() || !self.is_slow(*id))) {
+            Some(election @ (Election::Preferred | Election::Of(_))) => {
+                let wanted = if let Election::Of(id) = election { Some(id) } else { replicas.first().copied() };
+                match wanted.filter(|id| is_valid(id) && (current.is_none() || !self.is_slow(*id))) {
                     None => return current,
                     preferred => preferred,
                 }

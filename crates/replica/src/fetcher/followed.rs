@@ -204,6 +204,7 @@ impl FollowedPartitions {
     }
 
     fn set_throttled(&mut self, id: PartitionId, is_throttled: bool) {
+        let is_throttled = is_throttled && !self.partitions[&id].partition.is_throttle_suspended();
         _ = if is_throttled { self.throttled.insert(id) } else { self.throttled.remove(&id) };
     }
 

@@ -120,6 +120,11 @@ impl Partition {
         followers.iter().filter_map(|id| leader.last_fetch_time(*id)).max()
     }
 
+    /// See [`Leader::caught_up_at`].
+    pub fn caught_up_at(&self, id: BrokerId) -> Option<Duration> {
+        self.state.lock().leading()?.caught_up_at(id)
+    }
+
     /// See [`Leader::have_successors_fetched`]. If they have not, their next fetches are recorded.
     pub fn have_successors_fetched(&self, time: Duration) -> bool {
         let min_isr = self.settings().min_isr;

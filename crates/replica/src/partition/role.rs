@@ -1,7 +1,8 @@
 //! Whether this broker leads a partition, and in which epoch. `milena_isr` decides; this module applies the
 //! decision to the log and publishes it to readers.
 
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, Ordering};
+use std::time::Duration;
 
 use milena_isr::{CommitTicket, Leader, Leadership, Transition};
 use milena_log::{EpochEnd, Log, LogError};
@@ -38,6 +39,10 @@ pub(super) struct PublishedRole {
     high_watermark_limit: AtomicOffset,
     /// See [`Partition::resign`].
     resigned_epoch: AtomicI32,
+    /// See [`Partition::begin_handover`].
+    is_handing_over: AtomicBool,
+    /// See [`Partition::suspend_throttle`]; in seconds.
+    unthrottled_until: AtomicU32,
 }
 
 impl PublishedRole {
@@ -50,12 +55,20 @@ impl PublishedRole {
             is_under_min_isr: AtomicBool::new(false),
             high_watermark_limit: AtomicOffset::new(Offset::MIN),
             resigned_epoch: AtomicI32::new(i32::MIN),
+            is_handing_over: AtomicBool::new(false),
+            unthrottled_until: AtomicU32::new(0),
         }
     }
 
     #[inline]
     pub(super) fn is_under_min_isr(&self) -> bool {
         self.is_under_min_isr.load(Ordering::Acquire)
+    }
+
+    /// The log must be locked.
+    #[inline]
+    pub(super) fn is_handing_over(&self) -> bool {
+        self.is_handing_over.load(Ordering::Relaxed)
     }
 
     /// How far the ISR lets the high watermark advance. It changes only under the log's lock.
@@ -185,6 +198,32 @@ impl Partition {
     /// because a stalled disk may keep the new role from being applied.
     pub fn resign(&self, epoch: LeaderEpoch) {
         self.role.resigned_epoch.fetch_max(epoch.0, Ordering::Relaxed);
+    }
+
+    /// Rejects the writes of producers until [`end_handover`](Self::end_handover), provided that this broker leads and
+    /// `successor` is in an ISR that can commit. Returns the ticket of all earlier writes.
+    pub fn begin_handover(&self, successor: BrokerId) -> Option<CommitTicket> {
+        let log = self.log.lock();
+        if !self.state.lock().leading()?.is_in_sync(successor) || self.role.is_under_min_isr() {
+            return None;
+        }
+        self.role.is_handing_over.store(true, Ordering::Relaxed);
+        Some(CommitTicket { leader_epoch: self.leader_epoch(), end_offset: log.log_end_offset() })
+    }
+
+    /// Takes writes again whenever this broker leads.
+    pub fn end_handover(&self) {
+        self.role.is_handing_over.store(false, Ordering::Relaxed);
+    }
+
+    /// Exempts this replica from the follower's throttle until a time on the monotonic clock, because it has left an ISR
+    /// that Kafka would have kept it in.
+    pub fn suspend_throttle(&self, until: Duration) {
+        self.role.unthrottled_until.store(until.as_secs().try_into().unwrap_or(u32::MAX), Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_throttle_suspended(&self) -> bool {
+        self.flusher.monotonic().as_secs() < self.role.unthrottled_until.load(Ordering::Relaxed).into()
     }
 
     /// Largest known leader epoch that is not above `epoch`, and where it ended. A leader's current epoch ends at the log

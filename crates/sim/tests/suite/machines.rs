@@ -5,6 +5,7 @@ mod false_alarms;
 mod followers;
 mod idle;
 mod leaders;
+mod returns;
 mod unreplicated;
 
 use std::cell::RefCell;

@@ -1,7 +1,7 @@
 //! Broker 2 leads a partition on the brokers 1 to 3, and becomes silent or slow. Broker 1 shares the controller's process.
 
 use milena_protocol::extended;
-use milena_protocol::extended::broker_heartbeat_request::PeerReport;
+use milena_protocol::extended::broker_heartbeat_request::{Handover, PeerReport};
 
 use super::*;
 
@@ -158,4 +158,15 @@ fn each_barrier_is_a_new_record() {
     let offsets = [true, false, true]
         .map(|wanted| cluster.report_peer(2, PeerReport::default(), |it| it.wants_barrier = wanted).barrier_offset);
     assert_eq!(offsets, [last + 1, -1, last + 2]);
+}
+
+#[test]
+fn only_the_current_leader_can_name_a_successor_and_only_one_in_the_isr() {
+    for (sender, leader_epoch, successor, leader) in [(2, 0, 1, 1), (3, 0, 1, 2), (2, 1, 1, 2), (2, 0, 4, 2)] {
+        let mut cluster = Cluster::led_by_2();
+        cluster.join(&cluster.registration(4));
+        let handover = Handover { topic_id: cluster.topic_id(), partition: 0, leader_epoch, successor };
+        cluster.report_peer(sender, PeerReport::default(), |it| it.handovers = vec![handover; 2]);
+        assert_eq!((cluster.partition().leader, cluster.partition().isr.len()), (Some(BrokerId(leader)), 3));
+    }
 }

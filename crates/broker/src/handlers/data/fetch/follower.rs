@@ -85,7 +85,12 @@ pub(super) fn record_progress(fetch: &mut Fetch, state: &FetchState, config: &Br
         }
         let is_in_sync = recorded.is_ok_and(|recorded| recorded.is_in_sync);
         slot.is_in_sync = is_in_sync;
-        slot.is_throttled = is_exceeded && !is_in_sync && is_listed_as_throttled(partition, state);
+        // Kafka would have kept a follower that left early in the ISR, and so unthrottled, while it is within the lag limit.
+        let left_early = || {
+            let left_at = state.failover.left_isr_at(image.cluster(), partition.id(), id);
+            left_at.is_some_and(|at| now.saturating_sub(partition.caught_up_at(id).unwrap_or(at)) <= max_lag)
+        };
+        slot.is_throttled = is_exceeded && !is_in_sync && is_listed_as_throttled(partition, state) && !left_early();
         slot.follower_error = recorded.err();
         if !is_in_sync {
             slot.idle_rounds = 0;
