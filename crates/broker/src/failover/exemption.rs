@@ -33,7 +33,7 @@ impl Exemption {
     /// Why the broker is exempt, as a clause for operators.
     pub(super) fn reason(&self) -> Option<&'static str> {
         if self.writes.is_some() {
-            Some("writes with acks=0 or acks=1 to replicated partitions in the last 5 minutes")
+            Some("writes with acks=0 or acks=1 in the last 5 minutes")
         } else {
             self.has_returned().then_some("a return from an early replacement in the last 10 minutes")
         }

@@ -173,7 +173,10 @@ impl<'a> Machines<'a> {
         let log = self.files(node, topic, ".log");
         let wrong = Vec::from_iter((0..count).filter(|number| log.matches(&value(*number)).count() != 1));
         assert!(wrong.is_empty(), "the writes {wrong:?} to {topic} are missing or repeated");
-        assert!(self.topology.brokers.iter().all(|broker| self.files(broker, topic, ".cut").is_empty()));
+
+        let replicas = self.watcher.partition(node, topic).replicas;
+        let mut hosts = self.topology.brokers.iter().filter(|broker| replicas.contains(&id(broker)));
+        assert!(hosts.all(|broker| self.files(broker, topic, ".cut").is_empty()));
     }
 
     /// The time until `observer` shows a topic's partition in this state.

@@ -67,9 +67,11 @@ impl ProduceState {
     /// Whether the plan has no batch that an early replacement of this broker could lose.
     #[inline]
     fn admits(&self, plan: &Plan) -> bool {
-        self.failover.admits_unreplicated()
-            || !plan.parts.iter().any(ProducePart::is_unreplicated)
-            || self.failover.admit_unreplicated(self.clock.monotonic())
+        if self.failover.admits_unreplicated() || !plan.parts.iter().any(ProducePart::needs_exemption) {
+            return true;
+        }
+        // A single replica has no successor, so its writes do not wait.
+        self.failover.admit_unreplicated(self.clock.monotonic()) || !plan.parts.iter().any(ProducePart::is_unreplicated)
     }
 
     fn registry(&self) -> RegistryView<'_> {

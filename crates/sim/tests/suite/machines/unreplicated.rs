@@ -29,19 +29,23 @@ fn a_silent_leader_keeps_its_partitions_from_its_first_acks_1_write_on() {
 }
 
 #[test]
-fn a_paused_leader_appends_the_acks_0_writes_in_its_sockets() {
-    on_three("", |cluster| {
-        let brokers @ [leader, ..] = cluster.brokers::<3>();
-        cluster.create("t", &brokers);
-        let writes = cluster.write("t", Acks::None);
-        cluster.sim.run_for(SECOND);
+fn a_paused_leader_appends_the_acks_0_writes_in_its_sockets_and_keeps_even_a_single_replica() {
+    for replicas in [3, 1] {
+        on_three("", |cluster| {
+            let brokers @ [leader, ..] = cluster.brokers::<3>();
+            cluster.create("t", &brokers[..replicas]);
+            let writes = cluster.write("t", Acks::None);
+            cluster.sim.run_for(SECOND);
 
-        cluster.silence(leader, Silence::Suspended);
-        cluster.sim.run_for(5 * SECOND);
-        let count = writes.count();
-        cluster.heal(leader);
-        cluster.check_stored_once(leader, "t", count);
-    });
+            let start = Instant::now();
+            cluster.silence(leader, Silence::Suspended);
+            cluster.sim.run_for(5 * SECOND);
+            let count = writes.count();
+            cluster.heal(leader);
+            cluster.check_stored_once(leader, "t", count);
+            cluster.watcher.check_no_false_alarm(start, None);
+        });
+    }
 }
 
 #[test]

@@ -253,6 +253,13 @@ impl ProducePart {
         !self.awaits_isr && self.partition.as_ref().is_some_and(|it| it.has_followers()) && self.is_accepted()
     }
 
+    /// Whether an early fencing would lose such a batch. A fenced broker rejects writes even to a single replica, and
+    /// with acks=0 the producer does not repeat them.
+    #[inline]
+    pub(super) fn needs_exemption(&self) -> bool {
+        !self.awaits_isr && (self.is_unreplicated() || (!self.awaits_leader && self.is_accepted()))
+    }
+
     /// Whether the batch still has to be appended.
     pub(super) fn is_pending(&self) -> bool {
         self.is_accepted() && self.base_offset < 0
