@@ -95,7 +95,8 @@ struct State {
     told_replaceable: BTreeSet<Registration>,
     lease: Lease,
     exemption: Exemption,
-    handovers: Vec<Handover>,
+    /// Only the heartbeats of their barrier carry them, because the partitions take writes again after it.
+    handovers: Option<(Barrier, Vec<Handover>)>,
     was_unfenced: bool,
     /// Once set it stays, so that one node's restart does not make the others unready.
     is_reached: bool,
@@ -175,12 +176,14 @@ impl Failover {
 
         let peers = state.findings(&self.followers.lock());
         let awaits_fencing = state.rules.fences_early && peers.iter().any(|peer| peer.is_silent);
+        let barrier = state.lease.requested();
+        let handovers = state.handovers.as_ref().filter(|(own, _)| Some(*own) == barrier);
         let report = FailoverReport {
             peers,
             is_replaceable,
             gives_up_leaderships: state.rules.is_slow && is_replaceable,
-            barrier: state.lease.requested(),
-            handovers: state.handovers.clone(),
+            barrier,
+            handovers: handovers.map(|(_, list)| list.clone()).unwrap_or_default(),
             is_urgent: awaits_fencing || (state.rules.is_unreached && !state.is_reached),
         };
         if report != state.report {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_isr::CommitTicket;
+use milena_isr::{Barrier, CommitTicket};
 use milena_protocol::extended::broker_heartbeat_request::Handover;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
@@ -63,7 +63,8 @@ impl Failover {
 
     async fn hand_over(&self, env: &Env, partitions: &[Arc<Partition>], successor: BrokerId) {
         // Without a controller, the writes would stop for nothing.
-        if !self.state.lock().lease.has_contact(env.monotonic()) {
+        let barrier = self.state.lock().lease.next_barrier();
+        if !self.pass(env, barrier).await {
             return;
         }
 
@@ -88,13 +89,22 @@ impl Failover {
             successor: successor.0,
         });
         let barrier = self.change(|state| {
-            state.handovers = handovers.collect();
-            state.lease.next_barrier()
+            // The successor's coordinators may respond before this broker has applied the election.
+            state.lease.revoke();
+            let barrier = state.lease.next_barrier();
+            state.handovers = Some((barrier, handovers.collect()));
+            barrier
         });
 
+        self.pass(env, barrier).await;
+        self.change(|state| state.handovers = None);
+    }
+
+    /// Waits for a barrier for at most a session, and returns whether it is passed.
+    async fn pass(&self, env: &Env, barrier: Barrier) -> bool {
         while !self.poll_barrier(&mut self.state.lock(), barrier, env.monotonic()) {
             sleep(POLL_INTERVAL).await;
         }
-        self.change(|state| state.handovers = Vec::new());
+        self.state.lock().lease.has_passed(barrier)
     }
 }

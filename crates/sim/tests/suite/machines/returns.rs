@@ -112,3 +112,26 @@ fn a_throttle_below_the_write_rate_keeps_only_a_restarted_broker_out_of_the_isr(
         }
     }
 }
+
+#[test]
+#[ignore = "long; `cargo xtask test` runs it"]
+fn the_interim_leader_takes_writes_if_the_controller_pauses_just_before_the_return() {
+    on(
+        Topology::new(4, 3, 1, Quorum::Static),
+        |_| String::new(),
+        |cluster| {
+            let brokers @ [paused, interim, _] = cluster.brokers();
+            cluster.create("t", &brokers);
+            cluster.suspend_for(paused, 4 * SECOND);
+            let writes = cluster.write("t", Acks::All);
+            cluster.sim.run_for(10 * SECOND);
+            assert_eq!(cluster.watcher.partition(interim, "t").leader, id(interim));
+
+            let controller = active_controller(cluster.sim);
+            cluster.silence(controller, Silence::Suspended);
+            assert!(writes.longest_pause(cluster.sim, 5 * SECOND) < SECOND / 5);
+            cluster.heal(controller);
+            cluster.time_until(interim, "t", |it| it.leader == id(paused));
+        },
+    );
+}
