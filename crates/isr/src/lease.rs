@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use milena_types::Offset;
 
-/// The controller's 2 s, less the time for which it holds a fetch.
+/// The controller's limit on the time between two fetches.
+const MAX_SILENCE: Duration = Duration::from_secs(2);
+/// That limit, less the time for which the controller holds a fetch.
 const TERM: Duration = Duration::from_millis(1500);
 
 /// The number of a barrier. One is under way at a time, and all that wait meanwhile share the next.
@@ -26,6 +28,7 @@ struct Pending {
 /// All times are on the monotonic clock.
 #[derive(Debug, Default)]
 pub struct Lease {
+    contact_at: Duration,
     contact_until: Duration,
     /// The lease is void until this barrier is passed.
     needed: Barrier,
@@ -39,10 +42,15 @@ pub struct Lease {
 impl Lease {
     /// Records the last contact with the controller. It is `Duration::MAX` on the only voter.
     pub fn on_contact(&mut self, at: Duration) {
-        if at < Duration::MAX && !self.has_contact(at) {
+        let mut until = at.saturating_add(TERM);
+        if self.has_contact(at) {
+            // The response may be late, but its request was sent after the previous one had come.
+            until = until.min(self.contact_at.saturating_add(MAX_SILENCE));
+        } else if at < Duration::MAX {
             self.revoke();
         }
-        self.contact_until = at.saturating_add(TERM);
+        self.contact_at = at;
+        self.contact_until = until;
     }
 
     /// Whether the controller was heard recently.
@@ -114,9 +122,10 @@ mod tests {
 
     #[test]
     fn after_a_gap_only_an_applied_barrier_that_was_requested_later_restores_the_lease() {
-        let rows: [(&[Input], u64); 11] = [
+        let rows: [(&[Input], u64); 12] = [
             (&[], 2500),
-            (&[Contact(2499)], 3999),
+            (&[Contact(1400)], 2900),
+            (&[Contact(2499)], 3000),
             (&[Contact(2500)], 0),
             (&[Contact(2500), Contact(2600), Applied(9)], 0),
             (&[Contact(2500), Request, Response(2, 7), Applied(6)], 0),

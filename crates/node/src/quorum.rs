@@ -263,6 +263,12 @@ impl QuorumTask {
         if matches!(response.result, Ok(Reply::Records { .. } | Reply::Chunk { .. })) {
             self.leader.on_fetched();
             self.driver.on_fetched();
+        }
+        // A leader in a minority still responds, but commits nothing. Any other commits a NoOpRecord twice a second,
+        // unless it is the only voter.
+        if let Ok(Reply::Records { high_watermark, .. }) = response.result
+            && (high_watermark > Some(self.driver.log().high_watermark()) || self.driver.log().voters().len() == 1)
+        {
             self.publisher.progress.on_contact(self.driver.now().monotonic);
         }
         let before = matches!(response.result, Ok(Reply::Records { .. })).then(|| self.driver.log().end_offset());

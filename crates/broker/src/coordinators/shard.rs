@@ -302,7 +302,7 @@ impl<E: CoordinatorEngine> Shard<E> {
     /// Sends the held replies whose wait is over, and returns when to check the others, in ticks.
     fn release(&self, held: &mut Vec<Held<E::Reply>>, ticks_ms: i64) -> Option<i64> {
         let Shared { failover, env, .. } = &*self.shared;
-        for it in held.extract_if(.., |it| failover.is_resolved(&mut it.doubt, &self.partition, env.monotonic())) {
+        for it in held.extract_if(.., |it| failover.is_resolved(&mut it.doubt, &self.partition, &**env.clock())) {
             let leads = self.partition.check_leader(Some(self.leader_epoch)).is_ok();
             // The caller's connection may have closed.
             let _ = it.response.send(if leads { Ok(it.reply) } else { Err(ErrorCode::NOT_COORDINATOR) });

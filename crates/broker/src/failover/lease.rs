@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::Duration;
 
+use milena_io::Clock;
 use milena_isr::Barrier;
 use milena_replica::partition::Partition;
 use milena_types::Offset;
@@ -36,11 +37,14 @@ impl Failover {
     }
 
     /// Whether the wait is over. The caller then checks whether the partition is still this broker's.
-    pub(crate) fn is_resolved(&self, doubt: &mut Doubt, partition: &Partition, now: Duration) -> bool {
+    pub(crate) fn is_resolved(&self, doubt: &mut Doubt, partition: &Partition, clock: &dyn Clock) -> bool {
         while doubt.fetches_left > 0 && partition.have_successors_fetched(doubt.fetches_since) {
             doubt.fetches_left -= 1;
-            doubt.fetches_since = now;
+            // After the check, so that no fetch counts twice.
+            doubt.fetches_since = clock.monotonic();
         }
+
+        let now = clock.monotonic();
         self.has_lease(now)
             || !partition.is_leader()
             || self.poll_barrier(&mut self.state.lock(), doubt.barrier, now)

@@ -89,7 +89,7 @@ async fn serve_in_doubt(request: OwnedRequest, state: State) -> Result<Outgoing,
     }
 
     loop {
-        doubted.retain(|_, (partition, doubt)| !failover.is_resolved(doubt, partition, clock.monotonic()));
+        doubted.retain(|_, (partition, doubt)| !failover.is_resolved(doubt, partition, &*clock));
         if doubted.is_empty() {
             return serve_search(request, state).await;
         }

@@ -21,6 +21,8 @@ enum Read {
 const READS: [Read; 3] = [Read::CommittedOffsets, Read::UnknownTransaction, Read::EndOffset];
 /// The outcomes of the reads on a broker that still leads.
 const SERVED: [ErrorCode; 3] = [ErrorCode::NONE, ErrorCode::INVALID_PRODUCER_ID_MAPPING, ErrorCode::NONE];
+const MOVED: [ErrorCode; 3] =
+    [ErrorCode::NOT_COORDINATOR, ErrorCode::NOT_COORDINATOR, ErrorCode::NOT_LEADER_OR_FOLLOWER];
 
 impl Read {
     async fn send(self, peer: &mut Peer, node: Node) -> ErrorCode {
@@ -80,8 +82,7 @@ fn a_replaced_broker_gives_no_offset_and_no_fatal_error() {
                 cluster.sim.run_for(6 * SECOND);
                 cluster.heal(old);
 
-                let moved = [ErrorCode::NOT_COORDINATOR, ErrorCode::NOT_COORDINATOR, ErrorCode::NOT_LEADER_OR_FOLLOWER];
-                assert_eq!(reads.map(|host| cluster.sim.join(host)), moved, "{silence:?}, {position}");
+                assert_eq!(reads.map(|host| cluster.sim.join(host)), MOVED, "{silence:?}, {position}");
             });
         }
     }
@@ -130,6 +131,27 @@ fn offset_commits_do_not_wait_for_a_controller() {
 
             cluster.silence(active_controller(cluster.sim), Silence::PowerLoss);
             assert!(commits.longest_pause(cluster.sim, 4 * SECOND) < SECOND / 5);
+        },
+    );
+}
+
+#[test]
+fn a_broker_that_is_cut_off_together_with_the_active_controller_does_not_trust_it() {
+    on(
+        Topology::new(5, 5, 5, Quorum::Static),
+        |_| "broker.rack=a".to_owned(),
+        |cluster| {
+            let [a, b, c, old, controller] = cluster.brokers();
+            cluster.place_coordinators(&[old, a, b]);
+
+            let reads = cluster.read_later(old, SECOND * 7 / 2);
+            for (inside, outside) in [a, b, c].into_iter().flat_map(|it| [(old, it), (controller, it)]) {
+                cluster.sim.disturb_link(inside, outside, LinkFault::Hold);
+                cluster.sim.disturb_link(outside, inside, LinkFault::Hold);
+            }
+            cluster.sim.run_for(5 * SECOND);
+            cluster.heal(old);
+            assert_eq!(reads.map(|host| cluster.sim.join(host)), MOVED);
         },
     );
 }
