@@ -97,6 +97,8 @@ struct State {
     exemption: Exemption,
     /// Only the heartbeats of their barrier carry them, because the partitions take writes again after it.
     handovers: Option<(Barrier, Vec<Handover>)>,
+    /// Whether the controller ignores exemptions and barriers, as that of 0.1.1 does.
+    is_controller_old: bool,
     was_unfenced: bool,
     /// Once set it stays, so that one node's restart does not make the others unready.
     is_reached: bool,
@@ -114,8 +116,10 @@ impl Failover {
         let has_peers = !rules.probed.is_empty();
 
         self.change(|state| {
-            if let Some(barrier) = sent.barrier {
-                // A controller that knows no barriers sends -1, which is passed at once.
+            // A controller that knows no barriers sends -1, which is passed at once. If it has fenced this broker early,
+            // it says so until the broker has applied that.
+            state.is_controller_old = response.barrier_offset < 0;
+            if let Some(barrier) = sent.barrier.filter(|_| !(state.is_controller_old && response.is_fenced)) {
                 state.lease.on_barrier(barrier, Offset(response.barrier_offset));
             }
             if sent.gives_up_leaderships {

@@ -68,6 +68,11 @@ impl Failover {
             self.publish(state);
         }
 
+        // During an upgrade, the lease at least limits the writes that a successor can lack.
+        if state.is_controller_old && state.rules.fences_early {
+            return self.has_lease(now) || self.poll_barrier(state, state.lease.next_barrier(), now);
+        }
+
         let is_admitted = !state.rules.fences_early || (self.poll_barrier(state, barrier, now) && state.peers_know());
         self.admits_unreplicated.store(is_admitted, Relaxed);
         is_admitted
@@ -138,6 +143,24 @@ mod tests {
 
             assert_eq!([400, 699, 700].map(|later| heartbeat(&failover, start + later)), [false, false, true]);
         }
+    }
+
+    #[test]
+    fn under_a_controller_that_ignores_the_exemption_writes_need_the_lease() {
+        let failover = Failover::new(&Default::default(), 9 * SECOND);
+        let admits_after_heartbeat = |is_fenced| {
+            let rules = Some(FailoverState { fences_early: true, ..Default::default() });
+            let response = BrokerHeartbeatResponse { failover: rules, is_fenced, ..Default::default() };
+            failover.on_heartbeat(&failover.report(), &response, SECOND);
+            failover.admit_unreplicated(SECOND)
+        };
+        failover.on_contact(SECOND);
+        assert_eq!([false, true, false].map(admits_after_heartbeat), [false, false, true]);
+        assert!(!failover.admits_unreplicated());
+        assert_eq!(
+            [2, 3, 11, 12].map(|seconds| failover.admit_unreplicated(seconds * SECOND)),
+            [true, false, false, true]
+        );
     }
 
     #[test]

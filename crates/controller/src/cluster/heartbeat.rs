@@ -82,10 +82,10 @@ pub(crate) fn heartbeat(
     }
 
     // The response waits for the commit of its records, which a deposed controller never gets.
-    let barrier_offset = request.wants_barrier.then_some(view.next_offset + records.len() as i64);
     if request.wants_barrier {
         records.push(NoOpRecord {}.into());
     }
+    let barrier_offset = view.next_offset.0 + records.len() as i64 - 1;
 
     let should_shut_down = next == BrokerState::ShutdownNow;
     if should_shut_down {
@@ -102,7 +102,7 @@ pub(crate) fn heartbeat(
             should_shut_down,
             elections,
             failover,
-            barrier_offset: Offset::to_wire(barrier_offset),
+            barrier_offset,
             ..Default::default()
         },
     ))

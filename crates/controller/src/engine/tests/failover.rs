@@ -157,7 +157,7 @@ fn each_barrier_is_a_new_record() {
     let last = cluster.heartbeat_request(2).current_metadata_offset;
     let offsets = [true, false, true]
         .map(|wanted| cluster.report_peer(2, PeerReport::default(), |it| it.wants_barrier = wanted).barrier_offset);
-    assert_eq!(offsets, [last + 1, -1, last + 2]);
+    assert_eq!(offsets, [last + 1, last + 1, last + 2]);
 }
 
 #[test]
