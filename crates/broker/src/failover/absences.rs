@@ -72,7 +72,7 @@ impl Failover {
 
             leads_again |= new.leader == Some(own) && absence.leader.is_some_and(|(id, _)| id == own);
             if old.isr.contains(&own) && !new.isr.contains(&own) {
-                hosted.suspend_throttle(now + metadata.config().replica_lag_time_max());
+                hosted.suspend_throttle(metadata.config().replica_lag_time_max());
             }
 
             absence.update(before.cluster(), old, new, now);

@@ -346,6 +346,9 @@ impl FollowedPartitions {
         let is_listed = is_throttled(partition, node_id);
         if is_listed {
             round.throttled_bytes += records.len() as u64;
+            if *is_in_sync {
+                partition.renew_throttle_suspension();
+            }
         }
         self.set_throttled(id, is_listed && next.offset < high_watermark);
         self.session.set(id, next);

@@ -43,6 +43,7 @@ pub(super) struct PublishedRole {
     is_handing_over: AtomicBool,
     /// See [`Partition::suspend_throttle`]; in seconds.
     unthrottled_until: AtomicU32,
+    unthrottled_for: AtomicU32,
 }
 
 impl PublishedRole {
@@ -57,6 +58,7 @@ impl PublishedRole {
             resigned_epoch: AtomicI32::new(i32::MIN),
             is_handing_over: AtomicBool::new(false),
             unthrottled_until: AtomicU32::new(0),
+            unthrottled_for: AtomicU32::new(0),
         }
     }
 
@@ -216,10 +218,17 @@ impl Partition {
         self.role.is_handing_over.store(false, Ordering::Relaxed);
     }
 
-    /// Exempts this replica from the follower's throttle until a time on the monotonic clock, because it has left an ISR
-    /// that Kafka would have kept it in.
-    pub fn suspend_throttle(&self, until: Duration) {
-        self.role.unthrottled_until.store(until.as_secs().try_into().unwrap_or(u32::MAX), Ordering::Relaxed);
+    /// Exempts this replica from the follower's throttle until it has been behind for `max_lag`, because it has left an
+    /// ISR that Kafka would have kept it in for so long.
+    pub fn suspend_throttle(&self, max_lag: Duration) {
+        let seconds = |time: Duration| time.as_secs().try_into().unwrap_or(u32::MAX);
+        self.role.unthrottled_for.store(seconds(max_lag), Ordering::Relaxed);
+        self.role.unthrottled_until.store(seconds(self.flusher.monotonic() + max_lag), Ordering::Relaxed);
+    }
+
+    /// Restarts the time of a suspension, after the replica has reached the leader's high watermark.
+    pub(crate) fn renew_throttle_suspension(&self) {
+        self.suspend_throttle(Duration::from_secs(self.role.unthrottled_for.load(Ordering::Relaxed).into()));
     }
 
     pub(crate) fn is_throttle_suspended(&self) -> bool {
