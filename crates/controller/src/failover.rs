@@ -167,7 +167,8 @@ impl Failover {
     /// More failures at once are more likely those of the network, or of this controller.
     fn may_replace(&self, cluster: &Cluster, broker: &Broker) -> bool {
         let others = cluster.brokers().filter(|other| other.id != broker.id);
-        let replaced = Vec::from_iter(others.filter(|other| self.is_fenced_early(other) || self.is_slow(other)));
+        let is_demoted = |other: &Broker| self.is_slow(other) && self.of(other).is_some_and(|it| it.is_replaceable);
+        let replaced = Vec::from_iter(others.filter(|other| self.is_fenced_early(other) || is_demoted(other)));
         let is_one_rack = replaced.iter().all(|other| other.rack.is_some() && other.rack == broker.rack);
         is_one_rack && 2 * (replaced.len() + 1) < cluster.brokers().count()
     }

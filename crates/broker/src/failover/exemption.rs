@@ -35,7 +35,7 @@ impl Exemption {
         if self.writes.is_some() {
             Some("writes with acks=0 or acks=1 in the last 5 minutes")
         } else {
-            self.has_returned().then_some("a return from an early replacement in the last 10 minutes")
+            self.has_returned().then_some("a return after a failover in the last 10 minutes")
         }
     }
 
