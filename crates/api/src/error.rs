@@ -31,6 +31,9 @@ pub enum RequestError {
     /// A Produce request with acks=0 failed. Closing the connection is the only way to report it.
     #[error("a produce request with acks=0 failed: {0}")]
     SilentFailure(&'static str),
+    /// The client would not retry NOT_COORDINATOR, but finds the new coordinator after it has lost its connection.
+    #[error("the group's coordinator has moved in a failover")]
+    CoordinatorMoved,
     /// The handler's thread panicked, or the broker is stopping.
     #[error("the request was abandoned")]
     Abandoned,

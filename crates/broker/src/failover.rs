@@ -148,6 +148,12 @@ impl Failover {
         });
     }
 
+    /// Whether this broker may have lost leaderships in the last minutes, in its own failover or at a peer's return.
+    pub(crate) fn is_recent(&self) -> bool {
+        let state = self.state.lock();
+        state.rules.is_slow || state.exemption.has_returned() || state.probers.values().any(|peer| peer.has_returned)
+    }
+
     /// Whether all other brokers have reached this one since its start, as far as the controller can tell.
     pub(crate) fn is_reached(&self) -> bool {
         self.state.lock().is_reached

@@ -14,13 +14,14 @@ use milena_protocol::messages::offset_fetch_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode};
 
+use crate::failover::Failover;
 use crate::guarded::{GuardedCoordinators, GuardedImage, GuardedMetadata};
 use milena_api::ListenerKind;
 use milena_api::frame;
 use milena_api::{Api, Handler, HandlerFuture};
-use milena_api::{OwnedRequest, RequestError, ResponseBudget, YieldBudget};
+use milena_api::{OwnedRequest, RequestError, ResponseBudget, Session, YieldBudget};
 
-type State = (Arc<GuardedCoordinators>, GuardedMetadata);
+type State = (Arc<GuardedCoordinators>, GuardedMetadata, Arc<Failover>);
 
 /// Returns the committed offsets of groups.
 pub(in crate::handlers) const API: Api<State> =
@@ -44,6 +45,15 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
             yields.tick().await;
             groups.push(fetch(group, require_stable, version, &call.session.caller, &state, &mut budget).await?);
         }
+
+        // librdkafka's `committed` fails at NOT_COORDINATOR, but retries after a lost connection. An application must not
+        // get that error from a move that Kafka would not have made.
+        let (.., failover) = &state;
+        let has_moved = groups.iter().any(|group| group.error_code == ErrorCode::NOT_COORDINATOR.0);
+        if has_moved && is_librdkafka(call.session) && failover.is_recent() {
+            return Err(RequestError::CoordinatorMoved);
+        }
+
         let response = if version < FIRST_GROUPS_VERSION {
             of_one_group(groups.pop().unwrap_or_default())
         } else {
@@ -51,6 +61,11 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
         };
         frame(|out| call.respond(out, &response))
     })
+}
+
+/// Confluent's bindings report their own names.
+fn is_librdkafka(session: &Session) -> bool {
+    session.software.get().is_some_and(|[name, _]| name.contains("rdkafka") || name.starts_with("confluent-kafka"))
 }
 
 /// The groups of a request. Before v8 there is exactly one.
@@ -71,7 +86,7 @@ async fn fetch<'r>(
     require_stable: bool,
     version: i16,
     caller: &Caller,
-    (coordinators, metadata): &State,
+    (coordinators, metadata, _): &State,
     budget: &mut ResponseBudget,
 ) -> Result<OffsetFetchResponseGroup<'r>, RequestError> {
     budget.take(bytes_of(&group))?;
