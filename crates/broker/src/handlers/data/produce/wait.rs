@@ -118,10 +118,13 @@ impl Job {
                 return;
             }
 
-            // A client that times out sends its batch again, so this copy must be rejected well before then.
             let Plan { requests, parts, .. } = &mut *self.plan;
-            for part in parts.iter_mut().filter(|part| part.awaits_leader && part.is_unreplicated()) {
-                if started.elapsed() >= MIN_EXEMPTION_WAIT.max(requests[part.frame].timeout / 2) {
+            for part in parts.iter_mut().filter(|part| part.is_unreplicated()) {
+                // A client that times out sends its batch again, so this copy must be rejected well before then.
+                let is_late = started.elapsed() >= MIN_EXEMPTION_WAIT.max(requests[part.frame].timeout / 2);
+                if let Some(Err(error)) = part.partition.as_ref().map(|partition| partition.check_leader(None)) {
+                    part.fail(error, None);
+                } else if part.awaits_leader && is_late {
                     part.fail(ErrorCode::NOT_ENOUGH_REPLICAS, Some(NOT_CONFIRMED));
                 }
             }
