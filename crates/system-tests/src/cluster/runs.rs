@@ -130,7 +130,7 @@ const RUNS: &[Run] = &[
         .without_java(),
     run("few-replicas", Default, Static, COMBINED, &[Milena]).only(&["few-replicas"]).without_java(),
     run("silent-node", Default, Static, COMBINED, &[Milena; 3])
-        .only(&["silent-follower", "silent-leader"])
+        .only(&["silent-follower", "silent-leader", "silent-coordinator"])
         .without_java(),
     run("machines", Clusters, Dynamic, COMBINED, &[Milena; 3]).only(&[MACHINES]),
     run("unplugged-machines", Clusters, Static, COMBINED, &[Milena; 3]).only(&[MACHINES]).in_namespaces(),

@@ -6,15 +6,17 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use milena_testkit::client::{Event, RawClient};
 use milena_testkit::cluster::{Cluster, EarlyStep, PartitionState};
 use milena_testkit::server::Kind;
 use milena_testkit::server::process::Process;
 use milena_testkit::wait::poll;
+use serde_json::json;
 
 use self::Fault::{Inbound, Limp, Outbound, Pause, Unplugged};
 use self::Role::{Follower, Leader};
 use self::Victim::{Broker, Controller, Kafka};
-use super::stage::Stage;
+use super::stage::{Stage, expect};
 use super::{ALL, Group, Plan, Scenario};
 use crate::cluster::Implementation;
 use crate::cluster::network::CLIENTS;
@@ -64,6 +66,7 @@ pub(super) const GROUPS: &[Group] = &[
         scenarios: &[
             scenario("silent-follower", silent_follower),
             scenario("silent-leader", silent_leader),
+            scenario("silent-coordinator", silent_coordinator),
             scenario("paused-controller", |stage| run(stage, Pause, Controller, Leader, Timeouts::Manual)),
             scenario("paused-controller-follower", |stage| run(stage, Pause, Controller, Follower, Timeouts::Manual)),
             scenario("default-clients", |stage| run(stage, Pause, Broker, Leader, Timeouts::Default)),
@@ -171,6 +174,32 @@ fn silent_leader(stage: &mut Stage<'_>) -> Result<String> {
     ensure!(producer.wait()?.success(), "the producer did not reach the new leader");
     expect_step(&stage.cluster, &[EarlyStep::Fenced], victim)?;
     restart(stage, victim)
+}
+
+/// A coordinator that wakes after its replacement gives no offsets, in the way that each client retries.
+fn silent_coordinator(stage: &mut Stage<'_>) -> Result<String> {
+    let replicas @ [victim, witness, _] = choose(&stage.cluster, Broker)?;
+    stage.create_topic("__consumer_offsets", &[&replicas], &[("cleanup.policy", "compact")])?;
+    let connect = |software: &str| -> Result<RawClient> {
+        let mut client = RawClient::connect(stage.cluster.node(victim).addr())?;
+        client.call("ApiVersions", 3, &json!({"clientSoftwareName": software, "clientSoftwareVersion": "1"}))?;
+        milena_testkit::ready::group_coordinator(&mut client, "g")?;
+        Ok(client)
+    };
+    let mut java = connect("apache-kafka-java")?;
+    let mut librdkafka = connect("librdkafka")?;
+
+    let correlation = during(stage, Pause, victim, |cluster| {
+        let describe = || PartitionState::all(cluster.node(witness), "__consumer_offsets");
+        poll("the failover", describe, |states| states[0].leader != victim)?;
+        let request = json!({"groupId": "g", "topics": null});
+        librdkafka.send("OffsetFetch", 7, &request)?;
+        java.send("OffsetFetch", 7, &request)
+    })?;
+
+    expect(&java.receive("OffsetFetch", 7, correlation)?, &json!({"errorCode": 16}))?;
+    ensure!(matches!(librdkafka.reaction()?, Event::Closed), "librdkafka got a response");
+    stage.restore().map(|()| String::new())
 }
 
 /// Real clients go on without the victim, which returns after the fault.
