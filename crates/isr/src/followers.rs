@@ -71,6 +71,8 @@ struct Follower {
     is_due: bool,
     waited: u32,
     delay: Delay,
+    /// The ticks until its last silence is a second ago.
+    recovering: u32,
     /// What the probes show.
     probed: Option<Symptom>,
     exclusion: Option<Exclusion>,
@@ -93,6 +95,8 @@ impl Follower {
         self.waited = if self.is_due && !is_heard && !is_held { self.waited.saturating_add(1) } else { 0 };
         let has_grace = self.is_copying || !(is_behind || is_excluded);
         self.delay.tick(self.waited.saturating_sub(if has_grace { grace } else { 0 }));
+        self.recovering =
+            if self.symptom() == Some(Symptom::Silent) { SILENT } else { self.recovering.saturating_sub(1) };
     }
 
     fn is_held(&self, extra_ticks: u32) -> bool {
@@ -124,12 +128,12 @@ impl Follower {
     }
 
     fn is_better_than(&self, sick: &Self) -> bool {
-        // If neither is heard, the fault is more likely the leader's.
+        // If neither is heard, the fault is more likely the leader's. When it ends, they return one by one.
         let is_heard = self.unheard_ticks < SILENT - LATE || self.is_held(LATE);
         let is_clear = sick.delay.is_silent()
             || sick.probed.is_some()
             || sick.delay.lateness().is_slow_beside(self.delay.lateness());
-        self.is_well() && is_heard && is_clear
+        self.is_well() && is_heard && self.recovering == 0 && is_clear
     }
 }
 

@@ -141,3 +141,17 @@ fn a_follower_that_has_never_fetched_gets_time_only_while_it_responds_to_probes(
         assert_eq!(found, Some(leaves_at));
     }
 }
+
+#[test]
+fn after_both_were_silent_the_second_follower_has_a_second_to_return_too() {
+    let mut leader = Leader::default();
+    assert_eq!(leader.run([NEVER, NEVER], 60), None);
+
+    let behind = IDS.map(|id| Behind { id, is_awaited: true, has_fetched: true });
+    let leaves = (1..100).find(|_| {
+        leader.followers.on_fetch(IDS[1], BrokerEpoch(1), WAIT);
+        leader.followers.tick(&behind, |_| None);
+        leader.followers.sick()[0].better == [IDS[1]]
+    });
+    assert_eq!(leaves, Some(SILENT));
+}
