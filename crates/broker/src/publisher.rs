@@ -232,7 +232,7 @@ impl Publisher {
             let is_recovering_here = leadership.is_recovering && leadership.leader == Some(node_id);
             match (hosted.as_ref().map(|hosted| hosted.replica(index)), registration.directory_of(node_id)) {
                 (Some(Ok(partition)), None) => removed.push(Arc::clone(partition)),
-                (Some(Ok(partition)), Some(_)) if partition.log_mutex().try_lock_for(lock_timeout).is_none() => {
+                (Some(Ok(partition)), Some(_)) if partition.try_log_for(lock_timeout).is_none() => {
                     self.storage.add_missing(topic.id, index);
                     continue;
                 }

@@ -86,7 +86,7 @@ impl Monitor {
     pub fn segments(&self, topic: &str, partition: i32) -> Option<Vec<(Offset, u64, Option<i64>)>> {
         let replica = self.registry.find::<BrokerMonitor>()?.replica(topic, partition)?;
         // A hung write must not keep the console's threads.
-        drop(replica.log_mutex().try_lock_for(LOCK_TIMEOUT)?);
-        Some(replica.read_optimistically(|log| log.view_of_all(), |view| view.describe_segments()).0)
+        drop(replica.try_log_for(LOCK_TIMEOUT)?);
+        Some(replica.read_view(|log| log.view_of_all(), |view| view.describe_segments()))
     }
 }

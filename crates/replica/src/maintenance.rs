@@ -211,7 +211,7 @@ impl Scheduler {
         }
         if self.expiry.is_due(now, expiry_interval) {
             let now_ms = self.storage.env().now_ms();
-            self.replicas.active().iter().for_each(|partition| partition.log().expire_producers(now_ms));
+            self.replicas.active().iter().for_each(|partition| partition.log_mut().expire_producers(now_ms));
         }
         if self.aging.is_due(now, RECENT_PERIOD) {
             self.age_partitions();

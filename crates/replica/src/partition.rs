@@ -18,6 +18,7 @@ mod offsets;
 mod read;
 mod relay;
 mod remote_check;
+mod removal;
 mod resume;
 mod role;
 mod signal;
@@ -28,8 +29,10 @@ mod uncommitted;
 mod waiters;
 
 use std::fmt;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use milena_io::FileOwner;
@@ -58,6 +61,7 @@ pub use mirror::{MAX_FILLER_OFFSETS, push_fillers};
 pub use read::{FetchedSlice, Isolation};
 pub use relay::{AppendedRange, FULL_OBJECT_BYTES, PendingObject, RelayQueue, Relayed, StoredRange};
 pub use remote_check::RemoteCheck;
+pub use removal::{Deletion, DeletionError};
 pub use role::leadership;
 pub use signal::Signal;
 pub use tiering::{TieredLog, TieringError};
@@ -349,18 +353,38 @@ impl Partition {
     }
 
     /// Locks the log for a reader that visits all partitions, and leaves an idle one idle.
-    pub fn observe_log(&self) -> impl std::ops::Deref<Target = Log> {
+    pub fn observe_log(&self) -> impl Deref<Target = Log> {
         self.log.observe()
     }
 
     /// The log's mutex, for callers that lock it repeatedly. It leaves an idle partition idle, so a caller
     /// that has changed the log must [lock](Self::log) it once more.
-    pub fn log_mutex(&self) -> &Mutex<Log> {
+    pub(crate) fn log_mutex(&self) -> &Mutex<Log> {
         self.log.untracked()
     }
 
-    /// Locks the log. For infrequent operations.
-    pub fn log(&self) -> MutexGuard<'_, Log> {
+    /// Locks the log to read it, unless that takes longer than `timeout`. It leaves an idle partition idle.
+    pub fn try_log_for(&self, timeout: Duration) -> Option<impl Deref<Target = Log>> {
+        self.log_mutex().try_lock_for(timeout)
+    }
+
+    /// As [`try_log_for`](Self::try_log_for), with a deadline of the real clock.
+    pub fn try_log_until(&self, deadline: std::time::Instant) -> Option<impl Deref<Target = Log>> {
+        self.log_mutex().try_lock_until(deadline)
+    }
+
+    /// Whether a thread holds the log's lock.
+    pub fn is_log_locked(&self) -> bool {
+        self.log_mutex().is_locked()
+    }
+
+    /// Locks the log to read it. For infrequent operations.
+    pub fn log(&self) -> impl Deref<Target = Log> {
+        self.log.lock()
+    }
+
+    /// Locks the log to change it. Only [`removal`] removes records.
+    pub(crate) fn log_mut(&self) -> MutexGuard<'_, Log> {
         self.log.lock()
     }
 
@@ -372,7 +396,7 @@ impl Partition {
             log.set_config(Arc::clone(&settings.log));
             self.publish_log_start(&mut log);
             if let Some(future) = self.future() {
-                future.log().set_config(Arc::clone(&settings.log));
+                future.log_mut().set_config(Arc::clone(&settings.log));
             }
             let before = self.settings.swap(Arc::clone(&settings));
             self.publish_read_only();

@@ -52,7 +52,7 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
 /// Rolls an active segment of which DeleteRecords has left nothing. Retention removes it only once it has a successor,
 /// and on a full volume no append creates one.
 pub(crate) fn roll_if_deleted(partition: &Partition, storage: &Storage) {
-    let mut log = partition.log();
+    let mut log = partition.log_mut();
     let end = log.log_end_offset();
     if log.log_start_offset() == end && log.size() > 0 && !log.is_poisoned() && !partition.is_retired() {
         let rolled = log.roll_below(end, storage.env().now_ms());
@@ -65,7 +65,7 @@ fn remove_segments(partition: &Arc<Partition>, storage: &Storage, removal: Remov
     removal.sync()?;
     background::yield_if_due();
     let mut deleted = Vec::new();
-    let removed = partition.change_log_start(|log| log.remove_segments(removal, &mut deleted));
+    let removed = partition.remove_oldest(removal, &mut deleted);
     partition.flush_finished_soon();
     storage.remove_later(deleted, partition.settings().file_delete_delay_ms);
     removed
@@ -155,7 +155,7 @@ mod tests {
             let new = AssignedReplica { topic, index: 0, leadership: led_by(1, 0, &[1]), settings, directory: id(9) };
             let partition = Arc::new(storage.create(&new).unwrap());
             for _ in 0..3 {
-                partition.log().roll(1000).unwrap();
+                partition.log_mut().roll(1000).unwrap();
                 let mut builder = BatchBuilder::new();
                 builder.push(1000, None, Some(b"value"), &[]);
                 partition.append_as_leader(&mut [&mut builder.build().unwrap()], &[], 1000).unwrap();
@@ -194,7 +194,7 @@ mod tests {
     fn a_future_timestamp_is_reported_while_it_keeps_a_segment_past_retention() {
         let world = World::new(&[("log.retention.ms", "60000")]);
         let future = 2 * DAY.as_millis() as i64;
-        world.partition.log().roll(1000).unwrap();
+        world.partition.log_mut().roll(1000).unwrap();
         append(&world.partition, &[future]);
         let is_reported = || world.partition.has_condition(Condition::FutureTimestamp);
 
@@ -210,7 +210,7 @@ mod tests {
     fn a_damaged_segment_expires_only_with_a_later_one() {
         for (damaged, expired) in [(0, 3), (2, 2)] {
             let world = World::new(&[("log.retention.ms", "60000")]);
-            world.partition.log().add_damage(Offset(damaged)..Offset(damaged + 1), milena_log::DamageKind::Missing);
+            world.partition.log_mut().add_damage(Offset(damaged)..Offset(damaged + 1), milena_log::DamageKind::Missing);
             world.clock.advance(DAY);
             assert_eq!(world.run().count(), expired);
         }

@@ -189,7 +189,7 @@ impl Storage {
         let close = |directory: &Arc<Directory>| {
             let here = topics.partitions().filter(|partition| Arc::ptr_eq(&partition.directory(), directory));
             let coming = futures.iter().filter(|future| Arc::ptr_eq(&future.directory, directory));
-            let logs = here.map(|partition| partition.log()).chain(coming.map(|future| future.log()));
+            let logs = here.map(|partition| partition.log_mut()).chain(coming.map(|future| future.log_mut()));
             let mut locked = Vec::from_iter(logs);
             let mut logs = Vec::from_iter(locked.iter_mut().map(|log| &mut **log));
             let closed = directory.files.close_logs(&mut logs, self.env.cores());

@@ -5,6 +5,7 @@ use milena_coordinator::DeletedTopic;
 use milena_coordinator::share::{ShareStates, StateRequest, StateSettings};
 use milena_protocol::ErrorCode;
 use milena_records::Compression;
+use milena_replica::partition::Deletion;
 use milena_types::Offset;
 
 use super::Shared;
@@ -55,14 +56,9 @@ impl CoordinatorEngine for ShareStates {
 /// Advances the log start offset. Retention deletes the segments below it.
 pub(super) fn prune(shard: &Shard<ShareStates>, offset: Offset) {
     let partition = &shard.partition;
-    let pruned = partition.change_log_start(|log| {
-        if shard.is_current() && offset > log.log_start_offset() {
-            log.set_log_start_offset(offset)?;
-        }
-        Ok(())
-    });
-    if let Err(error) = pruned {
+    if shard.is_current()
+        && let Err(error) = partition.advance_start(offset, Deletion::Redundant)
+    {
         tracing::warn!(%partition, %error, "redundant share state can't be deleted");
-        partition.note_error(&error);
     }
 }

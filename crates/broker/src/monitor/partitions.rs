@@ -29,7 +29,7 @@ struct Row {
 
 impl Row {
     fn read(replica: &Partition, assigned: &milena_metadata::Partition, topic: &Labels, out: &Exposition) -> Self {
-        let log = replica.log_mutex().try_lock_until(lock_deadline(out));
+        let log = replica.try_log_until(lock_deadline(out));
         let log = log
             .map(|log| [log.size() as i64, log.segment_base_offsets().count() as i64, log.producers().count() as i64]);
         let (is_leader, replicas) = (replica.is_leader(), assigned.replicas.len());

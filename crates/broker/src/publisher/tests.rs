@@ -7,6 +7,7 @@ use milena_peers::producer_ids::ProducerIds;
 use milena_protocol::MetadataRecord;
 use milena_protocol::messages::{PartitionChangeRecord, RemoveTopicRecord};
 use milena_records::BatchBuilder;
+use milena_replica::partition::Deletion;
 use milena_replica::testing::image::{id, image, topic, topic_config};
 use milena_replica::testing::partitions::{NODE, led_by};
 use milena_runtime::Env;
@@ -128,7 +129,7 @@ fn checkpointed() -> Cluster {
     cluster.append(9);
     let partition = cluster.partition(0).unwrap();
     partition.flush(true).unwrap();
-    partition.change_log_start(|log| log.set_log_start_offset(Offset(3))).unwrap();
+    partition.advance_start(Offset(3), Deletion::Expired).unwrap();
     partition.set_cleaned_to(Some(Offset(5)));
     cluster.checkpoint();
     assert_eq!(Checkpoint::ALL.map(|which| cluster.lines(which).join("")), ["t 0 8", "t 0 3", "t 0 9", "t 0 5"]);

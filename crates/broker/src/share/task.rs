@@ -110,7 +110,7 @@ async fn initial_offset(HostedShare { key, partition, context, .. }: &HostedShar
     let found = context.readers.call(move || {
         let mut decompressor = Decompressor::new(MAX_DECOMPRESSED_BYTES);
         let search = |view: &milena_log::LogView| view.offset_for_timestamp(timestamp, &mut decompressor);
-        let found = local.read_optimistically(|log| log.view_since(Some(timestamp)), search).0;
+        let found = local.read_view(|log| log.view_since(Some(timestamp)), search);
         found.inspect_err(|error| local.note_error(error))
     });
     let found = found.await.ok_or(ErrorCode::BROKER_NOT_AVAILABLE)?;

@@ -77,7 +77,7 @@ impl Watchdog {
 
 fn activities(broker: &Withdrawal) -> Vec<Activity> {
     let active = broker.replicas.active();
-    let locked = active.iter().filter(|partition| partition.log_mutex().is_locked());
+    let locked = active.iter().filter(|partition| partition.is_log_locked());
     let mut found: Vec<_> = locked.map(|it| Activity::Log(it.id(), it.log_end_offset().0)).collect();
     found.extend(broker.progress.current_poll().map(Activity::MetadataLog));
     let directories = broker.storage.directories().iter();

@@ -26,6 +26,11 @@ pub struct Removal {
 }
 
 impl Removal {
+    /// The offset after the segments.
+    pub fn end_offset(&self) -> Offset {
+        self.below
+    }
+
     /// Stage *keep*: fsyncs the leader epochs and producer state, which can't be rebuilt once the segments are gone.
     /// Blocks on disk I/O.
     ///

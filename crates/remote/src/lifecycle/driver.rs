@@ -159,7 +159,7 @@ impl<'a> Driver<'a> {
         loop {
             let now = self.now();
             let mut delay = LOCK_RETRY_DELAY;
-            if self.replica(&id).is_none_or(|replica| replica.log_mutex().try_lock_for(LOCK_TIMEOUT).is_some()) {
+            if self.replica(&id).is_none_or(|replica| replica.try_log_for(LOCK_TIMEOUT).is_some()) {
                 let (context, jobs) = self.step(&id, &mut engine, now, Rc::clone(&progress));
                 for (lane, job) in jobs {
                     let context = context.clone();

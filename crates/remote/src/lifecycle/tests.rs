@@ -5,6 +5,7 @@ mod decisions;
 mod deletion;
 mod losses;
 
+use milena_replica::partition::Deletion;
 use std::path::Path;
 use std::time::Duration;
 
@@ -160,7 +161,7 @@ impl World {
 fn fill(partition: &Arc<Partition>, segments: usize, timestamp: i64) {
     for _ in 0..segments {
         append(partition, &[timestamp; 2]);
-        partition.log().roll(0).unwrap();
+        partition.bare_log().roll(0).unwrap();
     }
 }
 
@@ -178,9 +179,9 @@ impl Node {
     async fn offloaded() -> Self {
         let node = Self::new(&[]);
         pass(3).await;
-        let removal = node.partition.log().begin_removal(2).unwrap();
+        let removal = node.partition.bare_log().begin_removal(2).unwrap();
         removal.sync().unwrap();
-        node.partition.change_log_start(|log| log.remove_segments(removal, &mut Vec::new())).unwrap();
+        node.partition.change_log(|log| log.remove_segments(removal, &mut Vec::new())).unwrap();
         assert_eq!(node.offsets(), [0, 4, 6]);
         node
     }
@@ -206,7 +207,7 @@ impl Node {
     }
 
     fn delete_records(&self, before: i64) {
-        self.partition.change_log_start(|log| log.set_log_start_offset(Offset(before))).unwrap();
+        self.partition.advance_start(Offset(before), Deletion::Expired).unwrap();
     }
 
     fn delete_topic(&self) {

@@ -77,7 +77,7 @@ fn offsets_in(found: &FetchedSlice) -> Vec<i64> {
 
 /// Leaves all records so far to the remote tier.
 fn delete_locally(partition: &Partition) {
-    let deleted = partition.change_log_start(|log| {
+    let deleted = partition.change_log(|log| {
         log.roll(0)?;
         log.set_highest_remote_offset(Some(log.log_end_offset() - 1));
         let removal = log.begin_removal(1)?;

@@ -115,7 +115,7 @@ mod tests {
         let replicas = topic_on(&disk, &[&[&[1]], &[&[1]]]);
         for partition in replicas.topics().partitions() {
             partition.set_settings(settings(&[("cleanup.policy", "compact")]));
-            partition.log().roll(0).unwrap();
+            partition.log_mut().roll(0).unwrap();
         }
         let first = replicas.topics().partitions().next().cloned().unwrap();
         let manager = CleanerManager::default();

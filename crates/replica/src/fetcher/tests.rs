@@ -1,5 +1,7 @@
 //! Fetchers against mock leaders. All times are simulated, so they are exact.
 
+#![expect(clippy::disallowed_methods, reason = "the mock leaders have bare logs")]
+
 mod compacted;
 mod damage;
 mod forks;
@@ -122,7 +124,7 @@ fn a_diverging_log_is_truncated_and_checkpointed_before_the_next_append() {
     run(0, &[], async |world| {
         world.follow(1, &[2, 2, 2]).await;
         let partition = world.partition(0);
-        partition.log().roll(0).unwrap();
+        partition.log_mut().roll(0).unwrap();
         partition.flush(true).unwrap();
         partition.set_cleaned_to(Some(Offset(6)));
         Checkpoint::ALL.into_iter().for_each(|which| world.storage.checkpoint(&world.replicas, which).unwrap());
@@ -374,7 +376,7 @@ fn the_log_converges_after_random_elections_and_faults() {
                         .log
                         .set_log_start_offset(Offset(start + below(end - start + 1) / 2))
                         .unwrap(),
-                    3 => world.partition(0).log().roll(0).unwrap(),
+                    3 => world.partition(0).log_mut().roll(0).unwrap(),
                     _ => world.leaders.partition(2, 0).append(&[1 + below(4) as usize, 1]),
                 }
                 sleep(Duration::from_millis(below(20) as u64)).await;

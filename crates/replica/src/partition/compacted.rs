@@ -189,7 +189,7 @@ impl Partition {
 
     /// Durably marks the records below `end` as [stale](DamageKind::Stale).
     pub(crate) fn mark_stale(&self, end: Offset) -> Result<(), LogError> {
-        self.mark_stale_in(&mut self.log(), end)
+        self.mark_stale_in(&mut self.log_mut(), end)
     }
 
     fn mark_stale_in(&self, log: &mut Log, end: Offset) -> Result<(), LogError> {

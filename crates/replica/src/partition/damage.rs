@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use milena_log::{Checkpoint, Damage, DamageKind, Log, LogError, ScrubCursor, correct_epochs, scrub};
+use milena_log::{Damage, DamageKind, Log, LogError, ScrubCursor, correct_epochs, scrub};
 use milena_types::{BrokerId, Condition, Offset};
 use parking_lot::Mutex;
 
@@ -98,7 +98,7 @@ impl Partition {
             tracing::error!(partition = %self, "{finding}{outlook}");
         }
         if !scrubbed.findings.is_empty() {
-            self.report_damage(&mut self.log());
+            self.report_damage(&mut self.log_mut());
         }
         Some(scrubbed.bytes)
     }
@@ -139,7 +139,7 @@ impl Partition {
             tracing::error!(partition = %self, "leader-epoch-checkpoint did not match the batches, and was corrected");
             _ = self.flush(false).inspect_err(|error| self.note_error(error));
         }
-        self.report_damage(&mut self.log());
+        self.report_damage(&mut self.log_mut());
     }
 
     /// Checks the whole log, and returns whether it awaits a repair. Blocks on disk I/O.
@@ -182,15 +182,6 @@ impl Partition {
             Some(damage) => self.set_condition(Condition::Damaged, format!("{damage} wait for another replica's copy")),
             None => self.clear_condition(Condition::Damaged),
         };
-    }
-
-    /// Makes a future replica copy the log again from `offset` on. Returns the checkpoint to write then.
-    pub(crate) fn rewind_future(&self, offset: Offset) -> Option<Checkpoint> {
-        let _log = self.log();
-        let future = self.future()?;
-        future.discard_chunk();
-        future.truncate_to(offset);
-        Some(Checkpoint::RecoveryPoint)
     }
 
     /// Checks that a search which has ended at `last`, or else at the log end, has passed no damage.

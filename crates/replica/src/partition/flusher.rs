@@ -225,7 +225,7 @@ mod tests {
 
         let disk = Arc::new(SimDisk::new(0));
         let partition = Arc::clone(topic_on(&disk, &[&[]]).topics().partitions().next().unwrap());
-        partition.log().set_config(Arc::clone(&settings(&[("segment.bytes", "1048576")]).log));
+        partition.log_mut().set_config(Arc::clone(&settings(&[("segment.bytes", "1048576")]).log));
         let append = || {
             let (mut builder, before) = (BatchBuilder::new(), disk.trace().len());
             builder.push(0, None, Some(&vec![0; 600_000]), &[]);
@@ -250,7 +250,7 @@ mod tests {
     fn reserved_space_is_released_once_the_appends_have_stopped() {
         let disk = Arc::new(SimDisk::new(0));
         let partition = Arc::clone(topic_on(&disk, &[&[]]).topics().partitions().next().unwrap());
-        partition.log().set_config(Arc::clone(&settings(&[("segment.bytes", "1048576")]).log));
+        partition.log_mut().set_config(Arc::clone(&settings(&[("segment.bytes", "1048576")]).log));
         let mut builder = BatchBuilder::new();
         builder.push(0, None, Some(&vec![0; 600_000]), &[]);
         partition.append_as_leader(&mut [&mut builder.build().unwrap()], &[], 0).unwrap();

@@ -1,6 +1,7 @@
 //! A partition's future replica: a copy of its log in another log directory, which replaces the log once it has caught
 //! up. `mover` drives the copying, and `storage` creates and drops the replica.
 
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use milena_io::FileExt;
 use milena_log::{Log, LogError, Slice, copy_kept_file, kept_bytes, uncopied_kept_file};
 use milena_records::any_batches;
-use milena_types::{Condition, Offset};
+use milena_types::Condition;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Partition;
@@ -58,7 +59,11 @@ impl FutureReplica {
     }
 
     /// Locks the replica's log. When both logs are needed, lock the partition's first.
-    pub fn log(&self) -> MutexGuard<'_, Log> {
+    pub fn log(&self) -> impl Deref<Target = Log> {
+        self.log.lock()
+    }
+
+    pub(crate) fn log_mut(&self) -> MutexGuard<'_, Log> {
         self.log.lock()
     }
 
@@ -81,22 +86,14 @@ impl FutureReplica {
     /// # Errors
     /// Those of its log, already reported to its directory.
     pub fn flush(&self) -> Result<(), LogError> {
-        let begun = self.log().begin_flush();
+        let begun = self.log_mut().begin_flush();
         let flushed = begun.and_then(|flush| {
             let Some(flush) = flush else { return Ok(()) };
             flush.sync()?;
-            self.log().flushed(flush);
+            self.log_mut().flushed(flush);
             Ok(())
         });
         flushed.inspect_err(|error| self.directory.note_error(error))
-    }
-
-    /// Truncates its log to a prefix of `source`, after a restart.
-    ///
-    /// # Errors
-    /// Those of its log, already reported to its directory.
-    pub fn truncate_to_common_epoch(&self, source: &Log) -> Result<(), LogError> {
-        self.log().truncate_to_common_epoch(source).inspect_err(|error| self.directory.note_error(error))
     }
 
     /// Call before the source is truncated, with its log locked: a chunk that is being read is not appended.
@@ -105,27 +102,14 @@ impl FutureReplica {
         self.truncations.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Follows a truncation of the source. After a failure the log takes no more records, so the move stalls.
-    pub(super) fn truncate_to(&self, end: Offset) {
-        if let Err(error) = self.log().truncate_to(end) {
-            tracing::error!(%error, "a future replica can't be truncated");
-            self.directory.note_error(&error);
-        }
-    }
-
     /// The next chunk to copy from `source`; `None` when caught up. If its log ends before the start of `source`, it is
     /// emptied and restarts there.
     fn find(&self, source: &Log) -> Result<Option<Chunk>, LogError> {
-        let mut log = self.log();
-        let start = source.local_log_start_offset();
+        let mut log = self.log_mut();
         if source.awaits_repair() {
             return Err(LogError::Damaged { offset: log.log_end_offset() });
         }
-        let lacks_remote_state = source.log_start_offset() < start && log.size() == 0;
-        if log.log_end_offset() < start || lacks_remote_state {
-            let restarted = log.restart_at_local_start(source);
-            restarted.inspect_err(|error| self.directory.note_error(error))?;
-        }
+        self.skip_deleted(&mut log, source)?;
         let slice = source.read(log.log_end_offset(), CHUNK_BYTES, source.log_end_offset(), true)?;
         Ok(slice.map(|slice| Chunk { slice, truncations: self.truncations.load(Ordering::Relaxed) }))
     }
@@ -234,7 +218,7 @@ impl Partition {
     ) -> Result<usize, LogError> {
         let mut bytes = vec![0; slice.len];
         let read = slice.file.read_exact_at(&mut bytes, slice.position);
-        let mut log = future.log();
+        let mut log = future.log_mut();
         if future.truncations.load(Ordering::Relaxed) != *truncations {
             return Ok(slice.len);
         }
@@ -281,7 +265,7 @@ impl Partition {
         while let Some(chunk) = future.find(&log)? {
             self.copy(future, &chunk, now_ms)?;
         }
-        let mut copy = future.log();
+        let mut copy = future.log_mut();
         if uncopied_kept_file(&**log.disk(), log.dir(), copy.dir())?.is_some() {
             return Ok(None);
         }
@@ -302,6 +286,8 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
+    use milena_types::Offset;
+
     use super::*;
     use crate::partition::follower::Truncation;
     use crate::testing::partitions::{EPOCH, led_by, topic};

@@ -13,7 +13,7 @@ use milena_protocol::ErrorCode;
 use milena_records::Batch;
 use milena_types::{LeaderEpoch, Offset};
 
-use super::{AppendError, CommitTicket, Partition};
+use super::{AppendError, CommitTicket, Deletion, Partition};
 use crate::floor::Writer;
 use batches::Seal;
 pub use batches::{MAX_FILLER_OFFSETS, push_fillers};
@@ -47,7 +47,7 @@ impl Partition {
     /// Call for a batch that is rejected because the topic is read-only. See [`Log::postpone`].
     #[cold]
     pub fn postpone(&self, batch: &Batch<'_>) {
-        self.log().postpone(batch, self.flusher.now_ms());
+        self.log_mut().postpone(batch, self.flusher.now_ms());
     }
 
     /// Whether the topic is frozen.
@@ -127,11 +127,13 @@ impl Partition {
         if offset <= self.log_start_offset() {
             return;
         }
-        let raised = self.change_log_start(|log| {
-            let copies = self.is_copied() && self.check_leader(Some(leader_epoch)).is_ok() && !self.is_retired();
-            if copies { log.set_log_start_offset(offset.min(self.high_watermark())) } else { Ok(()) }
-        });
-        raised.expect("the high watermark lies within the log");
+
+        let mut log = self.log_mut();
+        let copies = self.is_copied() && !self.is_retired();
+        if copies && self.advance_start_of(&mut log, offset, Deletion::Mirrored(leader_epoch)).is_ok() {
+            drop(log);
+            self.waiters.wake();
+        }
     }
 
     /// Prepares a promoting partition for producers: skips the promotion's gap, aborts the open transactions, and frees

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use milena_log::{Log, LogError};
+use milena_log::Log;
 use milena_types::{AtomicOffset, Offset};
 
 use super::Partition;
@@ -83,22 +83,6 @@ impl Partition {
     #[inline]
     pub fn log_end_offset(&self) -> Offset {
         self.offsets.log_end.load(Ordering::Acquire)
-    }
-
-    /// Changes the log in a way that may raise its start offset; readers and followers see it afterwards.
-    ///
-    /// # Errors
-    /// Those of `change`; the log start offset may have been raised all the same.
-    pub fn change_log_start<T>(&self, change: impl FnOnce(&mut Log) -> Result<T, LogError>) -> Result<T, LogError> {
-        let mut log = self.log.lock();
-        let before = self.log_start_offset();
-        let changed = change(&mut log);
-        self.publish_log_start(&mut log);
-        drop(log);
-        if self.log_start_offset() != before {
-            self.waiters.wake();
-        }
-        changed
     }
 
     /// Publishes both start offsets, and the last stable offset, which is never below the first. The log must be locked.

@@ -203,7 +203,12 @@ impl Partition {
     }
 
     /// Runs a lookup that may block on disk I/O, without the log's lock where possible. See [`milena_log::read_optimistically`].
-    pub fn read_optimistically<T>(
+    pub fn read_view<T>(&self, view: impl Fn(&Log) -> LogView, read: impl FnMut(&LogView) -> T) -> T {
+        self.read_optimistically(view, read).0
+    }
+
+    /// As [`read_view`](Self::read_view), and returns the locked log that the result is valid for.
+    pub(crate) fn read_optimistically<T>(
         &self,
         view: impl Fn(&Log) -> LogView,
         read: impl FnMut(&LogView) -> T,

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use milena_isr::{Leadership, ReplicaState, Transition};
-use milena_log::{Checkpoint, Log, LogError, RemoteState};
+use milena_log::{Log, LogError, RemoteState};
 use milena_types::Offset;
 use parking_lot::MutexGuard;
 
+use super::removal::{Reason, Target};
 use super::{Partition, TieredLog, TieringError};
 
 /// The result of comparing a log with the remote tier.
@@ -109,10 +110,9 @@ impl Partition {
             // A mirror gets these offsets from its source again.
             RemoteCheck::StartAt(offset) if offset <= end || self.is_copied() => Ok(None),
             RemoteCheck::StartAt(offset) => {
-                let restarted = log.truncate_fully_and_start_at(offset);
-                self.publish_offsets(log, offset);
-                self.set_stale(Checkpoint::LogStart, true);
-                restarted.map(|()| None).inspect_err(|error| self.note_error(error))
+                self.truncate(log, Target::Start(offset), Reason::RemoteCheck)
+                    .map_err(|error| error.into_log_error(log))?;
+                Ok(None)
             }
         }
     }
@@ -126,32 +126,12 @@ impl Partition {
         }
         if log.is_behind(state) {
             let from = log.log_end_offset().0;
-            if let Some(offset) = log.diverges_from(state) {
-                self.keep_diverged(log, offset)?;
-            }
-            self.restart_from_remote(log, state, log_start.max(log.log_start_offset()))?;
+            let target = Target::AfterRemote { state, log_start: log_start.max(log.log_start_offset()) };
+            self.truncate(log, target, Reason::RemoteCheck).map_err(|error| error.into_log_error(log))?;
             tracing::warn!(partition = %self, from, to = remote_end.0, "the log continues after its remote segments; any later records are lost");
         }
         let is_in_lineage = remote_end <= log.log_end_offset() && log.epoch_for_offset(remote_end - 1) == remote_epoch;
         Ok((is_in_lineage || remote_end <= log.local_log_start_offset()).then_some(remote_end))
-    }
-
-    /// Moves the records from `offset` on to `*.cut` files. The remote segments are from a leader that was elected
-    /// without them, so this may be their only copy.
-    fn keep_diverged(&self, log: &mut Log, offset: Offset) -> Result<(), LogError> {
-        let from = log.log_end_offset().0;
-        let high_watermark = self.high_watermark();
-        let _space = self.reserve_space_to_keep(log, offset)?;
-        self.truncate_with(log, |log| log.truncate_committed(offset).map(drop)).inspect_err(|error| {
-            self.note_error(error);
-            self.fail_if_poisoned(log);
-        })?;
-
-        tracing::warn!(partition = %self, from, to = offset.0, "truncated records that tiered storage lacks: they are kept in *.cut files");
-        if offset < high_watermark {
-            self.report_loss(offset..high_watermark);
-        }
-        Ok(())
     }
 
     fn abort_lost_transactions(&self, log: &mut Log, remote_end: Offset) -> Result<(), LogError> {
@@ -176,7 +156,7 @@ impl Partition {
     pub(super) fn lead_if_untiered(&self) {
         if self.awaits_remote_check()
             && self.settings().log.tiering.is_none()
-            && let Err(error) = self.lead(self.log())
+            && let Err(error) = self.lead(self.log_mut())
         {
             tracing::error!(partition = %self, %error, "a new leader epoch can't be recorded");
             self.note_error(&error);

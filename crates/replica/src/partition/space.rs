@@ -1,10 +1,6 @@
 //! Reserves disk space for background work on a replica. No method takes the log's lock.
 
-use std::io;
 use std::sync::Arc;
-
-use milena_log::{Log, LogError};
-use milena_types::Offset;
 
 use super::Partition;
 use crate::directory::Directory;
@@ -41,15 +37,6 @@ impl Partition {
         reservation.resize(bytes)?;
         self.end_space_wait(work);
         Ok(reservation)
-    }
-
-    /// Reserves the space to keep the records from `offset` on in `*.cut` files.
-    pub(super) fn reserve_space_to_keep(&self, log: &Log, offset: Offset) -> Result<Reservation, LogError> {
-        self.reserve_space(Work::Cut, log.bytes_to_keep(offset)).map_err(|error| LogError::Io {
-            operation: "truncating",
-            path: log.dir().to_owned(),
-            source: io::Error::new(io::ErrorKind::StorageFull, error),
-        })
     }
 
     /// Call when work that may have waited for space is no longer due.

@@ -4,13 +4,11 @@
 use std::sync::atomic::Ordering;
 
 use milena_config::mirror::Cut;
-use milena_log::{
-    AbortedTxn, Checkpoint, EpochEntry, LocalSegment, Log, LogError, LogView, RemoteState, SegmentExport,
-};
+use milena_log::{AbortedTxn, EpochEntry, LocalSegment, Log, LogError, LogView, SegmentExport};
 use milena_types::{AtomicOffset, LeaderEpoch, Offset};
 use parking_lot::MutexGuard;
 
-use super::{Isolation, Partition};
+use super::{Deletion, Isolation, Partition};
 
 /// A partition's state at one moment.
 #[derive(Debug, Clone, Default)]
@@ -103,7 +101,7 @@ impl Partition {
     }
 
     pub(super) fn lock_unchanged(&self, seen: &TieredLog) -> Result<MutexGuard<'_, Log>, TieringError> {
-        let log = self.log();
+        let log = self.log_mut();
         let has_same_role =
             self.leader_epoch() == seen.leader_epoch && self.awaits_remote_check() == seen.awaits_remote_check;
         if self.is_retired() || !has_same_role || log.lineage_version() != seen.version {
@@ -200,12 +198,8 @@ impl Partition {
         checkpoint: impl FnOnce() -> Result<(), LogError>,
     ) -> Result<(), TieringError> {
         let mut log = self.lock_as_tiering_leader(seen)?;
-        if offset > self.high_watermark() {
-            return Err(TieringError::NotReady);
-        }
-        log.set_log_start_offset(offset)?;
-        self.publish_log_start(&mut log);
-        let log_start = log.log_start_offset();
+        let log_start =
+            self.advance_start_of(&mut log, offset, Deletion::Expired).map_err(|_| TieringError::NotReady)?;
         let is_tiered = log.config().tiered;
         drop(log);
         if self.durable_log_start.0.load(Ordering::Acquire) == log_start {
@@ -237,31 +231,5 @@ impl Partition {
             self.read_optimistically(|log| log.view_of_aborted_from(from), |view| view.aborted_between(from, to));
         let first = log.segment_base_offsets().next().expect("a log has a segment");
         Ok((first, aborted.inspect_err(|error| self.note_error(error))?))
-    }
-
-    /// Restarts the locked log after a remote segment, and marks the checkpoints that must follow as stale.
-    pub(super) fn restart_from_remote(
-        &self,
-        log: &mut Log,
-        state: &RemoteState,
-        log_start: Offset,
-    ) -> Result<(), LogError> {
-        let is_shorter = state.next_offset() < log.log_end_offset();
-        let future = self.future();
-        future.iter().for_each(|future| future.discard_chunk());
-        let restarted = log.set_needs_remote_check(true).and_then(|()| log.restart_from_remote(state, log_start));
-        future.iter().for_each(|future| future.truncate_to(Offset::ZERO));
-        if log.log_start_offset() != self.log_start_offset() {
-            self.set_stale(Checkpoint::LogStart, true);
-        }
-        if is_shorter {
-            self.set_stale(Checkpoint::RecoveryPoint, true);
-            self.set_stale(Checkpoint::HighWatermark, true);
-        }
-        self.publish_offsets(log, self.high_watermark());
-        restarted.inspect_err(|error| {
-            self.note_error(error);
-            self.fail_if_poisoned(log);
-        })
     }
 }

@@ -16,7 +16,7 @@ use milena_types::{Condition, Offset};
 use super::engine::{Accept, Action, Facts, Found, History, Install, Loss, Replies, Round};
 use super::sources::Sources;
 use super::{ActionError, Context};
-use crate::partition::Partition;
+use crate::partition::{Deletion, Partition};
 use crate::retention::tiered::drop_local_copy;
 use crate::space::{Reservation, Work};
 
@@ -53,7 +53,7 @@ impl Job<'_> {
         let partition = self.partition;
         let directory = partition.directory().index();
         let result = self.repair_all(sources, histories).await;
-        let mut log = partition.log();
+        let mut log = partition.log_mut();
         partition.publish_damage(&mut log);
         let error = match result.and_then(|has_progressed| log.save_damage().map(|()| has_progressed)) {
             Ok(has_progressed) => return has_progressed,
@@ -75,7 +75,7 @@ impl Job<'_> {
     async fn repair_all(&self, sources: &mut Sources<'_>, histories: &mut Histories) -> Result<bool, LogError> {
         let mut all = Vec::from_iter(self.partition.log().damage().cloned());
         all.sort_indirect_by_key(|damage| (damage.kind, damage.offsets.start));
-        self.partition.log().save_damage()?;
+        self.partition.log_mut().save_damage()?;
         histories.retain(|(damage, _)| all.contains(damage));
         let mut has_progressed = false;
         for damage in &all {
@@ -84,7 +84,7 @@ impl Job<'_> {
             }
             if !matches!(damage.kind, DamageKind::Restored | DamageKind::Disputed) {
                 // Appends must not depend on a damaged file.
-                self.partition.log().roll_below(damage.offsets.end, self.context.storage.env().now_ms())?;
+                self.partition.log_mut().roll_below(damage.offsets.end, self.context.storage.env().now_ms())?;
             }
             let at = histories.iter().position(|(known, _)| known == damage).unwrap_or_else(|| {
                 histories.push((damage.clone(), History::default()));
@@ -157,7 +157,7 @@ impl Job<'_> {
                 }
                 Action::RebuildIndexes(_) if self.rebuild_indexes(damage)? => return Ok(true),
                 Action::Replay => return Ok(self.replay(damage)?),
-                Action::RaiseLogStart(offset) => return Ok(self.raise_log_start(offset)?),
+                Action::RaiseLogStart(offset) => return Ok(self.raise_log_start(offset)),
                 Action::ConfirmGap => return Ok(self.confirm_gap(damage)?),
                 Action::Reclassify(kind) => {
                     if damage.kind == DamageKind::Stale {
@@ -211,14 +211,14 @@ impl Job<'_> {
     }
 
     fn reclassify(&self, damage: &Damage, kind: Option<DamageKind>) -> bool {
-        self.partition.log().reclassify(damage, kind)
+        self.partition.log_mut().reclassify(damage, kind)
     }
 
     fn confirm_gap(&self, damage: &Damage) -> Result<bool, LogError> {
         // Recovery will accept any gap below it, so a power loss must not leave one.
         self.flush()?;
 
-        let mut log = self.partition.log();
+        let mut log = self.partition.log_mut();
         if log.damage().any(|known| known == damage) {
             let compacted = log.compacted().after_rewrite(damage.offsets.end, Offset::ZERO);
             match log.set_compacted(compacted) {
@@ -273,7 +273,7 @@ impl Job<'_> {
 
     fn settle_epoch(&self, damage: &Damage, copies: &[BatchCopy]) -> Result<bool, LogError> {
         let partition = self.partition;
-        let settled = partition.log().settle_epoch(damage, copies, partition.leader_epoch())?;
+        let settled = partition.log_mut().settle_epoch(damage, copies, partition.leader_epoch())?;
         if let Some(epoch) = settled {
             self.rewind_future(damage.offsets.start)?;
             self.flush()?;
@@ -283,11 +283,9 @@ impl Job<'_> {
         Ok(self.reclassify(damage, None))
     }
 
-    fn raise_log_start(&self, offset: Offset) -> Result<bool, LogError> {
-        let partition = self.partition;
-        let before = partition.local_log_start_offset();
-        partition.change_log_start(|log| log.set_log_start_offset(offset.min(partition.high_watermark())))?;
-        Ok(partition.local_log_start_offset() > before)
+    fn raise_log_start(&self, offset: Offset) -> bool {
+        let before = self.partition.local_log_start_offset();
+        self.partition.advance_start(offset, Deletion::Replicated).is_ok_and(|start| start > before)
     }
 
     fn give_up(&self, damage: &Damage, loss: Loss) -> Result<bool, ActionError> {
@@ -382,7 +380,7 @@ impl Job<'_> {
     fn apply(&self, patch: Patch) -> Result<(), LogError> {
         let Context { storage, replicas, .. } = self.context;
         let offsets = patch.offsets();
-        self.partition.log().roll_below(offsets.end, storage.env().now_ms())?;
+        self.partition.log_mut().roll_below(offsets.end, storage.env().now_ms())?;
         // Recovery must not take a remaining gap for a torn tail.
         self.flush()?;
         storage.checkpoint(replicas, Checkpoint::RecoveryPoint)?;

@@ -8,7 +8,7 @@ use milena_types::Offset;
 use parking_lot::MutexGuard;
 
 use super::{log_deletion, log_failure, remove_segments, report_future_timestamp};
-use crate::partition::Partition;
+use crate::partition::{Deletion, Partition};
 use crate::replicas::Replicas;
 use crate::storage::Storage;
 
@@ -44,7 +44,7 @@ pub(crate) fn drop_oldest_copy(partition: &Arc<Partition>, storage: &Storage) ->
     if partition.settings().log.tiering.is_none_or(|tiering| tiering.copy_disabled) || !may_delete(partition) {
         return false;
     }
-    let log = partition.log();
+    let log = partition.log_mut();
     let before = log.local_log_start_offset();
     let limit = local_retention_limit(&log).min(partition.high_watermark());
     // While producers write, a roll in each round would leave tiny segments.
@@ -80,8 +80,7 @@ fn delete_expired(partition: &Arc<Partition>, storage: &Storage, replicas: &Repl
         return Ok(due);
     };
     log.roll_below(end, now_ms)?;
-    log.set_log_start_offset(end)?;
-    partition.publish_log_start(&mut log);
+    partition.advance_start_of(&mut log, end, Deletion::Expired).map_err(|_| LogError::Interrupted)?;
     drop(log);
     partition.waiters().wake();
     // After a crash, the removed offsets would count as remote.
@@ -155,7 +154,7 @@ fn remove_below(partition: &Arc<Partition>, storage: &Storage, end: Offset) -> R
     let successors = Vec::from_iter(partition.log().segment_base_offsets().skip(1).take_while(|base| *base <= end));
     for next in successors {
         repair_snapshot(partition.log_mutex(), next)?;
-        let mut log = partition.log();
+        let mut log = partition.log_mut();
         if log.segment_base_offsets().nth(1) != Some(next) {
             return Err(LogError::Interrupted);
         }

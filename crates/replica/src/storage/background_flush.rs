@@ -68,7 +68,7 @@ impl Storage {
         }
         for Member { partition, flush, point } in members {
             yield_if_due();
-            partition.log().flushed_jointly(flush);
+            partition.log_mut().flushed_jointly(flush);
             self.flusher.resume_points.lock().extend(point.map(|point| (partition, point)));
         }
     }
@@ -80,7 +80,7 @@ impl Storage {
         let mut pending_bytes = 0;
         for partition in due {
             yield_if_due();
-            let mut log = partition.log();
+            let mut log = partition.log_mut();
             let min_bytes =
                 if log.has_unsynced_records() { BUSY_RESUME_BYTES } else { self.flusher.min_resume_bytes() };
             let is_due = log.bytes_since_resume_point() >= min_bytes && pending_bytes < MAX_PENDING_BYTES;

@@ -79,7 +79,7 @@ impl Storage {
     fn take_away(&self, partition: &Arc<Partition>, spares_kept: bool) {
         // If this fails, the next start deletes the future replica, because the replica is not assigned.
         let _ = self.drop_future(partition);
-        let mut log = partition.log();
+        let mut log = partition.log_mut();
         if self.created.contains(log.dir()) {
             // A power loss may undo the rename. Without its topic id, the directory would be adopted by a later topic
             // of the same name.
@@ -146,7 +146,7 @@ impl Storage {
             if let Deleted::Partition(_, partition) = &deletion.what
                 && let Some(partition) = partition.upgrade()
             {
-                partition.log().release_files();
+                partition.log_mut().release_files();
             }
             match removed {
                 Err(source) if milena_io::is_out_of_files(&source) => self.deletions.queue.lock().push(deletion),

@@ -122,7 +122,7 @@ impl Storage {
             return Ok(());
         };
         let directory = &future.directory;
-        let mut log = future.log();
+        let mut log = future.log_mut();
         let dropped = log.rename_for_deletion(self.unique_suffix()).and_then(|()| {
             let synced = self.disk.sync_dir(directory.path());
             synced.map_err(|source| LogError::Io { operation: "syncing", path: directory.path().to_owned(), source })
@@ -211,7 +211,7 @@ impl Storage {
             }
             let (log, _) = Log::open(Arc::clone(&self.disk), path, Arc::clone(&settings.log), *params)?;
             let future = FutureReplica::new(Arc::clone(directory), log);
-            future.log().truncate_to_common_epoch(&partition.log())?;
+            partition.align_future(&future)?;
             Ok(future)
         });
         match resumed {
@@ -296,7 +296,7 @@ impl Storage {
         }
         for future in taken.iter().filter_map(|partition| partition.take_future()) {
             if !future.directory.is_offline()
-                && let Err(error) = future.log().close()
+                && let Err(error) = future.log_mut().close()
             {
                 tracing::error!(%error, "a future replica can't be closed");
                 future.directory.unsynced.store(true, Ordering::Relaxed);

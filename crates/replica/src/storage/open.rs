@@ -386,7 +386,7 @@ impl Storage {
             partition.check_kept_files();
         }
         self.assign_if_moved(replica, directory, true);
-        partition.report_damage(&mut partition.log());
+        partition.report_damage(&mut partition.log_mut());
         Ok((Arc::new(partition), recovery))
     }
 }

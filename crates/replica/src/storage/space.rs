@@ -49,7 +49,7 @@ impl Storage {
             let _call = directory.calls.begin();
             if directory.measure().is_some_and(|it| it.is_below(PREPARATION_FLOORS)) && directory.take_prepared() {
                 for partition in replicas.topics().partitions().filter(|it| it.directory().index == directory.index) {
-                    let released = partition.log().release_reserved();
+                    let released = partition.log_mut().release_reserved();
                     released.unwrap_or_else(|error| partition.note_error(&error));
                 }
                 directory.measure();

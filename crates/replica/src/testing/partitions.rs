@@ -120,3 +120,18 @@ pub fn follower_fetch(partition: &Partition, id: i32, offset: i64, log_start: i6
     let fetch = FollowerFetch { id, broker_epoch: None, is_eligible: true, offset, log_start, released: None };
     partition.record_follower_fetch(fetch, FetchEpochs::default(), Duration::ZERO, Duration::MAX).unwrap()
 }
+
+impl Partition {
+    /// Lets a test change the log in any way, and publishes its start offsets.
+    pub fn change_log<T>(&self, change: impl FnOnce(&mut Log) -> T) -> T {
+        let mut log = self.log_mut();
+        let changed = change(&mut log);
+        self.publish_log_start(&mut log);
+        changed
+    }
+
+    /// Lets a test change the log without the partition's knowledge.
+    pub fn bare_log(&self) -> impl std::ops::DerefMut<Target = Log> {
+        self.log_mut()
+    }
+}

@@ -4,6 +4,7 @@
 
 mod checks;
 mod damage;
+mod departures;
 mod drills;
 mod faults;
 mod files;
@@ -151,6 +152,7 @@ impl<'a> Accidents<'a> {
 
     fn wait(&mut self, ms: u64) {
         self.sim.run_for(Duration::from_millis(ms));
+        self.oracle.observe(self.sim);
     }
 
     /// Writes bursts that are far enough apart to roll a segment.

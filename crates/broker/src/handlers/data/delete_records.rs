@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 use milena_acl::Operation;
-use milena_log::LogError;
 use milena_metadata::is_internal;
 use milena_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use milena_protocol::messages::delete_records_response::{
@@ -19,7 +18,7 @@ use milena_api::OwnedRequest;
 use milena_api::frame;
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_replica::millis::millis;
-use milena_replica::partition::{DelayedOperation, Partition};
+use milena_replica::partition::{DelayedOperation, Deletion, DeletionError, Partition};
 use milena_types::{BrokerId, Offset};
 use tokio::time::Instant;
 
@@ -140,26 +139,10 @@ fn delete_from(topic: &str, partition: Result<&Arc<Partition>, ErrorCode>, offse
     if (settings.log.compact && !settings.log.delete) || partition.is_read_only() {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
-    let before = partition.log_start_offset();
-    let deleted = partition.change_log_start(|log| {
-        let offset = if offset == HIGH_WATERMARK { partition.high_watermark() } else { Offset(offset) };
-        if !(Offset::ZERO..=partition.high_watermark()).contains(&offset) {
-            return Err(LogError::OffsetOutOfRange {
-                offset,
-                start: log.log_start_offset(),
-                end: log.log_end_offset(),
-            });
-        }
-        log.set_log_start_offset(offset)?;
-        Ok(log.log_start_offset())
-    });
-    if partition.log_start_offset() > before {
-        // At startup, the leader epochs decide between the checkpoint and its copy.
-        partition.flush_finished_soon();
-    }
-    deleted.map_err(|error| match error {
-        LogError::OffsetOutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
-        _ => partition.failure_error(),
+    let offset = if offset == HIGH_WATERMARK { partition.high_watermark() } else { Offset(offset) };
+    partition.advance_start(offset, Deletion::Requested).map_err(|error| match error {
+        DeletionError::NotLeader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        DeletionError::OutOfRange => ErrorCode::OFFSET_OUT_OF_RANGE,
     })
 }
 

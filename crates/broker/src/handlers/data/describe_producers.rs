@@ -100,9 +100,9 @@ mod tests {
             epoch_bumps: false,
             now_ms: 1000,
         };
-        let guard = hosted.log().begin_verification(&start).unwrap();
+        let guard = hosted.bare_log().begin_verification(&start).unwrap();
         let mut bytes = batch.build().unwrap();
-        hosted.log().append(&mut [&mut bytes], &[guard], LeaderEpoch(0), 1000).unwrap();
+        hosted.bare_log().append(&mut [&mut bytes], &[guard], LeaderEpoch(0), 1000).unwrap();
         let requested = TopicRequest { name: topic_name.into(), partition_indexes: vec![partition].into() };
         let mut response = topic(&requested, &GuardedTopics::all(&topics), &mut ResponseBudget::default()).unwrap();
         let results = response.partitions.remove(0);

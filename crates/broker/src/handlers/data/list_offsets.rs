@@ -358,7 +358,7 @@ impl Lookup {
         let limit = self.bound.offset(partition);
         let expected = Some(timestamp).filter(|&timestamp| timestamp != MAX_TIMESTAMP);
         let view = |log: &Log| log.view_since(expected);
-        let found = partition.read_optimistically(view, |view| self.search(expected, view)).0;
+        let found = partition.read_view(view, |view| self.search(expected, view));
         let found = found.and_then(|found| {
             partition.check_intact(found.filter(|_| expected.is_some()).map(|it| it.offset)).map(|()| found)
         });

@@ -65,7 +65,7 @@ fn a_log_that_agrees_with_the_catalog_leads_without_the_store() {
     simulate(async {
         let node = Node::offloaded().await;
         node.fail(None, Faults::hang());
-        node.partition.log().set_needs_remote_check(true).unwrap();
+        node.partition.bare_log().set_needs_remote_check(true).unwrap();
         node.elect(1, 1, &[1]);
         assert!(!node.partition.is_leader());
         pass(4).await;
@@ -86,7 +86,7 @@ fn an_empty_log_leads_without_the_store_unless_the_catalog_may_be_lost_or_new_to
             let node = Node::offloaded().await;
             let empty = |node: &Node| Arc::clone(node.replicas.topics().by_id(id(1)).unwrap().partition(1).unwrap());
             let node = if has_disk { node.stop().await } else { node.lose_disk().await }.start(epoch, &[]);
-            empty(&node).log().set_needs_remote_check(true).unwrap();
+            empty(&node).bare_log().set_needs_remote_check(true).unwrap();
             empty(&node).apply_leadership(&led_by(1, epoch + 1, &[1])).unwrap();
             node.publish(image(topic(crate::catalog::TOPIC, 9, &[catalog_replicas])));
             node.fail(None, Faults::hang());

@@ -1,6 +1,7 @@
 //! Lookups by time.
 
 use milena_log::TimestampOffset;
+use milena_replica::partition::Deletion;
 
 use super::*;
 
@@ -15,8 +16,8 @@ async fn three_segments(world: &World) -> Arc<Partition> {
     partition
 }
 
-fn raise_log_start(partition: &Partition, offset: i64) {
-    partition.change_log_start(|log| log.set_log_start_offset(Offset(offset))).unwrap();
+fn raise_log_start(partition: &Arc<Partition>, offset: i64) {
+    partition.advance_start(Offset(offset), Deletion::Expired).unwrap();
 }
 
 #[test]

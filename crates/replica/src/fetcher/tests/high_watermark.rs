@@ -37,7 +37,7 @@ fn retention_keeps_the_records_that_are_not_committed() {
     run(0, &["log.retention.bytes=0"], async |world| {
         world.leaders.partition(2, 0).high_watermark = Some(3);
         world.follow(1, &[2]).await;
-        world.partition(0).log().roll(0).unwrap();
+        world.partition(0).log_mut().roll(0).unwrap();
         world.leaders.partition(2, 0).append(&[2]);
         world.caught_up(2, 0).await;
         delete_old_segments(&world.partition(0), &world.storage).unwrap();

@@ -278,7 +278,7 @@ fn deleting_a_partition_during_a_flush_fails_its_writers_and_not_its_directory()
     let end = append(&partition);
     world.until_held(1);
     partition.retire();
-    partition.log().rename_for_deletion(7).unwrap();
+    partition.log_mut().rename_for_deletion(7).unwrap();
     assert_eq!(partition.commit_status(ticket(end)), Some(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)));
     world.disk.release(StepKind::Sync);
     world.flusher.stop();

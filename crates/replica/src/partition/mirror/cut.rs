@@ -10,7 +10,7 @@ use milena_config::mirror::Cut;
 use milena_log::{Checkpoint, Log, LogError};
 use milena_types::{LeaderEpoch, Offset};
 
-use crate::partition::follower::{empty_tiered_log, needs_remote_state};
+use crate::partition::removal::{Reason, Target};
 use crate::partition::{Leadership, Partition};
 
 /// A log before it takes a role.
@@ -61,25 +61,17 @@ impl Partition {
             is_promoted_in_sync: mirror.promotion.is_some() && leadership.isr.contains(&self.state.lock().id()),
         };
         let offset = uncut.cut_offset(cuts);
-        offset.map_or(Ok(()), |offset| self.cut(log, offset))?;
+        if let Some(offset) = offset {
+            self.truncate(log, Target::End(offset), Reason::Rejoin).map_err(|error| error.into_log_error(log))?;
+        }
+
         // Also without a truncation, which may have preceded a crash.
-        Checkpoint::ALL.into_iter().for_each(|which| self.set_stale(which, true));
+        for checkpoint in Checkpoint::ALL {
+            self.set_stale(checkpoint, true);
+        }
         self.mirror.cut_epoch.store(last.epoch.0, Ordering::Relaxed);
         self.mirror.is_cut_unconfirmed.store(true, Ordering::Release);
         Ok(offset.is_some())
-    }
-
-    fn cut(&self, log: &mut Log, offset: Offset) -> Result<(), LogError> {
-        let from = log.log_end_offset().0;
-        let _space = self.reserve_space_to_keep(log, offset)?;
-        let is_remote = needs_remote_state(log, offset);
-        self.has_diverged_remotely.fetch_or(is_remote, Ordering::Relaxed);
-        self.truncate_with(log, |log| match is_remote {
-            true => empty_tiered_log(log),
-            false => log.truncate_committed(offset).map(drop),
-        })?;
-        tracing::warn!(partition = %self, from, to = log.log_end_offset().0, "the log is truncated to rejoin a mirror: the records are kept in *.cut files");
-        Ok(())
     }
 
     /// The epoch of the last cut that the log has had.

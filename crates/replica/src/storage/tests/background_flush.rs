@@ -28,8 +28,8 @@ impl Broker {
         builder.push(0, None, Some(&vec![1; LARGE]), &[]);
         // Directly, so that no preparation adds steps on another thread.
         let partition = node.partition(0);
-        partition.log().append(&mut [&mut builder.build().unwrap()], &[], partition.leader_epoch(), 0).unwrap();
-        partition.log().request_preparation();
+        partition.log_mut().append(&mut [&mut builder.build().unwrap()], &[], partition.leader_epoch(), 0).unwrap();
+        partition.log_mut().request_preparation();
         (0..count).for_each(|index| node.append(index).unwrap());
         Self { disk: node.disk, storage: Arc::new(node.storage), replicas: node.replicas, count }
     }

@@ -130,7 +130,8 @@ fn a_future_replica_without_its_source_is_set_aside() {
 #[test]
 fn a_full_truncation_leaves_the_cut_files() {
     let node = node(1);
-    node.partition(0).log().truncate_fully_and_start_at(Offset(100)).unwrap();
+    #[expect(clippy::disallowed_methods, reason = "no reason lets a leader skip offsets")]
+    node.partition(0).log_mut().truncate_fully_and_start_at(Offset(100)).unwrap();
     let node = Node::start(&node.stop(), id(101));
     assert_eq!(node.disk.used_bytes(&Path::new("/a/t-0").join(CUT)), 9);
 }

@@ -124,7 +124,7 @@ impl Node {
 
     fn compact(&self) {
         let partition = self.partition(0);
-        partition.log().roll(NOW).unwrap();
+        partition.log_mut().roll(NOW).unwrap();
         partition.flush(true).unwrap();
         let end = partition.log_end_offset();
         let config =

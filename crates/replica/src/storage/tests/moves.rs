@@ -5,6 +5,7 @@ use milena_types::Offset;
 
 use super::*;
 use crate::mover::ReplicaMove;
+use crate::partition::Deletion;
 
 impl Node {
     /// The AlterReplicaLogDirs error code for moving partition 0.
@@ -167,7 +168,7 @@ fn a_copy_follows_where_old_records_are_deleted() {
     assert_eq!(node.alter("/b"), ErrorCode::NONE);
     node.copy();
     node.append_offsets(9);
-    node.partition(0).change_log_start(|log| log.set_log_start_offset(Offset(15))).unwrap();
+    node.partition(0).advance_start(Offset(15), Deletion::Expired).unwrap();
     node.finish();
     assert_eq!((node.partition(0).log_start_offset(), node.partition(0).high_watermark()), (Offset(15), Offset(19)));
     node.check_records();
@@ -255,7 +256,7 @@ fn script(node: &Node, known: &mut Expected) -> Result<(), AppendError> {
     node.copy();
     append(known)?;
     node.storage.checkpoint(&node.replicas, Checkpoint::RecoveryPoint)?;
-    node.partition(0).change_log_start(|log| log.set_log_start_offset(Offset(2)))?;
+    node.partition(0).advance_start(Offset(2), Deletion::Expired).unwrap();
     node.storage.checkpoint(&node.replicas, Checkpoint::LogStart)?;
     known.log_start = 2;
     if !node.storage.mover().has_caught_up() {

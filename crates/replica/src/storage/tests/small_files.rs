@@ -8,6 +8,7 @@ use milena_log::{Checkpoint, read_file, replace_file};
 use milena_runtime::Env;
 use milena_types::{BrokerEpoch, Offset};
 
+use crate::partition::Deletion;
 use crate::partition::{Isolation, Partition, TopicIdentity};
 use crate::replicas::Replicas;
 use crate::retention;
@@ -95,7 +96,7 @@ impl Case {
         let broker = self.start(&SimDisk::new(0), 0);
         for partition in &broker.partitions {
             for _ in 0..4 {
-                partition.log().roll(0).unwrap();
+                partition.log_mut().roll(0).unwrap();
                 append(partition, &[0]);
                 append(partition, &[0]);
             }
@@ -103,11 +104,11 @@ impl Case {
                 follower_fetch(partition, 2, 6, 0);
             }
             partition.set_cleaned_to(Some(Offset(4)));
-            partition.log().flush().unwrap();
+            partition.log_mut().flush().unwrap();
         }
-        broker.partitions[0].change_log_start(|log| log.set_log_start_offset(Offset(3))).unwrap();
+        broker.partitions[0].advance_start(Offset(3), Deletion::Expired).unwrap();
         if flushes_epochs {
-            broker.partitions[0].log().flush().unwrap();
+            broker.partitions[0].log_mut().flush().unwrap();
         }
         Checkpoint::ALL.into_iter().for_each(|which| broker.storage.checkpoint(&broker.replicas, which).unwrap());
         self.stop(broker)

@@ -4,6 +4,7 @@
 use milena_types::Offset;
 
 use super::*;
+use crate::partition::Deletion;
 use crate::retention::delete_old_segments_or_log;
 
 /// The operation under test, mostly on the partition in `/b`.
@@ -62,7 +63,7 @@ fn perform(operation: Operation, node: &Node) {
         Operation::Roll => drop(append(node, 100 * SEGMENT_MS)),
         Operation::Flush => partition.flush_now(),
         Operation::Retention => {
-            let _ = partition.change_log_start(|log| log.set_log_start_offset(Offset(3)));
+            let _ = partition.advance_start(Offset(3), Deletion::Expired);
             delete_old_segments_or_log(&partition, storage);
         }
         Operation::DelayedDeletion => storage.delete_due(),
@@ -70,7 +71,7 @@ fn perform(operation: Operation, node: &Node) {
             Checkpoint::ALL.into_iter().for_each(|which| drop(storage.checkpoint(&node.replicas, which)))
         }
         Operation::DeleteRecords => {
-            let _ = partition.change_log_start(|log| log.set_log_start_offset(Offset(2)));
+            let _ = partition.advance_start(Offset(2), Deletion::Expired);
             let _ = storage.checkpoint(&node.replicas, Checkpoint::LogStart);
         }
         Operation::Creation => {

@@ -53,7 +53,7 @@ impl Tiered {
     fn filled(seed: u64, overrides: Overrides<'_>) -> Self {
         let node = Self::start(&SimDisk::new(seed), 0, overrides);
         for epoch in 0..4 {
-            node.partition.log().roll(0).unwrap();
+            node.partition.log_mut().roll(0).unwrap();
             node.partition.apply_leadership(&led_by(1, epoch, &[1])).unwrap();
             append(&node.partition, &[10 + i64::from(epoch)]);
             match epoch {

@@ -56,7 +56,18 @@ impl Accidents<'_> {
         self.await_full_isr();
         self.check_space();
         self.check_agreement();
+        self.check_departures();
         topics.iter().for_each(|topic| self.check_responses(topic));
+    }
+
+    pub(super) fn check_departures(&mut self) {
+        self.oracle.observe(self.sim);
+        let ledger = self.writer.ledger.borrow();
+        if let Some((node, write)) =
+            self.oracle.departures.unexplained(&ledger).find(|(_, it)| !self.may_be_aborted(it))
+        {
+            self.fail(&self.describe(&format!("removed from {node} without a reason"), write));
+        }
     }
 
     /// Replicas in sync agree on every record that both still have.

@@ -34,7 +34,7 @@ pub(super) struct StoredBatch {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StoredRecord {
     pub(super) id: WriteId,
-    offset: i64,
+    pub(super) offset: i64,
     epoch: i32,
 }
 

@@ -26,7 +26,7 @@ const SCRUB_MS: u64 = 11_000;
 const SESSION_MS: u64 = 3200;
 
 impl<'a> Accidents<'a> {
-    fn start_attended(sim: &'a mut Simulation, seed: u64, layout: Layout) -> Self {
+    fn start_attended(sim: &'a mut Simulation, seed: u64, layout: Layout, is_tiered: bool) -> Self {
         let properties = format!(
             "log.flush.start.offset.checkpoint.interval.ms=1000
             log.index.interval.bytes=300
@@ -35,7 +35,7 @@ impl<'a> Accidents<'a> {
             sim.pick(&[0, 0, 0, 500]),
             sim.pick(&[1000, 5000]),
         );
-        let mut cluster = Self::start(sim, seed, layout, false, &properties);
+        let mut cluster = Self::start(sim, seed, layout, is_tiered, &properties);
         cluster.topology.nodes.iter().for_each(|node| cluster.sim.allow_exits(node));
         cluster.write(2);
         cluster
@@ -107,7 +107,9 @@ impl<'a> Accidents<'a> {
 fn run_harm(sim: &mut Simulation, seed: u64) -> bool {
     let (name, layout, drill) = DRILLS[seed as usize % DRILLS.len()];
     sim.record(format_args!("drill: {name}"));
-    let mut cluster = Accidents::start_attended(sim, seed, layout);
+    // Each drill has tiered topics in every third of its runs.
+    let is_tiered = seed as usize / DRILLS.len() % 3 == 2;
+    let mut cluster = Accidents::start_attended(sim, seed, layout, is_tiered);
     let faults = [0, 3, 0, 6, 4][seed as usize / DRILLS.len() % 5];
     drill(&mut cluster);
     // A rollback excuses much, so many runs have none.

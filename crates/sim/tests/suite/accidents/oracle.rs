@@ -23,6 +23,7 @@ use std::path::Path;
 use milena_sim::Simulation;
 
 use super::BROKERS;
+use super::departures::Departures;
 use super::files::{METADATA_DIR, Replica, StoredBatch, StoredRecord, kept_records, remote_writes, replica_dirs};
 use super::writes::{COMPACTED, TRANSACTION_LOG, WriteId};
 use crate::cluster::LOG_DIRS;
@@ -52,6 +53,7 @@ pub(super) struct Oracle {
     pub(super) lasting_topics: Option<BTreeSet<String>>,
     /// The first write after all forks were resolved.
     pub(super) settled_from: Option<WriteId>,
+    pub(super) departures: Departures,
     /// Each scan with its time.
     history: Vec<(String, Replicas)>,
 }
@@ -67,6 +69,12 @@ impl Oracle {
         replicas
     }
 
+    /// Notes the records that have left a disk since the last fault or call.
+    pub(super) fn observe(&mut self, sim: &Simulation) {
+        let all = self.scan(sim);
+        self.departures.observe(sim, &all);
+    }
+
     pub(super) fn metadata_log(&self, sim: &Simulation, node: Node) -> Replica {
         Replica::read(sim.disk(node), Path::new(METADATA_DIR).join("__cluster_metadata-0"), &self.flipped)
     }
@@ -76,9 +84,11 @@ impl Oracle {
         let time = sim.elapsed();
         let before = self.scan(sim);
         let kept_before = kept(sim, node);
+        self.departures.observe(sim, &before);
         fault(sim);
         assert_eq!(sim.elapsed(), time, "time has passed during a fault");
         let after = self.scan(sim);
+        self.departures.restart_from(&after);
         self.note_destroyed(sim, &before, &after, node, kept_before);
         for (topic, replicas) in &before {
             let remaining = Vec::from_iter(after.get(topic).into_iter().flat_map(BTreeMap::values));
@@ -180,7 +190,7 @@ fn intact_records(replica: &Replica) -> BTreeSet<StoredRecord> {
     replica.intact().flat_map(StoredBatch::records).collect()
 }
 
-fn kept(sim: &Simulation, node: Node) -> Vec<StoredRecord> {
+pub(super) fn kept(sim: &Simulation, node: Node) -> Vec<StoredRecord> {
     LOG_DIRS.iter().flat_map(|dir| kept_records(sim.disk(node), Path::new(dir))).collect()
 }
 

@@ -480,7 +480,7 @@ mod tests {
             let partition = only(&topic_on(&disk, &[&[&[1]]]));
             let mut builder = BatchBuilder::new().base_offset(10);
             builder.push(2, None, Some(b"value"), &[]);
-            let mut log = partition.log();
+            let mut log = partition.bare_log();
             log.append_copy(&builder.build().unwrap(), 0).unwrap();
             log.close().unwrap();
         }
@@ -516,7 +516,7 @@ mod tests {
                 log_append_time: false,
             };
             partition.append_marker(&marker, None, 0).unwrap().unwrap();
-            partition.log().close().unwrap();
+            partition.bare_log().close().unwrap();
         }
         let partition = only(&topic_on(&disk, &[&[&[4]]]));
         let fetch = Fetch { isolation: 1, ..fetch(&partition, 0) };

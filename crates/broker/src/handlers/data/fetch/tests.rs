@@ -1,5 +1,6 @@
 //! Fetches of a replicated topic, from the encoded request to the decoded response.
 
+use milena_replica::partition::Deletion;
 use std::pin::pin;
 use std::task::{Context, Waker};
 
@@ -150,7 +151,7 @@ fn a_fetch_waits_without_a_read_only_if_the_read_would_not_complete_it() {
         |_, partition| _ = append(partition, &[3]),
         |_, partition| partition.retire(),
         |_, partition| partition.resign(partition.leader_epoch()),
-        |_, partition| partition.change_log_start(|log| log.set_log_start_offset(Offset(1))).unwrap(),
+        |_, partition| _ = partition.advance_start(Offset(1), Deletion::Expired).unwrap(),
     ];
     for (number, change) in changes.iter().enumerate() {
         let (state, partitions) = leader(1, &[1, 2], &[]);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::partition::Deletion;
 
 const KEY: &str = "milena.mirror.cut.0";
 const REJOINED: [Setting; 2] = [COPYING, (KEY, "100000:3")];
@@ -12,10 +13,10 @@ fn written(seed: u64, log_start: i64) -> Node {
     let node = Node::boot(&SimDisk::new(seed), leading(3), &[]);
     let partition = node.partition(0);
     for _ in 0..3 {
-        partition.log().roll(NOW).unwrap();
+        partition.log_mut().roll(NOW).unwrap();
         (0..2).for_each(|_| _ = crate::testing::partitions::append(&partition, &[NOW, NOW]));
     }
-    partition.change_log_start(|log| log.set_log_start_offset(Offset(log_start))).unwrap();
+    partition.advance_start(Offset(log_start), Deletion::Expired).unwrap();
     node.apply_retention();
     partition.flush(true).unwrap();
     partition.set_cleaned_to(Some(Offset(8)));

@@ -91,7 +91,7 @@ fn a_filler_does_not_make_recovery_take_a_lost_batch_for_compaction() {
         node.fill_to(10);
         let size = node.partition(0).log().size();
         node.mirror_pair(NOW);
-        node.partition(0).log().roll(NOW).unwrap();
+        node.partition(0).log_mut().roll(NOW).unwrap();
         node.mirror_pair(NOW);
         node.disk.open(&file(0, "log"), OpenMode::Write).unwrap().truncate(size).unwrap();
         assert_eq!(node.reboot(false, led_by(1, FIRST + 1, &[1]), &[COPYING]).extent(), 0..10);
@@ -105,7 +105,7 @@ fn a_leading_filler_neither_rolls_its_segment_nor_hides_its_compaction_lag() {
         node.fill_to(10);
         node.mirror_pair(NOW);
         let partition = node.partition(0);
-        let mut log = partition.log();
+        let mut log = partition.log_mut();
         log.roll(NOW).unwrap();
         assert_eq!(Vec::from_iter(log.segment_base_offsets()), [Offset(0), Offset(12)]);
         let limits = CleaningLimits { last_stable_offset: Offset(12), now_ms: NOW + 7, min_lag_ms: 0, max_lag_ms: 5 };

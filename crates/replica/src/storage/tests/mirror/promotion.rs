@@ -4,6 +4,7 @@ use milena_log::{ProducerAppendError, TxnMarker};
 use milena_records::{Batch, EndTransaction};
 
 use super::*;
+use crate::partition::Deletion;
 use crate::partition::follower::Truncation;
 
 const FLOOR: i64 = 100;
@@ -78,7 +79,7 @@ fn no_batch_overtakes_one_that_has_waited_for_the_topic() {
         node.publish(&leading(0), &[]).unwrap();
         assert_eq!(node.rejection(batch(6)), Some(ProducerAppendError::OutOfOrderSequence));
         assert_eq!(node.rejection(pair(BatchBuilder::new().producer(1, 0, 4), 0)), None);
-        node.partition(0).log().expire_producers(NOW);
+        node.partition(0).log_mut().expire_producers(NOW);
         assert_eq!(node.rejection(batch(6)), None, "the producer is unknown again");
     });
 }
@@ -162,7 +163,7 @@ fn a_foreign_epoch_ends_with_the_copied_records_for_consumers_only() {
         }
         let of_replica = leader.partition(0).diverging_epoch(LeaderEpoch(7), Offset(2)).unwrap();
         assert_eq!(of_replica.unwrap().end_offset, Offset(0));
-        leader.partition(0).change_log_start(|log| log.set_log_start_offset(Offset(3))).unwrap();
+        leader.partition(0).advance_start(Offset(3), Deletion::Expired).unwrap();
         assert_eq!(end(7), Some(3));
     });
 }

@@ -33,7 +33,7 @@ fn the_active_segment_an_open_transaction_and_a_follower_hold_the_copy_back() {
         let node = Tiered::filled(0, &[]);
         assert!(matches!(node.export(6), Err(TieringError::NotReady)));
         node.begin_transaction(8);
-        node.partition.log().roll(0).unwrap();
+        node.partition.log_mut().roll(0).unwrap();
         assert!(matches!(node.export(6), Err(TieringError::NotReady)));
         node.abort(8);
         node.export(6).unwrap();
@@ -55,7 +55,7 @@ fn a_damaged_segment_is_not_exported() {
         node.disk.open(&file(2, "log"), OpenMode::Write).unwrap().truncate(size / 2).unwrap();
         assert!(matches!(node.export(2), Err(TieringError::Log(LogError::Corrupt { .. }))));
         assert!(!node.storage.checks().take().is_empty());
-        node.partition.log().add_damage(Offset(3)..Offset(4), DamageKind::Missing);
+        node.partition.log_mut().add_damage(Offset(3)..Offset(4), DamageKind::Missing);
         assert!(matches!(node.export(4), Err(TieringError::NotReady)));
         node.export(0).unwrap();
     });

@@ -89,7 +89,7 @@ fn a_check_keeps_a_newer_lineage_and_a_live_transaction() {
         let node = Tiered::start(&SimDisk::new(0), 0, &[]);
         node.partition.apply_leadership(&led_by(1, 4, &[1])).unwrap();
         node.begin_transaction(8);
-        node.partition.log().set_needs_remote_check(true).unwrap();
+        node.partition.log_mut().set_needs_remote_check(true).unwrap();
         let node = Tiered::start(&node.stop(), 5, &[]);
         node.finish_check(&check).unwrap();
         assert_eq!(node.offsets(), [0, 0, 1]);
@@ -106,7 +106,7 @@ fn an_adoption_keeps_the_records_that_the_remote_tier_lacks() {
             for _ in 0..records {
                 append(&node.partition, &[0]);
             }
-            node.partition.log().set_needs_remote_check(true).unwrap();
+            node.partition.log_mut().set_needs_remote_check(true).unwrap();
 
             let node = Tiered::start(&node.stop(), 5, &[]);
             node.finish_check(&check).unwrap();
@@ -131,12 +131,33 @@ fn an_adoption_keeps_no_records_below_the_log_start_of_the_remote_tier() {
         let node = Tiered::start(&SimDisk::new(0), 0, &[]);
         append(&node.partition, &[0]);
         append(&node.partition, &[0]);
-        node.partition.log().set_needs_remote_check(true).unwrap();
+        node.partition.log_mut().set_needs_remote_check(true).unwrap();
         let node = Tiered::start(&node.stop(), 5, &[]);
         node.finish_check(&check).unwrap();
 
         assert_eq!(node.offsets()[..2], [1, 4]);
         assert!(!node.partition.has_condition(Condition::Kept) && !node.partition.has_condition(Condition::Lost));
+    });
+}
+
+#[test]
+fn a_restart_after_expired_segments_keeps_the_records_only_after_an_unclean_election() {
+    run(|| {
+        let source = Tiered::filled(0, &[]);
+        source.raise_log_start(2).unwrap();
+        for check in [RemoteCheck::StartAt(Offset(4)), source.adoption(2)] {
+            for (epoch, is_kept) in [(5, false), (1005, true)] {
+                let node = Tiered::start(&SimDisk::new(0), 0, &[]);
+                append(&node.partition, &[0]);
+                node.partition.log_mut().set_needs_remote_check(true).unwrap();
+
+                let node = Tiered::start(&node.stop(), epoch, &[]);
+                node.finish_check(&check).unwrap();
+                assert_eq!(node.offsets()[1], 4);
+                assert_eq!(node.partition.has_condition(Condition::Kept), is_kept, "{epoch}: {check:?}");
+                assert!(!node.partition.has_condition(Condition::Lost));
+            }
+        }
     });
 }
 

@@ -33,7 +33,7 @@ fn a_future_timestamp_that_keeps_a_local_copy_is_reported() {
     run(|| {
         let node = Tiered::start(&SimDisk::new(0), 0, &[("local.retention.ms", "1000")]);
         append(&node.partition, &[i64::MAX / 2]);
-        node.partition.log().roll(0).unwrap();
+        node.partition.log_mut().roll(0).unwrap();
         node.clock.advance(MINUTE);
 
         assert_eq!(node.retain(Some(0)), [0, 0, 1]);

@@ -11,7 +11,7 @@ use crate::accidents::writes::PLAIN;
 use crate::accidents::{Accidents, BROKERS};
 
 fn on_cluster(test: impl FnOnce(&mut Accidents<'_>) + Send) {
-    run(0, |sim| test(&mut Accidents::start_attended(sim, 0, Layout::Separate)));
+    run(0, |sim| test(&mut Accidents::start_attended(sim, 0, Layout::Separate, false)));
 }
 
 /// Writes a record after a fork, which may therefore leave the log. Returns its offset.
@@ -60,6 +60,16 @@ fn a_record_that_leaves_a_forked_log_must_be_in_a_cut_file() {
             disk.remove_file(&cut).unwrap();
         }
         assert!(loss(cluster).is_some_and(|loss| loss.starts_with("last copy destroyed")));
+    });
+}
+
+#[test]
+#[should_panic(expected = "removed from node-2 without a reason")]
+fn a_record_that_leaves_only_one_replica_is_found() {
+    on_cluster(|cluster| {
+        let replica = &cluster.oracle.scan(cluster.sim)[PLAIN][BROKERS[1]];
+        cluster.sim.disk(BROKERS[1]).remove_file(&replica.segments[0]).unwrap();
+        cluster.check_departures();
     });
 }
 

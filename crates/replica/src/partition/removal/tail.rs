@@ -1,13 +1,40 @@
-//! Decides what becomes of the records that a follower truncates.
+//! Decides what becomes of the records that a truncation removes.
 
 use milena_metadata::may_span_step;
 use milena_types::{LeaderEpoch, Offset};
 
-/// The records of a follower that its leader lacks.
+/// Why a log is truncated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::partition) enum Reason {
+    /// The leader's epochs or offsets require it.
+    Leader,
+    /// The leader has other records in the same epoch.
+    Fork,
+    /// An operator has given the records up, so that the topic is a mirror again.
+    Rejoin,
+    /// The remote tier is ahead of this elected replica.
+    RemoteCheck,
+}
+
+impl Reason {
+    pub(super) fn is_from_leader(self) -> bool {
+        matches!(self, Self::Leader | Self::Fork)
+    }
+}
+
+/// The records of a log that its next history may lack.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Tail {
+    pub reason: Reason,
+    /// Equal to `end` if that history has deleted all their offsets, so that they cannot be compared.
     pub start: Offset,
-    /// The follower's. It lags, by up to a checkpoint's interval after a crash.
+    pub end: Offset,
+    /// The target is possible for this log.
+    pub fits: bool,
+    pub is_leader: bool,
+    /// The log has no records, or the remote tier has them all.
+    pub is_empty: bool,
+    /// This replica's. It lags, by up to a checkpoint's interval after a crash.
     pub high_watermark: Offset,
     /// The leader epoch of the record before them, if it is known. Their own epochs may be from a history that a
     /// rollback has lost, in which a step would hide the leader's.
@@ -15,8 +42,6 @@ pub(super) struct Tail {
     /// The leader epoch of the last record, if its format has one.
     pub last_epoch: Option<LeaderEpoch>,
     pub leader_epoch: LeaderEpoch,
-    /// The leader has other records in the same epoch.
-    pub is_forked: bool,
     /// Damaged batches before `start` go with them, because a log cannot end in a hole.
     pub follows_hole: bool,
     /// The end of the records that this replica had acknowledged with acks=1 when it was deposed early.
@@ -26,23 +51,35 @@ pub(super) struct Tail {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
-    /// Every leader since had all committed records, so these were never committed.
+pub(in crate::partition) enum Fate {
+    /// Every leader since had all committed records, so these were never committed, are deleted, or are remote.
     Drop,
     /// They may have been acknowledged, and move to `*.cut` files.
     Keep,
     /// Some are known to be committed. They move to `*.cut` files, and the loss is reported.
     ReportLost,
+    /// The log stays as it is.
+    Refuse,
 }
 
 impl Tail {
     pub(super) fn fate(self) -> Fate {
-        let is_rolled_back = self.is_forked || self.last_epoch > Some(self.leader_epoch);
-        if self.last_epoch < self.rejoined_in {
+        // A rejoin precedes the replica's next role.
+        if !self.fits || (self.is_leader && self.reason != Reason::Rejoin) {
+            return Fate::Refuse;
+        }
+
+        // No leader vouches that the records beside a remote segment were never committed.
+        let is_unvouched = self.reason == Reason::RemoteCheck && self.start < self.end;
+        let is_rolled_back = self.reason == Reason::Fork || self.last_epoch > Some(self.leader_epoch);
+        if self.is_empty {
+            Fate::Drop
+        } else if self.reason == Reason::Rejoin || self.last_epoch < self.rejoined_in {
             Fate::Keep
         } else if self.start < self.high_watermark {
             Fate::ReportLost
         } else if is_rolled_back
+            || is_unvouched
             || self.follows_hole
             || self.start < self.keep_to
             || may_span_step(self.previous_epoch.unwrap_or(LeaderEpoch(0)), self.leader_epoch)
@@ -82,7 +119,11 @@ mod tests {
                 previous_epoch: LeaderEpoch::from_wire(previous),
                 last_epoch: LeaderEpoch::from_wire(last),
                 leader_epoch: LeaderEpoch(leader),
-                is_forked,
+                reason: if is_forked { Reason::Fork } else { Reason::Leader },
+                end: Offset(20),
+                fits: true,
+                is_leader: false,
+                is_empty: false,
                 follows_hole: false,
                 keep_to: Offset(start),
                 rejoined_in: LeaderEpoch::from_wire(last),
@@ -91,6 +132,11 @@ mod tests {
             let acknowledged = Tail { keep_to: Offset(start + 1), ..tail };
             assert_eq!(acknowledged.fate(), if fate == Drop { Keep } else { fate }, "{acknowledged:?}");
             assert_eq!(Tail { follows_hole: true, ..tail }.fate(), acknowledged.fate(), "{tail:?}");
+            assert_eq!(Tail { reason: Reason::RemoteCheck, ..tail }.fate(), acknowledged.fate(), "{tail:?}");
+            assert_eq!(Tail { reason: Reason::Rejoin, is_leader: true, ..tail }.fate(), Keep, "{tail:?}");
+            assert_eq!(Tail { is_leader: true, ..tail }.fate(), Refuse, "{tail:?}");
+            assert_eq!(Tail { fits: false, ..tail }.fate(), Refuse, "{tail:?}");
+            assert_eq!(Tail { is_empty: true, start: tail.end, ..tail }.fate(), Drop, "{tail:?}");
             assert_eq!(Tail { rejoined_in: None, ..tail }.fate(), fate, "{tail:?}");
             assert_eq!(Tail { rejoined_in: Some(LeaderEpoch(last + 1)), ..tail }.fate(), Keep, "{tail:?}");
         }
