@@ -4,6 +4,7 @@
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// How [`Disk::open`] opens a file. Nothing is ever truncated by opening.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,6 +116,12 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     /// Whether the simulator lets the fsyncs in a directory hang. It has one thread, so the caller must wait in their place.
     fn is_hung(&self, _dir: &Path) -> bool {
         false
+    }
+
+    /// The simulated time of the fsyncs since the last call. As with [`is_hung`](Self::is_hung), the caller must wait in
+    /// their place.
+    fn take_fsync_time(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// Whether the path is a symbolic link, dangling or not. All other calls follow links, except renames and removals.

@@ -11,6 +11,7 @@ mod volume;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
@@ -114,6 +115,9 @@ struct State {
     held: Vec<StepKind>,
     /// A substring of the paths that are [hung](Disk::is_hung).
     hung: Option<String>,
+    fsync_time: Duration,
+    /// The result of the next [`Disk::take_fsync_time`].
+    accrued_fsync_time: Duration,
     /// The machine's clock, ms since 1970.
     now_ms: i64,
     ignores_syncfs: bool,
@@ -140,6 +144,8 @@ impl SimDisk {
             holds: Vec::new(),
             held: Vec::new(),
             hung: None,
+            fsync_time: Duration::ZERO,
+            accrued_fsync_time: Duration::ZERO,
             now_ms: 0,
             ignores_syncfs: false,
         };
@@ -230,6 +236,11 @@ impl SimDisk {
         self.state.lock().hung = path_contains.map(str::to_owned);
     }
 
+    /// Sets the time that each fsync [takes](Disk::take_fsync_time). Only the task of the metadata log waits for it.
+    pub fn set_fsync_time(&self, time: Duration) {
+        self.state.lock().fsync_time = time;
+    }
+
     /// How many calls are held.
     pub fn held(&self, kind: StepKind) -> usize {
         self.state.lock().held.iter().filter(|held| **held == kind).count()
@@ -310,6 +321,9 @@ impl State {
     fn step(&mut self, kind: StepKind, path: &str) -> io::Result<bool> {
         self.check_power()?;
         self.steps += 1;
+        if matches!(kind, StepKind::Sync | StepKind::SyncDir | StepKind::SyncFileSystem) {
+            self.accrued_fsync_time += self.fsync_time;
+        }
         self.trace.push(format!("{:5} {kind:?} {path}", self.steps));
         if self.crash_at == Some(self.steps) {
             self.crashed = true;
@@ -455,6 +469,10 @@ impl Disk for SimDisk {
 
     fn is_hung(&self, dir: &Path) -> bool {
         self.state.lock().hung.as_ref().is_some_and(|part| dir.to_string_lossy().contains(part))
+    }
+
+    fn take_fsync_time(&self) -> Duration {
+        std::mem::take(&mut self.state.lock().accrued_fsync_time)
     }
 
     fn is_link(&self, _path: &Path) -> bool {

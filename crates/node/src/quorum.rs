@@ -27,6 +27,7 @@ use milena_quorum::{MetadataLog, QuorumError};
 use milena_raft::Reply;
 use milena_rpc::RpcError;
 use milena_runtime::{Env, Shutdown, Task};
+use milena_types::{BrokerEpoch, BrokerId};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -98,6 +99,7 @@ impl Quorum {
         let is_killed = Arc::<AtomicBool>::default();
         let is_probing = is_listening && driver.log().options().raft.fast_failover;
         let task = QuorumTask {
+            env: env.clone(),
             probes: Probes::new(is_probing.then(|| env.connector()), listener, controller.connections().clone()),
             snapshots: Snapshots::new(env),
             calls: JoinSet::new(),
@@ -154,7 +156,20 @@ impl Quorum {
     }
 }
 
+/// What starts a round.
+enum Input {
+    BrokerExited(BrokerId, BrokerEpoch),
+    CallResponse(ApiKey, Result<Vec<u8>, RpcError>),
+    SnapshotWritten(snapshots::Written),
+    RaftResponse(Outcome),
+    RaftRequest(milena_controller::Request, Responder),
+    ControllerRequest(milena_controller::Request, Responder),
+    /// A deadline has come, or the broker has taken the publisher's backlog.
+    None,
+}
+
 struct QuorumTask {
+    env: Env,
     driver: Driver,
     queues: RequestQueues,
     network: Network,
@@ -202,29 +217,55 @@ impl QuorumTask {
         self.driver.stop()
     }
 
-    /// Waits for an input or a deadline, and then handles all queued inputs.
-    async fn run_round(&mut self) {
-        let (accepts_requests, mut first) = (self.driver.accepts_requests(), None);
+    async fn next_input(&mut self) -> Input {
+        let accepts_requests = self.driver.accepts_requests();
         tokio::select! {
             biased;
-            Some((id, epoch)) = self.probes.next_exit(), if accepts_requests => self.driver.on_broker_exited(id, epoch),
-            Some(Ok((key, response))) = self.calls.join_next() => self.driver.on_call_response(key, response),
-            written = self.snapshots.written() => self.snapshots.finish(self.driver.log_mut(), written),
-            Some(outcome) = self.network.next() => self.on_outcome(&outcome),
-            Some((request, responder)) = self.queues.raft.recv() => self.on_raft_request(&request, responder),
-            Some(request) = self.queues.controller.recv(), if accepts_requests => first = Some(request),
-            () = self.publisher.send_backlog() => {}
-            () = sleep(self.driver.time_to_deadline()) => {}
+            Some((id, epoch)) = self.probes.next_exit(), if accepts_requests => Input::BrokerExited(id, epoch),
+            Some(Ok((key, response))) = self.calls.join_next() => Input::CallResponse(key, response),
+            written = self.snapshots.written() => Input::SnapshotWritten(written),
+            Some(outcome) = self.network.next() => Input::RaftResponse(outcome),
+            Some((request, responder)) = self.queues.raft.recv() => Input::RaftRequest(request, responder),
+            Some((request, responder)) = self.queues.controller.recv(), if accepts_requests => {
+                Input::ControllerRequest(request, responder)
+            }
+            () = self.publisher.send_backlog() => Input::None,
+            () = sleep(self.driver.time_to_deadline()) => Input::None,
+        }
+    }
+
+    /// Waits for an input or a deadline, and then handles all queued inputs.
+    async fn run_round(&mut self) {
+        let input = self.next_input().await;
+        let began = self.env.monotonic();
+        // In the simulator, the earlier fsyncs were those of other tasks.
+        self.env.disk().take_fsync_time();
+
+        let mut first = None;
+        match input {
+            Input::BrokerExited(id, epoch) => self.driver.on_broker_exited(id, epoch),
+            Input::CallResponse(key, response) => self.driver.on_call_response(key, response),
+            Input::SnapshotWritten(written) => self.snapshots.finish(self.driver.log_mut(), written),
+            Input::RaftResponse(outcome) => self.on_outcome(&outcome),
+            Input::RaftRequest(request, responder) => self.on_raft_request(&request, responder),
+            Input::ControllerRequest(request, responder) => first = Some((request, responder)),
+            Input::None => {}
         }
         // A request that was taken must be handled before another input can make the driver stop accepting them.
         for _ in 0..if first.is_some() { 0 } else { self.queues.raft.len() } {
             let Ok((request, responder)) = self.queues.raft.try_recv() else { break };
             self.on_raft_request(&request, responder);
         }
+        await_simulated_fsyncs(&self.env).await;
+        self.driver.log_mut().on_blocked(began, self.env.monotonic());
+
         let requests = first.into_iter().chain(std::iter::from_fn(|| self.queues.controller.try_recv().ok()));
         let round = self.traffic.begin_round(self.driver.log());
         let output = self.driver.run_round(requests.take(MAX_REQUESTS_PER_ROUND));
+        await_simulated_fsyncs(&self.env).await;
+        self.driver.log_mut().on_blocked(began, self.env.monotonic());
         self.traffic.end_round(round, self.driver.log());
+
         for (address, request) in output.requests {
             self.network.send(address, request);
         }
@@ -241,6 +282,11 @@ impl QuorumTask {
         for (responder, response) in output.responses {
             // The caller's connection may have closed.
             let _ = responder.send(response);
+        }
+
+        // The requests are sent by tasks on this thread, which the next round may block again.
+        if self.driver.log().engine().is_disk_slow(self.env.monotonic()) {
+            tokio::task::yield_now().await;
         }
     }
 
@@ -283,6 +329,16 @@ impl QuorumTask {
 fn publish_policies(policies: &Policies, log: &MetadataLog) {
     if log.has_caught_up() {
         policies.publish(log.image());
+    }
+}
+
+/// A simulated fsync cannot block, so its time passes here.
+async fn await_simulated_fsyncs(env: &Env) {
+    let time = env.disk().take_fsync_time();
+    if !time.is_zero() {
+        tokio::time::sleep(time).await;
+        // Other tasks have run meanwhile.
+        env.disk().take_fsync_time();
     }
 }
 

@@ -46,6 +46,16 @@ pub(crate) struct Accumulator {
 }
 
 impl Accumulator {
+    /// Whether there is a write that may wait for the next flush. A full batch holds up further requests, and a change of
+    /// the voters takes effect only when it is written.
+    pub(crate) fn can_wait(&self) -> bool {
+        self.batches.len() == 1
+            && match &self.batches[0] {
+                UnflushedBatch::Control(records) => matches!(records.first(), Some(ControlRecord::LeaderChange { .. })),
+                UnflushedBatch::Data { .. } => true,
+            }
+    }
+
     pub(crate) fn records(&self) -> usize {
         self.batches.iter().map(UnflushedBatch::records).sum()
     }

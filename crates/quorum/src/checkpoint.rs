@@ -114,6 +114,12 @@ impl CheckpointFile {
         Ok(())
     }
 
+    /// Leaves the advances of the offsets to the kernel's writeback for now. On a slow disk, their fsync would double the
+    /// time for which an append keeps this replica silent.
+    pub(crate) fn postpone_sync(&mut self, now: Duration) {
+        self.sync_at = now + SYNC_INTERVAL;
+    }
+
     fn overwrite(&mut self, next: &Checkpoint, now: Duration) -> io::Result<()> {
         let file = self.file.take().map_or_else(|| self.disk.open(&self.path, OpenMode::Write), Ok)?;
         file.write_at(next.encode(self.directory_id).as_bytes(), 0)?;

@@ -313,6 +313,7 @@ impl MetadataLog {
 
     /// Writes and fsyncs the appended records. Then polls the Raft engine, which may advance the high watermark and
     /// queue [outgoing](Self::take_outgoing) messages. Call it after any input, and at the [deadline](Self::next_deadline).
+    /// On a [slow disk](Self::on_blocked), the write may be left to the next call, which is then due at once.
     ///
     /// # Errors
     /// The unwritten records are discarded. After [`QuorumError::Log`] for a full disk they may be appended again. Any
@@ -331,6 +332,11 @@ impl MetadataLog {
     /// When the next [`flush`](Self::flush) is due, on the monotonic clock.
     pub fn next_deadline(&self) -> Option<Duration> {
         self.unloaded_damage().map_or(self.raft.next_deadline(), |_| Some(Duration::ZERO))
+    }
+
+    /// Notes that the caller was busy from `since` until `now`, so that this time is not held against other replicas.
+    pub fn on_blocked(&mut self, since: Duration, now: Duration) {
+        self.raft.on_blocked(since, now);
     }
 
     /// Handles another replica's request.

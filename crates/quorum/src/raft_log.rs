@@ -54,6 +54,8 @@ pub(crate) struct RaftLog {
     /// The voters that were last logged as awaited.
     awaited: Option<Vec<BrokerId>>,
     unflushed: Accumulator,
+    /// Whether the last flush has left its write to the next one.
+    has_deferred_write: bool,
     outgoing: Vec<Outgoing>,
     /// A fetched snapshot that has replaced the log and is not loaded yet.
     installed: Option<(SnapshotId, Snapshot)>,
@@ -73,6 +75,7 @@ impl RaftLog {
             checkpoint,
             awaited: None,
             unflushed: Accumulator::default(),
+            has_deferred_write: false,
             outgoing: Vec::new(),
             installed: None,
             rejected_at: None,
@@ -132,6 +135,14 @@ impl RaftLog {
 
     /// Writes and fsyncs the appended batches, and polls the engine. After an error the remaining ones are discarded.
     pub(crate) fn flush(&mut self, now: Now) -> Result<(), QuorumError> {
+        // The messages and commits that are due must not wait for a slow fsync, so they get a flush of their own.
+        let is_slow = self.engine.is_disk_slow(now.monotonic) && self.log.voters().len() > 1 && !self.has_failed();
+        self.has_deferred_write = is_slow && self.unflushed.can_wait() && !self.has_deferred_write;
+        if self.has_deferred_write {
+            self.engine.expire_fetches();
+            return self.step(now, None, |engine, log, effects| engine.poll(now.monotonic, log, effects));
+        }
+
         while !self.has_failed() {
             let written = self.unflushed.batches.pop_front().map_or(Ok(()), |batch| self.write(&batch, now.wall_ms));
             if written.is_err() {
@@ -176,6 +187,13 @@ impl RaftLog {
         self.step(now, received, |engine, log, effects| engine.on_response(now.monotonic, log, from, response, effects))
     }
 
+    pub(crate) fn on_blocked(&mut self, since: Duration, now: Duration) {
+        self.engine.on_blocked(since, now);
+        if self.engine.is_disk_slow(now) {
+            self.checkpoint.postpone_sync(now);
+        }
+    }
+
     pub(crate) fn shut_down(&mut self, now: Now) -> Result<(), QuorumError> {
         self.step(now, None, |engine, log, effects| engine.shut_down(now.monotonic, log, effects))
     }
@@ -198,10 +216,8 @@ impl RaftLog {
     fn execute(&mut self, effect: Effect, now: Now, received: Option<(&Address, &[u8])>) -> Result<(), QuorumError> {
         let received = || received.expect("only a response has a payload to write");
         match effect {
-            Effect::Persist(election) => {
-                let text = election.to_json(self.log.voters.kraft_version(), self.log.voters());
-                replace_file(self.log.disk(), &self.log.dir().join(QUORUM_STATE), text.as_bytes())?;
-            }
+            Effect::Persist(election) => self.write_election(election)?,
+            Effect::ProbeDisk(election) => _ = self.write_election(election),
             Effect::Lead { granting_voters } => self.begin_epoch(granting_voters)?,
             Effect::StopLeading => self.unflushed.batches.clear(),
             Effect::Send(address, request) => self.outgoing.push(Outgoing::Request(address, request)),
@@ -236,6 +252,11 @@ impl RaftLog {
             Effect::Fail(error) => return Err(error.into()),
         }
         Ok(())
+    }
+
+    fn write_election(&self, election: ElectionState) -> Result<(), QuorumError> {
+        let text = election.to_json(self.log.voters.kraft_version(), self.log.voters());
+        Ok(replace_file(self.log.disk(), &self.log.dir().join(QUORUM_STATE), text.as_bytes())?)
     }
 
     fn begin_epoch(&mut self, granting_voters: Vec<BrokerId>) -> Result<(), QuorumError> {

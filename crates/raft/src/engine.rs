@@ -11,6 +11,7 @@ mod leader;
 mod outbound;
 mod rebuilt;
 mod restart;
+mod slow_disk;
 mod voting;
 
 use std::time::Duration;
@@ -31,6 +32,7 @@ use leader::Leader;
 pub use leader::ReplicaProgress;
 use outbound::Outbound;
 pub use rebuilt::{REBUILD_EPOCH_STEP, rebuilt_epoch};
+use slow_disk::DiskWaits;
 use voting::{Ballot, Resigned};
 
 /// Matches a response to its request. The driver chooses it.
@@ -42,6 +44,8 @@ pub struct RequestId(pub u64);
 pub enum Effect {
     /// Write the election to disk and fsync it.
     Persist(ElectionState),
+    /// Persist the unchanged election, so that [`Raft::on_blocked`] shows the speed of the disk. It may fail.
+    ProbeDisk(ElectionState),
     /// This replica leads. The epoch's first record must be a LeaderChange.
     Lead {
         /// Ids of the voters that voted for this replica.
@@ -138,6 +142,9 @@ pub struct Raft {
     outbound: Outbound,
     /// The earliest time that the last poll found to be in the future.
     deadline: Option<Duration>,
+    /// Whether evidence that the quorum has no leader has brought the role's deadline forward.
+    is_hastened: bool,
+    disk_waits: DiskWaits,
     shutting_down: bool,
     /// A voter that was last found to lack pre-votes. Without them, early elections would depose leaders.
     legacy_voter: Option<BrokerId>,
@@ -169,6 +176,8 @@ impl Raft {
             first_epoch: Some(LeaderEpoch(0)),
             incomplete: None,
             deadline: Some(Duration::ZERO),
+            is_hastened: false,
+            disk_waits: DiskWaits::default(),
             shutting_down: false,
             legacy_voter: None,
             silent_leader: None,
@@ -405,8 +414,11 @@ impl Raft {
         if election != self.election {
             self.election = election;
             self.outbound.clear_backoffs();
+            // A new epoch and the vote in it share one write.
+            step.effects.pop_if(|last| matches!(last, Effect::Persist(ElectionState { voted: None, .. })));
             step.effects.push(Effect::Persist(election));
         }
+        self.is_hastened = false;
         if let Role::Leader(leader) = std::mem::replace(&mut self.role, role) {
             step.effects.push(Effect::StopLeading);
             let response = Response { leader: self.reported_leader(), result: Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) };

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 /// Backoff after a snapshot has failed.
 const BACKOFF: Duration = Duration::from_secs(60);
 
-type Written = Result<SnapshotId, QuorumError>;
+pub(super) type Written = Result<SnapshotId, QuorumError>;
 
 pub(crate) struct Snapshots {
     env: Env,

@@ -27,6 +27,10 @@ impl Raft {
     }
 
     pub(super) fn on_leader_timeout(&mut self, step: &mut Step<'_>) {
+        if self.probe_disk(step) {
+            return;
+        }
+
         // Only the first timeout counts. A leader that has responded since may be needed for a majority.
         if matches!(&self.role, Role::Follower(follower) if follower.has_fetched) {
             self.silent_leader = self.turn(step).and(self.election.leader_id);
@@ -47,5 +51,6 @@ impl Raft {
             Role::Starting | Role::Prospective(_) | Role::Leader(_) => return,
         };
         *deadline = (step.now + FIRST_DELAY + turn).min(*deadline);
+        self.is_hastened = true;
     }
 }

@@ -61,7 +61,7 @@ impl Raft {
     }
 
     pub(super) fn poll_unattached(&mut self, deadline: Duration, step: &mut Step<'_>) {
-        if self.may_start_election(step) && self.is_due(deadline, step.now) {
+        if self.may_start_election(step) && self.has_timed_out(deadline, step.now) {
             self.become_prospective(step);
         } else {
             self.discover(None, step);
@@ -79,7 +79,7 @@ impl Raft {
         if let Some(committed) = leader_high_watermark {
             self.high_watermark = self.high_watermark.max(committed.min(step.log.end().end_offset));
         }
-        if self.may_start_election(step) && self.is_due(deadline, step.now) {
+        if self.may_start_election(step) && self.has_timed_out(deadline, step.now) {
             return self.on_leader_timeout(step);
         }
         let detour = self.detour().filter(|detour| **detour != leader).cloned();
@@ -180,6 +180,8 @@ impl Raft {
             Err(_) => return,
         };
         follower.heard_from_leader(deadline);
+        self.is_hastened = false;
+        self.disk_waits.on_progress();
         self.first_epoch = None;
         self.silent_leader = None;
         if fetch.replica.id == READER_ID {
@@ -223,6 +225,8 @@ impl Raft {
                 if (snapshot, position) == requested && len > 0 && position + len <= size =>
             {
                 follower.heard_from_leader(deadline);
+                self.is_hastened = false;
+                self.disk_waits.on_progress();
                 follower.download = (position + len < size).then_some((snapshot, position + len));
                 step.effects.push(Effect::WriteSnapshot { snapshot, position });
                 if follower.download.is_none() {

@@ -138,6 +138,9 @@ impl Raft {
         }
         let count = uncommitted.partition_point(|end| *end <= replicated);
         self.high_watermark = uncommitted.drain(..count).fold(self.high_watermark, Offset::max);
+        if count > 0 {
+            self.disk_waits.on_progress();
+        }
     }
 
     /// When a majority of the voters had last fetched, if this replica leads. It is `Duration::MAX` for the only voter.
@@ -156,7 +159,8 @@ impl Raft {
         let Some(majority_contact) = self.majority_contact(step.log) else { return };
         let quorum_deadline = majority_contact.checked_add(self.config.fetch_timeout * 3 / 2);
         self.complete_fetches(step);
-        if self.is_observer(step.log) || quorum_deadline.is_some_and(|deadline| self.is_due(deadline, step.now)) {
+        if self.is_observer(step.log) || quorum_deadline.is_some_and(|deadline| self.has_timed_out(deadline, step.now))
+        {
             return self.resign(step);
         }
         self.announce_epoch(step);
@@ -286,6 +290,15 @@ impl Raft {
 
     fn established_high_watermark(&self) -> Option<Offset> {
         self.is_caught_up().then_some(self.high_watermark)
+    }
+
+    /// Makes the next poll respond to all waiting fetches, so that their senders' timeouts start again.
+    pub fn expire_fetches(&mut self) {
+        if let Role::Leader(leader) = &mut self.role {
+            for fetch in &mut leader.waiting {
+                fetch.deadline = Duration::ZERO;
+            }
+        }
     }
 
     fn complete_fetches(&mut self, step: &mut Step<'_>) {

@@ -289,3 +289,70 @@ fn a_stored_leader_is_named_only_once_it_has_served_a_fetch() {
     replica.respond(2, Ok(Reply::Records { high_watermark: None, log_start_offset: Offset::ZERO }));
     assert_eq!(request_pre_vote(&mut replica, 0).leader.id, Some(BrokerId(2)));
 }
+
+/// Has heard its leader at time zero.
+fn served_follower() -> Replica {
+    let mut replica = follower_of_2();
+    replica.respond(2, Ok(Reply::Records { high_watermark: None, log_start_offset: Offset::ZERO }));
+    replica.poll();
+    replica
+}
+
+impl Replica {
+    fn block(&mut self, time: Duration) {
+        self.raft.on_blocked(self.now, self.now + time);
+        self.now += time;
+    }
+
+    /// Polls at each deadline until it requests pre-votes, and returns that time in ms.
+    fn await_pre_vote(&mut self) -> u128 {
+        self.poll();
+        while !matches!(self.raft.role, Role::Prospective(_)) {
+            self.now = self.raft.next_deadline().unwrap();
+            self.poll();
+        }
+        self.now.as_millis()
+    }
+}
+
+#[test]
+fn a_follower_extends_the_fetch_timeout_by_the_wait_for_its_disk() {
+    for (wait_ms, timeout_ms) in [(0, 2000), (99, 2000), (250, 3000), (3000, 14_000), (60_000, 82_000)] {
+        let mut replica = served_follower();
+        replica.block(Duration::from_millis(wait_ms));
+        assert_eq!(replica.await_pre_vote(), timeout_ms);
+    }
+}
+
+#[test]
+fn a_response_or_a_refused_connection_ends_the_extension() {
+    let served = Ok(Reply::Records { high_watermark: None, log_start_offset: Offset::ZERO });
+    for (result, timeout_ms) in [(served, 3000), (Err(ErrorCode::BROKER_NOT_AVAILABLE), 1010)] {
+        let mut replica = served_follower();
+        replica.block(Duration::from_secs(1));
+        replica.respond(2, result);
+        assert_eq!(replica.await_pre_vote(), timeout_ms);
+    }
+}
+
+#[test]
+fn a_candidate_leaves_its_epoch_early_only_after_a_rejection() {
+    for (result, timeout_ms) in [(Ok(Reply::Vote(false)), 2000), (Err(ErrorCode::NETWORK_EXCEPTION), 21_000)] {
+        let mut replica = Replica::prospective(end(0, 0));
+        replica.respond(2, Ok(Reply::Vote(true)));
+        replica.poll();
+        replica.respond(2, result);
+        assert_eq!(replica.await_pre_vote(), timeout_ms);
+    }
+}
+
+#[test]
+fn a_vote_in_a_new_epoch_is_persisted_once_before_the_response() {
+    let mut replica = follower_of_2();
+    let vote = Vote { candidate: key(3), voter: None, epoch: LeaderEpoch(2), log_end: end(0, 0), pre_vote: false };
+    let mut effects = Vec::new();
+    replica.raft.on_request(replica.now, &replica.log, RequestId(1), Request::Vote(vote), &mut effects);
+
+    assert_eq!(effects[0], Effect::Persist(ElectionState { voted: Some(key(3)), ..voted(2) }));
+    assert!(matches!(effects[1..], [Effect::Respond(_, Response { result: Ok(Reply::Vote(true)), .. })]));
+}

@@ -7,6 +7,7 @@ use milena_protocol::ErrorCode;
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use super::failover::FIRST_DELAY;
+use super::slow_disk::MAX_PEER_WAIT;
 use super::{Effect, Raft, RaftError, Role, Step};
 use crate::election::ElectionState;
 use crate::message::{BeginQuorumEpoch, CurrentLeader, EndQuorumEpoch, Reply, Request, Vote};
@@ -23,6 +24,8 @@ pub(super) struct Ballot {
     started_at: Duration,
     /// Whether each voter that has responded granted its vote.
     votes: BTreeMap<BrokerId, bool>,
+    /// Whether a voter has sent a rejection. In `votes`, one that is down counts as rejecting too.
+    is_opposed: bool,
 }
 
 #[derive(Debug)]
@@ -66,7 +69,12 @@ impl Raft {
 
     fn new_ballot(&mut self, step: &Step<'_>) -> Ballot {
         let own = step.log.voters().contains(self.local).then_some((self.local.id, true));
-        Ballot { deadline: self.election_deadline(step.now), started_at: step.now, votes: own.into_iter().collect() }
+        Ballot {
+            deadline: self.election_deadline(step.now),
+            started_at: step.now,
+            votes: own.into_iter().collect(),
+            is_opposed: false,
+        }
     }
 
     fn next_epoch(&self, step: &mut Step<'_>) -> Option<LeaderEpoch> {
@@ -104,7 +112,11 @@ impl Raft {
         let rejecting = rejected + usize::from(rejected > 0 && self.silent_leader.is_some_and(is_awaited));
         let (is_won, is_lost) = (granting.len() >= voters.majority(), voters.len() - rejecting < voters.majority());
         match self.role {
-            Role::Candidate(_) if is_won => self.become_leader(granting, step),
+            Role::Candidate(_) if is_won => {
+                // The voters will need as long for their first append as for their votes.
+                self.disk_waits.record(step.now.saturating_sub(ballot.started_at));
+                self.become_leader(granting, step);
+            }
             Role::Candidate(_) if is_lost => self.hasten_election(step),
             Role::Prospective(_) if is_won => self.become_candidate(step),
             Role::Prospective(_) if is_lost => self.follow_or_detach(self.election, None, step),
@@ -120,12 +132,14 @@ impl Raft {
         let (deadline, pre_vote) = (ballot.deadline, matches!(self.role, Role::Prospective(_)));
         let mut undecided = self.peers(step.log);
         undecided.retain(|(voter, _)| !ballot.votes.contains_key(&voter.id));
-        let is_expired = self.is_due(deadline, step.now);
+        // A pre-vote needs no fsync.
+        let is_expired =
+            if pre_vote { self.is_due(deadline, step.now) } else { self.has_timed_out(deadline, step.now) };
         if self.shutting_down || (is_expired && pre_vote) {
             return self.follow_or_detach(self.election, None, step);
         }
         if is_expired {
-            return self.become_prospective(step);
+            return self.on_election_timeout(step);
         }
         for (voter, address) in undecided {
             let (candidate, epoch, log_end) = (self.local, self.epoch(), step.log.end());
@@ -134,6 +148,21 @@ impl Raft {
                 Request::Vote(Vote { candidate, voter: Some(voter), epoch, log_end, pre_vote }),
                 step,
             );
+        }
+    }
+
+    /// A new epoch resolves a split vote. Without a rejection it would only void the votes that are being fsynced, so the
+    /// candidate keeps asking in this one.
+    fn on_election_timeout(&mut self, step: &mut Step<'_>) {
+        let deadline = self.election_deadline(step.now);
+        match &mut self.role {
+            Role::Candidate(ballot) if !ballot.is_opposed && step.now < ballot.started_at + MAX_PEER_WAIT => {
+                ballot.deadline = deadline;
+                ballot.votes.retain(|_, granted| *granted);
+                self.is_hastened = false;
+                self.deadline = Some(step.now);
+            }
+            _ => self.become_prospective(step),
         }
     }
 
@@ -149,6 +178,7 @@ impl Raft {
             Role::Candidate(ballot) if !vote.pre_vote => ballot,
             _ => return,
         };
+        ballot.is_opposed |= result == Ok(Reply::Vote(false));
         let is_down = self.config.fast_failover && result == Err(ErrorCode::BROKER_NOT_AVAILABLE);
         let voter = vote.voter.filter(|voter| step.log.voters().contains(*voter));
         match (if is_down { Ok(Reply::Vote(false)) } else { result }, voter) {
@@ -216,7 +246,8 @@ impl Raft {
         self.observe_leader(end.leader_id, end.epoch, &end.endpoints, step)?;
         if let Role::Follower(follower) = &mut self.role {
             let max = self.config.election_backoff_max;
-            let backoff = match end.successors.iter().position(|successor| successor.matches(self.local)) {
+            let position = end.successors.iter().position(|successor| successor.matches(self.local));
+            let backoff = match position {
                 Some(0) if self.config.fast_failover => FIRST_DELAY,
                 Some(0) => Duration::ZERO,
                 Some(position) => max / (1 << (end.successors.len() - position).min(16)),
@@ -224,6 +255,7 @@ impl Raft {
             };
             follower.deadline = follower.deadline.min(step.now + backoff);
             follower.has_fetched = false;
+            self.is_hastened |= position == Some(0);
         }
         Ok(())
     }
@@ -267,7 +299,7 @@ impl Raft {
             successors: resigned.successors.clone(),
             endpoints: self.config.endpoints.clone(),
         };
-        if !self.is_due(deadline, step.now) {
+        if !self.has_timed_out(deadline, step.now) {
             for address in unacknowledged {
                 self.try_send(&address, Request::EndQuorumEpoch(end.clone()), step);
             }

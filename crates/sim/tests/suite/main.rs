@@ -18,6 +18,7 @@ mod rollbacks;
 mod scenario;
 mod share;
 mod short_replica;
+mod slow_fsyncs;
 mod small_files;
 mod tiered;
 mod topology;
