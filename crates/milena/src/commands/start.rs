@@ -297,8 +297,9 @@ fn report_start(node: &Node, http: &mut HttpServers, data_dirs: &str, started: I
         print_line(format_args!("milena: {line}"));
     }
     let found = report.found;
-    if found.partitions > 0 {
-        let how = if report.clean { "stopped in order" } else { "not stopped in order" };
+    if found.has_earlier_logs {
+        // A newly added directory has no marker either, so only those with logs count.
+        let how = if found.has_unclean_logs { "not stopped in order" } else { "stopped in order" };
         print_line(format_args!(
             "milena: {} partitions, {how} last time; {} checked, {} bytes cut",
             found.partitions, found.recovered, found.bytes_truncated

@@ -2,6 +2,7 @@
 
 use anyhow::Context;
 use milena_testkit::batch::Batch;
+use milena_testkit::cluster::Cluster;
 use milena_testkit::ready;
 use milena_testkit::requests::{Fetch, Produce, create_topic};
 use milena_testkit::server::{Kind, Options, Server};
@@ -150,4 +151,20 @@ fn levels_change_at_run_time() {
     let log = server.log();
     let lines: Vec<_> = log.lines().filter(|line| line.contains("TRACE") && line.contains("partition=t-0")).collect();
     assert!(lines.len() == steps.len() && lines.iter().zip(steps).all(|(line, step)| line.contains(step)), "{log}");
+}
+
+#[test]
+fn a_newly_formatted_broker_with_replicas_reports_no_earlier_shutdown() {
+    let options = Options::new(Kind::Milena(binary().into()));
+    let mut cluster = Cluster::start(options.clone(), vec![options; 2]).unwrap();
+    cluster.create_topic("t", &[&[1, 2]], &[]).unwrap();
+
+    let broker = cluster.node_mut(2);
+    broker.stop().unwrap();
+    broker.replace_disks(&[]).unwrap();
+    broker.start().unwrap();
+    broker.stop().unwrap();
+
+    assert!(broker.data_dir().join("t-0").exists());
+    assert!(!broker.log().contains("last time"), "{}", broker.log());
 }

@@ -22,6 +22,10 @@ const MAX_PROGRESS_LINES: usize = 100;
 pub struct OpenReport {
     /// Partitions opened.
     pub partitions: usize,
+    /// Whether an earlier run had left any of their logs. The others are created empty.
+    pub has_earlier_logs: bool,
+    /// Whether any of those was in a directory without the clean-shutdown marker.
+    pub has_unclean_logs: bool,
     /// How many of them had batches checked because the last shutdown was unclean.
     pub recovered: usize,
     /// Bytes truncated after the last valid batch, over all partitions.
@@ -151,7 +155,12 @@ impl Storage {
         self.learn_checkpointed(&lines, &jobs);
         self.log_recovery_plan(&jobs);
         let begun = self.env.monotonic();
-        let opened = self.open_parallel(jobs, threads)?;
+        let earlier_logs = || jobs.iter().filter_map(|job| job.found_log.as_ref());
+        let has_earlier_logs = earlier_logs().next().is_some();
+        let has_unclean_logs = earlier_logs().any(|log| self.directories[log.directory].clean().is_none());
+
+        let mut opened = self.open_parallel(jobs, threads)?;
+        opened.found = OpenReport { has_earlier_logs, has_unclean_logs, ..opened.found };
         let ms = self.env.monotonic().saturating_sub(begun).as_millis();
         tracing::info!("Loaded {} logs in {ms}ms", opened.found.partitions);
         Ok(opened)
