@@ -67,6 +67,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Background work on {{ $value }} replicas on {{ $labels.instance }} waits for disk space. Run milena doctor.'
+      - alert: MilenaRetentionBlocked
+        expr: milena_replica_conditions{condition=~"future-timestamp|remote-future-timestamp"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A timestamp in the future keeps old segments of {{ $value }} replicas on {{ $labels.instance }}. Run milena doctor.'
       - alert: MilenaReplicasNotRepaired
         expr: milena_replica_conditions{condition=~"incomplete|damaged"} > 0
         for: 5m

@@ -64,7 +64,9 @@ impl ReplicaCondition {
                 | Condition::DiskFull
                 | Condition::Unreachable,
             ) => Impact::Unhealthy,
-            Some(Condition::AwaitsSpace | Condition::FutureTimestamp) => Impact::Delay,
+            Some(Condition::AwaitsSpace | Condition::FutureTimestamp | Condition::RemoteFutureTimestamp) => {
+                Impact::Delay
+            }
             Some(Condition::Kept | Condition::Repaired) => Impact::Harmless,
             None => Impact::Unknown,
         }
@@ -201,6 +203,9 @@ impl Reports {
                 Some(Condition::DiskFull) => "replicas on a full disk".to_owned(),
                 Some(Condition::AwaitsSpace) => "replicas that wait for disk space".to_owned(),
                 Some(Condition::FutureTimestamp) => "replicas whose retention waits for a future timestamp".to_owned(),
+                Some(Condition::RemoteFutureTimestamp) => {
+                    "partitions whose remote retention waits for a future timestamp".to_owned()
+                }
                 None => format!("replicas in the unknown condition {kind}"),
                 Some(_) => format!("{kind} replicas"),
             };

@@ -15,6 +15,8 @@ pub enum Condition {
     AwaitsSpace,
     /// A record with a timestamp in the future keeps retention from deleting old segments.
     FutureTimestamp,
+    /// It leads, and such a record keeps retention from deleting old segments in the remote tier.
+    RemoteFutureTimestamp,
     /// It leads below `min.insync.replicas`, and live eligible replicas do not fetch from it.
     Unreachable,
     /// Committed records were found on no replica.
@@ -27,13 +29,14 @@ pub enum Condition {
 
 impl Condition {
     /// All conditions.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Incomplete,
         Self::Damaged,
         Self::Stalled,
         Self::DiskFull,
         Self::AwaitsSpace,
         Self::FutureTimestamp,
+        Self::RemoteFutureTimestamp,
         Self::Unreachable,
         Self::Lost,
         Self::Kept,
@@ -49,6 +52,7 @@ impl Condition {
             Self::DiskFull => "disk-full",
             Self::AwaitsSpace => "awaits-space",
             Self::FutureTimestamp => "future-timestamp",
+            Self::RemoteFutureTimestamp => "remote-future-timestamp",
             Self::Unreachable => "unreachable",
             Self::Lost => "lost",
             Self::Kept => "kept",

@@ -51,6 +51,10 @@ fn advice(condition: Option<Condition>) -> &'static str {
              local.retention.bytes frees the disk and loses nothing. Otherwise delete the old records with retention.bytes \
              or `milena topic delete-records`. message.timestamp.after.max.ms rejects further such records."
         }
+        Some(Condition::RemoteFutureTimestamp) => {
+            "That record's segment and all later ones stay in the object store until it has expired. Delete the old records \
+             with retention.bytes or `milena topic delete-records`. message.timestamp.after.max.ms rejects further such records."
+        }
         Some(Condition::Unreachable) => {
             "Their followers do not fetch. Check that the other brokers can connect to this broker's inter-broker listener."
         }
@@ -89,9 +93,11 @@ mod tests {
 
     #[test]
     fn a_future_timestamp_is_a_warning_with_its_remedy() {
-        let mut findings = Findings::default();
-        check(&reports("future-timestamp"), &mut findings);
-        assert_eq!(findings.all[0].level.name(), "warning");
-        assert!(findings.all[0].advice.as_deref().unwrap().contains("delete-records"));
+        for kind in ["future-timestamp", "remote-future-timestamp"] {
+            let mut findings = Findings::default();
+            check(&reports(kind), &mut findings);
+            assert_eq!(findings.all[0].level.name(), "warning");
+            assert!(findings.all[0].advice.as_deref().unwrap().contains("delete-records"));
+        }
     }
 }

@@ -13,7 +13,7 @@ use milena_metadata::Image;
 use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_replica::partition::Partition;
-use milena_types::LeaderEpoch;
+use milena_types::{Condition, LeaderEpoch};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -170,6 +170,9 @@ impl<'a> Driver<'a> {
             }
             if signal.stamp.get().is_none() && running.is_empty() {
                 self.parts.metrics.set_status(&id, None);
+                if let Some(replica) = self.replica(&id) {
+                    report_future_timestamp(&replica, None);
+                }
                 return id;
             }
             let (lane, outcome) = tokio::select! {
@@ -204,6 +207,9 @@ impl<'a> Driver<'a> {
         if let Some((replica, offset)) = replica.as_ref().zip(effects.highest_remote_offset) {
             replica.set_highest_remote_offset(&log, offset);
         }
+        if let Some(replica) = &replica {
+            report_future_timestamp(replica, effects.future_timestamp);
+        }
         let computation_ms = (self.now().monotonic - now.monotonic).as_millis() as u64;
         parts.metrics.set_status(id, effects.status.map(|status| Status { computation_ms, ..status }));
         (
@@ -228,5 +234,16 @@ impl<'a> Driver<'a> {
             jitter: 1.0 + random * config.remote_log_manager_task_retry_jitter(),
             sweep_interval: interval.max(config.milena_remote_sweep_age() / SWEEPS_PER_AGE),
         }
+    }
+}
+
+/// The condition is not that of local retention, because each tier can wait without the other, and has its own remedy.
+fn report_future_timestamp(partition: &Partition, timestamp: Option<i64>) {
+    let Some(timestamp) = timestamp else {
+        partition.clear_condition(Condition::RemoteFutureTimestamp);
+        return;
+    };
+    if partition.set_condition(Condition::RemoteFutureTimestamp, format!("a record has the timestamp {timestamp}")) {
+        tracing::warn!(%partition, timestamp, "old remote segments are kept, because a record has a timestamp in the future");
     }
 }

@@ -104,6 +104,8 @@ pub(super) struct Effects {
     pub highest_remote_offset: Option<Option<Offset>>,
     /// `None` unless this broker leads.
     pub status: Option<Status>,
+    /// The timestamp for which this leader's expiry waits, if it is in the future.
+    pub future_timestamp: Option<i64>,
 }
 
 /// The facts whose change voids what the engine has learned.
@@ -277,6 +279,7 @@ impl Engine {
         let is_complete = survey.gaps.is_empty() || history.is_none();
         let start = if is_complete { survey.retained_from(policy, now.wall_ms) } else { log.log_start };
         status.failure = self.gap_failure(now, survey.gaps.iter().find(|gap| is_complete && gap.start > start));
+        effects.future_timestamp = survey.future_timestamp(start, policy, now.wall_ms);
         let expire = (start > log.log_start).then_some(Job::RaiseLogStart(start));
         if self.searched.is_none() {
             return [history, None, expire, None];

@@ -167,6 +167,14 @@ impl<'a> Survey<'a> {
         start
     }
 
+    /// The largest timestamp of the segment at `retained_from`, if only that keeps it and the later ones. The age of the
+    /// copy rules out a producer whose clock is just a little ahead.
+    pub(super) fn future_timestamp(&self, retained_from: Offset, policy: &Policy, now_ms: i64) -> Option<i64> {
+        let oldest = self.extents.iter().find(|extent| extent.offsets.end > retained_from)?.segment;
+        let is_overdue = now_ms.saturating_sub(oldest.event_timestamp_ms) > policy.retention_ms?;
+        (is_overdue && oldest.max_timestamp_ms > now_ms).then_some(oldest.max_timestamp_ms)
+    }
+
     /// Whether each offset of `segment` is below the log start or has a finished copy.
     pub(super) fn is_redundant(&self, segment: &RemoteSegment) -> bool {
         let next_gap = self.gaps.get(self.gaps.partition_point(|gap| gap.end <= segment.start_offset));

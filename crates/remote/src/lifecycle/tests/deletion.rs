@@ -4,6 +4,7 @@ use milena_io::{Fault, FaultKind, StepKind};
 use milena_metadata::{Loader, Provenance};
 use milena_protocol::messages::NoOpRecord;
 use milena_replica::testing::partitions::follower_fetch;
+use milena_types::Condition;
 
 use super::*;
 
@@ -64,6 +65,35 @@ fn retention_raises_the_log_start_while_the_store_is_down() {
             assert_eq!(node.offsets(), [6, 6, 8]);
             node.heal().await;
             node.assert_remote(&[6]);
+        });
+    }
+}
+
+#[test]
+fn the_leader_reports_a_future_timestamp_while_it_keeps_a_segment_past_retention() {
+    let remedies: [fn(&Node); 4] = [
+        |node| node.delete_records(8),
+        |node| node.configure(&[("retention.ms", "-1")]),
+        |node| node.configure(&[("retention.ms", "20000"), ("retention.bytes", "1")]),
+        |node| node.elect(2, 1, &[1, 2]),
+    ];
+    for remedy in remedies {
+        simulate(async {
+            let node = Node::new(&[("retention.ms", "20000")]);
+            let is_reported = || node.partition.has_condition(Condition::RemoteFutureTimestamp);
+            fill(&node.partition, 1, i64::MAX / 2);
+            fill(&node.partition, 1, 0);
+            node.delete_records(6);
+            pass(10).await;
+            assert!(!is_reported());
+
+            pass(20).await;
+            node.assert_remote(&[6, 8]);
+            assert!(is_reported());
+
+            remedy(&node);
+            pass(3).await;
+            assert!(!is_reported());
         });
     }
 }
