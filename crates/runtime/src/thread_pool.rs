@@ -38,6 +38,7 @@ struct State {
     threads: usize,
     idle: usize,
     max_threads: usize,
+    is_resident: bool,
     stopping: bool,
     /// In the simulator there are no threads: each job runs as a local task, after a delay drawn from here.
     simulated: Option<SimRng>,
@@ -51,11 +52,20 @@ impl ThreadPool {
             threads: 0,
             idle: 0,
             max_threads: max_threads.max(1),
+            is_resident: false,
             stopping: false,
             simulated,
         };
         let (work, exited) = (Condvar::new(), Condvar::new());
         Self { shared: Arc::new(Shared { name, state: Mutex::new(state), work, exited }) }
+    }
+
+    /// Keeps idle threads until the pool is stopped or dropped. It is for rare jobs that allocate much: glibc keeps freed
+    /// memory in the arena of the thread that allocated it, and a new thread may get another arena.
+    #[must_use]
+    pub fn resident(self) -> Self {
+        self.shared.state.lock().is_resident = true;
+        self
     }
 
     /// Sets the thread limit to `max_threads`, at least one.
@@ -131,7 +141,7 @@ impl ThreadPool {
 }
 
 impl Shared {
-    fn serve(&self) {
+    fn serve(self: Arc<Self>) {
         while let Some(job) = self.next() {
             if catch_unwind(AssertUnwindSafe(job)).is_err() {
                 tracing::error!(thread = self.name, "a job has panicked");
@@ -140,7 +150,7 @@ impl Shared {
     }
 
     /// Waits for a job; `None` when the thread should exit.
-    fn next(&self) -> Option<Job> {
+    fn next(self: &Arc<Self>) -> Option<Job> {
         let mut state = self.state.lock();
         loop {
             let surplus = state.threads > state.max_threads;
@@ -150,7 +160,11 @@ impl Shared {
             state.idle += 1;
             let timed_out = !surplus && !state.stopping && self.work.wait_for(&mut state, IDLE_TIMEOUT).timed_out();
             state.idle -= 1;
-            if surplus || ((timed_out || state.stopping) && state.jobs.is_empty()) {
+
+            // Each thread has one reference, and each handle another.
+            let stays = state.is_resident && Arc::strong_count(self) > state.threads;
+            let has_expired = timed_out && !stays;
+            if surplus || ((has_expired || state.stopping) && state.jobs.is_empty()) {
                 state.threads -= 1;
                 self.exited.notify_all();
                 return None;

@@ -22,7 +22,7 @@ pub(crate) struct Snapshots {
 
 impl Snapshots {
     pub(crate) fn new(env: &Env) -> Self {
-        Self { env: env.clone(), pool: env.pool("snapshot", 1), writing: None, not_before: Duration::ZERO }
+        Self { env: env.clone(), pool: env.pool("snapshot", 1).resident(), writing: None, not_before: Duration::ZERO }
     }
 
     pub(crate) fn take_if_due(&mut self, log: &mut MetadataLog) {

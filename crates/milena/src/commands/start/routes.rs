@@ -9,6 +9,7 @@ use milena::services::collect_metrics;
 use milena_http::{Handler, Method, Request, Response, StatusCode, header, response, text};
 use milena_metrics::{CONTENT_TYPE, Exposition};
 use milena_node::Monitor;
+use milena_runtime::{Env, ThreadPool};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{process, strimzi};
@@ -25,6 +26,7 @@ pub(super) struct Routes {
     /// On loopback, the names that a scrape's `Host` header may have. Any web page could reach it by DNS rebinding.
     hosts: Option<Vec<String>>,
     scrapes: Arc<Semaphore>,
+    collectors: ThreadPool,
     /// In seconds since 1970.
     started: i64,
 }
@@ -48,7 +50,8 @@ impl Routes {
         hosts: Option<Vec<String>>,
     ) -> Handler {
         let (scrapes, started) = (Arc::new(Semaphore::new(MAX_SCRAPES)), jiff::Timestamp::now().as_second());
-        let routes = Arc::new(Self { monitors, console, hosts, scrapes, started });
+        let collectors = Env::real().pool("scrape", MAX_SCRAPES).resident();
+        let routes = Arc::new(Self { monitors, console, hosts, scrapes, collectors, started });
         Arc::new(move |request| Box::pin(Arc::clone(&routes).handle(request)))
     }
 
@@ -96,7 +99,9 @@ impl Routes {
     /// Collects on another thread, so that a lock or a slow disk cannot fail the probes.
     async fn scrape(self: Arc<Self>) -> io::Result<Scrape> {
         let _permit = Arc::clone(&self.scrapes).acquire_owned().await.expect("the semaphore is never closed");
-        tokio::task::spawn_blocking(move || Ok(Scrape { text: self.collect()?, _permit })).await?
+        let collectors = self.collectors.clone();
+        let scrape = collectors.call(move || Ok(Scrape { text: self.collect()?, _permit })).await;
+        scrape.ok_or_else(|| io::Error::other("a collector has panicked"))?
     }
 
     fn collect(&self) -> io::Result<String> {
