@@ -89,6 +89,18 @@ impl Admin {
         &self.client
     }
 
+    /// For Milena's own crates: the wall clock of the client's [`Environment`](crate::Environment).
+    #[doc(hidden)]
+    pub fn now_ms(&self) -> i64 {
+        self.client.environment().now_ms()
+    }
+
+    /// For Milena's own crates: the network of the client's [`Environment`](crate::Environment), unless it is TCP.
+    #[doc(hidden)]
+    pub fn connector(&self) -> Option<&dyn milena_rpc::Connector> {
+        self.client.environment().connector.as_deref()
+    }
+
     /// The ids of the live brokers, sorted.
     async fn brokers(&self) -> Result<Vec<i32>, Error> {
         let cluster = self.with_retries("Metadata", || self.client.cluster()).await?;

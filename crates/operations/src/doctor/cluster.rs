@@ -21,7 +21,6 @@ use crate::cluster_state::{
 };
 use crate::recovery::{self, Reports};
 use crate::throttle::Throttled;
-use crate::time::now_ms;
 
 /// Connect timeout per broker.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,9 +38,9 @@ pub async fn check(admin: &Admin, budget: Duration, stores: Stores, findings: &m
     let (fenced, brokers): (Vec<_>, Vec<_>) = cluster.brokers.into_iter().partition(|broker| broker.fenced);
     let [mut of_brokers, mut of_data, mut of_stores] = <[Findings; 3]>::default();
     let read_quorum = async {
-        let before = now_ms();
+        let before = admin.now_ms();
         let quorum = controller.within(budget / 3 * 2).describe_quorum().await;
-        (quorum, before, now_ms())
+        (quorum, before, admin.now_ms())
     };
     let others = async {
         let topics = topic_outcomes(admin).await;
@@ -116,7 +115,7 @@ fn doubt_metadata(findings: &mut Findings) {
 /// Reports the brokers that do not respond. Returns the others, and their reports.
 async fn reach(admin: &Admin, brokers: &[BrokerDescription], findings: &mut Findings) -> (Vec<i32>, Reports) {
     let ids: Vec<i32> = brokers.iter().map(|broker| broker.id).collect();
-    let (reachable, reports) = tokio::join!(addresses(brokers, findings), Reports::read(admin, &ids));
+    let (reachable, reports) = tokio::join!(addresses(admin, brokers, findings), Reports::read(admin, &ids));
     let (hung, responsive): (Vec<i32>, _) = reachable.into_iter().partition(|id| reports.unresponsive.contains(id));
     if !hung.is_empty() {
         let advice = "They accept connections, so the process may be paused or blocked by its disk. Check their logs.";
@@ -174,15 +173,25 @@ pub async fn connect_failure(host: &str, port: u16) -> Option<String> {
         }
         TcpStream::connect((host, port)).await.err().map(|error| error.to_string())
     };
+    failure_or_timeout(connect).await
+}
+
+/// As [`connect_failure`], on the network that the client uses.
+async fn client_connect_failure(admin: &Admin, host: &str, port: u16) -> Option<String> {
+    let Some(connector) = admin.connector() else { return connect_failure(host, port).await };
+    failure_or_timeout(async { connector.connect(host, port).await.err().map(|error| error.to_string()) }).await
+}
+
+async fn failure_or_timeout(connect: impl Future<Output = Option<String>>) -> Option<String> {
     let late = |_| Some(format!("no connection within {} s", CONNECT_TIMEOUT.as_secs()));
     timeout(CONNECT_TIMEOUT, connect).await.unwrap_or_else(late)
 }
 
 /// Resolves and connects to each broker's advertised address. Returns the ids of the reachable brokers.
-async fn addresses(brokers: &[BrokerDescription], findings: &mut Findings) -> Vec<i32> {
+async fn addresses(admin: &Admin, brokers: &[BrokerDescription], findings: &mut Findings) -> Vec<i32> {
     let mut reachable = Vec::new();
     let attempts: Vec<_> =
-        brokers.iter().map(|it| connect_failure(&it.host, it.port.try_into().unwrap_or(0))).collect();
+        brokers.iter().map(|it| client_connect_failure(admin, &it.host, it.port.try_into().unwrap_or(0))).collect();
     for (broker, failure) in brokers.iter().zip(join_all(attempts).await) {
         let location = format!("broker {} at {}:{}", broker.id, broker.host, broker.port);
         match failure {

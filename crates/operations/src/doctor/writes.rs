@@ -10,7 +10,6 @@ use milena_protocol::messages::describe_producers_response::ProducerState;
 use super::{Findings, Level};
 use crate::abbreviate;
 use crate::cluster_state::min_isrs;
-use crate::time::now_ms;
 
 /// Age above which a transaction is reported: the default of `transaction.max.timeout.ms`.
 pub(super) const MAX_TRANSACTION_AGE_MS: i64 = 900_000;
@@ -80,7 +79,7 @@ async fn led_by(admin: &Admin, broker: i32, topics: &[TopicDescription]) -> Resu
         for topic in reply.decode()?.topics {
             for partition in &topic.partitions {
                 found.described += usize::from(partition.error_code == 0);
-                if partition.active_producers.iter().any(|producer| is_hanging(producer, now_ms())) {
+                if partition.active_producers.iter().any(|producer| is_hanging(producer, admin.now_ms())) {
                     found.hanging.push(TopicPartition::new(&*topic.name, partition.partition_index));
                 }
                 let reason = match ErrorCode(partition.error_code) {

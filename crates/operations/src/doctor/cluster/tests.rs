@@ -50,10 +50,12 @@ async fn an_unreachable_advertised_address_is_an_error() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = i32::from(listener.local_addr().unwrap().port());
     let mut findings = Findings::default();
-    assert_eq!(addresses(&[broker("127.0.0.1", port)], &mut findings).await, [1]);
+    let admin =
+        milena_client::Client::builder().bootstrap_servers(&format!("127.0.0.1:{port}")).build().unwrap().admin();
+    assert_eq!(addresses(&admin, &[broker("127.0.0.1", port)], &mut findings).await, [1]);
     drop(listener);
-    assert!(addresses(&[broker("127.0.0.1", port)], &mut findings).await.is_empty());
-    assert!(addresses(&[broker("no\0name", 1)], &mut findings).await.is_empty());
+    assert!(addresses(&admin, &[broker("127.0.0.1", port)], &mut findings).await.is_empty());
+    assert!(addresses(&admin, &[broker("no\0name", 1)], &mut findings).await.is_empty());
     assert_eq!((findings.count(Level::Ok), findings.count(Level::Error)), (1, 2));
     assert!(findings.all[1].advice.as_ref().unwrap().starts_with("The broker may be down."));
 }
