@@ -34,6 +34,8 @@ pub struct Environment {
     pub(crate) connector: Option<Arc<dyn Connector>>,
     /// The stores and credentials, which are read when the client is built.
     pub(crate) security: ClientSecurity,
+    /// Whether the client asks other brokers about an overdue request.
+    pub(crate) checks_overdue: bool,
     wall_clock: Box<dyn Fn() -> i64 + Send + Sync>,
     rng: Mutex<Rng>,
 }
@@ -44,6 +46,7 @@ impl Default for Environment {
         Self {
             connector: None,
             security: ClientSecurity::default(),
+            checks_overdue: true,
             wall_clock: Box::new(system_time_ms),
             rng: Mutex::new(Rng::new()),
         }
@@ -74,6 +77,14 @@ impl Environment {
     #[must_use]
     pub fn node_connector(mut self, connector: Arc<dyn Connector>) -> Self {
         self.connector = Some(connector);
+        self
+    }
+
+    /// For Milena's simulator: waits for a silent broker until the request times out, as Java and librdkafka do.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_overdue_checks(mut self) -> Self {
+        self.checks_overdue = false;
         self
     }
 

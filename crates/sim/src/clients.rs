@@ -33,11 +33,21 @@ impl ClientFactory {
 
     /// As [`Self::build`], for the cluster of any domain.
     pub fn build_for(&self, cluster: &str, builder: ClientBuilder) -> Client {
+        self.build_in(Environment::default(), cluster, builder)
+    }
+
+    /// As [`Self::build`], for a client that stays on a silent leader or coordinator until its request times out, as Java
+    /// and librdkafka do.
+    pub fn build_like_java(&self, builder: ClientBuilder) -> Client {
+        self.build_in(Environment::default().without_overdue_checks(), &self.domain, builder)
+    }
+
+    fn build_in(&self, environment: Environment, cluster: &str, builder: ClientBuilder) -> Client {
         let brokers = self.brokers.iter().filter(|broker| domain(broker) == cluster);
         let servers = Vec::from_iter(brokers.map(|broker| format!("{broker}:{PORT}"))).join(",");
         let clock = Arc::clone(&self.clock);
         let interface = self.interface.clone();
-        let environment = Environment::default()
+        let environment = environment
             .connector(move |host, port| interface.clone().open(host, port))
             .wall_clock(move || clock.now_ms())
             .seed(self.fork_rng().next_u64());

@@ -140,6 +140,9 @@ impl Client {
     }
 
     async fn ask_others(&self, node: Node, role: &Role) -> Result<Verdict, Error> {
+        if !self.environment().checks_overdue {
+            return Ok(Verdict::Wait);
+        }
         if self.0.config.controllers {
             return self.ask_other_controllers(node, role).await;
         }
