@@ -14,6 +14,7 @@ use milena_api::{Access, ListenerKind, Operation};
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_api::{Call, OwnedRequest, RequestError};
 use milena_api::{frame, run_on};
+use milena_io::Disk;
 use milena_log::Log;
 use milena_mirror::Mirrors;
 use milena_net::Outgoing;
@@ -95,8 +96,9 @@ fn handle(call: &Call<'_>, (replicas, storage, ..): &State, out: &mut Outgoing) 
     let request: DescribeLogDirsRequest<'_> = call.request()?;
     let topics = replicas.topics();
     let mut hosted = hosted_by_directory(&requested(request.topics.as_deref(), &topics), storage.directories().len());
+    let disk = &**storage.env().disk();
     let results = storage.directories().iter().zip(&mut hosted).map(|(directory, topics)| {
-        let mut result = describe(&directory.absolute_path(), directory.is_offline(), std::mem::take(topics));
+        let mut result = describe(disk, &directory.absolute_path(), directory.is_offline(), std::mem::take(topics));
         result.is_cordoned = directory.is_cordoned();
         result
     });
@@ -226,24 +228,23 @@ fn measure(partition: &Partition) -> impl Iterator<Item = (usize, DescribeLogDir
     std::iter::once(here).chain(future)
 }
 
-fn describe<'r>(dir: &Path, is_offline: bool, hosted: TopicsOfDirectory<'r>) -> DescribeLogDirsResult<'r> {
+fn describe<'r>(
+    disk: &dyn Disk,
+    dir: &Path,
+    is_offline: bool,
+    hosted: TopicsOfDirectory<'r>,
+) -> DescribeLogDirsResult<'r> {
     let log_dir = Cow::Owned(dir.to_string_lossy().into_owned());
-    let space = (!is_offline).then(|| space(dir).ok()).flatten();
-    let Some((total_bytes, usable_bytes)) = space else {
+    let space = (!is_offline).then(|| disk.space(dir).ok()).flatten();
+    let Some(space) = space else {
         return DescribeLogDirsResult { error_code: ErrorCode::KAFKA_STORAGE_ERROR.0, log_dir, ..Default::default() };
     };
     let topics = hosted.into_iter().map(|(name, mut partitions)| {
         partitions.sort_indirect_by_key(|partition| partition.partition_index);
         DescribeLogDirsTopic { name: Cow::Borrowed(name), partitions }
     });
+    let [total_bytes, usable_bytes] = [space.total, space.usable].map(|bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
     DescribeLogDirsResult { log_dir, topics: topics.collect(), total_bytes, usable_bytes, ..Default::default() }
-}
-
-/// Total size of a directory's file system and the space available to unprivileged users, in bytes.
-fn space(dir: &Path) -> rustix::io::Result<(i64, i64)> {
-    let stat = rustix::fs::statvfs(dir)?;
-    let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(stat.f_frsize)).unwrap_or(i64::MAX);
-    Ok((bytes(stat.f_blocks), bytes(stat.f_bavail)))
 }
 
 #[cfg(test)]
@@ -252,10 +253,13 @@ mod tests {
 
     #[test]
     fn a_file_system_has_free_space_and_a_missing_directory_is_an_error() {
-        let (total, usable) = space(Path::new("/")).unwrap();
-        assert!(total > 0 && usable <= total);
-        for (dir, is_offline) in [("/nowhere/at/all", false), ("/", true)] {
-            let missing = describe(Path::new(dir), is_offline, TopicsOfDirectory::new());
+        let disk = milena_io::SimDisk::new(0);
+        disk.create_dir_all(Path::new("/data")).unwrap();
+        let found = describe(&disk, Path::new("/data"), false, TopicsOfDirectory::new());
+        assert!(found.total_bytes > 0 && found.usable_bytes <= found.total_bytes);
+
+        for (dir, is_offline) in [("/nowhere/at/all", false), ("/data", true)] {
+            let missing = describe(&disk, Path::new(dir), is_offline, TopicsOfDirectory::new());
             assert_eq!((missing.error_code, missing.total_bytes), (ErrorCode::KAFKA_STORAGE_ERROR.0, -1));
         }
     }
