@@ -40,6 +40,8 @@ mod runner;
 mod simulation;
 /// The record of a run.
 mod trace;
+/// The warnings and errors that a run logs.
+mod warnings;
 
 pub use backup::Backup;
 pub use capture::CapturedConnection;
@@ -53,3 +55,4 @@ pub use registry::Registry;
 pub use runner::{run, run_traced};
 pub use simulation::{ClientHost, Connection, Crash, Simulation};
 pub use trace::Trace;
+pub use warnings::{Warning, take_warnings};

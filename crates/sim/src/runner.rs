@@ -16,6 +16,7 @@ use tracing_subscriber::layer::{Layer, SubscriberExt};
 use crate::cleanings::{self, Cleanings};
 use crate::simulation::{PANIC, Simulation};
 use crate::trace::Trace;
+use crate::warnings::Warnings;
 
 /// Runs `test` in a new simulation. Logs are printed if `RUST_LOG` enables them, and the faults if the run fails.
 ///
@@ -46,7 +47,8 @@ fn run_on_thread(seed: u64, traces_io: bool, test: Box<dyn FnOnce(&mut Simulatio
         let writer = TestWriter::new().with_filter(|_| !std::thread::panicking());
         let logger = tracing_subscriber::fmt::layer().with_timer(SimulatedTime(Instant::now())).with_writer(writer);
         let cleanings = Cleanings.with_filter(Targets::new().with_target(cleanings::TARGET, LevelFilter::INFO));
-        let subscriber = tracing_subscriber::registry().with(logger.with_filter(filter)).with(cleanings);
+        let warnings = Warnings.with_filter(LevelFilter::WARN);
+        let subscriber = tracing_subscriber::registry().with(logger.with_filter(filter)).with(cleanings).with(warnings);
         let _logging = tracing::subscriber::set_default(subscriber);
         let trace = trace.get_or_init(|| Trace::new(Instant::now(), traces_io));
         let mut simulation = Simulation::new(seed, Rc::clone(&runtime), trace.clone());

@@ -3,6 +3,7 @@
 //!
 //! Nothing here uses the crates of the server, so that one mistake cannot hide on both sides of a comparison.
 
+pub mod alarms;
 pub mod batch;
 pub mod cache;
 pub mod client;

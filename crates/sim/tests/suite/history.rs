@@ -47,6 +47,8 @@ pub(crate) struct History {
     pub(crate) acknowledged: Vec<(RecordId, i32, Option<i64>)>,
     /// Orders that failed with an error which says that they were not written.
     pub(crate) rejected: Vec<(RecordId, String)>,
+    /// The errors that have made a producer give up an order, or have ended it.
+    pub(crate) failures: Vec<String>,
     /// The orders that were read without waiting for the last stable offset or a rebalance.
     pub(crate) tailed: Logs,
     /// Per host, the number of orders that were given to the producer.

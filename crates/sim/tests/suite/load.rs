@@ -7,7 +7,7 @@ use milena_sim::{ClientHost, Simulation};
 use tokio::time::Instant;
 
 use crate::history::SharedHistory;
-use crate::workload;
+use crate::workload::{self, ClientKind};
 
 pub(crate) const CLIENT_HOSTS: [&str; 2] = ["clients-0", "clients-1"];
 
@@ -41,10 +41,17 @@ pub(crate) struct Load {
 impl Load {
     /// `protocol` is the consumers' `group.protocol`.
     pub(crate) fn start(sim: &mut Simulation, protocol: &'static str) -> Self {
+        Self::start_with(sim, protocol, [ClientKind::ShortTimeouts; 2])
+    }
+
+    /// As [`Self::start`], with a kind of clients for each host.
+    pub(crate) fn start_with(sim: &mut Simulation, protocol: &'static str, kinds: [ClientKind; 2]) -> Self {
         let history = SharedHistory::default();
         let hosts = [0, 1].map(|host| {
             let history = Rc::clone(&history);
-            sim.spawn(CLIENT_HOSTS[host], async move |clients| workload::run(&clients, host, protocol, &history).await)
+            sim.spawn(CLIENT_HOSTS[host], async move |clients| {
+                workload::run(&clients, kinds[host], host, protocol, &history).await
+            })
         });
         Self { history, hosts }
     }

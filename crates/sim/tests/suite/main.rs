@@ -23,6 +23,7 @@ mod small_files;
 mod tiered;
 mod topology;
 mod watcher;
+mod week;
 mod workload;
 
 use std::panic::catch_unwind;

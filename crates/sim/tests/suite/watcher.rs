@@ -16,8 +16,7 @@ use crate::topology::{self, Node};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// The wait for full ISRs fails after this many poll intervals.
-const MAX_POLLS: usize = 240;
+const FULL_ISR_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A topic and a partition index.
 pub(crate) type PartitionId = (String, i32);
@@ -30,6 +29,12 @@ pub(crate) struct PartitionState {
     leader_epoch: i32,
     pub(crate) replicas: Vec<i32>,
     pub(crate) isr: Vec<i32>,
+}
+
+impl PartitionState {
+    fn is_in_sync(&self) -> bool {
+        self.leader >= 0 && self.isr.len() == self.replicas.len()
+    }
 }
 
 #[derive(Default)]
@@ -59,21 +64,30 @@ impl Watcher {
 
     /// Waits until all brokers agree that none is fenced, and that every partition has a leader and a full ISR.
     pub(crate) fn await_full_isr(&self, sim: &mut Simulation) -> Partitions {
+        self.await_full_isr_within(sim, FULL_ISR_TIMEOUT)
+    }
+
+    pub(crate) fn await_full_isr_within(&self, sim: &mut Simulation, timeout: Duration) -> Partitions {
         // A broker that has just restarted may have responses of its predecessor under way.
         sim.run_for(POLL_INTERVAL);
         self.observations.borrow_mut().views.clear();
-        for _ in 0..MAX_POLLS {
+        for _ in 0..timeout.as_millis() / POLL_INTERVAL.as_millis() {
             sim.run_for(POLL_INTERVAL);
             let views = &self.observations.borrow().views;
             if let Some(first @ (unfenced, partitions)) = views.values().next()
                 && views.values().filter(|view| *view == first).count() == self.brokers
                 && unfenced.len() == self.brokers
-                && partitions.values().all(|state| state.leader >= 0 && state.isr.len() == state.replicas.len())
+                && partitions.values().all(PartitionState::is_in_sync)
             {
                 return partitions.clone();
             }
         }
-        panic!("the ISRs do not become full: {:?}", self.observations.borrow().views);
+
+        let mut views = self.observations.borrow().views.clone();
+        for (_, partitions) in views.values_mut() {
+            partitions.retain(|_, state| !state.is_in_sync());
+        }
+        panic!("the ISRs do not become full: {views:?}");
     }
 
     /// The first and last leader epoch in which `broker` may have led a partition during `time`, by its own metadata.
@@ -93,6 +107,23 @@ impl Watcher {
         let mut led = (first..=last).filter(|epoch| !foreign.contains(epoch));
         let first = led.next().unwrap_or_else(|| panic!("{broker} has served {partition:?} without leading it"));
         (first, led.next_back().unwrap_or(first))
+    }
+
+    /// The times at which a broker first showed that a partition of `topic` was back at its preferred leader.
+    pub(crate) fn leader_returns(&self, topic: &str) -> Vec<Instant> {
+        let observations = self.observations.borrow();
+        let mut away = BTreeSet::new();
+        let mut returns = Vec::new();
+        for (observer, time, partitions) in &observations.history {
+            for (id, state) in partitions.iter().filter(|(id, _)| id.0 == topic) {
+                if state.leader != state.replicas[0] {
+                    away.insert((observer, id));
+                } else if away.remove(&(observer, id)) {
+                    returns.push(time.end);
+                }
+            }
+        }
+        returns
     }
 
     /// The first partition of a topic, in a broker's last response.

@@ -34,6 +34,27 @@ pub(crate) const SETTINGS: [(&str, &str); 8] = [
 ];
 const CLASSIC_SETTINGS: [(&str, &str); 2] = [("session.timeout.ms", "2000"), ("heartbeat.interval.ms", "300")];
 
+/// How a client reacts to a silent broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ClientKind {
+    /// Milena's client with [`SETTINGS`].
+    ShortTimeouts,
+    /// Milena's client with its defaults. It moves on as soon as the cluster has.
+    Milena,
+    /// It stays on the broker until the default request timeout, as Java and librdkafka do.
+    Java,
+}
+
+impl ClientKind {
+    pub(crate) fn build(self, clients: &ClientFactory) -> Client {
+        match self {
+            Self::ShortTimeouts => client(clients),
+            Self::Milena => clients.build(Client::builder()),
+            Self::Java => clients.build_like_java(Client::builder()),
+        }
+    }
+}
+
 pub(crate) fn client(clients: &ClientFactory) -> Client {
     clients.build(Client::builder().properties(SETTINGS).unwrap())
 }
@@ -46,19 +67,26 @@ pub(crate) async fn create_topics(clients: ClientFactory) {
 }
 
 /// Runs one host's clients until the history's flags stop them.
-pub(crate) async fn run(clients: &ClientFactory, host: usize, protocol: &str, history: &SharedHistory) {
-    let workload = Workload { clients, host, protocol, history };
+pub(crate) async fn run(
+    clients: &ClientFactory,
+    kind: ClientKind,
+    host: usize,
+    protocol: &str,
+    history: &SharedHistory,
+) {
+    let workload = Workload { clients, kind, host, protocol, history };
     tokio::join!(workload.produce(), workload.audit(), workload.tail_orders(), workload.copy_orders());
 }
 
 /// As [`run`] for the first host, without the consumer that expects consecutive offsets.
 pub(crate) async fn run_without_tail(clients: &ClientFactory, protocol: &str, history: &SharedHistory) {
-    let workload = Workload { clients, host: 0, protocol, history };
+    let workload = Workload { clients, kind: ClientKind::ShortTimeouts, host: 0, protocol, history };
     tokio::join!(workload.produce(), workload.audit(), workload.copy_orders());
 }
 
 struct Workload<'a> {
     clients: &'a ClientFactory,
+    kind: ClientKind,
     host: usize,
     protocol: &'a str,
     history: &'a SharedHistory,
@@ -72,7 +100,8 @@ impl Workload<'_> {
     }
 
     async fn produce_orders(&self) {
-        let producer = client(self.clients).producer().properties(SETTINGS).unwrap().build().unwrap();
+        let producer =
+            self.kind.build(self.clients).producer().properties(self.timeouts(&SETTINGS)).unwrap().build().unwrap();
         let mut rng = self.clients.fork_rng();
         let mut sequences = self.history.borrow().first_sequence..;
         let value = vec![b'v'; LARGE_VALUE_BYTES];
@@ -94,7 +123,7 @@ impl Workload<'_> {
                         history.acknowledged.push((id, metadata.partition, metadata.offset));
                         history.progress[self.host][0] += 1;
                     }
-                    Err(error) if error.is_retriable() => {}
+                    Err(error) if error.is_retriable() => history.failures.push(error.to_string()),
                     Err(error) => history.rejected.push((id, error.to_string())),
                 }
             }
@@ -103,7 +132,7 @@ impl Workload<'_> {
     }
 
     async fn produce_payments(&self) {
-        let client = client(self.clients);
+        let client = self.kind.build(self.clients);
         let mut producer = self.transactional_producer(&client, PAYMENTS);
         let mut commits = [true, true, false].into_iter().cycle();
         let mut rng = self.clients.fork_rng();
@@ -121,8 +150,9 @@ impl Workload<'_> {
             self.history.borrow_mut().transactions.push((ids, outcome));
             match result {
                 Ok(()) => self.history.borrow_mut().progress[self.host][if commit { 1 } else { 2 }] += 1,
-                Err(Error::Transaction { fatal: true, .. }) => {
-                    producer = self.transactional_producer(&client, PAYMENTS)
+                Err(error @ Error::Transaction { fatal: true, .. }) => {
+                    self.history.borrow_mut().failures.push(error.to_string());
+                    producer = self.transactional_producer(&client, PAYMENTS);
                 }
                 Err(_) => {}
             }
@@ -132,7 +162,7 @@ impl Workload<'_> {
     }
 
     async fn audit(&self) {
-        let mut consumer = self.member(&client(self.clients), "audit", true);
+        let mut consumer = self.member(&self.kind.build(self.clients), "audit", true);
         consumer.subscribe([ORDERS, PAYMENTS]).unwrap();
         while !self.history.borrow().stop_consuming {
             match consumer.poll(POLL_TIMEOUT).await {
@@ -146,8 +176,8 @@ impl Workload<'_> {
 
     /// The orders have no markers, so their offsets are consecutive. Without an offset reset, a truncation is an error.
     async fn tail_orders(&self) {
-        let consumer = client(self.clients).consumer().offset_reset(OffsetReset::None);
-        let mut consumer = consumer.properties(SETTINGS).unwrap().build().unwrap();
+        let consumer = self.kind.build(self.clients).consumer().offset_reset(OffsetReset::None);
+        let mut consumer = consumer.properties(self.timeouts(&SETTINGS)).unwrap().build().unwrap();
         let partitions = [TopicPartition::new(ORDERS, self.host as i32)];
         let mut next = 0;
         consumer.assign(partitions.clone());
@@ -174,13 +204,16 @@ impl Workload<'_> {
 
     /// After an error it starts over from the group's committed offsets, as a restarted application would.
     async fn copy_orders(&self) {
-        let client = client(self.clients);
+        let client = self.kind.build(self.clients);
         while !self.history.borrow().stop_consuming {
             let producer = self.transactional_producer(&client, INVOICES);
             let mut consumer = self.member(&client, "copy", false);
             consumer.subscribe([ORDERS]).unwrap();
             if let Err(error) = self.copy_until_error(&mut consumer, &producer).await {
                 tracing::info!(host = self.host, %error, "restarting the copy");
+                if matches!(error, Error::Transaction { fatal: true, .. }) {
+                    self.history.borrow_mut().failures.push(error.to_string());
+                }
             }
             let _ = consumer.close(CLOSE_TIMEOUT).await;
             producer.close(CLOSE_TIMEOUT).await;
@@ -219,17 +252,22 @@ impl Workload<'_> {
         _ = timeout(Duration::from_millis(rng.below(max_ms)), burst.notified()).await;
     }
 
+    /// These settings, unless the clients have their defaults.
+    fn timeouts<'s>(&self, short: &[(&'s str, &'s str)]) -> impl Iterator<Item = (&'s str, &'s str)> {
+        short.iter().copied().filter(|_| self.kind == ClientKind::ShortTimeouts)
+    }
+
     fn transactional_producer(&self, client: &Client, topic: &str) -> Producer {
         let producer = client.producer().transactional_id(format!("{topic}-{}", self.host));
-        producer.properties(SETTINGS).unwrap().build().unwrap()
+        producer.properties(self.timeouts(&SETTINGS)).unwrap().build().unwrap()
     }
 
     fn member(&self, client: &Client, group: &str, auto_commit: bool) -> Consumer {
-        let classic = CLASSIC_SETTINGS.into_iter().filter(|_| self.protocol == "classic");
+        let classic = self.timeouts(&CLASSIC_SETTINGS).filter(|_| self.protocol == "classic");
         let own = [("group.protocol", self.protocol), ("auto.commit.interval.ms", "500")];
         let consumer = client.consumer().group_id(group).auto_commit(auto_commit).offset_reset(OffsetReset::Earliest);
         let consumer = consumer.isolation_level(IsolationLevel::ReadCommitted);
-        consumer.properties(SETTINGS.into_iter().chain(classic).chain(own)).unwrap().build().unwrap()
+        consumer.properties(self.timeouts(&SETTINGS).chain(classic).chain(own)).unwrap().build().unwrap()
     }
 }
 
@@ -245,25 +283,41 @@ async fn run_transaction(producer: &Producer, ids: &[RecordId], commit: bool) ->
 
 /// Reads the committed records of all topics up to their high watermarks, so it waits for open transactions to end.
 pub(crate) async fn read_logs(clients: ClientFactory) -> Logs {
-    let client = client(&clients);
-    let partitions = TOPICS.iter().flat_map(|topic| (0..PARTITIONS).map(|index| TopicPartition::new(*topic, index)));
-    let partitions: Vec<_> = partitions.collect();
+    read_topics(&client(&clients), &TOPICS, PARTITIONS).await
+}
+
+/// As [`read_logs`], for any topics with this many partitions whose keys are record ids.
+pub(crate) async fn read_topics(client: &Client, topics: &[&str], partitions: i32) -> Logs {
+    let partitions = topics.iter().flat_map(|topic| (0..partitions).map(|index| TopicPartition::new(*topic, index)));
+    let mut logs = Logs::new();
+    let mut add = |records: &ConsumerRecords| {
+        let before = logs.len();
+        add_records(&mut logs, records);
+        assert_eq!(logs.len(), before + records.len(), "an offset of {} was read twice", records.topic_partition());
+    };
+    read_to_end(client, partitions.collect(), &mut add).await;
+    logs
+}
+
+/// Passes the committed records of these partitions to `on_records`.
+pub(crate) async fn read_to_end(
+    client: &Client,
+    partitions: Vec<TopicPartition>,
+    on_records: &mut dyn FnMut(&ConsumerRecords),
+) {
     let ends = client.consumer().build().unwrap().end_offsets(&partitions).await;
     let consumer = client.consumer().isolation_level(IsolationLevel::ReadCommitted).offset_reset(OffsetReset::Earliest);
     let mut consumer = consumer.build().unwrap();
     consumer.assign(partitions);
-    let mut logs = Logs::new();
+
     for (partition, end) in ends {
         let end = end.unwrap();
         while consumer.position(&partition).await.unwrap() < end {
             if let Some(records) = consumer.poll(POLL_TIMEOUT).await.unwrap() {
-                let before = logs.len();
-                add_records(&mut logs, &records);
-                assert_eq!(logs.len(), before + records.len(), "an offset of {partition} was read twice");
+                on_records(&records);
             }
         }
     }
-    logs
 }
 
 /// Adds records that a consumer has read. An offset may be read again, but never with another record.

@@ -151,7 +151,7 @@ async fn reassign(admin: &Admin, partitions: &[TopicPartition], target: Option<&
     }
 }
 
-async fn await_completion(admin: &Admin) {
+pub(crate) async fn await_completion(admin: &Admin) {
     while !admin.list_reassignments().await.is_ok_and(|ongoing| ongoing.is_empty()) {
         sleep(POLL_INTERVAL).await;
     }

@@ -41,7 +41,7 @@ pub(crate) struct Replica {
     active_base_offset: i64,
 }
 
-pub(super) fn check_identical(sim: &mut Simulation, partition: &PartitionId, replicas: &[i32], is_tiered: bool) {
+pub(crate) fn check_identical(sim: &mut Simulation, partition: &PartitionId, replicas: &[i32], is_tiered: bool) {
     let wanted = [TopicPartition::new(&*partition.0, partition.1)];
     let log_start = sim.block_on(async move |clients| {
         let mut consumer = clients.build(Client::builder()).consumer().build().unwrap();

@@ -1,0 +1,176 @@
+//! An ordinary week: the shipped defaults, no damage, and only events that Apache Kafka survives without harm.
+//!
+//! The seed switches [features](features::ALL) on, and chooses one [event](events::ALL) for each day. Each evening the
+//! cluster must be as it was in the morning, and report nothing. A day lasts until then, which is some seconds.
+
+mod admin;
+mod checks;
+mod events;
+mod features;
+mod journal;
+
+use std::panic::catch_unwind;
+use std::rc::Rc;
+use std::time::Duration;
+
+use milena_sim::{ClientFactory, ClientHost, Simulation, run, run_traced};
+use milena_testkit::{parallel, seeds};
+
+use crate::cluster::replicas::check_identical;
+use crate::topology::{Node, Quorum, Topology};
+use crate::watcher::{Partitions, Watcher};
+use crate::workload::ClientKind;
+use events::Event;
+use features::{Feature, Switch};
+use journal::Journal;
+
+const DAYS: usize = 7;
+const SECOND: Duration = Duration::from_secs(1);
+/// A follower that was silent repeatedly stays out of the ISRs for up to five minutes.
+const MAX_ISR_RETURN: Duration = Duration::from_secs(330);
+/// The numbers of nodes, brokers and controllers.
+const LAYOUTS: [(usize, usize, usize); 6] = [(3, 3, 3), (3, 3, 3), (3, 3, 3), (4, 4, 3), (4, 3, 1), (3, 3, 1)];
+
+struct Week<'a> {
+    sim: &'a mut Simulation,
+    topology: Topology,
+    watcher: Watcher,
+    journal: Rc<Journal>,
+    features: Vec<Box<dyn Feature>>,
+    /// The topics that exist all week, and keep all their records.
+    logs: Vec<&'static str>,
+    /// The compacted ones that exist all week.
+    tables: Vec<&'static str>,
+    /// The topics whose replicas may delete segments that are in the object store.
+    tiered: Vec<&'static str>,
+    /// The partitions when all ISRs were last full.
+    partitions: Partitions,
+    /// The nodes that today's event has hit.
+    victims: Vec<Node>,
+    /// The clients that must finish today.
+    tasks: Vec<ClientHost<()>>,
+}
+
+impl<'a> Week<'a> {
+    fn start(sim: &'a mut Simulation, switches: &[&Switch]) -> Self {
+        let (nodes, brokers, controllers) = sim.pick(&LAYOUTS);
+        let topology = Topology::new(nodes, brokers, controllers, sim.pick(&[Quorum::Static, Quorum::Dynamic]));
+        sim.record(format_args!("features: {:?}", Vec::from_iter(switches.iter().map(|switch| switch.name))));
+        let properties = Vec::from_iter(switches.iter().flat_map(|switch| switch.properties).copied());
+        topology.start(sim, &format!("log.dirs=/data\n{}", properties.join("\n")));
+
+        let mut week = Self {
+            watcher: Watcher::start(sim, topology.brokers),
+            sim,
+            topology,
+            journal: Rc::default(),
+            features: Vec::new(),
+            logs: Vec::new(),
+            tables: Vec::new(),
+            tiered: Vec::new(),
+            partitions: Partitions::new(),
+            victims: Vec::new(),
+            tasks: Vec::new(),
+        };
+        week.await_full_isr();
+        for switch in switches {
+            let feature = (switch.start)(&mut week);
+            week.features.push(feature);
+        }
+
+        // The clients create the internal topics, and the groups form.
+        week.sim.run_for(4 * SECOND);
+        week.await_full_isr();
+        week
+    }
+
+    fn pass_day(&mut self, event: &Event) {
+        self.sim.record(format_args!("today: {}", event.name));
+        self.each_feature(|feature, week| feature.prepare(week, event));
+        (event.run)(self);
+
+        self.await_tasks();
+        self.check_recovery();
+        self.victims.clear();
+        self.check_reports();
+    }
+
+    fn finish(mut self) {
+        self.journal.is_over.set(true);
+        while let Some(feature) = self.features.pop() {
+            feature.finish(&mut self);
+        }
+
+        self.await_full_isr();
+        for (partition, state) in &self.partitions {
+            check_identical(self.sim, partition, &state.replicas, self.tiered.contains(&&*partition.0));
+        }
+        self.check_reports();
+        self.check_files();
+        self.journal.expect_no_harm();
+    }
+
+    fn each_feature(&mut self, call: impl Fn(&mut dyn Feature, &mut Self)) {
+        let mut features = std::mem::take(&mut self.features);
+        for feature in &mut features {
+            call(feature.as_mut(), self);
+        }
+        self.features = features;
+    }
+
+    /// Runs a client beside today's event.
+    fn spawn_task(&mut self, name: &str, task: impl AsyncFnOnce(ClientFactory) + 'static) {
+        self.tasks.push(self.sim.spawn(name, task));
+    }
+
+    fn await_tasks(&mut self) {
+        for task in self.tasks.drain(..) {
+            self.sim.join(task);
+        }
+    }
+
+    fn await_full_isr(&mut self) {
+        self.partitions = self.watcher.await_full_isr_within(self.sim, MAX_ISR_RETURN);
+    }
+
+    fn chance(&mut self, percent: u64) -> bool {
+        self.sim.random_below(100) < percent
+    }
+
+    fn client_kind(&mut self) -> ClientKind {
+        self.sim.pick(&[ClientKind::Java, ClientKind::Java, ClientKind::Milena])
+    }
+}
+
+fn run_week(sim: &mut Simulation, days: usize) {
+    let switches = Vec::from_iter(features::ALL.iter().filter(|switch| sim.random_below(100) < switch.percent));
+    let mut week = Week::start(sim, &switches);
+    for _ in 1..days {
+        let event = events::choose(week.sim);
+        week.pass_day(event);
+    }
+
+    // A start examines the files that the week has left.
+    week.pass_day(&events::ROLLING_RESTART);
+    week.finish();
+}
+
+#[test]
+#[ignore = "long; `cargo xtask test` runs it"]
+fn an_ordinary_week_is_no_worse_than_on_kafka() {
+    let failures = parallel::map(parallel::cores(), seeds(16), |seed| {
+        let panic = catch_unwind(|| run(seed, |sim| run_week(sim, DAYS))).err()?;
+        Some(format!("seed {seed}: {}", panic.downcast_ref::<String>().map_or("see above", String::as_str)))
+    });
+    let failures = Vec::from_iter(failures.into_iter().flatten());
+    assert!(failures.is_empty(), "{} seeds fail:\n{}", failures.len(), failures.join("\n"));
+}
+
+#[test]
+#[ignore = "long; `cargo xtask test` runs it"]
+fn the_same_seed_gives_the_same_trace_of_a_week() {
+    for seed in seeds(1) {
+        let trace = || run_traced(seed, |sim| run_week(sim, 2));
+        assert_eq!(trace().first_difference(&trace()), None);
+    }
+}

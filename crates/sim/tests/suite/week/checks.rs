@@ -1,0 +1,99 @@
+//! The demands on the cluster itself: it recovers, and neither its logs, its files nor `doctor` show any harm.
+
+use std::time::Duration;
+
+use milena_operations::doctor::{self, Finding, Findings, Level, Stores};
+use milena_sim::take_warnings;
+use milena_testkit::alarms::{reports_damage, reports_second_copy};
+use tokio::time::Instant;
+
+use super::journal::Harm;
+use super::{SECOND, Week};
+use crate::topology::id;
+
+/// From a broker's return to the ISRs until it leads again.
+const MAX_LEADER_RETURN: Duration = Duration::from_secs(60);
+const DOCTOR_BUDGET: Duration = Duration::from_secs(15);
+
+impl Week<'_> {
+    /// Waits until all ISRs are full, and all partitions have their preferred leaders.
+    pub(super) fn check_recovery(&mut self) {
+        // A step against a broker may still be under way when its fault ends.
+        self.sim.run_for(2 * SECOND);
+        if self.chance(30) {
+            self.check_doctor();
+        }
+        self.await_full_isr();
+
+        let deadline = Instant::now() + MAX_LEADER_RETURN;
+        while let Some(moved) = self.partitions.iter().find(|(_, state)| state.leader != state.replicas[0]) {
+            if Instant::now() > deadline {
+                self.report(Harm::LeaderNotBack, &format!("{moved:?}"));
+                return self.elect_preferred_leaders();
+            }
+            self.await_full_isr();
+        }
+    }
+
+    pub(super) fn check_reports(&mut self) {
+        self.check_doctor();
+
+        for warning in take_warnings() {
+            let line = format!("{} {}", warning.message, warning.fields.join(" "));
+            if reports_second_copy(&warning.message) {
+                self.report(Harm::SecondCopy, &line);
+            } else if warning.is_error || reports_damage(&warning.message) {
+                self.report(Harm::DamageReport, &line);
+            }
+        }
+    }
+
+    pub(super) fn check_doctor(&mut self) {
+        let findings = self.admin(async |admin| {
+            let mut findings = Findings::default();
+            doctor::check(&admin, DOCTOR_BUDGET, Stores::Probe, &mut findings).await.unwrap();
+            findings.all
+        });
+
+        for finding in findings {
+            let is_harmless = match finding.level {
+                Level::Ok => true,
+                // Those of replicas are about repairs and `*.cut` files.
+                Level::Note => finding.check != "replicas",
+                Level::Warning => self.is_true(&finding),
+                Level::Error => false,
+            };
+            if !is_harmless {
+                self.report(
+                    Harm::DoctorFinding,
+                    &format!("{:?} of {}: {}", finding.level, finding.check, finding.message),
+                );
+            }
+        }
+    }
+
+    /// Whether a warning describes a node that today's event has hit. Once the cluster has recovered, none is true.
+    fn is_true(&self, warning: &Finding) -> bool {
+        let message = &warning.message;
+        self.victims.iter().map(|node| id(node)).any(|id| match warning.check {
+            "brokers" => *message == format!("fenced: {id}") || message.starts_with(&format!("broker {id} is ")),
+            "quorum" => message.starts_with(&format!("voter {id} is down or lagging")),
+            "partitions" => message.contains("under-replicated"),
+            _ => false,
+        })
+    }
+
+    /// Reads the disks' operations, so it also finds a file that has since been deleted with its replica.
+    pub(super) fn check_files(&self) {
+        for node in self.topology.nodes {
+            if let Some(step) = self.sim.disk(node).trace().iter().find(|step| step.contains(".cut")) {
+                self.report(Harm::CutFile, &format!("{node}: {step}"));
+            }
+        }
+    }
+
+    fn report(&self, harm: Harm, detail: &str) {
+        self.sim.record(format_args!("{harm:?}: {detail}"));
+        self.journal.report(harm, detail);
+    }
+}

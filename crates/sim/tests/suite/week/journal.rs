@@ -1,0 +1,77 @@
+//! What has happened in a week, shared between the test and its clients.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::ops::Range;
+
+use milena_io::SimRng;
+use tokio::time::{Instant, sleep};
+
+use super::SECOND;
+use crate::workload::pause;
+
+/// Something that does not happen on Kafka.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Harm {
+    LostRecord,
+    DuplicateRecord,
+    /// A write with acks=1 has waited for other nodes than its leader.
+    HeldWrite,
+    ClientError,
+    StaleOffset,
+    CutFile,
+    DamageReport,
+    SecondCopy,
+    DoctorFinding,
+    LeaderNotBack,
+}
+
+/// Spans of time.
+#[derive(Default)]
+pub(super) struct Periods(RefCell<Vec<Range<Instant>>>);
+
+impl Periods {
+    pub(super) fn add(&self, period: Range<Instant>) {
+        self.0.borrow_mut().push(period);
+    }
+
+    pub(super) fn overlap(&self, other: &Range<Instant>) -> bool {
+        self.0.borrow().iter().any(|period| period.start <= other.end && other.start <= period.end)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Journal {
+    /// Around the operator's leader changes, which may lose unreplicated records on Kafka too.
+    pub(super) leader_changes: Periods,
+    /// While a node was paused.
+    pub(super) pauses: Periods,
+    /// Most clients send nothing.
+    pub(super) is_night: Cell<bool>,
+    pub(super) is_over: Cell<bool>,
+    /// A week goes on after harm, so that one kind does not hide another.
+    pub(super) harm: RefCell<BTreeMap<Harm, Vec<String>>>,
+}
+
+impl Journal {
+    pub(super) fn report(&self, harm: Harm, detail: impl Display) {
+        tracing::info!("{harm:?}: {detail}");
+        self.harm.borrow_mut().entry(harm).or_default().push(detail.to_string());
+    }
+
+    /// Waits less than `max_ms`, or until the morning. Returns whether a client should go on.
+    pub(super) async fn next_turn(&self, rng: &mut SimRng, max_ms: u64) -> bool {
+        pause(rng, max_ms).await;
+        while self.is_night.get() {
+            sleep(SECOND).await;
+        }
+        !self.is_over.get()
+    }
+
+    pub(super) fn expect_no_harm(&self) {
+        let harm = self.harm.borrow();
+        let lines = harm.iter().map(|(harm, cases)| format!("\n  {harm:?}, first of {}: {}", cases.len(), cases[0]));
+        assert!(harm.is_empty(), "the week was worse than on Kafka:{}", String::from_iter(lines));
+    }
+}
