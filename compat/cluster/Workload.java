@@ -31,6 +31,7 @@ public final class Workload {
     private final String groupProtocol;
     private final Map<String, Object> common = new HashMap<>();
     private volatile boolean producing = true;
+    private volatile boolean producingLowAcks = true;
     private volatile int slowdown = 1;
 
     private Workload(String bootstrap, String topic, String groupProtocol) {
@@ -53,6 +54,11 @@ public final class Workload {
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             if (line.equals("stop")) {
                 workload.producing = false;
+            } else if (line.equals("start-low-acks")) {
+                start("java-acks-0", name -> workload.produceWithAcks(name, "0"));
+                start("java-acks-1", name -> workload.produceWithAcks(name, "1"));
+            } else if (line.equals("stop-low-acks")) {
+                workload.producingLowAcks = false;
             } else {
                 workload.slowdown = Integer.parseInt(line);
             }
@@ -110,7 +116,7 @@ public final class Workload {
         String value = name + ":" + transaction + ":" + sequence;
         producer.send(new ProducerRecord<>(topic, sequence % PARTITIONS, null, value), (ack, error) -> {
             if (error == null) {
-                print(name, "ack " + ack.partition() + " " + ack.offset() + " " + value);
+                print(name, "ack " + ack.partition() + " " + (ack.hasOffset() ? ack.offset() : "None") + " " + value);
             } else {
                 printError(name, error);
             }
@@ -122,6 +128,15 @@ public final class Workload {
             for (int sequence = 0; producing; sequence++) {
                 send(producer, name, 0, sequence);
                 Thread.sleep(10L * slowdown);
+            }
+        }
+    }
+
+    private void produceWithAcks(String name, String acks) throws InterruptedException {
+        try (Producer<String, String> producer = producer(Map.of("acks", acks))) {
+            for (int sequence = 0; producingLowAcks; sequence++) {
+                send(producer, name, 0, sequence);
+                Thread.sleep(50);
             }
         }
     }

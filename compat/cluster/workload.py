@@ -44,6 +44,7 @@ COORDINATOR_ERRORS = {
 }
 
 stopping = threading.Event()
+stopping_low_acks = threading.Event()
 slowdown = 1
 # By producer.
 unacknowledged: dict[str, set[str]] = {}
@@ -143,6 +144,16 @@ def produce(name: str) -> None:
     producer.flush()
 
 
+def produce_with_acks(acks: int, name: str) -> None:
+    producer = new_producer({"acks": acks})
+    for sequence in itertools.count():
+        send(producer, name, 0, sequence)
+        producer.poll(0)
+        if stopping_low_acks.wait(0.05):
+            break
+    producer.flush()
+
+
 def transact(name: str) -> None:
     producer = new_producer({"transactional.id": f"{TOPIC}-{name}", "transaction.timeout.ms": TIMEOUT_MS})
     group = new_consumer(name)
@@ -199,6 +210,11 @@ def main() -> None:
     for line in sys.stdin:
         if line == "stop\n":
             stopping.set()
+        elif line == "start-low-acks\n":
+            for acks in 0, 1:
+                threading.Thread(target=run, args=(f"librdkafka-acks-{acks}", partial(produce_with_acks, acks))).start()
+        elif line == "stop-low-acks\n":
+            stopping_low_acks.set()
         else:
             slowdown = int(line)
     os._exit(0)

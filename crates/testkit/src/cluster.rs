@@ -19,17 +19,21 @@ pub use quorum::{METADATA_TOPIC, QuorumReplica, QuorumState};
 /// The node id of the first controller-only node. Brokers are numbered from 1.
 pub const CONTROLLER_ID: i32 = 100;
 
-/// The settings of nodes that do not run as in production: small internal topics, and timeouts that are short but
-/// leave a node on a busy machine at least three seconds. The session exceeds Kafka's default, so no broker is fenced early.
-const QUICK: [(&str, &str); 12] = [
+/// Timeouts that are short but leave a node on a busy machine at least three seconds. The session exceeds Kafka's
+/// default, so no broker is fenced early.
+const TIMEOUTS: [(&str, &str); 7] = [
     ("broker.session.timeout.ms", "12000"),
     ("broker.heartbeat.interval.ms", "1000"),
-    ("initial.broker.registration.timeout.ms", "120000"),
     ("replica.lag.time.max.ms", "4000"),
     ("controller.quorum.fetch.timeout.ms", "5000"),
     ("controller.quorum.election.timeout.ms", "2000"),
     ("replica.fetch.backoff.ms", "100"),
     ("auto.leader.rebalance.enable", "false"),
+];
+
+/// The settings of all nodes that do not run as in production: time to start on a busy machine, and small internal topics.
+const QUICK: [(&str, &str); 5] = [
+    ("initial.broker.registration.timeout.ms", "120000"),
     ("offsets.topic.num.partitions", "3"),
     ("transaction.state.log.num.partitions", "3"),
     ("share.coordinator.state.topic.num.partitions", "3"),
@@ -117,11 +121,14 @@ impl Cluster {
     }
 
     fn node_options(&self, mut options: Options, id: i32, roles: &str, listeners: &str) -> Options {
-        if options.is_quick() {
+        if options.is_quick() && !options.has_default_timeouts {
             if self.controllers.len() > 1 {
                 // Pausing a combined node until another voter leads must not exceed the lag limit.
                 options = options.or_set("replica.lag.time.max.ms", "12000");
             }
+            options = TIMEOUTS.into_iter().fold(options, |options, (key, value)| options.or_set(key, value));
+        }
+        if options.is_quick() {
             options = QUICK.into_iter().fold(options, |options, (key, value)| options.or_set(key, value));
         }
         let voters = match self.quorum {

@@ -117,6 +117,8 @@ const RUNS: &[Run] = &[
     run("kafka-controller", Clusters, Static, &[Kafka], MOSTLY_MILENA),
     run("roll", Default, Static, COMBINED, &[Kafka; 3]).only(&["roll"]),
     run("faults", Default, Dynamic, COMBINED, &[Milena; 3]).only(&["faults"]),
+    run("week", Default, Dynamic, COMBINED, &[Milena; 3]).only(&["week"]),
+    run("kafka-week", Clusters, Dynamic, COMBINED, &[Kafka; 3]).only(&["week"]),
     run("random-faults", Clusters, Dynamic, COMBINED, &[Milena; 3]).only(&["faults"]),
     run("voters", Clusters, Dynamic, MOSTLY_MILENA, &[]).only(&[
         "voter-errors",

@@ -17,6 +17,7 @@ mod stage;
 mod streams;
 mod voter_errors;
 mod voters;
+mod week;
 
 use std::time::Instant;
 
@@ -36,6 +37,9 @@ struct Scenario {
 }
 
 const ALL: &[i32] = &[1, 2, 3];
+
+/// The scenarios whose nodes have the shipped timeouts. Each gets a cluster of its own.
+const WITH_DEFAULT_TIMEOUTS: [&str; 3] = ["faults", "roll", "week"];
 
 /// Scenarios that need the same kind of cluster.
 struct Group {
@@ -65,7 +69,7 @@ const GROUPS: &[Group] = &[
     Group {
         needs: "three combined nodes",
         fits: |plan| plan.shape() == (0, 3),
-        scenarios: &[Scenario { name: "roll", run: faults::roll }],
+        scenarios: &[Scenario { name: "roll", run: faults::roll }, Scenario { name: "week", run: week::run }],
     },
     // Runs only by name, because it is long.
     Group {
@@ -176,8 +180,9 @@ pub(crate) fn run(plan: &Plan<'_>) -> Result<()> {
 }
 
 fn run_selected(plan: &Plan<'_>) -> Result<()> {
-    let (separate, shared): (Vec<_>, Vec<_>) =
-        select(plan)?.into_iter().partition(|it| family(it.name) == Some(MACHINES));
+    let (separate, shared): (Vec<_>, Vec<_>) = select(plan)?
+        .into_iter()
+        .partition(|it| family(it.name) == Some(MACHINES) || WITH_DEFAULT_TIMEOUTS.contains(&it.name));
     println!("{:?}", plan.layout);
     let clusters = [&shared[..]].into_iter().chain(separate.chunks(1)).filter(|scenarios| !scenarios.is_empty());
     crate::expect_all(clusters.map(|scenarios| run_on_new_cluster(plan, scenarios)).collect())
@@ -237,7 +242,9 @@ fn family(name: &str) -> Option<&'static str> {
 
 /// Starts a cluster with the timeouts that suit its first scenario.
 fn start_cluster(plan: &Plan<'_>, first: &Scenario) -> Result<Cluster> {
+    let has_default_timeouts = WITH_DEFAULT_TIMEOUTS.contains(&first.name);
     let timeouts: &[(&str, &str)] = match family(first.name) {
+        _ if has_default_timeouts => &[],
         Some(MACHINES) => &machines::settings(first.name),
         // These scenarios choose the controller by pausing nodes under load, which must not change an ISR. Above Kafka's
         // default, no follower leaves early.
@@ -245,6 +252,9 @@ fn start_cluster(plan: &Plan<'_>, first: &Scenario) -> Result<Cluster> {
         _ => &[],
     };
     plan.layout.start(plan.kinds, |id, mut options| {
+        if has_default_timeouts {
+            options = options.default_timeouts();
+        }
         options = timeouts.iter().fold(options, |options, (key, value)| options.set(key, value));
         // The controller, too, checks group configs against its bounds.
         options = options.set("group.streams.min.session.timeout.ms", "10000");

@@ -107,6 +107,41 @@ impl Workload {
         Ok(value)
     }
 
+    /// As [`Self::slowed`], and begins `step` in the Java producer's pause after a transaction.
+    pub(super) fn between_transactions(&mut self, step: impl FnOnce() -> Result<()>) -> Result<()> {
+        self.command("10")?;
+        let commit =
+            |entry: &Entry| matches!(entry.event, Event::CommitTransaction(_)).then(|| (entry.client.clone(), 0));
+        // The first commit may precede the command.
+        self.wait_for_events([(("java-transactional".to_owned(), 0), 2)].into(), commit)?;
+        self.slowed(step)
+    }
+
+    /// Runs `step` while each library also writes with acks=0 and acks=1. The history demands all these records, so the
+    /// step must not change a leader on Kafka.
+    pub(super) fn with_low_acks(&mut self, step: impl FnOnce() -> Result<()>) -> Result<()> {
+        const ROLES: [&str; 2] = ["acks-0", "acks-1"];
+        self.command("start-low-acks")?;
+        let partitions = ROLES.into_iter().flat_map(per_partition).map(|goal| (goal, 1));
+        let read = |entry: &Entry| match &entry.event {
+            Event::Read(at, id) => Some((id.producer.clone(), at.partition)),
+            _ => None,
+        };
+        self.wait_for_events(partitions.collect(), read).context("no records with acks=0 and acks=1 were read")?;
+
+        step()?;
+
+        self.command("stop-low-acks")?;
+        self.wait_until_done(ROLES)?;
+        self.wait_for_progress("after the writes with acks=0 and acks=1")
+    }
+
+    fn wait_until_done(&mut self, roles: [&str; 2]) -> Result<()> {
+        let producers = roles.into_iter().flat_map(per_library).map(|client| ((client, 0), 1));
+        let done = |entry: &Entry| (entry.event == Event::Done).then(|| (entry.client.clone(), 0));
+        self.wait_for_events(producers.collect(), done).context("the producers did not finish")
+    }
+
     fn command(&mut self, line: &str) -> Result<()> {
         for process in &mut self.processes {
             writeln!(process.stdin.as_mut().context("its input is piped")?, "{line}")?;
@@ -140,11 +175,7 @@ impl Workload {
     /// Stops the producers, lets the consumers read to the end, and returns the history.
     pub(crate) fn stop(&mut self, cluster: &Cluster) -> Result<Vec<Entry>> {
         self.command("stop")?;
-        let producers = per_library("idempotent").chain(per_library("transactional")).map(|client| ((client, 0), 1));
-        self.wait_for_events(producers.collect(), |entry| {
-            (entry.event == Event::Done).then(|| (entry.client.clone(), 0))
-        })
-        .context("the producers did not finish")?;
+        self.wait_until_done(["idempotent", "transactional"])?;
         self.write_last_records(cluster)?;
         let is_last = |Entry { client, event }: &Entry| match event {
             Event::Read(at, id) if id.producer == END_PRODUCER => Some((client.clone(), at.partition)),

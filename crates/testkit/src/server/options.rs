@@ -24,6 +24,7 @@ pub struct Options {
     pub(super) java_args: Vec<String>,
     pub(super) heap_mib: u32,
     pub(super) quick: bool,
+    pub(crate) has_default_timeouts: bool,
 }
 
 impl Options {
@@ -43,6 +44,7 @@ impl Options {
             java_args: Vec::new(),
             heap_mib: 512,
             quick: true,
+            has_default_timeouts: false,
         }
     }
 
@@ -138,6 +140,13 @@ impl Options {
         self.quick = false;
         self.heap_mib = heap_mib;
         self.java_args = args.iter().map(|a| (*a).to_owned()).collect();
+        self
+    }
+
+    /// Leaves the timeouts and elections of a cluster's node as they are shipped, so that early failover is on.
+    #[must_use]
+    pub fn default_timeouts(mut self) -> Self {
+        self.has_default_timeouts = true;
         self
     }
 

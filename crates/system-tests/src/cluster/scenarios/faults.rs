@@ -135,9 +135,13 @@ fn change_implementation(stage: &mut Stage<'_>, workload: &mut Workload, id: i32
 }
 
 pub(super) fn start_workload(stage: &Stage<'_>) -> Result<Workload> {
+    start_workload_with(stage, Timeouts::Short)
+}
+
+pub(super) fn start_workload_with(stage: &Stage<'_>, timeouts: Timeouts) -> Result<Workload> {
     // The consumer group protocol is not enabled in Kafka 3.9.
     let protocol = if stage.plan.kinds.is_oldest { "classic" } else { "consumer" };
-    Workload::start(&stage.cluster, stage.plan.programs()?, &stage.topic, protocol, Timeouts::Short)
+    Workload::start(&stage.cluster, stage.plan.programs()?, &stage.topic, protocol, timeouts)
 }
 
 /// Makes a broker the leader of its data partition and of all coordinators, and lets the clients use it. If it fails,
@@ -145,8 +149,7 @@ pub(super) fn start_workload(stage: &Stage<'_>) -> Result<Workload> {
 pub(super) fn lead(stage: &Stage<'_>, workload: &mut Workload, broker: i32) -> Result<()> {
     let replicas: Vec<_> = std::iter::once(broker).chain(ALL.iter().copied().filter(|id| *id != broker)).collect();
     for topic in INTERNAL_TOPICS {
-        let partitions = stage.cluster.wait_for_partitions(topic, "a full ISR", |_, state| state.is_in_sync())?;
-        stage.move_to(topic, &vec![&replicas[..]; partitions.len()])?;
+        stage.move_all_to(topic, &replicas)?;
     }
     stage.wait_for_leaders(workload.topic())?;
     workload.wait_for_progress(&format!("with broker {broker} as the coordinator"))

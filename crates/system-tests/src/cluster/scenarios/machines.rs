@@ -208,8 +208,7 @@ fn run(stage: &mut Stage<'_>, fault: Fault, kind: Victim, role: Role, timeouts: 
     let [victim, witness, third] = choose(&stage.cluster, kind)?;
     let replicas = if role == Leader { [victim, witness, third] } else { [witness, third, victim] };
     for topic in INTERNAL_TOPICS.into_iter().chain([workload.topic()]) {
-        let partitions = stage.cluster.wait_for_partitions(topic, "a full ISR", |_, state| state.is_in_sync())?;
-        stage.move_to(topic, &vec![&replicas[..]; partitions.len()])?;
+        stage.move_all_to(topic, &replicas)?;
     }
     workload.wait_for_progress("before the fault")?;
 

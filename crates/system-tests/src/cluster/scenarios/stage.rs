@@ -43,6 +43,12 @@ impl Stage<'_> {
         self.wait_for_leaders(topic)
     }
 
+    /// As [`Self::move_to`], with the same replicas for all partitions, once their ISRs are full.
+    pub(super) fn move_all_to(&self, topic: &str, replicas: &[i32]) -> Result<()> {
+        let partitions = self.cluster.wait_for_partitions(topic, "a full ISR", |_, state| state.is_in_sync())?;
+        self.move_to(topic, &vec![replicas; partitions.len()])
+    }
+
     /// Checks that the replicas of each partition hold the same batches from this offset on.
     pub(super) fn expect_identical_replicas(&self, topic: &str, from: i64) -> Result<()> {
         logs::expect_identical(&self.cluster, topic, from)
