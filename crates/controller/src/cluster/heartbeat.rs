@@ -42,7 +42,19 @@ pub(crate) fn heartbeat(
     let session = sessions.touch(broker, now);
     let is_first = session.metadata_offset.is_none();
     session.metadata_offset = Offset::from_wire(request.current_metadata_offset);
-    let is_caught_up = session.metadata_offset >= Some(session.registration_offset);
+
+    // A running broker returns after its session, or to a new controller. If it were unfenced at once, it could fetch both
+    // records together, and never learn that it was replaced.
+    let must_read_fencing = is_first
+        && broker.fenced
+        && !request.want_fence
+        && request.peers.is_some()
+        && view.reports.failover.fences_early(view.image.cluster());
+    if must_read_fencing {
+        session.required_offset = view.next_offset;
+    }
+
+    let is_caught_up = session.metadata_offset >= Some(session.required_offset);
     let next = if broker.is_stopping() {
         let shutdown_offset = *session.shutdown_offset.get_or_insert(view.next_offset - 1);
         shutdown_progress(view, sessions, shutdown_offset)
@@ -82,7 +94,7 @@ pub(crate) fn heartbeat(
     }
 
     // The response waits for the commit of its records, which a deposed controller never gets.
-    if request.wants_barrier {
+    if request.wants_barrier || must_read_fencing {
         records.push(NoOpRecord {}.into());
     }
     let barrier_offset = view.next_offset.0 + records.len() as i64 - 1;

@@ -13,8 +13,8 @@ pub(crate) struct BrokerSession {
     incarnation_id: Uuid,
     /// `None` for the broker in this process, which cannot die without the controller.
     expires_at: Option<Duration>,
-    /// Offset of the registration's record. A broker that has read it is caught up.
-    pub(crate) registration_offset: Offset,
+    /// A broker that has read this record is caught up. It is its registration, or a record after its fencing.
+    pub(crate) required_offset: Offset,
     /// The last metadata offset that the broker has reported.
     pub(crate) metadata_offset: Option<Offset>,
     /// Offset of the last record of its controlled shutdown, which all active brokers must read before it may stop.
@@ -51,7 +51,7 @@ impl BrokerSessions {
             if let Some(session) = self.sessions.get_mut(&broker.id) {
                 session.shutdown_offset = None;
                 if session.incarnation_id == broker.incarnation_id {
-                    session.registration_offset = Offset(broker.epoch.0);
+                    session.required_offset = Offset(broker.epoch.0);
                 }
             }
         }
@@ -73,7 +73,7 @@ impl BrokerSessions {
         let session = BrokerSession {
             incarnation_id,
             expires_at,
-            registration_offset,
+            required_offset: registration_offset,
             metadata_offset: None,
             shutdown_offset: None,
         };

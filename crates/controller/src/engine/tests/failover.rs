@@ -170,3 +170,21 @@ fn only_the_current_leader_can_name_a_successor_and_only_one_in_the_isr() {
         assert_eq!((cluster.partition().leader, cluster.partition().isr.len()), (Some(BrokerId(leader)), 3));
     }
 }
+
+#[test]
+fn a_broker_must_also_read_its_fencing_after_its_session_and_under_a_new_controller() {
+    for has_new_controller in [false, true] {
+        let mut cluster = Cluster::led_by_2();
+        let before = cluster.heartbeat_request(2).current_metadata_offset;
+        cluster.steps_to_fence(|cluster, _| cluster.witness(3)).unwrap();
+        if has_new_controller {
+            cluster.step(Event::LeadershipLost);
+            cluster.step(Event::LeadershipGained);
+        } else {
+            cluster.advance(Duration::from_secs(8));
+        }
+
+        assert!(cluster.report_peer(2, PeerReport::default(), |it| it.current_metadata_offset = before).is_fenced);
+        assert!(!cluster.report_peer(2, PeerReport::default(), |_| {}).is_fenced);
+    }
+}
