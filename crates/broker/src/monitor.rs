@@ -78,9 +78,11 @@ impl BrokerMonitor {
                     it.condition,
                     Condition::AwaitsSpace
                         | Condition::FutureTimestamp
+                        | Condition::RemoteFutureTimestamp
                         | Condition::Lost
                         | Condition::Kept
                         | Condition::Repaired
+                        | Condition::UncleanElection
                 )
             });
             let mut leaders =

@@ -23,7 +23,7 @@ use milena_replica::replicas::Replicas;
 use milena_replica::settings::PartitionSettings;
 use milena_replica::storage::{AssignedReplica, Storage};
 use milena_runtime::ThreadPool;
-use milena_types::BrokerId;
+use milena_types::{BrokerId, Condition};
 
 use crate::coordinators::Coordinators;
 use crate::failover::Failover;
@@ -277,6 +277,11 @@ impl Publisher {
             // Not before the role is applied, because a retry must still see that the leader is recovering.
             if is_recovering_here {
                 self.recovered.lock().insert((topic.id, index), Arc::clone(registration));
+                // The only replica recovers after any crash, and no other can have had more records.
+                if registration.replicas.len() > 1 {
+                    let detail = format!("elected in leader epoch {}", registration.leader_epoch);
+                    self.storage.conditions().set(&identity, index, Condition::UncleanElection, detail);
+                }
             }
         }
         self.replicas.add_remote(remote);

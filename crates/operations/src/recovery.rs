@@ -67,7 +67,7 @@ impl ReplicaCondition {
             Some(Condition::AwaitsSpace | Condition::FutureTimestamp | Condition::RemoteFutureTimestamp) => {
                 Impact::Delay
             }
-            Some(Condition::Kept | Condition::Repaired) => Impact::Harmless,
+            Some(Condition::Kept | Condition::Repaired | Condition::UncleanElection) => Impact::Harmless,
             None => Impact::Unknown,
         }
     }
@@ -206,6 +206,7 @@ impl Reports {
                 Some(Condition::RemoteFutureTimestamp) => {
                     "partitions whose remote retention waits for a future timestamp".to_owned()
                 }
+                Some(Condition::UncleanElection) => "unclean leader elections".to_owned(),
                 None => format!("replicas in the unknown condition {kind}"),
                 Some(_) => format!("{kind} replicas"),
             };

@@ -25,11 +25,13 @@ pub enum Condition {
     Kept,
     /// Records were restored from another replica, since the broker started.
     Repaired,
+    /// It has won an unclean election, since the broker started.
+    UncleanElection,
 }
 
 impl Condition {
     /// All conditions.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Incomplete,
         Self::Damaged,
         Self::Stalled,
@@ -41,6 +43,7 @@ impl Condition {
         Self::Lost,
         Self::Kept,
         Self::Repaired,
+        Self::UncleanElection,
     ];
 
     /// The name in responses and metrics.
@@ -57,6 +60,7 @@ impl Condition {
             Self::Lost => "lost",
             Self::Kept => "kept",
             Self::Repaired => "repaired",
+            Self::UncleanElection => "unclean-election",
         }
     }
 

@@ -71,6 +71,11 @@ fn advice(condition: Option<Condition>) -> &'static str {
         Some(Condition::Repaired) => {
             "Their records were restored from another replica. If this recurs, replace the disk."
         }
+        Some(Condition::UncleanElection) => {
+            "Records acknowledged before that epoch may be lost. Start the other replicas: any that has such records keeps \
+             them in *.cut files. If no operator requested the election, review unclean.leader.election.enable. The report \
+             ends when that broker restarts."
+        }
         None => "Run the `milena doctor` of that broker's release.",
     }
 }
@@ -99,5 +104,13 @@ mod tests {
             assert_eq!(findings.all[0].level.name(), "warning");
             assert!(findings.all[0].advice.as_deref().unwrap().contains("delete-records"));
         }
+    }
+
+    #[test]
+    fn an_unclean_election_is_a_note_that_names_its_partition() {
+        let mut findings = Findings::default();
+        check(&reports("unclean-election"), &mut findings);
+        assert_eq!(findings.all[0].level.name(), "note");
+        assert_eq!(findings.all[0].message, "unclean leader elections: t-0 on broker 2 (why)");
     }
 }

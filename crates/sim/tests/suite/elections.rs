@@ -175,7 +175,7 @@ fn committed_records_that_an_operators_election_has_lost_are_reported_and_kept()
         });
         restart(sim, &[3]);
         assert_records(sim, 6);
-        assert_eq!([2, 3].map(|broker| status(sim, broker)), [&["lost"][..], &["lost", "kept"]]);
+        assert_eq!([2, 3].map(|broker| status(sim, broker)), [["lost", "unclean-election"], ["lost", "kept"]]);
 
         let cut = Path::new("/data/t-0/00000000000000000006.log.1.cut");
         let kept = sim.disk(node(3)).open(cut, OpenMode::Read).unwrap().read_all(u64::MAX).unwrap();

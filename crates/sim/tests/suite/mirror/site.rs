@@ -110,7 +110,7 @@ impl Site {
     /// As [`Self::check_replicas`], but a loss may be reported with this text.
     pub(super) fn check_replicas_except(&self, sim: &mut Simulation, excused: Option<&str>) {
         let is_note = |(kind, description): &(String, String)| match kind.as_str() {
-            "kept" | "repaired" => true,
+            "kept" | "repaired" | "unclean-election" => true,
             "lost" => excused.is_some_and(|text| description.contains(text)),
             _ => false,
         };
