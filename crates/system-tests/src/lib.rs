@@ -2,6 +2,7 @@
 //! `crates/milena/tests/system.rs` runs them.
 
 pub mod cargo;
+mod churn;
 pub mod cluster;
 pub mod compat;
 mod costs;
@@ -33,6 +34,7 @@ pub use test::{Build, Part, Test};
 /// All tests. The long subjects come first, so that a run does not end with one of them.
 pub fn tests() -> Vec<Test> {
     let subjects = [
+        churn::tests,
         cluster::tests,
         security::tests,
         protocol::tests,

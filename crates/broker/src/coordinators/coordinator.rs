@@ -1,5 +1,6 @@
 //! All engines of one internal topic: routing by key, loading and unloading.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -64,7 +65,10 @@ pub(crate) struct Coordinator<E: CoordinatorEngine> {
     shared: Arc<Shared>,
     perform: Perform<E>,
     shards: ArcSwap<Shards<E>>,
-    loaders: ThreadPool,
+    /// One thread each. A partition always gets the same one, so that a load reuses the memory of the last.
+    loaders: Vec<ThreadPool>,
+    /// The order of the partitions' first loads. A broker leads every n-th, so their indexes could all select one thread.
+    load_ranks: Mutex<BTreeMap<i32, usize>>,
     /// The engines whose load waits for their image to be visible. With an older one, they would take the partitions of
     /// a new topic for deleted ones.
     unloaded: Mutex<Vec<Arc<Shard<E>>>>,
@@ -82,8 +86,16 @@ struct Shards<E: CoordinatorEngine> {
 impl<E: CoordinatorEngine> Coordinator<E> {
     pub(super) fn new(shared: Arc<Shared>, perform: Perform<E>) -> Self {
         let shards = ArcSwap::from_pointee(Shards { partitions: 0, by_partition: Vec::new() });
-        let loaders = shared.env.pool("load", 1);
-        Self { shared, perform, shards, loaders, unloaded: Mutex::default(), stopped: Mutex::new(false) }
+        let loaders = (0..shared.env.cores()).map(|_| shared.env.pool("load", 1).resident()).collect();
+        Self {
+            shared,
+            perform,
+            shards,
+            loaders,
+            load_ranks: Mutex::default(),
+            unloaded: Mutex::default(),
+            stopped: Mutex::new(false),
+        }
     }
 
     /// The partition that a key belongs to; `None` while the topic does not exist.
@@ -172,8 +184,12 @@ impl<E: CoordinatorEngine> Coordinator<E> {
             return load::load(&shard);
         }
         let threads = usize::try_from(self.shared.metadata.config().group_coordinator_threads()).unwrap_or(1);
-        self.loaders.set_max_threads(threads.min(self.shared.env.cores()));
-        self.loaders.run(move || load::load(&shard));
+        let rank = {
+            let mut ranks = self.load_ranks.lock();
+            let next = ranks.len();
+            *ranks.entry(shard.partition.index).or_insert(next)
+        };
+        self.loaders[rank % threads.clamp(1, self.loaders.len())].run(move || load::load(&shard));
     }
 }
 
@@ -216,6 +232,8 @@ impl<E: CoordinatorEngine> HostedCoordinator for Coordinator<E> {
         *self.stopped.lock() = true;
         let before = self.shards.swap(Arc::new(Shards { partitions: 0, by_partition: Vec::new() }));
         before.by_partition.iter().flatten().for_each(|shard| shard.end());
-        self.loaders.stop();
+        for loader in &self.loaders {
+            loader.stop();
+        }
     }
 }
