@@ -13,16 +13,18 @@ use std::panic::catch_unwind;
 use std::rc::Rc;
 use std::time::Duration;
 
-use milena_sim::{ClientFactory, ClientHost, Simulation, run, run_traced};
+use milena_client::Acks;
+use milena_client::admin::NewTopic;
+use milena_sim::{ClientFactory, ClientHost, LinkFault, Simulation, run, run_traced};
 use milena_testkit::{parallel, seeds};
 
 use crate::cluster::replicas::check_identical;
-use crate::topology::{Node, Quorum, Topology};
+use crate::topology::{Node, Quorum, Topology, active_controller, id};
 use crate::watcher::{Partitions, Watcher};
 use crate::workload::ClientKind;
 use events::Event;
-use features::{Feature, Switch};
-use journal::Journal;
+use features::{Feature, Stream, Switch};
+use journal::{Harm, Journal};
 
 const DAYS: usize = 7;
 const SECOND: Duration = Duration::from_secs(1);
@@ -95,7 +97,7 @@ impl<'a> Week<'a> {
         self.check_reports();
     }
 
-    fn finish(mut self) {
+    fn finish(mut self) -> Rc<Journal> {
         self.journal.is_over.set(true);
         while let Some(feature) = self.features.pop() {
             feature.finish(&mut self);
@@ -107,7 +109,7 @@ impl<'a> Week<'a> {
         }
         self.check_reports();
         self.check_files();
-        self.journal.expect_no_harm();
+        self.journal
     }
 
     fn each_feature(&mut self, call: impl Fn(&mut dyn Feature, &mut Self)) {
@@ -152,7 +154,7 @@ fn run_week(sim: &mut Simulation, days: usize) {
 
     // A start examines the files that the week has left.
     week.pass_day(&events::ROLLING_RESTART);
-    week.finish();
+    week.finish().expect_no_harm();
 }
 
 #[test]
@@ -173,4 +175,31 @@ fn the_same_seed_gives_the_same_trace_of_a_week() {
         let trace = || run_traced(seed, |sim| run_week(sim, 2));
         assert_eq!(trace().first_difference(&trace()), None);
     }
+}
+
+#[test]
+#[ignore = "long; `cargo xtask test` runs it"]
+fn the_checks_detect_the_harm_of_a_cut_that_outlasts_the_session() {
+    run(0, |sim| {
+        let mut week = Week::start(sim, &[]);
+        let mut brokers = week.topology.brokers.to_vec();
+        brokers.sort_by_key(|node| *node == active_controller(week.sim));
+        week.create(NewTopic {
+            assignments: vec![brokers.iter().map(|node| id(node)).collect()],
+            ..NewTopic::named("t")
+        });
+        let stream = Stream::start(&mut week, "t", 1, Acks::Leader);
+        week.features.push(stream);
+        week.sim.run_for(2 * SECOND);
+
+        for other in week.topology.nodes {
+            week.sim.disturb_link(brokers[0], other, LinkFault::Hold);
+        }
+        week.sim.run_for(12 * SECOND);
+        week.sim.repair_links();
+        week.await_full_isr();
+
+        let found = Vec::from_iter(week.finish().harm.take().into_keys());
+        assert_eq!(found, [Harm::LostRecord, Harm::CutFile, Harm::DamageReport, Harm::DoctorFinding]);
+    });
 }

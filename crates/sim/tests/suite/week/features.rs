@@ -13,6 +13,7 @@ use milena_client::Acks;
 use super::Week;
 use super::events::Event;
 use crate::relay;
+pub(super) use stream::Stream;
 
 /// A feature in use, with its clients. It reports harm to the week's journal, or panics.
 pub(super) trait Feature {

@@ -25,7 +25,7 @@ const IDLE_TIME: Duration = Duration::from_secs(60);
 /// For how long the first writes after that may wait: one session.
 const FIRST_WRITES: Duration = Duration::from_secs(9);
 
-pub(super) struct Stream {
+pub(in crate::week) struct Stream {
     writer: Rc<Writer>,
     host: ClientHost<()>,
 }
@@ -61,7 +61,7 @@ pub(super) fn start_with_two_replicas(week: &mut Week<'_>) -> Box<dyn Feature> {
 }
 
 impl Stream {
-    pub(super) fn start(week: &mut Week<'_>, topic: &'static str, partitions: i32, acks: Acks) -> Box<Self> {
+    pub(in crate::week) fn start(week: &mut Week<'_>, topic: &'static str, partitions: i32, acks: Acks) -> Box<Self> {
         week.logs.push(topic);
         // A leader that does not know its partition yet drops a write with acks=0.
         week.await_full_isr();
