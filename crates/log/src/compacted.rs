@@ -21,6 +21,8 @@ pub struct Compacted {
     pub rewritten_to: Offset,
     /// Tombstones and transaction markers may have expired.
     pub expired_to: Offset,
+    /// It is unknown whether any have, because the records come from Kafka or an earlier release.
+    pub unrecorded_to: Offset,
     /// The logs that this one was copied from had no value that a tombstone below this offset deletes.
     pub copied_clean_to: Offset,
     /// The replica may have missed tombstones or markers, and must copy the log afresh once it has caught up.
@@ -73,13 +75,15 @@ impl CompactionRecord {
     fn parse(text: &str) -> Option<Self> {
         let values: Vec<i64> =
             parse_checkpoint(COMPACTION.as_ref(), text, |fields| fields.get(1)?.parse().ok()).ok()?;
-        let [sparse, rewritten, expired, copied_clean, stale, time_ms, log_end, _checksum] = values[..] else {
+        let [sparse, rewritten, expired, unrecorded, copied_clean, stale, time_ms, log_end, _checksum] = values[..]
+        else {
             return None;
         };
         let compacted = Compacted {
             sparse_to: Offset(sparse),
             rewritten_to: Offset(rewritten),
             expired_to: Offset(expired),
+            unrecorded_to: Offset(unrecorded),
             copied_clean_to: Offset(copied_clean),
             may_be_stale: stale != 0,
         };
@@ -94,6 +98,7 @@ impl CompactionRecord {
             format!("sparse-to {}", self.compacted.sparse_to),
             format!("rewritten-to {}", self.compacted.rewritten_to),
             format!("expired-to {}", self.compacted.expired_to),
+            format!("unrecorded-to {}", self.compacted.unrecorded_to),
             format!("copied-clean-to {}", self.compacted.copied_clean_to),
             format!("may-be-stale {}", u8::from(self.compacted.may_be_stale)),
             format!("caught-up-ms {}", self.caught_up.time_ms),

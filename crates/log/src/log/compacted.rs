@@ -17,6 +17,15 @@ impl Log {
         self.compaction.compacted
     }
 
+    /// The offset below which the record does not tell whether tombstones or markers have expired.
+    pub fn unrecorded_to(&self) -> Offset {
+        if self.compaction.is_complete {
+            self.compacted().unrecorded_to.min(self.log_end_offset)
+        } else {
+            self.log_end_offset
+        }
+    }
+
     /// Durably records a change that is about to be made. Does no I/O if it is recorded already.
     ///
     /// # Errors
@@ -66,10 +75,11 @@ impl Log {
     /// between its segments. The cleaner's checkpoint is `cleaned_to`.
     pub(super) fn rebuild_compaction(&mut self, cleaned_to: Offset) -> Result<()> {
         let cleaned_to = cleaned_to.min(self.active().base_offset);
-        let mut compacted = self.compacted().after_rewrite(cleaned_to, cleaned_to);
+        let mut compacted = self.compacted().after_rewrite(cleaned_to, Offset::ZERO);
         if self.config.compact || compacted.sparse_to > Offset::ZERO {
             // As a follower, it may have copied gaps anywhere.
             compacted.sparse_to = compacted.sparse_to.max(self.log_end_offset);
+            compacted.unrecorded_to = compacted.sparse_to;
         }
 
         match self.set_compacted(compacted).and_then(|()| self.track_compaction()) {
@@ -99,7 +109,9 @@ impl Log {
         let compacted = &mut record.compacted;
         // It must not explain the gap that a power loss leaves among later segments.
         compacted.rewritten_to = compacted.rewritten_to.min(self.active().base_offset);
+        compacted.sparse_to = compacted.sparse_to.min(diverged_at);
         compacted.expired_to = compacted.expired_to.min(diverged_at);
+        compacted.unrecorded_to = compacted.unrecorded_to.min(diverged_at);
         compacted.copied_clean_to = compacted.copied_clean_to.min(diverged_at);
         if record.caught_up.log_end > self.log_end_offset {
             record.caught_up = CaughtUp::default();

@@ -1,7 +1,7 @@
 //! Checks that the leader's batches continue a follower's log, in the respects that no checksum covers.
 
 use crate::partition::follower::{FetchPosition, Fetched, FollowerError};
-use crate::partition::{LeaderCompaction, Partition};
+use crate::partition::{CompactionReport, LeaderCompaction, Partition};
 
 /// A leader checks its file when a follower repeats an offset. After this many responses, a gap counts as genuine.
 const MAX_REJECTIONS: u8 = 4;
@@ -14,6 +14,8 @@ pub(super) struct Continuity {
     pub leader: Option<LeaderCompaction>,
     /// The log's record of compaction was consulted under this leader. It may demand a copy from before a restart.
     is_record_checked: bool,
+    /// Nothing was appended since the leader's response.
+    is_report_fresh: bool,
 }
 
 /// What to do with a response.
@@ -26,6 +28,13 @@ pub(super) enum Verdict {
 }
 
 impl Continuity {
+    /// Takes the leader's response to [`Verdict::AskLeader`].
+    pub(super) fn on_report(&mut self, report: Option<CompactionReport>, caught_up_ms: i64) {
+        let is_compared = self.leader.is_some_and(|known| known.is_compared);
+        self.leader = Some(LeaderCompaction { report, caught_up_ms, is_compared });
+        self.is_report_fresh = true;
+    }
+
     /// Judges a response, and records the compaction of one that is to be appended.
     pub(super) fn check(
         &mut self,
@@ -39,11 +48,13 @@ impl Continuity {
         let is_behind = from.offset < fetched.high_watermark;
         let has_gap = batches.has_gap(from.offset, is_compact && is_behind);
 
-        let skips = match self.leader {
+        let skips = match self.leader.map(|leader| leader.report) {
             _ if is_compact || !has_gap => false,
             None => return Ok(Verdict::AskLeader),
-            Some(LeaderCompaction::Reported(leader)) => batches.has_gap(from.offset.max(leader.sparse_to), false),
-            Some(LeaderCompaction::Unreported { .. }) => true,
+            Some(Some(report)) if !batches.has_gap(from.offset.max(report.sparse_to), false) => false,
+            // The leader may have compacted further before the policy changed.
+            Some(Some(_)) if !self.is_report_fresh => return Ok(Verdict::AskLeader),
+            Some(_) => true,
         };
         if skips || batches.has_descending_epoch(from.last_epoch) {
             self.rejections = self.rejections.saturating_add(1);
@@ -60,6 +71,10 @@ impl Continuity {
                 return Ok(Verdict::AskLeader);
             }
             self.is_record_checked = true;
+            self.is_report_fresh = false;
+            if let Some(leader) = &mut self.leader {
+                leader.is_compared = true;
+            }
         }
         Ok(Verdict::Append)
     }

@@ -22,7 +22,7 @@ use super::session::{FetchSession, PartitionId};
 use super::settings::Failures;
 use super::space::SpaceCheck;
 use crate::partition::follower::{FetchPosition, Fetched, FollowerError, Truncation};
-use crate::partition::{CompactionReport, LeaderCompaction, Partition};
+use crate::partition::{CompactionReport, Partition};
 use crate::space::NoSpace;
 use crate::storage::TruncationRequest;
 use probes::Probes;
@@ -229,12 +229,9 @@ impl FollowedPartitions {
     /// Takes the leader's report for a partition, which Kafka and earlier releases do not send.
     pub(super) fn receive_compaction(&mut self, id: PartitionId, report: Option<CompactionReport>) {
         let Followed { partition, continuity, .. } = self.followed(id);
-        let leader = match report {
-            Some(report) => Ok(LeaderCompaction::Reported(report)),
-            None => partition.log().caught_up_ms().map(|caught_up_ms| LeaderCompaction::Unreported { caught_up_ms }),
-        };
-        match leader {
-            Ok(leader) => continuity.leader = Some(leader),
+        let caught_up_ms = partition.log().caught_up_ms();
+        match caught_up_ms {
+            Ok(caught_up_ms) => continuity.on_report(report, caught_up_ms),
             Err(error) => self.fail(id, &FollowerError::Log(error).into()),
         }
     }

@@ -81,6 +81,7 @@ impl LeaderOffsets<'_> {
             let report = CompactionReport {
                 sparse_to: Offset(log.sparse_to),
                 expired_to: Offset(log.expired_to),
+                unrecorded_to: Offset(log.unrecorded_to),
                 clean_to: Offset(log.clean_to),
             };
             reports.insert((log.topic_id, log.partition), report);

@@ -19,18 +19,21 @@ pub struct CompactionReport {
     pub sparse_to: Offset,
     /// See [`Compacted::expired_to`].
     pub expired_to: Offset,
+    /// See [`Compacted::unrecorded_to`].
+    pub unrecorded_to: Offset,
     /// The log has no value that a tombstone below this offset deletes.
     pub clean_to: Offset,
 }
 
 /// What a follower knows of its leader's compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LeaderCompaction {
-    Reported(CompactionReport),
-    /// The leader is Kafka or an earlier release. `caught_up_ms` is the [follower's](Log::caught_up_ms).
-    Unreported {
-        caught_up_ms: i64,
-    },
+pub(crate) struct LeaderCompaction {
+    /// `None` from Kafka and earlier releases.
+    pub report: Option<CompactionReport>,
+    /// The [follower's](Log::caught_up_ms), when it asked.
+    pub caught_up_ms: i64,
+    /// Whether the follower has checked its log against this leader's report, and has copied only from it since.
+    pub is_compared: bool,
 }
 
 /// A follower that is about to append a response.
@@ -69,13 +72,18 @@ impl CatchUp {
         let compacted = match self.leader {
             None if self.has_gap || is_copying => return Step::AskLeader,
             None => self.own,
-            Some(LeaderCompaction::Reported(leader)) if self.has_missed_expiry(leader) => {
-                let compacted =
-                    Compacted { copied_clean_to: leader.clean_to, may_be_stale: false, ..self.inherit(leader) };
-                return Step::CopyAfresh(compacted);
+            Some(LeaderCompaction { report: None, caught_up_ms, .. }) => self.estimate(caught_up_ms),
+            Some(LeaderCompaction { report: Some(leader), caught_up_ms, is_compared }) => {
+                let inherited = self.inherit(leader);
+                if !is_compared && self.has_missed_expiry(leader, caught_up_ms) {
+                    return Step::CopyAfresh(Compacted {
+                        copied_clean_to: leader.clean_to,
+                        may_be_stale: false,
+                        ..inherited
+                    });
+                }
+                inherited
             }
-            Some(LeaderCompaction::Reported(leader)) => self.inherit(leader),
-            Some(LeaderCompaction::Unreported { caught_up_ms }) => self.estimate(caught_up_ms),
         };
 
         // Kafka goes on removing tombstones while a follower catches up, so an earlier copy would have to be repeated.
@@ -85,19 +93,20 @@ impl CatchUp {
         Step::Append(compacted)
     }
 
-    fn has_missed_expiry(&self, leader: CompactionReport) -> bool {
-        let mut unaffected_to = self.own.copied_clean_to;
-        if self.has_open_transaction {
-            // Even a clean log needs the markers of the records that it still has.
-            unaffected_to = unaffected_to.min(self.own.expired_to);
-        }
-        self.horizon_ms.is_some() && !self.is_empty && leader.expired_to > self.log_end.max(unaffected_to)
+    fn has_missed_expiry(&self, leader: CompactionReport, caught_up_ms: i64) -> bool {
+        let Some(horizon_ms) = self.horizon_ms.filter(|_| !self.is_empty) else { return false };
+
+        // Even a clean log needs the markers of the records that it still has, and markers do not expire in order.
+        let unaffected_to =
+            if self.has_open_transaction { self.log_end } else { self.log_end.max(self.own.copied_clean_to) };
+        leader.expired_to > unaffected_to || (leader.unrecorded_to > unaffected_to && caught_up_ms <= horizon_ms)
     }
 
     fn inherit(&self, leader: CompactionReport) -> Compacted {
         let mut own = self.own;
         own.sparse_to = own.sparse_to.max(leader.sparse_to);
         own.expired_to = own.expired_to.max(leader.expired_to);
+        own.unrecorded_to = own.unrecorded_to.max(leader.unrecorded_to);
         own.copied_clean_to = if self.is_empty { leader.clean_to } else { own.copied_clean_to.min(leader.clean_to) };
 
         // The leader may have compacted further since its report.
@@ -109,9 +118,9 @@ impl CatchUp {
 
     fn estimate(&self, caught_up_ms: i64) -> Compacted {
         let mut own = Compacted { copied_clean_to: Offset::ZERO, ..self.own };
-        if self.has_gap && self.next_offset > own.expired_to {
-            own.expired_to = self.end_of_gaps();
-            own.sparse_to = own.sparse_to.max(own.expired_to);
+        if self.has_gap && self.next_offset > own.unrecorded_to.min(own.sparse_to) {
+            own.unrecorded_to = own.unrecorded_to.max(self.end_of_gaps());
+            own.sparse_to = own.sparse_to.max(self.end_of_gaps());
         }
         own.may_be_stale |= self.has_gap && !self.is_empty && Some(caught_up_ms) <= self.horizon_ms;
         own
@@ -133,7 +142,8 @@ impl Partition {
         CompactionReport {
             sparse_to: sparse_to.max(cleaned_to).min(end),
             expired_to: expired_to.min(end),
-            clean_to: cleaned_to.max(copied_clean_to).max(expired_to).min(end),
+            unrecorded_to: log.unrecorded_to(),
+            clean_to: cleaned_to.max(copied_clean_to).min(end),
         }
     }
 
@@ -220,19 +230,23 @@ mod tests {
 
     fn reported([expired_to, clean_to]: [i64; 2]) -> Option<LeaderCompaction> {
         let clean_to = Offset(clean_to);
-        Some(LeaderCompaction::Reported(CompactionReport {
-            sparse_to: clean_to,
-            expired_to: Offset(expired_to),
-            clean_to,
-        }))
+        let report =
+            CompactionReport { sparse_to: clean_to, expired_to: Offset(expired_to), clean_to, ..Default::default() };
+        asked(Some(report), 0)
+    }
+
+    fn asked(report: Option<CompactionReport>, caught_up_ms: i64) -> Option<LeaderCompaction> {
+        Some(LeaderCompaction { report, caught_up_ms, is_compared: false })
     }
 
     /// Appends ten offsets from each leader. Returns the log ends at which the log is copied afresh.
     fn copies(start: i64, leaders: &[Option<LeaderCompaction>], has_open_transaction: bool) -> Vec<i64> {
         let mut own = Compacted::default();
         let mut copies = Vec::new();
+        let mut previous = None;
         for (log_end, leader) in (start..).step_by(10).zip(leaders) {
-            own = match (CatchUp { has_open_transaction, ..at(log_end, own, *leader) }).step() {
+            let leader = leader.map(|it| LeaderCompaction { is_compared: previous.replace(it) == Some(it), ..it });
+            own = match (CatchUp { has_open_transaction, ..at(log_end, own, leader) }).step() {
                 Step::AskLeader => panic!("the leader was asked"),
                 Step::Append(next) => next,
                 Step::CopyAfresh(next) => {
@@ -255,6 +269,9 @@ mod tests {
             (10, [[50, 80]; 3], true, &[10], "one copy is enough"),
             (0, [[50, 80], [80, 90], [50, 80]], false, &[], "the first leader had applied those tombstones"),
             (0, [[50, 80], [80, 90], [80, 90]], true, &[10], "the second leader may lack the marker"),
+            (0, [[50, 80], [50, 90], [50, 90]], true, &[10], "a marker may expire after a later tombstone"),
+            (0, [[50, 0]; 3], false, &[], "its only source has copied a gap, and has not compacted"),
+            (0, [[50, 0], [50, 80], [50, 80]], false, &[10], "that source still had the value"),
             (0, [[50, 80], [81, 90], [81, 90]], false, &[10], "the first leader still had the value"),
             (0, [[50, 80], [0, 0], [50, 80]], false, &[20], "the second leader still had the value"),
         ] {
@@ -265,7 +282,16 @@ mod tests {
     #[test]
     fn under_kafka_a_follower_that_is_behind_for_too_long_copies_once_when_it_has_caught_up() {
         for (caught_up_ms, expected) in [(1001, &[][..]), (1000, &[90])] {
-            assert_eq!(copies(0, &[Some(LeaderCompaction::Unreported { caught_up_ms }); 10], false), expected);
+            assert_eq!(copies(0, &[asked(None, caught_up_ms); 10], false), expected);
+        }
+    }
+
+    #[test]
+    fn where_the_leader_has_no_record_the_time_of_the_absence_decides() {
+        let report = CompactionReport { unrecorded_to: Offset(50), ..Default::default() };
+        for (start, caught_up_ms, expected) in [(10, 1001, &[][..]), (10, 1000, &[10]), (50, 1000, &[]), (0, 1000, &[])]
+        {
+            assert_eq!(copies(start, &[asked(Some(report), caught_up_ms); 3], false), expected);
         }
     }
 

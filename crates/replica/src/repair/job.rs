@@ -258,7 +258,9 @@ impl Job<'_> {
             }
         }
         // The other replica may still have a value whose tombstone this one has never copied.
-        let cleaned_to = partition.cleaned_to().unwrap_or(Offset::ZERO).max(partition.log().compacted().expired_to);
+        let compacted = partition.log().compacted();
+        let cleaned_to =
+            partition.cleaned_to().unwrap_or(Offset::ZERO).max(compacted.expired_to).max(compacted.unrecorded_to);
         let found = if accept == Accept::SameSize || patch.offsets().is_empty() {
             Found::Nothing
         } else if patch.size() == 0 && patch.remaining_bytes().is_none() {

@@ -169,6 +169,7 @@ fn compaction(results: &[ListOffsetsTopicResponse<'_>], topics: &GuardedTopics<'
                 partition: partition.index,
                 sparse_to: report.sparse_to.0,
                 expired_to: report.expired_to.0,
+                unrecorded_to: report.unrecorded_to.0,
                 clean_to: report.clean_to.0,
             });
         }

@@ -106,3 +106,14 @@ fn the_time_of_catching_up_outlasts_a_restart_but_not_a_lost_tail() {
     log.truncate_to(Offset(1)).unwrap();
     assert!(log.caught_up_ms().unwrap() <= 1);
 }
+
+#[test]
+fn it_is_unknown_what_has_expired_in_a_log_that_kafka_has_used() {
+    let disk = disk(0);
+    cleaned(&disk);
+    assert_eq!(open_replica(&disk, &small(), true, 12).lock().unrecorded_to(), Offset(0));
+    disk.remove_file(&dir().join(TRACKED)).unwrap();
+    for _ in 0..2 {
+        assert_eq!(open_replica(&disk, &small(), true, 12).lock().unrecorded_to(), Offset(12));
+    }
+}
