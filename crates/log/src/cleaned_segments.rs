@@ -1,5 +1,6 @@
 //! Lists the segments that the last compaction has left, because a removed or shortened one looks like a gap of that
 //! compaction. The file is a text checkpoint with the lines `BASE_OFFSET BYTES`. The last has the cleaner's checkpoint and 0.
+//! In a list that no cleaning has written, it has the record's `rewritten-to` and 1.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,17 +24,39 @@ const FILE: &str = "cleaned-segments-checkpoint";
 pub fn write_cleaned_segments(
     disk: Arc<dyn Disk>,
     dir: &Path,
-    mut sizes: BTreeMap<Offset, u64>,
+    sizes: BTreeMap<Offset, u64>,
     cleaned_to: Offset,
 ) -> Result<()> {
-    let path = dir.join(FILE);
-    sizes.retain(|base, _| *base < cleaned_to);
-    if sizes.is_empty() {
-        return remove_cleaned_segments(&PartitionFiles { disk, dir: dir.to_owned() });
+    write_list(&PartitionFiles { disk, dir: dir.to_owned() }, sizes, ListEnd::Cleaned(cleaned_to))
+}
+
+/// What a list belongs to. It is outdated once that offset has changed.
+#[derive(Clone, Copy)]
+pub(crate) enum ListEnd {
+    Cleaned(Offset),
+    Rewritten(Offset),
+}
+
+impl ListEnd {
+    fn line(self) -> (Offset, u64) {
+        match self {
+            Self::Cleaned(offset) => (offset, 0),
+            Self::Rewritten(offset) => (offset, 1),
+        }
     }
-    sizes.insert(cleaned_to, 0);
+}
+
+/// Records the segments below `end`.
+pub(crate) fn write_list(files: &PartitionFiles, mut sizes: BTreeMap<Offset, u64>, end: ListEnd) -> Result<()> {
+    let (offset, kind) = end.line();
+    sizes.retain(|base, _| *base < offset);
+    if sizes.is_empty() {
+        return remove_cleaned_segments(files);
+    }
+
+    sizes.insert(offset, kind);
     let lines = sizes.iter().map(|(base, size)| format!("{base} {size}"));
-    replace_file(&*disk, &path, format_checkpoint(sizes.len(), lines).as_bytes())
+    replace_file(&*files.disk, &files.dir.join(FILE), format_checkpoint(sizes.len(), lines).as_bytes())
 }
 
 /// Durably removes the list, before its segments may shrink.
@@ -42,11 +65,11 @@ pub(crate) fn remove_cleaned_segments(files: &PartitionFiles) -> Result<()> {
     files.disk.sync_dir(&files.dir).context("syncing", &files.dir)
 }
 
-/// `None` without a valid file for this cleaner checkpoint, as after a compaction by Kafka.
-pub(crate) fn read_cleaned_segments(files: &PartitionFiles, cleaned_to: Offset) -> Option<BTreeMap<Offset, u64>> {
+/// `None` without a valid file with this end, as after a compaction by Kafka.
+pub(crate) fn read_cleaned_segments(files: &PartitionFiles, end: ListEnd) -> Option<BTreeMap<Offset, u64>> {
     let path = files.dir.join(FILE);
     let text = read_text(&*files.disk, &path).ok()??;
     let lines = parse_checkpoint(&path, &text, |fields| fields.first()?.parse().ok().zip(fields.get(1)?.parse().ok()));
     let mut sizes = lines.ok()?.into_iter().collect_map();
-    (sizes.pop_last() == Some((cleaned_to, 0))).then_some(sizes)
+    (sizes.pop_last() == Some(end.line())).then_some(sizes)
 }

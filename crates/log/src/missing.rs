@@ -10,7 +10,7 @@ use milena_io::Disk;
 use milena_ordered::CollectOrdered;
 use milena_types::Offset;
 
-use crate::cleaned_segments::read_cleaned_segments;
+use crate::cleaned_segments::{ListEnd, read_cleaned_segments};
 use crate::compacted::CompactionRecord;
 use crate::config::{LogConfig, OpenParams};
 use crate::damage::{Damage, DamageKind};
@@ -86,7 +86,12 @@ impl Survey {
             survey.gaps.extend(survey.lost_head.map(|base| Damage { offsets: base..first, kind: DamageKind::Missing }));
         }
         let compaction = CompactionRecord::read(files, &entries)?.unwrap_or_default();
-        let cleaned = LazyCell::new(|| read_cleaned_segments(files, params.cleaned_to).unwrap_or_default());
+        let cleaned = LazyCell::new(|| {
+            // Kafka changes the segments without changing the record.
+            let rewritten = compaction.is_complete.then_some(ListEnd::Rewritten(compaction.compacted.rewritten_to));
+            let mut ends = [ListEnd::Cleaned(params.cleaned_to)].into_iter().chain(rewritten);
+            ends.find_map(|end| read_cleaned_segments(files, end)).unwrap_or_default()
+        });
         for (&base, &next) in logs.iter().zip(logs.iter().skip(1)) {
             if next <= params.log_start_offset || (!params.clean && next > survey.durable_end) {
                 continue;

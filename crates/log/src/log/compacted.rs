@@ -1,10 +1,12 @@
 //! Keeps a log's [record of compaction](crate::compacted) up to date.
 
 use milena_io::OpenMode;
+use milena_ordered::CollectOrdered;
 use milena_types::Offset;
 use parking_lot::Mutex;
 
 use super::{Log, LogVersion};
+use crate::cleaned_segments::{ListEnd, read_cleaned_segments, write_list};
 use crate::compacted::{CaughtUp, Compacted, CompactionRecord};
 use crate::error::{IoContext, Result};
 use crate::names::{COMPACTION, COMPACTION_TRACKED, NEXT_COMPACTION};
@@ -82,11 +84,22 @@ impl Log {
             compacted.unrecorded_to = compacted.sparse_to;
         }
 
-        match self.set_compacted(compacted).and_then(|()| self.track_compaction()) {
+        let needs_list = compacted.rewritten_to > cleaned_to
+            || (cleaned_to > Offset::ZERO
+                && read_cleaned_segments(&self.files, ListEnd::Rewritten(cleaned_to)).is_some());
+        let rebuilt =
+            self.set_compacted(compacted).and_then(|()| if needs_list { self.list_rewritten() } else { Ok(()) });
+        match rebuilt.and_then(|()| self.track_compaction()) {
             // The next startup retries it.
             Err(error) if error.is_disk_full() => Ok(()),
             rebuilt => rebuilt,
         }
+    }
+
+    /// Lists the segments between which the record allows gaps, so that it hides no later loss of one.
+    pub(super) fn list_rewritten(&self) -> Result<()> {
+        let sizes = self.segments.iter().map(|segment| (segment.base_offset, segment.size)).collect_map();
+        write_list(&self.files, sizes, ListEnd::Rewritten(self.compacted().rewritten_to))
     }
 
     /// Gives a future log the record of the log that it replaces.

@@ -85,6 +85,14 @@ impl Patch {
         if self.damage.kind == DamageKind::Lost && self.size == 0 {
             log.damage.add(self.offsets(), DamageKind::Lost);
         }
+
+        // The repair itself is done, so a full disk must not fail it.
+        if self.adds_gaps()
+            && let Err(error) = log.list_rewritten()
+            && !error.is_disk_full()
+        {
+            return Err(error);
+        }
         Ok(())
     }
 

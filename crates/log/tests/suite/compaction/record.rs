@@ -108,6 +108,19 @@ fn the_time_of_catching_up_outlasts_a_restart_but_not_a_lost_tail() {
 }
 
 #[test]
+fn a_completed_record_hides_no_segment_that_is_removed_later() {
+    let disk = disk(0);
+    cleaned(&disk);
+    disk.remove_file(&dir().join(TRACKED)).unwrap();
+    assert_eq!(damage_at_startup(&disk, true, 12), []);
+
+    for name in names(&disk).iter().filter(|name| name.starts_with(&format!("{:020}.", 4))) {
+        disk.remove_file(&dir().join(name)).unwrap();
+    }
+    assert_eq!(damage_at_startup(&disk, true, 12), [DamageKind::Missing]);
+}
+
+#[test]
 fn it_is_unknown_what_has_expired_in_a_log_that_kafka_has_used() {
     let disk = disk(0);
     cleaned(&disk);
