@@ -60,18 +60,32 @@ impl Raft {
 
     /// Whether the wait for a peer has ended. Slow disks do not delay an election for which there is other evidence.
     pub(super) fn has_timed_out(&mut self, deadline: Duration, now: Duration) -> bool {
-        let allowance = if self.is_hastened { Duration::ZERO } else { self.disk_waits.allowance() };
+        let allowance = if self.is_hastened {
+            Duration::ZERO
+        } else if self.needs_probe() {
+            self.disk_waits.longest
+        } else {
+            self.disk_waits.allowance()
+        };
         self.is_due(deadline.saturating_add(allowance), now)
+    }
+
+    fn needs_probe(&self) -> bool {
+        matches!(&self.role, Role::Follower(follower) if follower.has_fetched) && !self.disk_waits.is_probed
     }
 
     /// The leader writes first, so it meets a stall of shared storage while its followers are idle. They measure their
     /// own disks before they give up on it. Returns whether a probe has begun.
     pub(super) fn probe_disk(&mut self, step: &mut Step<'_>) -> bool {
-        let trusts_leader = matches!(&self.role, Role::Follower(follower) if follower.has_fetched);
-        if !trusts_leader || self.disk_waits.is_probed {
+        if !self.needs_probe() {
             return false;
         }
 
+        // Only the probe decides on more time. An earlier wait may have been a pause, or a stall that is over.
+        if let Role::Follower(follower) = &mut self.role {
+            follower.deadline = step.now;
+        }
+        self.disk_waits.longest = Duration::ZERO;
         self.disk_waits.is_probed = true;
         self.deadline = Some(step.now);
         step.effects.push(Effect::ProbeDisk(self.election));

@@ -317,9 +317,20 @@ impl Replica {
 
 #[test]
 fn a_follower_extends_the_fetch_timeout_by_the_wait_for_its_disk() {
-    for (wait_ms, timeout_ms) in [(0, 2000), (99, 2000), (250, 3000), (3000, 14_000), (60_000, 82_000)] {
+    for (wait_ms, timeout_ms) in [(0, 2000), (99, 2000), (250, 2250), (3000, 5000), (60_000, 62_000)] {
         let mut replica = served_follower();
         replica.block(Duration::from_millis(wait_ms));
+        assert_eq!(replica.await_pre_vote(), timeout_ms);
+    }
+}
+
+#[test]
+fn a_follower_whose_disk_is_slow_at_the_timeout_gives_the_leader_time_for_its_own() {
+    for (probe_ms, timeout_ms) in [(250, 3000), (3000, 14_000), (60_000, 82_000)] {
+        let mut replica = served_follower();
+        replica.now = Duration::from_secs(2);
+        replica.poll();
+        replica.block(Duration::from_millis(probe_ms));
         assert_eq!(replica.await_pre_vote(), timeout_ms);
     }
 }

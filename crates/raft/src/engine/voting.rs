@@ -307,6 +307,8 @@ impl Raft {
             // In its old epoch this replica would be named as the leader. It has waited an election timeout already.
             let election = ElectionState { epoch, leader_id: None, voted: None };
             self.transition(election, Role::Unattached { deadline: step.now }, step);
+            // It has waited for slow disks already.
+            self.is_hastened = true;
         }
     }
 
