@@ -6,7 +6,7 @@ use milena_types::Offset;
 use parking_lot::Mutex;
 
 use super::{Log, LogVersion};
-use crate::cleaned_segments::{ListEnd, read_cleaned_segments, write_list};
+use crate::cleaned_segments::{ListEnd, read_cleaned_segments, remove_cleaned_segments, write_list};
 use crate::compacted::{CaughtUp, Compacted, CompactionRecord};
 use crate::error::{IoContext, Result};
 use crate::names::{COMPACTION, COMPACTION_TRACKED, NEXT_COMPACTION};
@@ -164,6 +164,11 @@ pub(crate) fn record_cleaning(
     let before = locked.compaction;
     let compacted = before.compacted.after_rewrite(locked.segment_end(locked.segment_at(last)), expired_to);
     drop(locked);
+
+    // A cleaning below its end would leave such a list valid, but wrong.
+    if read_cleaned_segments(&files, ListEnd::Rewritten(before.compacted.rewritten_to)).is_some() {
+        remove_cleaned_segments(&files)?;
+    }
     if compacted == before.compacted {
         return Ok(true);
     }

@@ -129,6 +129,13 @@ impl FollowedPartitions {
             self.partitions.remove(&id);
             return;
         };
+
+        // Unless another broker may have led in between, the log is still a copy of this leader's.
+        let is_continued =
+            |it: &Followed| Arc::ptr_eq(&it.partition, &partition) && leader_epoch <= it.leader_epoch.next();
+        let mut continuity = Continuity::default();
+        continuity.leader = self.partitions.remove(&id).filter(is_continued).and_then(|it| it.continuity.leader);
+
         let (failures, delayed_until) = Default::default();
         let followed = Followed {
             space: SpaceCheck::new(&partition, is_new),
@@ -136,7 +143,7 @@ impl FollowedPartitions {
             leader_epoch,
             is_in_sync: is_in_isr,
             is_matched: false,
-            continuity: Continuity::default(),
+            continuity,
             failures,
             delayed_until,
         };
