@@ -72,9 +72,9 @@ fn advice(condition: Option<Condition>) -> &'static str {
             "Their records were restored from another replica. If this recurs, replace the disk."
         }
         Some(Condition::UncleanElection) => {
-            "Records acknowledged before that epoch may be lost. Start the other replicas: any that has such records keeps \
-             them in *.cut files. If no operator requested the election, review unclean.leader.election.enable. The report \
-             ends when that broker restarts."
+            "Records acknowledged before that epoch may be lost. Start any other replica that is down: one that has such \
+             records keeps them in *.cut files. Unless an operator requested the election or all replicas had crashed, \
+             review unclean.leader.election.enable. The report ends when that broker restarts."
         }
         None => "Run the `milena doctor` of that broker's release.",
     }
