@@ -114,7 +114,7 @@ impl CheckpointFile {
         Ok(())
     }
 
-    /// Leaves the advances of the offsets to the kernel's writeback for now. On a slow disk, their fsync would double the
+    /// Leaves the next advances of the offsets to the kernel's writeback. On a slow disk, their fsync would double the
     /// time for which an append keeps this replica silent.
     pub(crate) fn postpone_sync(&mut self, now: Duration) {
         self.sync_at = now + SYNC_INTERVAL;
