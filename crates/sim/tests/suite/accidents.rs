@@ -17,11 +17,11 @@ mod space;
 mod writes;
 
 use std::collections::BTreeSet;
-use std::panic::{RefUnwindSafe, catch_unwind};
+use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
-use milena_sim::{Simulation, run, run_traced};
-use milena_testkit::{each_seed, parallel, seeds, seeds_from};
+use milena_sim::{Simulation, run_traced};
+use milena_testkit::{each_seed, seeds, seeds_from};
 
 use crate::cluster::operations::await_voters;
 use crate::cluster::{LOG_DIRS, flush_lag_ms};
@@ -208,15 +208,7 @@ fn run_seeds(
     drills: &[Drill],
     test: impl Fn(&mut Simulation, u64) + Sync + RefUnwindSafe,
 ) {
-    let seeds = Vec::from_iter(seeds);
-    let failures = parallel::map(parallel::cores(), seeds.iter(), |&seed| {
-        let panic = catch_unwind(|| run(seed, |sim| test(sim, seed))).err()?;
-        let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-        let first_line = message.and_then(|message| message.lines().next()).unwrap_or_default();
-        Some(format!("seed {seed} ({}): {first_line}", drills[seed as usize % drills.len()].0))
-    });
-    let failures = Vec::from_iter(failures.into_iter().flatten());
-    assert!(failures.is_empty(), "{} of {} seeds fail:\n{}", failures.len(), seeds.len(), failures.join("\n"));
+    crate::run_all_seeds(seeds, |seed| format!("seed {seed} ({})", drills[seed as usize % drills.len()].0), test);
 }
 
 #[test]

@@ -26,10 +26,10 @@ mod watcher;
 mod week;
 mod workload;
 
-use std::panic::catch_unwind;
+use std::panic::{RefUnwindSafe, catch_unwind};
 
-use milena_sim::{Crash, run, run_traced};
-use milena_testkit::seeds;
+use milena_sim::{Crash, Simulation, run, run_traced};
+use milena_testkit::{parallel, seeds};
 
 use scenario::Scenario;
 
@@ -37,6 +37,23 @@ use scenario::Scenario;
 fn fixed_seeds(count: usize) -> impl Iterator<Item = u64> {
     let selected = std::env::var("MILENA_SEED").map(|seed| seed.parse().expect("MILENA_SEED is a number"));
     selected.map_or(0..=count as u64 - 1, |seed| seed..=seed)
+}
+
+/// Runs the seeds on all cores, and then fails with the `name` of each one that has failed.
+fn run_all_seeds(
+    seeds: impl Iterator<Item = u64>,
+    name: impl Fn(u64) -> String + Sync,
+    test: impl Fn(&mut Simulation, u64) + Sync + RefUnwindSafe,
+) {
+    let seeds = Vec::from_iter(seeds);
+    let failures = parallel::map(parallel::cores(), seeds.iter(), |&seed| {
+        let panic = catch_unwind(|| run(seed, |sim| test(sim, seed))).err()?;
+        let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        let first_line = message.and_then(|message| message.lines().next()).unwrap_or_default();
+        Some(format!("{}: {first_line}", name(seed)))
+    });
+    let failures = Vec::from_iter(failures.into_iter().flatten());
+    assert!(failures.is_empty(), "{} of {} seeds fail:\n{}", failures.len(), seeds.len(), failures.join("\n"));
 }
 
 #[test]

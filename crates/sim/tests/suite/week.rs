@@ -9,14 +9,13 @@ mod events;
 mod features;
 mod journal;
 
-use std::panic::catch_unwind;
 use std::rc::Rc;
 use std::time::Duration;
 
 use milena_client::Acks;
 use milena_client::admin::NewTopic;
 use milena_sim::{ClientFactory, ClientHost, LinkFault, Simulation, run, run_traced};
-use milena_testkit::{parallel, seeds};
+use milena_testkit::seeds;
 
 use crate::cluster::replicas::check_identical;
 use crate::topology::{Node, Quorum, Topology, active_controller, id};
@@ -160,12 +159,7 @@ fn run_week(sim: &mut Simulation, days: usize) {
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
 fn an_ordinary_week_is_no_worse_than_on_kafka() {
-    let failures = parallel::map(parallel::cores(), seeds(16), |seed| {
-        let panic = catch_unwind(|| run(seed, |sim| run_week(sim, DAYS))).err()?;
-        Some(format!("seed {seed}: {}", panic.downcast_ref::<String>().map_or("see above", String::as_str)))
-    });
-    let failures = Vec::from_iter(failures.into_iter().flatten());
-    assert!(failures.is_empty(), "{} seeds fail:\n{}", failures.len(), failures.join("\n"));
+    crate::run_all_seeds(seeds(16), |seed| format!("seed {seed}"), |sim, _| run_week(sim, DAYS));
 }
 
 #[test]
