@@ -131,7 +131,6 @@ fn lost_replies_and_errors_leave_no_stray_object() {
 }
 
 #[test]
-#[expect(clippy::await_holding_lock, reason = "it stands for a write that hangs")]
 fn a_log_that_stays_locked_delays_no_other_partition() {
     simulate(async {
         let node = Node::new(&[]);
