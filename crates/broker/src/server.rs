@@ -168,6 +168,18 @@ struct Pending {
     rollback: Arc<Rollback>,
 }
 
+/// The replica fetchers, whose requests carry the epoch of the broker's current registration.
+fn fetchers(
+    storage: &Arc<Storage>,
+    replicas: &Arc<Replicas>,
+    metadata: &MetadataCache,
+    channel: &Arc<ControllerChannel>,
+) -> Arc<Fetchers> {
+    let config = Arc::clone(metadata.live_config());
+    let channel = Arc::clone(channel);
+    Arc::new(Fetchers::new(Arc::clone(storage), Arc::clone(replicas), config, move || channel.broker_epoch()))
+}
+
 impl Broker {
     /// Starts a broker, and returns when it serves. `interrupt` ends a start that waits for the controller.
     ///
@@ -229,10 +241,6 @@ impl Broker {
                 async { tokio::join!(biased; run_lifecycle(), create_topics, prefetcher.prefetch(), withdrawal.run()) };
             shutdown.unless_requested(all).await;
         })?;
-        let live = Arc::clone(metadata.live_config());
-        let registered = Arc::clone(&channel);
-        let fetchers =
-            Fetchers::new(Arc::clone(&storage), Arc::clone(&replicas), live, move || registered.broker_epoch());
         let creates = Arc::clone(&auto_topics);
         let create = Box::new(move |name| creates.create_internal(name));
         let coordinators = Coordinators::new(
@@ -248,7 +256,7 @@ impl Broker {
             schemas: Schemas(setup.schemas),
             readers: env.pool("reader", 1),
             workers: env.pool("worker", bound.reactors()),
-            fetchers: Arc::new(fetchers),
+            fetchers: fetchers(&storage, &replicas, &metadata, &channel),
             mirrors: Arc::default(),
             cleaner: None,
             producer_ids,
