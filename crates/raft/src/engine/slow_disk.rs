@@ -21,6 +21,9 @@ pub(super) struct DiskWaits {
     /// Whether the disk was probed since then.
     is_probed: bool,
     slow_until: Duration,
+    /// When the last wait began, and whether the disk was slow already. A single one may be a pause or a stall.
+    last_began: Duration,
+    is_repeated: bool,
 }
 
 impl DiskWaits {
@@ -49,6 +52,10 @@ impl Raft {
         let wait = now.saturating_sub(since);
         self.disk_waits.record(wait);
         if wait >= MIN_WAIT {
+            // The driver reports a wait again as it grows.
+            if std::mem::replace(&mut self.disk_waits.last_began, since) != since {
+                self.disk_waits.is_repeated = self.is_disk_slow(since);
+            }
             self.disk_waits.slow_until = now + SLOW_PERIOD;
         }
     }
@@ -62,7 +69,7 @@ impl Raft {
     pub(super) fn has_timed_out(&mut self, deadline: Duration, now: Duration) -> bool {
         let allowance = if self.is_hastened {
             Duration::ZERO
-        } else if self.needs_probe() {
+        } else if self.needs_probe() && !self.disk_waits.is_repeated {
             self.disk_waits.longest
         } else {
             self.disk_waits.allowance()
@@ -81,11 +88,13 @@ impl Raft {
             return false;
         }
 
-        // Only the probe decides on more time. An earlier wait may have been a pause, or a stall that is over.
-        if let Role::Follower(follower) = &mut self.role {
+        // After a single wait, only the probe decides on more time.
+        if !self.disk_waits.is_repeated
+            && let Role::Follower(follower) = &mut self.role
+        {
             follower.deadline = step.now;
+            self.disk_waits.longest = Duration::ZERO;
         }
-        self.disk_waits.longest = Duration::ZERO;
         self.disk_waits.is_probed = true;
         self.deadline = Some(step.now);
         step.effects.push(Effect::ProbeDisk(self.election));
