@@ -1,6 +1,7 @@
 //! ACLs and quotas. The anonymous client is the super user, and `alice` and `bob` log in on SASL listeners.
 
 mod acls;
+mod followers;
 mod matrix;
 mod mirrors;
 mod quotas;

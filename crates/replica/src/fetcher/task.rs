@@ -379,6 +379,8 @@ impl<'t> Fetcher<'t> {
         for ((partition, _), report) in partitions.iter().zip(reports) {
             match report {
                 Ok(report) => self.followed.receive_compaction(partition.id(), report),
+                // Kafka and earlier releases demand Describe, which a broker may lack. They have no report anyway.
+                Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => self.followed.receive_compaction(partition.id(), None),
                 Err(code) => self.followed.fail(partition.id(), &PartitionError::Leader(code)),
             }
         }

@@ -137,7 +137,14 @@ fn handle<'r>(
     request: &'r ListOffsetsRequest<'r>,
     (replicas, _, remote, ..): &State,
 ) -> (ListOffsetsResponse<'r>, VecDeque<RemoteSearch>) {
-    response(request, call.header.version, &replicas.topics(&call.session.caller, Operation::Describe), remote)
+    // A follower asks for the compaction as a part of its replication, which needs no right on the topic.
+    let caller = &call.session.caller;
+    let topics = if request.include_compaction && caller.may_on_cluster(Operation::ClusterAction) {
+        replicas.for_follower(caller.cluster(Operation::ClusterAction).ok().as_ref())
+    } else {
+        replicas.topics(caller, Operation::Describe)
+    };
+    response(request, call.header.version, &topics, remote)
 }
 
 /// The response from the local logs, and the remote searches in its order.

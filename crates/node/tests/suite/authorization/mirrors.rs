@@ -16,7 +16,7 @@ const OK: ErrorCode = ErrorCode::NONE;
 const DENIED: ErrorCode = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
 
 /// The only error code of the response.
-fn call<'a, R: Request + Message<'a>>(client: &mut RawClient, request: &R) -> ErrorCode {
+pub(super) fn call<'a, R: Request + Message<'a>>(client: &mut RawClient, request: &R) -> ErrorCode {
     let mut frame = Writer::new();
     request.encode_request(&mut frame, 0, None, R::MAX_VERSION).unwrap();
     client.send_bytes(&frame.into_bytes()).unwrap();

@@ -36,3 +36,13 @@ fn the_time_since_a_follower_has_caught_up_decides_on_a_copy_and_not_the_age_of_
         });
     }
 }
+
+#[test]
+fn a_follower_that_may_not_describe_the_topic_copies_its_gaps() {
+    run(0, &SETTINGS, async |world| {
+        append_at(world, [0, 10, 20]);
+        world.leaders.broker(2).denies_offsets = true;
+        world.follow(1, &[]).await;
+        assert_eq!(world.offsets(0), (0, 21, 21));
+    });
+}

@@ -48,6 +48,8 @@ pub(super) struct Leader {
     pub is_silent: bool,
     /// Closes its connections.
     pub is_down: bool,
+    /// The follower may not describe the topic, which ListOffsets needs.
+    pub denies_offsets: bool,
     pub ports: Vec<u16>,
 }
 
@@ -232,8 +234,11 @@ impl Leader {
                 -6 => pending_upload.unwrap_or(Offset(-1)),
                 _ => log.log_start_offset(),
             };
-            let error_code =
-                if requested.current_leader_epoch == *epoch { 0 } else { ErrorCode::FENCED_LEADER_EPOCH.0 };
+            let error_code = match requested.current_leader_epoch == *epoch {
+                _ if self.denies_offsets => ErrorCode::TOPIC_AUTHORIZATION_FAILED.0,
+                true => 0,
+                false => ErrorCode::FENCED_LEADER_EPOCH.0,
+            };
             ListOffsetsPartitionResponse {
                 partition_index: requested.partition_index,
                 error_code,
