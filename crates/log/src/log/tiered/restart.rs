@@ -108,10 +108,16 @@ impl Log {
         let is_shared =
             |offset| offset < state.next_offset && state.epochs.epoch_of(offset) == self.epoch_for_offset(offset);
 
+        // In a copy of a compacted log, an epoch begins with its first record that was left. Such a difference means
+        // nothing if the histories agree at their common end.
+        let common_end = self.log_end_offset.min(state.next_offset);
+        let agreed_to =
+            if is_shared(common_end - 1) { self.compacted().sparse_to.min(common_end) } else { local.start };
+
         // The histories can part only where one of them begins an epoch or ends.
         let epoch_starts = self.epochs.entries().iter().chain(state.epochs()).map(|entry| entry.start_offset);
         let candidates = epoch_starts.chain([local.start, state.next_offset]);
-        candidates.filter(|offset| local.contains(offset) && !is_shared(*offset)).min()
+        candidates.filter(|offset| *offset >= agreed_to && local.contains(offset) && !is_shared(*offset)).min()
     }
 
     /// Removes all segments of a tiered log, which then continues after `state`. It starts at `log_start`, or with the

@@ -167,3 +167,18 @@ fn damage_that_no_replica_restores_ends_once_its_segment_is_copied() {
         });
     }
 }
+
+#[test]
+fn an_epoch_that_begins_later_because_of_compaction_is_no_divergence_from_a_remote_segment() {
+    run(0, &["log.cleanup.policy=compact"], async |world| {
+        let bytes = batch(BatchBuilder::new().base_offset(5).leader_epoch(0), 1);
+        world.leaders.partition(2, 0).log.append_copy(&bytes, 0).unwrap();
+        world.follow(1, &[]).await;
+        assert_eq!(world.partition(0).log().epoch_for_offset(Offset(0)), None);
+
+        let state = RemoteState::parse(Offset(10), b"0\n1\n0 0\n", &NO_PRODUCERS).unwrap();
+        assert_eq!(world.partition(0).log().diverges_from(&state), None);
+        let other = RemoteState::parse(Offset(10), b"0\n2\n0 0\n1 3\n", &NO_PRODUCERS).unwrap();
+        assert_eq!(world.partition(0).log().diverges_from(&other), Some(Offset(0)));
+    });
+}
