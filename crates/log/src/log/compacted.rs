@@ -51,6 +51,11 @@ impl Log {
         Ok(())
     }
 
+    /// As [`track_compaction`](Self::track_compaction), but only until the log closes. Does no I/O.
+    pub fn track_compaction_in_memory(&mut self) {
+        self.compaction.is_complete = true;
+    }
+
     /// Notes that a follower's log is empty, or has all committed records. Does no I/O.
     #[inline]
     pub fn note_caught_up(&mut self, now_ms: i64) {

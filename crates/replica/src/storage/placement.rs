@@ -172,6 +172,9 @@ impl Storage {
             // Startup searches only replicated logs for losses.
             if new.leadership.replicas.len() > 1 {
                 log.track_compaction()?;
+            } else {
+                // It may get followers, which ask whether tombstones have expired.
+                log.track_compaction_in_memory();
             }
             Ok(log)
         };

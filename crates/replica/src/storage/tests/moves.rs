@@ -374,3 +374,10 @@ fn a_leader_that_awaits_a_repair_is_not_moved() {
     node.partition(0).apply_leadership(&led_by(1, 1, &[1])).unwrap();
     assert_eq!(node.alter("/b"), ErrorCode::KAFKA_STORAGE_ERROR);
 }
+
+#[test]
+fn a_sole_replica_can_tell_a_later_follower_that_nothing_has_expired() {
+    let node = node(1);
+    node.append_offsets(2);
+    assert_eq!(node.partition(0).compaction_report().unrecorded_to, Offset::ZERO);
+}
