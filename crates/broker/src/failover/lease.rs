@@ -31,6 +31,16 @@ impl Failover {
         !self.needs_lease.load(Acquire) || now < Duration::from_millis(self.lease_until_ms.load(Acquire))
     }
 
+    /// Whether an error that rests on this broker's log end may be wrong, because a successor has later records. That
+    /// lasts while the controller is not heard, for at most one session. The lease would be too strict: a healthy broker
+    /// regains it only on demand.
+    #[cold]
+    pub(crate) fn may_have_successor(&self, now: Duration) -> bool {
+        let mut state = self.state.lock();
+        let barrier = state.lease.next_barrier();
+        state.rules.fences_early && !state.lease.has_contact(now) && !self.poll_barrier(&mut state, barrier, now)
+    }
+
     /// Begins the wait of a request that has found no lease.
     pub(crate) fn doubt(&self, now: Duration) -> Doubt {
         Doubt { barrier: self.state.lock().lease.next_barrier(), fetches_left: 2, fetches_since: now }

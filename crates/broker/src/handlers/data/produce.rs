@@ -28,7 +28,7 @@ use milena_acl::Operation;
 use milena_api::{Api, Handler, Header, ListenerKind, RequestError, Session, request_log};
 use milena_io::Clock;
 use milena_net::Replies;
-use milena_protocol::ApiKey;
+use milena_protocol::{ApiKey, ErrorCode};
 use milena_runtime::ThreadPool;
 
 use crate::failover::Failover;
@@ -72,6 +72,26 @@ impl ProduceState {
         }
         // A single replica has no successor, so its writes do not wait.
         self.failover.admit_unreplicated(self.clock.monotonic()) || !plan.parts.iter().any(ProducePart::is_unreplicated)
+    }
+
+    /// As [`append::append`]. A gap in a producer's sequence is no error of the producer if a successor may have the
+    /// missing batches.
+    #[inline]
+    fn append(
+        &self,
+        frames: &mut [&mut [u8]],
+        plan: &mut Plan,
+        budget: ValidationBudget,
+        now_ms: i64,
+        registry: &mut RegistryView<'_>,
+    ) -> bool {
+        let is_done = append::append(frames, plan, budget, now_ms, registry);
+        for part in plan.parts.iter_mut().filter(|part| part.error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER) {
+            if self.failover.may_have_successor(self.clock.monotonic()) {
+                part.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+            }
+        }
+        is_done
     }
 
     fn registry(&self) -> RegistryView<'_> {
@@ -124,7 +144,7 @@ fn serve(
         }
         check::transactional(frames, &mut plan);
     }
-    if !append::append(frames, &mut plan, ValidationBudget::Short, now_ms, &mut state.registry()) {
+    if !state.append(frames, &mut plan, ValidationBudget::Short, now_ms, &mut state.registry()) {
         wait::for_worker(frames, plan, session, state, replies);
         return checked;
     }

@@ -3,9 +3,12 @@
 
 use milena_client::TopicPartition;
 use milena_client::admin::CommittedOffset;
-use milena_protocol::ErrorCode;
+use milena_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use milena_protocol::messages::{EndTxnRequest, ListOffsetsRequest, OffsetFetchRequest};
+use milena_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use milena_protocol::messages::{EndTxnRequest, FetchRequest, ListOffsetsRequest, OffsetFetchRequest, ProduceRequest};
+use milena_protocol::{ErrorCode, Records};
+use milena_records::BatchBuilder;
 use milena_rpc::Peer;
 use milena_sim::ClientHost;
 
@@ -86,6 +89,49 @@ fn a_replaced_broker_gives_no_offset_and_no_fatal_error() {
             });
         }
     }
+}
+
+/// The errors for an offset beyond the log end, and for a sequence number that follows a gap.
+async fn ask_beyond_the_end(peer: &mut Peer, node: Node, sequence: i32) -> [ErrorCode; 2] {
+    let partitions = vec![FetchPartition { fetch_offset: 99, partition_max_bytes: 1, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: "t".into(), partitions, ..Default::default() }];
+    let fetched = peer.call(node, PORT, &FetchRequest { topics, ..Default::default() }, 10).await.unwrap();
+
+    let mut batch = BatchBuilder::new().producer(7, 0, sequence);
+    batch.push(-1, None, None, &[]);
+    let batch = batch.build().unwrap();
+    let partition_data = vec![PartitionProduceData { index: 0, records: Some(Records::Bytes(&batch)) }];
+    let topic_data = vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
+    let request = ProduceRequest { acks: -1, timeout_ms: 1000, topic_data, ..Default::default() };
+    let produced = peer.call(node, PORT, &request, 9).await.unwrap();
+
+    [
+        ErrorCode(fetched.decode().unwrap().responses[0].partitions[0].error_code),
+        ErrorCode(produced.decode().unwrap().responses[0].partition_responses[0].error_code),
+    ]
+}
+
+#[test]
+#[ignore = "long; `cargo xtask test` runs it"]
+fn a_leader_that_is_cut_off_does_not_deny_the_offsets_and_sequences_of_its_successor() {
+    on_three("", |cluster| {
+        let [other, old, third] = cluster.brokers();
+        cluster.create("t", &[old, other, third]);
+        let client = cluster.sim.spawn("client", async move |clients| {
+            let mut peer = Peer::new(clients.connector(), "client".to_owned(), 30 * SECOND);
+            ask_beyond_the_end(&mut peer, old, 0).await;
+            let before = ask_beyond_the_end(&mut peer, old, 5).await;
+            sleep(5 * SECOND).await;
+            [before, ask_beyond_the_end(&mut peer, old, 5).await]
+        });
+        cluster.sim.run_for(SECOND);
+        cluster.silence(old, Silence::CutOff);
+
+        let [before, after] = cluster.sim.join(client);
+        cluster.heal(old);
+        assert_eq!(before, [ErrorCode::OFFSET_OUT_OF_RANGE, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER]);
+        assert_eq!(after, [ErrorCode::NOT_LEADER_OR_FOLLOWER; 2]);
+    });
 }
 
 #[test]

@@ -61,6 +61,12 @@ pub(super) fn respond(
     if let SessionUse::Rejected(error) = fetch.session {
         return fail_all(fetch, 0, error, out);
     }
+    for read in read.partitions.iter_mut().filter(|read| read.error == ErrorCode::OFFSET_OUT_OF_RANGE) {
+        // The consumer would reset an offset that is valid at the successor.
+        if fetch.is_consumer() && state.failover.may_have_successor(state.clock.monotonic()) {
+            read.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+        }
+    }
     // Copying may block on the disk, so it happens before the lock is taken.
     let copied = Copied::small(&mut read.partitions, fetch.follower.map(|_| &state.tail_budget));
     let mut partitions = fetch.partitions.lock();

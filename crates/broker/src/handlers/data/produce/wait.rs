@@ -17,7 +17,7 @@ use super::plan::{Plan, Request};
 use super::records::ValidationBudget;
 use super::schemas::{CatchUp, MAX_VALIDATION_TIME, RegistryView};
 use super::verify::{self, PendingVerification};
-use super::{ProduceState, append, check, reply};
+use super::{ProduceState, check, reply};
 use crate::failover::POLL_INTERVAL;
 use crate::handlers::data::leader_hints::LeaderLookup;
 use crate::purgatory::Waiting;
@@ -145,7 +145,8 @@ impl Job {
         let mut frames = slices(&mut self.frames);
         check::transactional(&frames, &mut self.plan);
         let now_ms = self.state.clock.now_ms();
-        if !append::append(&mut frames, &mut self.plan, ValidationBudget::Short, now_ms, &mut self.state.registry()) {
+        if !self.state.append(&mut frames, &mut self.plan, ValidationBudget::Short, now_ms, &mut self.state.registry())
+        {
             self.append_on_worker().await;
         }
     }
@@ -173,7 +174,7 @@ impl Job {
         let deadline = self.state.clock.monotonic() + MAX_VALIDATION_TIME;
         let is_late = || self.state.clock.monotonic() > deadline;
         let mut registry = RegistryView { catch_up: self.catch_up, is_late: Some(&is_late), ..self.state.registry() };
-        let is_done = append::append(
+        let is_done = self.state.append(
             &mut slices(&mut self.frames),
             &mut self.plan,
             ValidationBudget::Long,
