@@ -35,21 +35,30 @@ fn handle(call: &Call<'_>, replicas: &GuardedReplicas, out: &mut Outgoing) -> Re
     } else {
         replicas.topics(caller, Operation::Describe)
     };
-    let results = request.topics.iter().map(|requested| topic(requested, &topics)).collect();
+    let is_follower = request.replica_id >= 0;
+    let results = request.topics.iter().map(|requested| topic(requested, is_follower, &topics)).collect();
     call.respond(out, &OffsetForLeaderEpochResponse { topics: results, ..Default::default() })
 }
 
-fn topic<'r>(requested: &'r OffsetForLeaderTopic<'r>, topics: &GuardedTopics<'_>) -> OffsetForLeaderTopicResult<'r> {
+fn topic<'r>(
+    requested: &'r OffsetForLeaderTopic<'r>,
+    is_follower: bool,
+    topics: &GuardedTopics<'_>,
+) -> OffsetForLeaderTopicResult<'r> {
     let hosted = topics.by_name(&requested.topic).map(|topic| &**topic);
     OffsetForLeaderTopicResult {
         topic: Cow::Borrowed(&requested.topic),
-        partitions: requested.partitions.iter().map(|requested| partition(requested, hosted)).collect(),
+        partitions: requested.partitions.iter().map(|requested| partition(requested, is_follower, hosted)).collect(),
     }
 }
 
-fn partition(requested: &OffsetForLeaderPartition, topic: Result<&HostedTopic, ErrorCode>) -> EpochEndOffset {
+fn partition(
+    requested: &OffsetForLeaderPartition,
+    is_follower: bool,
+    topic: Result<&HostedTopic, ErrorCode>,
+) -> EpochEndOffset {
     let mut response = EpochEndOffset { partition: requested.partition, ..Default::default() };
-    match end_of_epoch(requested, topic) {
+    match end_of_epoch(requested, is_follower, topic) {
         Ok((epoch, end)) => (response.leader_epoch, response.end_offset) = (epoch, end),
         Err(error) => response.error_code = error.0,
     }
@@ -58,6 +67,7 @@ fn partition(requested: &OffsetForLeaderPartition, topic: Result<&HostedTopic, E
 
 fn end_of_epoch(
     requested: &OffsetForLeaderPartition,
+    is_follower: bool,
     topic: Result<&HostedTopic, ErrorCode>,
 ) -> Result<(i32, i64), ErrorCode> {
     let partition = topic?.replica(requested.partition)?;
@@ -65,8 +75,10 @@ fn end_of_epoch(
     partition.check_leader((current_epoch != NO_EPOCH).then_some(LeaderEpoch(current_epoch)))?;
     let epoch = LeaderEpoch(requested.leader_epoch);
     Partition::check_epoch_known(&partition.log(), epoch)?;
-    // No record here has a foreign epoch, so followers do not ask for one.
-    let end = partition.foreign_epoch_end(epoch).or_else(|| partition.end_offset_for_epoch(epoch));
+    // A follower that starts from the remote tier asks for the epoch before a record's, which may be a foreign one. It
+    // needs this log's history, whereas a consumer has brought its epoch from a mirror's source.
+    let foreign_end = if is_follower { None } else { partition.foreign_epoch_end(epoch) };
+    let end = foreign_end.or_else(|| partition.end_offset_for_epoch(epoch));
     Ok(end.map_or((NO_EPOCH, -1), |end| (end.epoch.0, end.end_offset.0)))
 }
 
@@ -81,7 +93,7 @@ mod tests {
         let topics = replicas.topics();
         let requested = OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch };
         let requested = OffsetForLeaderTopic { topic: "t".into(), partitions: vec![requested] };
-        let response = topic(&requested, &GuardedTopics::all(&topics));
+        let response = topic(&requested, false, &GuardedTopics::all(&topics));
         let end = &response.partitions[0];
         (end.error_code, end.leader_epoch, end.end_offset)
     }
@@ -110,6 +122,7 @@ mod tests {
         let settings = partitions::settings(&[("milena.mirror", "copying mirror=m foreign=0..3 cluster=c")]);
         hosted.partition(0).unwrap().set_settings(settings);
         let requested = OffsetForLeaderPartition { partition: 0, current_leader_epoch: EPOCH, leader_epoch: 1 };
-        assert_eq!(end_of_epoch(&requested, Ok(hosted)), Ok((1, i64::MAX)));
+        assert_eq!(end_of_epoch(&requested, false, Ok(hosted)), Ok((1, i64::MAX)));
+        assert_eq!(end_of_epoch(&requested, true, Ok(hosted)), Ok((1, 0)));
     }
 }
