@@ -91,7 +91,7 @@ pub struct Mirror {
     pub throttle: Option<u64>,
     /// Whether the source is left alone.
     pub is_paused: bool,
-    /// Whether the whole mirror was promoted. It then creates no topics and copies no ACLs.
+    /// Whether the whole mirror was promoted. It then creates no topics and copies no ACLs, until a topic rejoins.
     pub is_promoted: bool,
     /// They are not created again after a deletion.
     pub promoted_topics: BTreeSet<String>,

@@ -22,7 +22,7 @@ use crate::view::{Records, View};
 /// A longer reason for a halt is cut, so that a batch holds as many halts as other records.
 const MAX_REASON_BYTES: usize = 500;
 
-/// Also updates the promoted topics in the mirror's `settings`.
+/// Also updates what the mirror's `settings` say about promotions.
 pub(super) fn change(
     view: View<'_>,
     mirror: &Mirror,
@@ -64,6 +64,12 @@ pub(super) fn change(
             raised.extend(with_epoch(view, (topic.id, index), partition, epoch));
         }
         set(settings, &format!("{}{}", key::PROMOTED_TOPIC, topic.name), (!is_copied).then_some("true"));
+    }
+    // A standby that stayed promoted after a drill would copy the offsets of jobs without their new topics. That includes
+    // the topics which the drill has deleted here.
+    if is_copied && settings.remove(key::PROMOTED).is_some() {
+        let exists = |name: &str| view.image.topics().get(name).is_some();
+        settings.retain(|setting, _| setting.strip_prefix(key::PROMOTED_TOPIC).is_none_or(exists));
     }
     let mut records = config_records(&ConfigResource::topic(&topic.name), &stored, &configs, str::to_owned);
     records.extend(raised);
