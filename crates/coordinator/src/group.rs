@@ -39,9 +39,8 @@ mod timeouts;
 
 use std::sync::Arc;
 
-use milena_protocol::messages::{
-    GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue,
-};
+use milena_protocol::extended::OffsetCommitValue;
+use milena_protocol::messages::{GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, OffsetCommitKey};
 use milena_protocol::{DecodeError, ErrorCode, Uuid};
 
 use crate::engine::{Cx, Engine, Now, Replayed, Ticket};
@@ -50,14 +49,15 @@ use crate::records::{decode, versioned};
 pub use api::{ConsumerHeartbeat, GroupError, GroupSettings, Join, ListFilter, Migration, Reply, Request};
 pub use classic::State;
 use classic::{ClassicGroup, Identity};
+pub use commit::MIRROR_EPOCH;
 use commit::Origin;
 use consumer::ConsumerGroup;
 use events::Timeout;
 pub use fetch::{FetchedGroup, FetchedOffset};
 pub use join::check_join;
 use map::{Group, GroupMap, GroupType};
-pub use membership::Partitions;
 use membership::Protocol;
+pub use membership::{FIRST_EPOCH, Partitions};
 pub use metadata::{Metadata, TopicInfo};
 use offsets::{CommittedOffset, Offsets};
 use share::ShareGroup;

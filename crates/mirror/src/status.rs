@@ -194,6 +194,7 @@ impl Assignment {
             skipped_offsets: progress.skipped_offsets,
             problem: progress.problem.as_ref().map_or("", Problem::text).to_owned().into(),
             open_transactions: open.collect(),
+            missing_offsets: -1,
             is_sealed: progress.seal.is_some_and(|ticket| partition.commit_status(ticket) == Some(Ok(()))),
         }
     }

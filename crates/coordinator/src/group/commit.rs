@@ -1,8 +1,9 @@
 //! OffsetCommit and TxnOffsetCommit: validation and the offset records.
 
+use milena_protocol::extended::OffsetCommitValue;
 use milena_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use milena_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
-use milena_protocol::messages::{OffsetCommitKey, OffsetCommitRequest, OffsetCommitValue};
+use milena_protocol::messages::{OffsetCommitKey, OffsetCommitRequest};
 use milena_protocol::{ErrorCode, Str, Uuid};
 
 use super::api::Reply;
@@ -10,6 +11,10 @@ use super::map::Group;
 use super::{After, GroupCx, Groups, State, identity};
 use crate::engine::Ticket;
 use crate::transaction::Producer;
+
+/// The member epoch of a mirror, which Kafka treats like an admin client's -1. Its commits are recorded as copies, and
+/// its OffsetFetch gets this value as the leader epoch of each copy.
+pub const MIRROR_EPOCH: i32 = -10_000;
 
 /// First OffsetCommit version that returns GROUP_ID_NOT_FOUND for an unknown group.
 const FIRST_GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
@@ -106,6 +111,7 @@ impl Groups {
                     commit_timestamp: now_ms,
                     expire_timestamp: expires.unwrap_or(-1),
                     topic_id: topic.topic_id,
+                    is_copied: request.generation_id_or_member_epoch == MIRROR_EPOCH,
                 };
                 let version = expires.map_or(OFFSET_COMMIT_VERSION, |_| EXPIRING_OFFSET_COMMIT_VERSION);
                 records.put(&key, &value, version);

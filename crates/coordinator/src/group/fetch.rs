@@ -6,7 +6,7 @@ use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use super::api::Reply;
 use super::map::Group;
 use super::offsets::CommittedOffset;
-use super::{GroupCx, Groups, Metadata};
+use super::{GroupCx, Groups, MIRROR_EPOCH, Metadata};
 use crate::engine::Ticket;
 
 /// One group's committed offsets, with topics in request order.
@@ -106,6 +106,9 @@ impl Groups {
                 FetchedOffset::none(partition, ErrorCode::UNSTABLE_OFFSET_COMMIT)
             } else {
                 match self.offsets.get(id, topic, partition).filter(|committed| !committed.is_orphan(metadata)) {
+                    Some(committed) if committed.is_copied && group.member_epoch == MIRROR_EPOCH => {
+                        FetchedOffset { leader_epoch: MIRROR_EPOCH, ..FetchedOffset::some(partition, committed) }
+                    }
                     Some(committed) => FetchedOffset::some(partition, committed),
                     None => FetchedOffset::none(partition, ErrorCode::NONE),
                 }

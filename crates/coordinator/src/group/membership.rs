@@ -20,7 +20,7 @@ pub(super) const LEAVE: i32 = -1;
 /// Epoch of a static member that leaves temporarily.
 pub(super) const LEAVE_TEMPORARILY: i32 = -2;
 /// Initial group epoch and assignment epoch.
-const FIRST_EPOCH: i32 = 1;
+pub const FIRST_EPOCH: i32 = 1;
 /// First version of OffsetCommit that supports member epochs.
 const FIRST_MEMBER_EPOCH_VERSION: i16 = 9;
 /// Maximum length of a client id, bytes. An id that is not valid UTF-8 grows when it is decoded.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
-use milena_protocol::messages::OffsetCommitValue;
+use milena_protocol::extended::OffsetCommitValue;
 use milena_types::Offset;
 
 use super::Metadata;
@@ -23,6 +23,8 @@ pub(super) struct CommittedOffset {
     pub(super) expire_timestamp: Option<i64>,
     /// The topic id, or zero if unknown.
     pub(super) topic_id: Uuid,
+    /// Whether a mirror has committed it.
+    pub(super) is_copied: bool,
     /// Log offset of the commit record.
     pub(super) record_offset: Offset,
 }
@@ -36,6 +38,7 @@ impl CommittedOffset {
             commit_timestamp: value.commit_timestamp,
             expire_timestamp: (value.expire_timestamp != -1).then_some(value.expire_timestamp),
             topic_id: value.topic_id,
+            is_copied: value.is_copied,
             record_offset,
         }
     }

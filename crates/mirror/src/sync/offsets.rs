@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use milena_coordinator::group::MIRROR_EPOCH;
 use milena_peers::controller_channel::check;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
@@ -34,6 +35,8 @@ pub(super) struct Position {
     pub error: ErrorCode,
     /// Whether a share partition has no lag.
     pub is_drained: bool,
+    /// Whether a local offset is recorded as a mirror's. Earlier releases record nothing.
+    pub is_copied: bool,
 }
 
 impl Position {
@@ -43,7 +46,13 @@ impl Position {
             metadata: metadata.unwrap_or_default().to_owned(),
             error: ErrorCode(error_code),
             is_drained: false,
+            is_copied: false,
         }
+    }
+
+    /// A committed offset. Only the response to [`all_local`] marks copies.
+    pub(super) fn committed(offset: i64, leader_epoch: i32, metadata: Option<&str>, error_code: i16) -> Self {
+        Self { is_copied: leader_epoch == MIRROR_EPOCH, ..Self::new(offset, metadata, error_code) }
     }
 
     /// A coordinator keeps the start offset from before the last acknowledgement. Without lag, the true one lies between
@@ -69,8 +78,13 @@ pub(super) fn positions(offsets: &Offsets) -> impl Iterator<Item = &Position> {
     offsets.values().flat_map(BTreeMap::values)
 }
 
-pub(super) fn all_of(group: &Group) -> OffsetFetchRequestGroup<'_> {
+fn all_of(group: &Group) -> OffsetFetchRequestGroup<'_> {
     OffsetFetchRequestGroup { group_id: group.id.as_str().into(), topics: None, ..Default::default() }
+}
+
+/// Asks a coordinator of this cluster for all offsets, and for which of them are copies.
+pub(super) fn all_local(group: &Group) -> OffsetFetchRequestGroup<'_> {
+    OffsetFetchRequestGroup { member_epoch: MIRROR_EPOCH, ..all_of(group) }
 }
 
 /// An old version takes only one group.
@@ -91,7 +105,10 @@ pub(super) fn fetched(response: &OffsetFetchResponse<'_>, version: i16, id: &str
             let mut offsets = Offsets::new();
             for topic in &$group.topics {
                 offsets.entry((*topic.name).into()).or_default().extend(topic.partitions.iter().map(|it| {
-                    (it.partition_index, Position::new(it.committed_offset, it.metadata.as_deref(), it.error_code))
+                    let metadata = it.metadata.as_deref();
+                    let position =
+                        Position::committed(it.committed_offset, it.committed_leader_epoch, metadata, it.error_code);
+                    (it.partition_index, position)
                 }));
             }
             Ok(offsets)

@@ -361,3 +361,24 @@ fn a_group_is_deleted_with_its_offsets_unless_it_has_members() {
     let mut harness = harness.restart();
     assert_eq!((fetch(&mut harness, 0), state(&mut harness).as_str()), (-1, "Dead"));
 }
+
+#[test]
+fn only_a_mirror_learns_which_offsets_are_copies() {
+    use crate::group::MIRROR_EPOCH;
+    let mut harness = harness();
+    commit(&mut harness, commit_request("", MIRROR_EPOCH, "t", &[(0, 5, ""), (1, 5, "")]), 9);
+    commit(&mut harness, commit_request("", -1, "t", &[(1, 6, "")]), 9);
+
+    for (member_epoch, expected) in [(MIRROR_EPOCH, [MIRROR_EPOCH, -1]), (-1, [-1, -1])] {
+        let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: None, member_epoch, ..Default::default() };
+        let reply = harness.call(Request::Fetch { group, require_stable: false, max_bytes: usize::MAX });
+        let Reply::Fetch(fetched) = reply else { panic!("{reply:?}") };
+        assert_eq!(Vec::from_iter(fetched.topics[0].1.iter().map(|it| it.leader_epoch)), expected);
+    }
+
+    // A reader with Kafka's schema skips the mark.
+    let batch = Batch::parse(&harness.log.batches[0]).unwrap();
+    let record = batch.plain_records().unwrap().next().unwrap().unwrap();
+    let value = OffsetCommitValue::decode(&mut Reader::new(&record.value.unwrap()[2..]), 4).unwrap();
+    assert_eq!([value.offset, value.leader_epoch.into()], [5, -1]);
+}

@@ -63,7 +63,8 @@ impl History {
                 Ordering::Greater if local.offset <= source.offset => false,
                 Ordering::Greater => {
                     // The source was reset. An offset above all copied ones is that of a group that has moved here.
-                    let is_copy = self.copied(name, index).is_some_and(|copied| local.offset <= copied.offset);
+                    let is_copy =
+                        local.is_copied || self.copied(name, index).is_some_and(|copied| local.offset <= copied.offset);
                     plan.is_ahead |= !is_copy;
                     is_copy
                 }
@@ -128,6 +129,10 @@ mod tests {
         offsets(offset, "", 0)
     }
 
+    fn copied(offset: i64) -> Offsets {
+        [("t".into(), [(0, Position { is_copied: true, ..Position::new(offset, None, 0) })].into())].into()
+    }
+
     fn limits() -> Limits {
         [("t".into(), vec![Some(100)])].into()
     }
@@ -162,6 +167,12 @@ mod tests {
             let plan = after(readings).plan(&at(source), &local.map(at).unwrap_or_default(), &limits(), false).unwrap();
             assert_eq!((plan.commits, plan.is_ahead), (commit.map(at).unwrap_or_default(), is_ahead), "{case}");
         }
+    }
+
+    #[test]
+    fn a_recorded_copy_falls_with_the_source_without_any_earlier_reading() {
+        let plan = after(&[]).plan(&at(2), &copied(5), &limits(), false).unwrap();
+        assert_eq!((plan.commits, plan.is_ahead), (at(2), false));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use milena_coordinator::group::{PartitionChange, Reply, Request};
+use milena_coordinator::group::{FIRST_EPOCH, MIRROR_EPOCH, PartitionChange, Reply, Request};
 use milena_coordinator::partition_for;
 use milena_coordinator::share::ShareKey;
 use milena_metadata::OFFSETS_TOPIC;
@@ -17,6 +17,7 @@ use milena_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use milena_protocol::messages::offset_commit_response::OffsetCommitResponseTopic;
+use milena_protocol::messages::{OffsetFetchRequest, ShareGroupDescribeRequest};
 use milena_rpc::RpcError;
 use milena_types::BrokerId;
 
@@ -27,6 +28,7 @@ use crate::sync::view::View;
 /// It has topic ids, so that no offset reaches a later topic of the same name.
 const COMMIT_VERSION: i16 = 10;
 const SHARE_VERSION: i16 = 0;
+const SHARE_DESCRIBE_VERSION: i16 = 1;
 /// Limit on the partitions of one commit. With 4 KiB of metadata each, its records still fit into a batch.
 const MAX_COMMITTED: usize = 200;
 
@@ -53,23 +55,47 @@ impl Target<'_> {
     pub(in crate::sync) async fn offsets(&self, group: &Group, view: &View) -> Result<Offsets, RpcError> {
         let coordinator = self.coordinator(group)?;
         if group.is_share {
-            return self.start_offsets(group, coordinator, view).await;
+            let mut offsets = self.start_offsets(group, coordinator, view).await?;
+            // A start offset has no mark. Without members, only the mirror or an operator can have set it.
+            let is_copied = !offsets.is_empty() && !self.has_had_members(group, coordinator).await?;
+            for position in offsets.values_mut().flat_map(|partitions| partitions.values_mut()) {
+                position.is_copied = is_copied;
+            }
+            return Ok(offsets);
         }
         if !self.is_local(coordinator) {
-            let request = offsets::fetch_request(std::slice::from_ref(group), false, LAST_FETCH_VERSION);
+            let request = OffsetFetchRequest { groups: vec![offsets::all_local(group)], ..Default::default() };
             let response = self.call(coordinator, &request, LAST_FETCH_VERSION).await?;
             return Ok(offsets::fetched(&response.decode()?, LAST_FETCH_VERSION, &group.id)?);
         }
-        let request = Request::Fetch { group: offsets::all_of(group), require_stable: false, max_bytes: usize::MAX };
+        let request = Request::Fetch { group: offsets::all_local(group), require_stable: false, max_bytes: usize::MAX };
         let reply = self.context.host.groups.request(&group.id, request).await?;
         let Reply::Fetch(fetched) = reply else { return Err(rejection(&reply)) };
         check(fetched.error.0)?;
         let topics = fetched.topics.into_iter().map(|(name, partitions)| {
-            let partitions =
-                partitions.iter().map(|it| (it.partition, Position::new(it.offset, Some(&it.metadata), it.error.0)));
+            let partitions = partitions.iter().map(|it| {
+                (it.partition, Position::committed(it.offset, it.leader_epoch, Some(&it.metadata), it.error.0))
+            });
             (name.into(), partitions.collect_map())
         });
         Ok(topics.collect_map())
+    }
+
+    /// Each member that joins a share group raises its epoch.
+    async fn has_had_members(&self, group: &Group, coordinator: BrokerId) -> Result<bool, RpcError> {
+        if self.is_local(coordinator) {
+            return match self.context.host.groups.request(&group.id, Request::DescribeShare(&group.id)).await? {
+                Reply::DescribeShare(described) => Ok(described.group_epoch > FIRST_EPOCH),
+                reply => Err(rejection(&reply)),
+            };
+        }
+
+        let request = ShareGroupDescribeRequest { group_ids: vec![group.id.as_str().into()], ..Default::default() };
+        let response = self.call(coordinator, &request, SHARE_DESCRIBE_VERSION).await?;
+        let response = response.decode()?;
+        let described = response.groups.first().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
+        check(described.error_code)?;
+        Ok(described.group_epoch > FIRST_EPOCH)
     }
 
     /// Only the partitions that the group has recorded count. Its first member would initialize any other one again.
@@ -136,7 +162,12 @@ impl Target<'_> {
         id: &str,
         topics: Vec<OffsetCommitRequestTopic<'_>>,
     ) -> Result<(), RpcError> {
-        let request = OffsetCommitRequest { group_id: id.into(), topics, ..Default::default() };
+        let request = OffsetCommitRequest {
+            group_id: id.into(),
+            generation_id_or_member_epoch: MIRROR_EPOCH,
+            topics,
+            ..Default::default()
+        };
         if !self.is_local(coordinator) {
             return check_commit(&self.call(coordinator, &request, COMMIT_VERSION).await?.decode()?.topics);
         }
