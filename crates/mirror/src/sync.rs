@@ -83,6 +83,7 @@ impl Rounds<'_> {
             let started = Instant::now();
             let mut items = 0;
             let mirror = self.context.mirror();
+            self.memory.groups.recall(self.target).await;
             if mirror.is_paused {
                 self.memory.pending = None;
                 self.memory.held_back_by = "the mirror is paused".to_owned();
@@ -93,6 +94,7 @@ impl Rounds<'_> {
                 }
             }
             self.publish();
+            self.memory.groups.renew(self.target).await;
             sleep(pause(items.max(self.target.view().len()), started.elapsed())).await;
         }
     }

@@ -1,16 +1,32 @@
 //! The coordinators as the target of a mirror's group offsets.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::LocalBoxFuture;
-use milena_coordinator::group::{Reply, Request};
+use milena_coordinator::group::{ListFilter, Reply, Request};
 use milena_coordinator::share::ShareKey;
 use milena_mirror::LocalGroups;
 use milena_protocol::ErrorCode;
+use milena_protocol::messages::list_groups_response::ListedGroup;
 
 use super::{Coordinators, GROUPS_TOPIC};
 
 impl LocalGroups for Coordinators {
     fn create_offsets_topic(&self) {
         (self.persister.create_topic)(GROUPS_TOPIC);
+    }
+
+    fn list(&self) -> LocalBoxFuture<'static, Result<Vec<ListedGroup<'static>>, ErrorCode>> {
+        let all = BTreeSet::new();
+        let responses = self.groups.broadcast(|| Request::List(ListFilter { states: &all, types: &all }));
+        Box::pin(async {
+            let mut groups = Vec::new();
+            for response in responses {
+                let Reply::List(listed) = response.get().await? else { return Err(ErrorCode::UNKNOWN_SERVER_ERROR) };
+                groups.extend(listed);
+            }
+            Ok(groups)
+        })
     }
 
     fn request(&self, group: &str, request: Request<'_>) -> LocalBoxFuture<'static, Result<Reply, ErrorCode>> {

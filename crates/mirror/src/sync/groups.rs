@@ -1,6 +1,7 @@
 //! Commits a reading of the source's group offsets.
 
 mod plan;
+mod renewal;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,7 @@ use milena_rpc::RpcError;
 use milena_types::BrokerId;
 
 use self::plan::{History, Plan};
+use self::renewal::Renewal;
 use super::local::Target;
 use super::notices::{Kind, Notices};
 use super::offsets::{Group, Offsets};
@@ -20,8 +22,6 @@ use super::view::View;
 
 /// Limit on the groups that are copied at a time. Each takes a connection to its coordinator.
 const MAX_CONCURRENT: usize = 8;
-/// Unchanged offsets are committed again after this time at the latest. They would expire here, without members.
-const MAX_RENEWAL_MS: i64 = 3_600_000;
 const REMEDY: &str = "fix that, or exclude the group from the mirror";
 
 #[derive(Default)]
@@ -29,6 +29,7 @@ pub(super) struct Copier {
     /// It outlives a group by the retention of its local offsets, since a deleted group may start again from zero.
     histories: BTreeMap<Group, History>,
     known: BTreeSet<Group>,
+    renewal: Renewal,
 }
 
 /// The circumstances of one reading's commits.
@@ -43,6 +44,16 @@ impl Copier {
     /// The groups that have offsets in the copied topics.
     pub(super) fn known(&self) -> &BTreeSet<Group> {
         &self.known
+    }
+
+    /// Adds the groups that an earlier run of the task has copied to the known ones.
+    pub(super) async fn recall(&mut self, target: &Target<'_>) {
+        self.renewal.recall(target, &mut self.known).await;
+    }
+
+    /// Keeps the copied offsets of the known groups from expiring.
+    pub(super) async fn renew(&mut self, target: &Target<'_>) {
+        self.renewal.renew(target, &self.known).await;
     }
 
     pub(super) async fn copy(&mut self, pass: &Pass<'_>, reading: &GroupReading, notices: &Notices) -> Delays {
@@ -65,8 +76,8 @@ impl Copier {
             pass.target.prepare_groups().await;
         }
         let silent = RefCell::default();
-        let copies = stream::iter(readable).map(async |(group, offsets, mut history)| {
-            (group, offsets, pass.copy_unless(&silent, group, offsets, &mut history).await, history)
+        let copies = stream::iter(readable).map(async |(group, offsets, history)| {
+            (group, offsets, pass.copy_unless(&silent, group, offsets, &history).await, history)
         });
         let mut copies = copies.buffered(MAX_CONCURRENT);
         while let Some((group, offsets, result, mut history)) = copies.next().await {
@@ -97,7 +108,7 @@ impl Copier {
             self.histories.insert(group.clone(), history);
             self.known.insert(group.clone());
         }
-        let oldest_ms = pass.started_ms - pass.retention_ms();
+        let oldest_ms = pass.started_ms - pass.target.offsets_retention_ms();
         self.histories.retain(|_, history| history.read_ms >= oldest_ms);
         delays
     }
@@ -107,17 +118,13 @@ impl Copier {
 type Outcome = Result<Option<(Kind, &'static str)>, RpcError>;
 
 impl Pass<'_> {
-    fn retention_ms(&self) -> i64 {
-        i64::from(self.target.context.host.metadata.config().offsets_retention_minutes()) * 60_000
-    }
-
     /// Skips the `silent` coordinators, so that their groups do not each wait for a timeout.
     async fn copy_unless(
         &self,
         silent: &RefCell<BTreeSet<BrokerId>>,
         group: &Group,
         source: &Offsets,
-        history: &mut History,
+        history: &History,
     ) -> Outcome {
         let coordinator = self.target.coordinator(group)?;
         if silent.borrow().contains(&coordinator) {
@@ -130,27 +137,21 @@ impl Pass<'_> {
         outcome
     }
 
-    async fn copy(&self, group: &Group, source: &Offsets, history: &mut History) -> Outcome {
+    async fn copy(&self, group: &Group, source: &Offsets, history: &History) -> Outcome {
         let local = match self.target.offsets(group, self.view).await {
             Err(RpcError::Code(ErrorCode::GROUP_ID_NOT_FOUND)) => Offsets::new(),
             local => local?,
         };
-        // A share group never expires, and would lose its acknowledgements.
-        let renews =
-            !group.is_share && self.started_ms - history.renewed_ms >= MAX_RENEWAL_MS.min(self.retention_ms() / 4);
-        let Plan { commits, is_ahead } = history.plan(source, &local, self.limits, renews)?;
-        let notice = match self.target.commit(group, &commits, self.view).await {
+        // A share group has no marks, and would lose its acknowledgements.
+        let Plan { commits, is_ahead } = history.plan(source, &local, self.limits, !group.is_share)?;
+        match self.target.commit(group, &commits, self.view).await {
             Ok(()) => {
-                is_ahead.then_some((Kind::GroupAhead, "it is further here than at the source, and is not rewound"))
+                Ok(is_ahead.then_some((Kind::GroupAhead, "it is further here than at the source, and is not rewound")))
             }
             Err(RpcError::Code(ErrorCode::NON_EMPTY_GROUP)) => {
-                Some((Kind::GroupActive, "it has members here, so the source's offsets are not copied"))
+                Ok(Some((Kind::GroupActive, "it has members here, so the source's offsets are not copied")))
             }
-            Err(error) => return Err(error),
-        };
-        if renews {
-            history.renewed_ms = self.started_ms;
+            Err(error) => Err(error),
         }
-        Ok(notice)
     }
 }

@@ -15,7 +15,6 @@ use crate::sync::view::ByTopic;
 pub(super) struct History {
     offsets: ByTopic<BTreeMap<i32, Copied>>,
     pub read_ms: i64,
-    pub renewed_ms: i64,
 }
 
 #[derive(Clone, Copy)]
@@ -38,13 +37,13 @@ impl History {
         self.offsets.get(topic)?.get(&index).copied()
     }
 
-    /// With `renews`, the offsets that both clusters agree on are committed too.
+    /// With `marks`, an offset that both clusters agree on is committed too, unless it is recorded as a copy.
     pub(super) fn plan(
         &self,
         source: &Offsets,
         local: &Offsets,
         limits: &Limits,
-        renews: bool,
+        marks: bool,
     ) -> Result<Plan, ErrorCode> {
         let mut plan = Plan::default();
         for (name, index, source, limit) in limited(source, limits) {
@@ -59,7 +58,7 @@ impl History {
             let offset = source.offset.min(limit);
             let is_needed = local.is_none_or(|local| match local.offset.cmp(&offset) {
                 Ordering::Less => true,
-                Ordering::Equal => renews || local.metadata != source.metadata,
+                Ordering::Equal => (marks && !local.is_copied) || local.metadata != source.metadata,
                 Ordering::Greater if local.offset <= source.offset => false,
                 Ordering::Greater => {
                     // The source was reset. An offset above all copied ones is that of a group that has moved here.
@@ -176,11 +175,12 @@ mod tests {
     }
 
     #[test]
-    fn an_equal_offset_is_committed_for_new_metadata_or_a_renewal() {
-        let commits = |source, local, renews| after(&[]).plan(&source, &at(local), &limits(), renews).unwrap().commits;
-        assert_eq!(commits(offsets(5, "m", 0), 5, false), offsets(5, "m", 0));
-        assert_eq!(commits(at(5), 5, true), at(5));
-        assert_eq!(commits(at(5), 6, true), Offsets::new());
+    fn an_equal_offset_is_committed_for_new_metadata_or_to_record_it_as_a_copy() {
+        let commits = |source, local, marks| after(&[]).plan(&source, &local, &limits(), marks).unwrap().commits;
+        assert_eq!(commits(offsets(5, "m", 0), at(5), false), offsets(5, "m", 0));
+        assert_eq!(commits(at(5), at(5), true), at(5));
+        assert_eq!(commits(at(5), copied(5), true), Offsets::new());
+        assert_eq!(commits(at(5), at(6), true), Offsets::new());
     }
 
     #[test]

@@ -13,11 +13,12 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
+use milena_protocol::messages::list_groups_response::ListedGroup;
 use milena_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use milena_protocol::messages::offset_commit_response::OffsetCommitResponseTopic;
-use milena_protocol::messages::{OffsetFetchRequest, ShareGroupDescribeRequest};
+use milena_protocol::messages::{ListGroupsRequest, OffsetFetchRequest, ShareGroupDescribeRequest};
 use milena_rpc::RpcError;
 use milena_types::BrokerId;
 
@@ -29,6 +30,7 @@ use crate::sync::view::View;
 const COMMIT_VERSION: i16 = 10;
 const SHARE_VERSION: i16 = 0;
 const SHARE_DESCRIBE_VERSION: i16 = 1;
+const LIST_VERSION: i16 = 5;
 /// Limit on the partitions of one commit. With 4 KiB of metadata each, its records still fit into a batch.
 const MAX_COMMITTED: usize = 200;
 
@@ -39,6 +41,34 @@ impl Target<'_> {
             self.context.host.groups.create_offsets_topic();
             self.await_image(|image| image.topics().get(OFFSETS_TOPIC).is_some()).await;
         }
+    }
+
+    pub(in crate::sync) fn offsets_retention_ms(&self) -> i64 {
+        i64::from(self.context.host.metadata.config().offsets_retention_minutes()) * 60_000
+    }
+
+    /// All groups but the share groups. Fails unless every coordinator responds.
+    pub(in crate::sync) async fn consumer_groups(&self) -> Result<Vec<Group>, RpcError> {
+        let topic = self.context.host.metadata.image().topics().get(OFFSETS_TOPIC).cloned();
+        let coordinators = topic.iter().flat_map(|topic| &topic.partitions).map(|it| it.leader).collect_set();
+
+        let mut groups = Vec::new();
+        let mut add = |listed: &[ListedGroup<'_>]| {
+            let listed = listed.iter().filter(|it| !it.group_type.eq_ignore_ascii_case("share"));
+            groups.extend(listed.map(|it| Group { id: it.group_id.to_string(), is_share: false }));
+        };
+        for coordinator in coordinators {
+            let coordinator = coordinator.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+            if self.is_local(coordinator) {
+                add(&self.context.host.groups.list().await?);
+            } else {
+                let response = self.call(coordinator, &ListGroupsRequest::default(), LIST_VERSION).await?;
+                let response = response.decode()?;
+                check(response.error_code)?;
+                add(&response.groups);
+            }
+        }
+        Ok(groups)
     }
 
     pub(in crate::sync) fn coordinator(&self, group: &Group) -> Result<BrokerId, ErrorCode> {
