@@ -67,6 +67,17 @@ impl GroupReading {
         }
     }
 
+    fn unlisted(&self, filter: &NameFilter, known: &BTreeSet<Group>) -> Vec<Group> {
+        let mut groups = known.clone();
+        for id in filter.included.iter().filter(|pattern| !pattern.contains('*')) {
+            let share_group = Group { id: id.clone(), is_share: true };
+            if !known.contains(&share_group) && !self.groups.contains_key(&share_group) {
+                groups.insert(Group { is_share: false, ..share_group });
+            }
+        }
+        groups.into_iter().filter(|group| filter.matches(&group.id) && !self.groups.contains_key(group)).collect()
+    }
+
     fn add(&mut self, fetched: Fetched) {
         for (group, offsets) in fetched {
             // One of two coordinators is deposed, and its old offsets would look like a reset.
@@ -76,7 +87,8 @@ impl GroupReading {
 }
 
 impl Source<'_> {
-    /// A listing silently omits a group that is denied or has no coordinator, so the `known` ones are asked for by name.
+    /// A listing silently omits a group that is denied or has no coordinator, and some services list only
+    /// those with members. So the `known` groups, and those that the filter names in full, are asked for by name.
     pub(in crate::sync) async fn groups(
         &self,
         filter: &NameFilter,
@@ -94,8 +106,7 @@ impl Source<'_> {
                 }
             }
         }
-        let unlisted: Vec<_> =
-            known.iter().filter(|it| filter.matches(&it.id) && !reading.groups.contains_key(it)).collect();
+        let unlisted = reading.unlisted(filter, known);
         for groups in unlisted.chunks(MAX_GROUPS) {
             if reading.gap.is_some() {
                 break;
@@ -108,7 +119,7 @@ impl Source<'_> {
                         if error.is_retriable() {
                             reading.gap = Some(format!("a coordinator of the source is unavailable: {error}"));
                         }
-                        reading.groups.insert((*group).clone(), Err(error));
+                        reading.groups.insert(group.clone(), Err(error));
                     }
                 }
             }
@@ -192,5 +203,22 @@ fn mark_unstable(latest: &mut Offsets, stable: &Offsets) {
         for (index, position) in partitions.iter().filter(|(_, it)| it.is_unstable()) {
             latest.entry(*index).or_insert_with(|| position.clone()).error = position.error;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_known_groups_and_those_named_in_full_are_asked_for_unless_they_are_listed() {
+        let group = |id: &str| Group { id: id.to_owned(), is_share: id.ends_with("queue") };
+        let patterns = |text: &str| text.split(' ').map(str::to_owned).collect();
+        let filter = NameFilter { included: patterns("named listed queue excluded old*"), excluded: patterns("ex*") };
+        let mut reading = GroupReading::default();
+        reading.add(["listed", "queue"].map(|id| (group(id), Ok(Offsets::new()))).into());
+
+        let known = ["old", "old-queue", "unselected"].map(group).into();
+        assert_eq!(reading.unlisted(&filter, &known), ["named", "old", "old-queue"].map(group));
     }
 }
