@@ -96,7 +96,7 @@ pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision
             request.decode()?
     {
         let is_alone = if resources.is_empty() { Ok(()) } else { Err(ErrorCode::INVALID_REQUEST) };
-        let admitted = mirrors::authorize(&request.sender.caller).and(is_alone);
+        let admitted = mirrors::authorize_change(&request.sender.caller, &change).and(is_alone);
         let decision = admitted.map(|()| change_mirror(view, cluster_id, &change, validate_only, rng));
         return encode_or_reject(request, decision);
     }

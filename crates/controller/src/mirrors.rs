@@ -4,13 +4,23 @@ pub(crate) mod support;
 pub(crate) mod transition;
 
 use milena_acl::{Caller, Operation};
+use milena_config::mirror::key;
 use milena_protocol::ErrorCode;
+use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
 
 use crate::error::{ApiError, truncated};
 
 /// Requires Alter on the cluster, because a mirror can import ACLs. The brokers, which run the mirrors, have ClusterAction.
 pub(crate) fn authorize(caller: &Caller) -> Result<(), ErrorCode> {
     if caller.may_on_cluster(Operation::ClusterAction) { Ok(()) } else { caller.cluster(Operation::Alter).map(drop) }
+}
+
+/// As [`authorize`]. The source's brokers get the mirror's secrets, so only a broker may name them: it can read those anyway.
+pub(crate) fn authorize_change(caller: &Caller, change: &MirrorChange<'_>) -> Result<(), ErrorCode> {
+    if change.settings.iter().any(|setting| setting.name == key::SOURCE_BROKERS) {
+        return caller.cluster(Operation::ClusterAction).map(drop);
+    }
+    authorize(caller)
 }
 
 /// Explains why the configs that a topic takes from its source are invalid here.

@@ -90,7 +90,11 @@ impl Context {
             None => {
                 // A Kafka controller stores any keys.
                 check_client(&mirror.client)?;
-                let address = (key::BOOTSTRAP_SERVERS.to_owned(), mirror.bootstrap_servers.clone());
+                let addresses = match &*mirror.source_brokers {
+                    "" => mirror.bootstrap_servers.clone(),
+                    brokers => format!("{},{brokers}", mirror.bootstrap_servers),
+                };
+                let address = (key::BOOTSTRAP_SERVERS.to_owned(), addresses);
                 mirror.client.clone().into_iter().chain([address]).collect()
             }
         };

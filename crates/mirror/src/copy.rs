@@ -3,6 +3,7 @@
 
 mod assign;
 mod batches;
+mod brokers;
 mod continuity;
 mod copier;
 mod link;
@@ -45,6 +46,7 @@ pub(crate) async fn run(context: &Context) {
             () = record_halts(context, &queues.halted) => {}
             () = log_start::follow(context, &queues.start_moved) => {}
             () = route::run(context, &queues), if !mirror.is_paused => {}
+            () = brokers::remember(context), if !mirror.is_paused => {}
         }
     }
 }

@@ -12,6 +12,8 @@ const PREFIX: &str = "milena.mirror.";
 pub mod key {
     /// The source's addresses.
     pub const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
+    /// Some addresses that the source has advertised, for when the given ones are down. Only the brokers store them.
+    pub const SOURCE_BROKERS: &str = "source.brokers";
     /// The source's cluster id. It never changes.
     pub const CLUSTER_ID: &str = "source.cluster.id";
     /// Patterns of the copied topics.
@@ -73,6 +75,8 @@ pub struct Mirror {
     pub name: String,
     /// The source's addresses.
     pub bootstrap_servers: String,
+    /// Some addresses that the source has advertised, which commas separate.
+    pub source_brokers: String,
     /// The source's cluster id.
     pub cluster_id: String,
     /// The properties of the source's client, with its secrets.
@@ -129,6 +133,7 @@ impl Mirror {
         let list = || value.lines().map(str::to_owned).collect();
         match setting {
             key::BOOTSTRAP_SERVERS => self.bootstrap_servers = value.to_owned(),
+            key::SOURCE_BROKERS => self.source_brokers = value.to_owned(),
             key::CLUSTER_ID => self.cluster_id = value.to_owned(),
             key::TOPICS => self.topics.included = list(),
             key::EXCLUDED_TOPICS => self.topics.excluded = list(),

@@ -57,7 +57,7 @@ pub(super) fn changed(
         RECIPIENT_KEYS.contains(&&*it.name) && it.value.as_deref() != stored.get(&*it.name).map(String::as_str)
     };
     if change.settings.iter().any(redirects) {
-        settings.retain(|setting, _| !Mirror::is_secret(setting));
+        settings.retain(|setting, _| !Mirror::is_secret(setting) && setting != key::SOURCE_BROKERS);
     }
     for MirrorSetting { name, value } in &change.settings {
         value.iter().try_for_each(|value| check_setting(name, value))?;
@@ -104,7 +104,8 @@ fn check_setting(name: &str, value: &str) -> Result<(), ApiError> {
 fn check_source(old: &Mirror, new: &Mirror, own_cluster_id: &str) -> Result<(), ApiError> {
     let id = &new.cluster_id;
     let is_address = |c: char| c.is_alphanumeric() || ".-_:/[]%, ".contains(c);
-    if new.bootstrap_servers.trim().is_empty() || !new.bootstrap_servers.chars().all(is_address) {
+    let mut addresses = new.bootstrap_servers.chars().chain(new.source_brokers.chars());
+    if new.bootstrap_servers.trim().is_empty() || !addresses.all(is_address) {
         return Err(invalid_config("The source's address must be a list of HOST:PORT.".to_owned()));
     }
     if !(1..=MAX_CLUSTER_ID_LENGTH).contains(&id.len()) || id.contains(char::is_control) {

@@ -71,6 +71,23 @@ fn a_mirror_needs_alter_on_the_cluster_or_a_broker_on_the_controller_listener() 
 }
 
 #[test]
+fn only_a_broker_names_further_addresses_that_get_the_secrets() {
+    let (_node, server) = Secured::start(&[]);
+    assert_eq!(create(&mut server.admin(), &server, "m"), OK);
+    let addresses = || {
+        let value = Some(server.admin.to_string().into());
+        let settings = vec![MirrorSetting { name: "source.brokers".into(), value }];
+        MirrorChange { name: "m".into(), settings, ..Default::default() }
+    };
+
+    assert_eq!(change(&mut server.admin(), addresses()), DENIED);
+    for (acls, expected) in [("Alter,Cluster", DENIED), ("ClusterAction,Cluster", OK)] {
+        server.grant(acls);
+        assert_eq!(change(&mut login(server.controller, "alice"), addresses()), expected, "{acls}");
+    }
+}
+
+#[test]
 fn a_change_is_visible_at_once_and_audited_without_its_secrets() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("audit.log");

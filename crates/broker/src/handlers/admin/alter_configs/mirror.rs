@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use milena_acl::Operation;
 use milena_api::{Call, RequestError};
+use milena_config::mirror::key;
 use milena_metadata::error_response;
 use milena_protocol::extended::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
-use milena_protocol::{ApiKey, Message, Reader};
+use milena_protocol::{ApiKey, ErrorCode, Message, Reader};
 use milena_types::Offset;
 use tokio::time::timeout;
 
@@ -29,7 +30,11 @@ pub(super) async fn forward(
 ) -> Result<Vec<u8>, RequestError> {
     let version = call.header.version;
     // The controller also accepts ClusterAction, which on this listener must not be enough to import ACLs.
-    if let Err(code) = call.session.caller.cluster(Operation::Alter) {
+    let authorized = call.session.caller.cluster(Operation::Alter).map(drop);
+    // Not even a super user may send the stored secrets to another address.
+    let change = call.request::<IncrementalAlterConfigsRequest<'_>>()?.mirror;
+    let redirects = change.is_some_and(|it| it.settings.iter().any(|setting| setting.name == key::SOURCE_BROKERS));
+    if let Err(code) = authorized.and(if redirects { Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) } else { Ok(()) }) {
         return error_response(call.header.key, version, call.body, code).map_err(|_| RequestError::Forwarding(code));
     }
     let body = forwarder.forward(call, RequestKind::Write).await?;
