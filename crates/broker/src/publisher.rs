@@ -164,6 +164,15 @@ impl Publisher {
         for resource in changed.iter().filter(|resource| resource.kind == ConfigResourceType::TOPIC) {
             self.configure(image, &resource.name);
         }
+
+        // A mirror's settings decide on the retention of its copies.
+        if changed.contains(&ConfigResource::default_broker()) {
+            for topic in self.replicas.topics().iter() {
+                if topic.partitions().any(|partition| partition.settings().mirror.is_some()) {
+                    self.configure(image, &topic.identity.name);
+                }
+            }
+        }
     }
 
     /// Gives the partitions of a topic their settings.

@@ -1,10 +1,12 @@
 //! The state of mirrors. It is kept in ConfigRecords, because a Kafka controller fails on an unknown record type.
 
 mod client;
+mod retention;
 mod settings;
 mod topic;
 
 pub use client::{CLIENT_KEYS, check_client};
+pub use retention::{KEEPS_HISTORY_KEY, Retention};
 pub use settings::{Mirror, NameFilter, key};
 pub use topic::{Cut, Origin, Promotion, State, TOPIC_KEY, TopicMirror, cut_key, cuts, halt_key, halts};
 

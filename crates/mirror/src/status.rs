@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use milena_config::mirror::Mirror;
+use milena_config::mirror::{Mirror, Retention};
 use milena_metadata::PartitionId;
 use milena_metrics::Counter;
 use milena_protocol::Uuid;
@@ -59,8 +59,9 @@ pub(crate) struct Assignment {
 
 #[derive(Default)]
 pub(crate) struct Progress {
-    /// `None` if the log does not follow it.
+    /// `None` until the source's log is known to continue this one.
     pub source_start: Option<Offset>,
+    pub retained: Option<Retained>,
     pub source_end: Option<Offset>,
     /// Whether the partition is in a working fetch session, which would report a new `source_end`.
     pub is_current: bool,
@@ -71,6 +72,13 @@ pub(crate) struct Progress {
     pub problem: Option<Problem>,
     /// Of all that a promotion appends.
     pub seal: Option<CommitTicket>,
+}
+
+/// The source's first offset within a retention time. It is looked up only if this log starts after the source's.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Retained {
+    pub retention_ms: i64,
+    pub first: Offset,
 }
 
 /// Why a partition is not copied.
@@ -166,7 +174,36 @@ impl Assignment {
 
     /// The source's log start offset, if this log has yet to follow it.
     pub(crate) fn pending_start(&self) -> Option<Offset> {
-        self.progress.lock().source_start.filter(|start| *start > self.partition.log_start_offset())
+        let start = self.progress.lock().source_start;
+        start.filter(|start| *start > self.partition.log_start_offset() && self.follows_start())
+    }
+
+    pub(crate) fn follows_start(&self) -> bool {
+        self.partition.settings().retention() != Retention::Own
+    }
+
+    /// The offsets below this log's start that the source has within their retention, if that is known. They count
+    /// until a lookup has shown that they are too old.
+    pub(crate) fn missing_offsets(&self) -> Option<i64> {
+        let settings = self.partition.settings();
+        if settings.retention() != Retention::Source {
+            return Some(0);
+        }
+
+        let progress = self.progress.lock();
+        let retained =
+            progress.retained.filter(|it| settings.log.delete && it.retention_ms == settings.log.retention_ms);
+        let first = progress.source_start?.max(retained.map_or(Offset::ZERO, |it| it.first));
+        drop(progress);
+        let missing = (self.partition.log_start_offset() - first).max(0);
+
+        // With other segment boundaries, the same limit leaves other offsets. The size of remote segments is unknown here.
+        let is_at_limit = |limit| settings.log.delete && (settings.log.tiered || self.partition.log().size() >= limit);
+        Some(if missing > 0 && u64::try_from(settings.log.retention_bytes).is_ok_and(is_at_limit) {
+            0
+        } else {
+            missing
+        })
     }
 
     /// The offsets that the source has and consumers here cannot read yet, if that is known.
@@ -181,6 +218,7 @@ impl Assignment {
         let last_stable = partition.last_stable_offset();
         let open = if last_stable < partition.log_end_offset() { partition.open_transactions() } else { Vec::new() };
         let open = open.into_iter().map(|(producer_id, first)| OpenTransaction { producer_id, first_offset: first.0 });
+        let missing_offsets = self.missing_offsets().unwrap_or(-1);
         let progress = self.progress.lock();
         CopiedPartition {
             partition: partition.index,
@@ -194,7 +232,7 @@ impl Assignment {
             skipped_offsets: progress.skipped_offsets,
             problem: progress.problem.as_ref().map_or("", Problem::text).to_owned().into(),
             open_transactions: open.collect(),
-            missing_offsets: -1,
+            missing_offsets,
             is_sealed: progress.seal.is_some_and(|ticket| partition.commit_status(ticket) == Some(Ok(()))),
         }
     }

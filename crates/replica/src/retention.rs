@@ -5,6 +5,7 @@ pub(crate) mod tiered;
 
 use std::sync::Arc;
 
+use milena_config::mirror::Retention;
 use milena_io::background;
 use milena_log::{DueSegments, Log, LogError, LogView, Removal};
 use milena_types::Condition;
@@ -26,9 +27,10 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
     if partition.is_retired() || partition.log().is_poisoned() {
         return Ok(DueSegments::default());
     }
+    roll_deleted_copy(partition, storage);
     let due = |view: &LogView| view.due_segments(partition.high_watermark(), now_ms);
     let (due, mut log) = partition.read_optimistically(Log::view_of_all, due);
-    let due = log.exclude_damaged(due?);
+    let due = log.exclude_damaged(unless_copied(partition, due?));
     report_future_timestamp(partition, due.future_timestamp);
     if due.count() == 0 || partition.is_retired() {
         return Ok(DueSegments::default());
@@ -46,6 +48,22 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
         // The whole partition was deleted in the meantime.
         Err(_) if partition.is_retired() => Ok(DueSegments::default()),
         removed => removed.map(|()| due),
+    }
+}
+
+/// A mirror's copy expires no segment by time, and waits for the source's log start instead. Its `retention.ms` may be
+/// outdated, as during a pause. The limit on its size still protects the disk.
+fn unless_copied(partition: &Partition, due: DueSegments) -> DueSegments {
+    match partition.settings().retention() {
+        Retention::Source => DueSegments { by_age: 0, future_timestamp: None, ..due },
+        Retention::Overridden | Retention::Own => due,
+    }
+}
+
+/// Without an expiry by time, the last segment of an idle copy would stay for good.
+fn roll_deleted_copy(partition: &Partition, storage: &Storage) {
+    if partition.settings().retention() == Retention::Source {
+        roll_if_deleted(partition, storage);
     }
 }
 

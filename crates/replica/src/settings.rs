@@ -5,6 +5,7 @@ mod mirror;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use milena_config::mirror::Retention;
 use milena_config::topic::{CompressionType, SubjectStrategy, ThrottledReplicas};
 use milena_config::{BrokerConfig, Overrides, TopicConfig};
 use milena_log::{Cleanable, CleaningLimits, LogConfig, TieringConfig};
@@ -150,8 +151,13 @@ impl PartitionSettings {
             follower_throttled: config.follower_replication_throttled_replicas,
             follower_awaits_flush: config.flush_messages < i64::MAX,
             has_relay: config.milena_relay_enable && !is_internal(topic) && !OWN_TOPICS.contains(&topic),
-            mirror: MirrorSettings::of(overrides).map(Arc::new),
+            mirror: MirrorSettings::of(overrides, image).map(Arc::new),
         })
+    }
+
+    /// What deletes the old records. Only a mirror's copy depends on another cluster.
+    pub fn retention(&self) -> Retention {
+        self.mirror.as_ref().map_or(Retention::Own, |mirror| mirror.retention)
     }
 }
 

@@ -20,13 +20,15 @@ use tokio::time::Instant;
 use super::batches::{self, Checked, Malformed};
 use super::continuity::{self, Halt, Phase, Reading, Recovery};
 use super::tail;
-use crate::status::{Assignment, Problem};
+use crate::status::{Assignment, Problem, Retained};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 /// The backoff doubles up to this many times.
 const MAX_DOUBLINGS: u32 = 5;
 /// More consecutive failures than an election causes.
 const PERSISTENT_FAILURES: u32 = 8;
+/// How often a log that lacks old records asks whether they are still within retention.
+const LOOKUP_INTERVAL_MS: i64 = 30_000;
 
 /// Why a partition leaves its fetch session.
 #[derive(Debug, thiserror::Error)]
@@ -69,7 +71,6 @@ pub(super) struct Round {
     pub now_ms: i64,
     /// Until this time, the session had reported all new records.
     pub confirmed_ms: Option<i64>,
-    pub follows_start: bool,
 }
 
 pub(super) struct Copier {
@@ -91,6 +92,7 @@ pub(super) struct Copier {
     suspected: Option<Halt>,
     /// Where the log starts once the fillers before it are committed.
     start: Offset,
+    next_lookup_ms: i64,
 }
 
 impl Copier {
@@ -108,6 +110,7 @@ impl Copier {
             goal: None,
             suspected: None,
             start: Offset::ZERO,
+            next_lookup_ms: 0,
         }
     }
 
@@ -186,7 +189,7 @@ impl Copier {
         }
         self.reach(reading)?;
         let mut progress = self.assignment.progress.lock();
-        progress.source_start = round.follows_start.then_some(reading.start);
+        progress.source_start = Some(reading.start);
         progress.is_current = reading.end >= self.log_end || !checked.new.is_empty();
         // A response that only repeats the last records does not show that the next ones can be read.
         if reading.end <= self.log_end || !checked.new.is_empty() {
@@ -284,7 +287,7 @@ impl Copier {
 
     fn skip_to(&mut self, start: Offset, round: &Round) -> Result<(), Failure> {
         let is_new = self.log_end == Offset::ZERO;
-        let keeps_records = !round.follows_start && !is_new;
+        let keeps_records = !self.assignment.follows_start() && !is_new;
         if keeps_records {
             self.check_tombstones(self.log_end, round.now_ms)?;
             // The producer's next marker would decide on it.
@@ -302,8 +305,30 @@ impl Copier {
             self.start = start;
             self.has_records = false;
         }
+        self.assignment.progress.lock().source_start = Some(start);
         self.phase = Phase::Copying;
         Ok(())
+    }
+
+    /// The time from which on the source's records are within retention, if this log may lack any such record.
+    pub(super) fn retention_lookup(&self, now_ms: i64) -> Option<i64> {
+        let log = &self.assignment.partition.settings().log;
+        let is_due = now_ms >= self.next_lookup_ms && log.delete && log.retention_ms >= 0;
+        (is_due && self.assignment.missing_offsets() > Some(0)).then(|| (now_ms - log.retention_ms).max(0))
+    }
+
+    /// Takes the result of that lookup: the first offset at or after `timestamp`, if the source has one.
+    pub(super) fn on_retained(&mut self, timestamp: i64, first: Result<Option<Offset>, ErrorCode>, now_ms: i64) {
+        self.next_lookup_ms = now_ms + LOOKUP_INTERVAL_MS;
+        let retention_ms = self.assignment.partition.settings().log.retention_ms;
+
+        // The retention may have changed during the request.
+        if let Ok(first) = first
+            && timestamp == (now_ms - retention_ms).max(0)
+        {
+            self.assignment.progress.lock().retained =
+                Some(Retained { retention_ms, first: first.unwrap_or(self.log_end) });
+        }
     }
 
     /// Returns when the appended records are committed, or never will be.

@@ -1,6 +1,8 @@
 //! One connection to a leader at the source, with its fetch session. It never reconnects: its partitions are looked up
 //! and compared again instead.
 
+mod lookups;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,12 +10,11 @@ use std::time::Duration;
 use milena_metadata::PartitionId;
 use milena_protocol::extended::FetchRequest;
 use milena_protocol::extended::fetch_response::PartitionData;
-use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use milena_protocol::messages::{ListOffsetsRequest, MetadataRequest};
+use milena_protocol::messages::MetadataRequest;
 use milena_protocol::{ApiKey, ErrorCode, Uuid};
 use milena_replica::fetcher::FetchSession;
 use milena_rpc::{NodeApiVersions, Peer, RpcError, decode_response};
-use milena_types::{LeaderEpoch, Offset};
+use milena_types::Offset;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::continuity::Reading;
@@ -24,8 +25,6 @@ use crate::context::{Context, SourceError, metadata_request};
 
 /// From this version on, a Fetch names topics by id (KIP-516).
 const FETCH_BY_ID: i16 = 13;
-const EARLIEST: i64 = -2;
-const LATEST: i64 = -1;
 /// Also the longest wait of a partition that joins the session.
 const MAX_WAIT_MS: i32 = 500;
 /// After a small response, records may gather for this long. Both clusters then handle fewer requests.
@@ -34,6 +33,8 @@ const LINGER: Duration = Duration::from_millis(10);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Added to the request timeout once a response has begun, so that a slow link is not taken for a dead one.
 const TRANSFER_TIME: Duration = Duration::from_secs(20);
+/// The pause between two scans of all partitions, which also reach the idle ones.
+const SCAN_INTERVAL: Duration = Duration::from_secs(2);
 /// Caps the delay that the source's quota asks for.
 const MAX_QUOTA_DELAY: Duration = Duration::from_secs(300);
 
@@ -144,6 +145,7 @@ impl<'a> Link<'a> {
     async fn run(mut self) -> Result<(), SourceError> {
         let env = &self.context.host.env;
         let mut limit = MIN_FETCH_BYTES;
+        let mut next_scan = Instant::now();
         loop {
             if self.queues.unlisted.borrow_mut().remove(self.leader) {
                 return Err(SourceError::Unlisted);
@@ -156,6 +158,10 @@ impl<'a> Link<'a> {
             let rate = self.context.mirror().throttle.and_then(|rate| usize::try_from(rate).ok());
             let mut received = self.fetch(rate.map_or(limit, |rate| rate.min(limit))).await?;
             limit = next_limit(limit, received, started.elapsed(), self.queues.inboxes.borrow().len());
+            if started >= next_scan {
+                self.find_retained().await?;
+                next_scan = Instant::now() + SCAN_INTERVAL;
+            }
             if received < MIN_FETCH_BYTES / 2 {
                 sleep_until(started + LINGER).await;
             }
@@ -192,11 +198,7 @@ impl<'a> Link<'a> {
         let version = self.versions.highest(ApiKey::FETCH, &(5..=max_version))?;
         let mut frame = self.peer.call_connected(&self.partitions.request(max_bytes), version).await?;
         let Some((entries, quota_delay)) = self.decode(&frame, version, sent_ms)? else { return Ok(0) };
-        let round = Round {
-            now_ms: self.context.host.env.now_ms(),
-            confirmed_ms: self.partitions.confirmed_ms,
-            follows_start: !self.context.mirror().has_own_retention,
-        };
+        let round = Round { now_ms: self.context.host.env.now_ms(), confirmed_ms: self.partitions.confirmed_ms };
         let mut out_of_range = Vec::new();
         for Entry { id, error, reading, records } in &entries {
             match *error {
@@ -266,51 +268,6 @@ impl<'a> Link<'a> {
                 self.partitions.remove(id).into_iter().for_each(|copier| self.queues.fail(copier, &failure))
             }
         }
-    }
-
-    async fn find_ranges(&mut self, mut ids: Vec<PartitionId>, round: &Round) -> Result<(), RpcError> {
-        ids.sort_unstable();
-        ids.dedup();
-        ids.retain(|id| self.partitions.copiers.contains_key(id));
-        let starts = self.list_offsets(&ids, EARLIEST).await?;
-        let ends = self.list_offsets(&ids, LATEST).await?;
-        for id in ids {
-            let [start, end] =
-                [&starts, &ends].map(|it| it.get(&id).copied().unwrap_or(Err(ErrorCode::OFFSET_NOT_AVAILABLE)));
-            self.step(id, |copier| copier.out_of_range(start?..end?, round));
-        }
-        Ok(())
-    }
-
-    async fn list_offsets(
-        &mut self,
-        ids: &[PartitionId],
-        timestamp: i64,
-    ) -> Result<BTreeMap<PartitionId, Result<Offset, ErrorCode>>, RpcError> {
-        let Partitions { copiers, names, by_name, .. } = &*self.partitions;
-        let partition = |id: &PartitionId| {
-            let current_leader_epoch = LeaderEpoch::to_wire(copiers[id].route.epoch);
-            ListOffsetsPartition { partition_index: id.1, current_leader_epoch, timestamp }
-        };
-        let topics = ids.chunk_by(|one, other| one.0 == other.0).map(|ids| ListOffsetsTopic {
-            name: names[&ids[0].0].0.as_str().into(),
-            partitions: ids.iter().map(partition).collect(),
-        });
-        let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
-        let version = self.versions.highest(ApiKey::LIST_OFFSETS, &(1..=6))?;
-        let frame = self.peer.call_connected(&request, version).await?;
-        let mut offsets = BTreeMap::new();
-        for topic in decode_response::<ListOffsetsRequest<'_>>(&frame, version)?.topics {
-            let Some(local_id) = by_name.get(&*topic.name) else { continue };
-            for listed in &topic.partitions {
-                let offset = match ErrorCode(listed.error_code) {
-                    ErrorCode::NONE => Offset::from_wire(listed.offset).ok_or(ErrorCode::OFFSET_NOT_AVAILABLE),
-                    code => Err(code),
-                };
-                offsets.insert((*local_id, listed.partition_index), offset);
-            }
-        }
-        Ok(offsets)
     }
 }
 

@@ -33,8 +33,7 @@ pub(super) async fn follow(context: &Context, moved: &Notify) {
             sleep(INTERVAL).await;
         }
         // A halted partition keeps what it has.
-        let follows =
-            |it: &Assignment| !it.is_revoked() && it.pending_halt().is_none() && !context.mirror().has_own_retention;
+        let follows = |it: &Assignment| !it.is_revoked() && it.pending_halt().is_none() && it.follows_start();
         for (start, assignment) in starts.into_iter().filter(|(_, assignment)| follows(assignment)) {
             assignment.partition.follow_source_start(start, assignment.epoch);
         }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use milena_client::admin::{OffsetSpec, TopicDescription};
 use milena_client::{Admin, Error, Target, TopicPartition, check};
 use milena_config::Overrides;
-use milena_config::mirror::{Origin, State, TOPIC_KEY, TopicMirror};
+use milena_config::mirror::{Mirror, Origin, Retention, State, TOPIC_KEY, TopicMirror};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -18,6 +18,8 @@ use super::{MirrorError, MirrorReport};
 
 pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 pub(super) const DELETE_RETENTION: &str = "delete.retention.ms";
+pub(super) const RETENTION_BYTES: &str = "retention.bytes";
+pub(super) const RETENTION_MS: &str = "retention.ms";
 pub(super) const REMOTE_STORAGE: &str = "remote.storage.enable";
 /// The resource type in DescribeConfigs.
 const TOPIC: i8 = 2;
@@ -63,6 +65,20 @@ impl TopicLogs {
         is_compacted(&self.configs)
     }
 
+    /// The value of `retention.ms` or `retention.bytes`. `None` if it deletes nothing, or is unknown.
+    pub(super) fn limit(&self, key: &str) -> Option<i64> {
+        limit(&self.configs, key)
+    }
+
+    /// The first offset of a partition whose record is younger than `retention.ms`, or else its end.
+    pub(super) async fn first_retained(&self, admin: &Admin, index: usize, now_ms: i64) -> Result<i64, Error> {
+        let range = &self.ranges[index];
+        let Some(retention_ms) = self.limit(RETENTION_MS) else { return Ok(range.start) };
+        let partition = TopicPartition::new(&*self.description.name, index as i32);
+        let found = offsets(admin, &[partition], OffsetSpec::Timestamp((now_ms - retention_ms).max(0))).await?;
+        Ok(found.into_values().flatten().next().unwrap_or(range.end))
+    }
+
     pub(super) fn highest_epoch(&self) -> i32 {
         self.description.partitions.iter().map(|partition| partition.leader_epoch).max().unwrap_or(-1)
     }
@@ -70,6 +86,18 @@ impl TopicLogs {
 
 pub(super) fn is_compacted(configs: &Overrides) -> bool {
     configs.get(CLEANUP_POLICY).is_some_and(|policy| policy.contains("compact"))
+}
+
+/// As [`TopicLogs::limit`].
+pub(super) fn limit(configs: &Overrides, key: &str) -> Option<i64> {
+    let deletes = configs.get(CLEANUP_POLICY).is_some_and(|policy| policy.contains("delete"));
+    configs.get(key)?.parse().ok().filter(|limit| deletes && *limit >= 0)
+}
+
+/// What deletes the old records of a topic while this mirror copies it. `keys` are the topic's keys of mirroring.
+pub(super) fn retention(mirror: &MirrorReport, keys: &Overrides) -> Retention {
+    let setting = |key: &str| Some(mirror.keys.get(Mirror::split_key(key)?.1)?.as_str());
+    Retention::of(&mirror.settings.name, keys, setting)
 }
 
 /// Fails if the client has reached another cluster than the mirror's source.
@@ -88,7 +116,7 @@ pub(super) async fn check_source(source: &Admin, mirror: &MirrorReport) -> Resul
 /// The configs that these commands use. Topics that are denied or do not exist are left out.
 pub(super) async fn configs(admin: &Admin, names: &[String]) -> Result<BTreeMap<String, Overrides>, Error> {
     // A broker shows the state of mirroring only if it is asked for by name.
-    let keys = [CLEANUP_POLICY, DELETE_RETENTION, REMOTE_STORAGE, TOPIC_KEY];
+    let keys = [CLEANUP_POLICY, DELETE_RETENTION, REMOTE_STORAGE, RETENTION_BYTES, RETENTION_MS, TOPIC_KEY];
     let resources = names.iter().map(|name| DescribeConfigsResource {
         resource_type: TOPIC,
         resource_name: name.into(),

@@ -131,6 +131,8 @@ pub struct PartitionReport {
     pub bytes: i64,
     /// The offsets that the source no longer had, counted by this leader.
     pub skipped_offsets: i64,
+    /// The offsets below the log start that the source has within their retention. `None` if the leader cannot tell.
+    pub missing_offsets: Option<i64>,
     /// Why the last fetch or append has failed.
     pub problem: Option<String>,
     /// The producer id and the first offset of each.
@@ -324,6 +326,18 @@ impl TopicReport {
         total(self.partitions.iter().map(PartitionReport::last_known_lag)).filter(|_| self.state.is_copied())
     }
 
+    /// A sentence, if the copy lacks old records that it should have.
+    pub fn missing_history(&self) -> Option<String> {
+        let name = &self.name;
+        let missing: i64 = self.partitions.iter().filter_map(|partition| partition.missing_offsets).sum();
+        (missing > 0 && self.state.is_copied()).then(|| {
+            format!(
+                "topic {name} lacks {missing} offsets that the source still retains; `rejoin --topic {name}` copies \
+                 those partitions anew, and with --keep-history does without them"
+            )
+        })
+    }
+
     /// The halted partitions, with the reasons.
     pub fn halts(&self) -> impl Iterator<Item = (i32, &str)> {
         (0..).zip(&self.partitions).filter_map(|(index, partition)| Some((index, partition.halt.as_deref()?)))
@@ -358,6 +372,7 @@ impl PartitionReport {
             is_current: reported.is_current,
             bytes: reported.bytes,
             skipped_offsets: reported.skipped_offsets,
+            missing_offsets: known(reported.missing_offsets),
             problem: text(&reported.problem),
             open_transactions: reported.open_transactions.iter().map(|it| (it.producer_id, it.first_offset)).collect(),
             is_sealed: reported.is_sealed,

@@ -5,10 +5,11 @@ use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use milena_client::{Admin, TopicPartition};
+use milena_config::mirror::Retention;
 
-use super::logs::{TopicLogs, check_source, promotion_offset};
+use super::logs::{RETENTION_BYTES, TopicLogs, check_source, promotion_offset, retention};
 use super::reader::{CONCURRENT_PARTITIONS, Pair};
-use super::{Difference, Field, MirrorError, Report};
+use super::{Difference, Field, MirrorError, MirrorReport, Report};
 
 /// The result for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +65,8 @@ pub async fn run(
 ) -> Result<Vec<Verified>, MirrorError> {
     let report = Report::read(target).await?;
     let names: Vec<String> = report.select(name, patterns)?.iter().map(|topic| topic.name.clone()).collect();
-    check_source(source, report.mirror(name)?).await?;
+    let mirror = report.mirror(name)?;
+    check_source(source, mirror).await?;
     // In this order, a healthy copy never ends after its source.
     let local_topics = TopicLogs::read(target, &names).await?;
     let source_topics = TopicLogs::read(source, &names).await.map_err(MirrorError::Source)?;
@@ -85,6 +87,11 @@ pub async fn run(
             if origin.promotion.is_some() && end <= start {
                 verified.difference = None;
             }
+            if let Some(remote) = remote.filter(|_| verified.expired > 0 && index < local.ranges.len()) {
+                let offset = first_missing(source, &report, mirror, [local, remote], index).await?;
+                verified.difference =
+                    offset.map(|offset| Difference { offset, field: Field::OnlyAtSource }).or(verified.difference);
+            }
             jobs.push((Pair { target, source, partition, is_compacted }, verified));
         }
     }
@@ -100,6 +107,30 @@ pub async fn run(
         Ok(Verified { records: found.equal, removed: found.removed, difference, ..verified })
     });
     compared.buffered(CONCURRENT_PARTITIONS).try_collect().await
+}
+
+/// The source's first offset that is within retention and below the start of a copy, unless the operator has chosen
+/// another retention for that.
+async fn first_missing(
+    source: &Admin,
+    report: &Report,
+    mirror: &MirrorReport,
+    [local, remote]: [&TopicLogs; 2],
+    index: usize,
+) -> Result<Option<i64>, MirrorError> {
+    let topic = &report.topics[&local.description.name];
+    if !topic.state.is_copied() || retention(mirror, &topic.keys) != Retention::Source {
+        return Ok(None);
+    }
+
+    // Only the leader knows whether the copy has reached its limit in bytes.
+    let reported = topic.partitions.get(index).and_then(|partition| partition.missing_offsets);
+    if local.limit(RETENTION_BYTES).is_some() && reported <= Some(0) {
+        return Ok(None);
+    }
+
+    let first = remote.first_retained(source, index, report.now_ms).await.map_err(MirrorError::Source)?;
+    Ok((first < local.ranges[index].start).then_some(first))
 }
 
 #[cfg(test)]

@@ -132,7 +132,7 @@ impl<'a> Driver<'a> {
         // A rebuilt quorum may have lost the creation of a topic, or the setting that tiered it.
         let is_rebuilt = image.provenance().last_contained_epoch >= REBUILT_EPOCH;
         match replica {
-            Some(replica) => match Policy::of(id.topic_id, &replica.settings().log) {
+            Some(replica) => match Policy::of(id.topic_id, &replica.settings()) {
                 Some(policy) => Role::Replica(policy),
                 // It has inherited compaction from the broker's defaults, which no validation prevents.
                 None if replica.settings().log.tiered => Role::None,

@@ -170,7 +170,7 @@ impl Context<'_> {
     /// The replica, unless its role, lineage or settings have changed or the catalog has lost records.
     fn unchanged_replica(&self) -> Result<&Arc<Partition>> {
         let replica = self.replica_in_lineage()?;
-        let role = Policy::of(self.id.topic_id, &replica.settings().log).map_or(Role::Disabled, Role::Replica);
+        let role = Policy::of(self.id.topic_id, &replica.settings()).map_or(Role::Disabled, Role::Replica);
         let is_unchanged = role == self.role && !self.has_new_losses();
         is_unchanged.then_some(replica).ok_or(SUPERSEDED)
     }

@@ -4,9 +4,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use milena_log::{LocalSegment, LogConfig, TieringConfig};
+use milena_config::mirror::Retention;
+use milena_log::{LocalSegment, TieringConfig};
 use milena_protocol::Uuid;
 use milena_replica::partition::TieredLog;
+use milena_replica::settings::PartitionSettings;
 use milena_types::Offset;
 
 use crate::catalog::Segments;
@@ -25,14 +27,16 @@ pub(super) struct Policy {
 
 impl Policy {
     /// `None` if the topic is not tiered.
-    pub(super) fn of(topic_id: Uuid, config: &LogConfig) -> Option<Self> {
+    pub(super) fn of(topic_id: Uuid, settings: &PartitionSettings) -> Option<Self> {
+        let config = &settings.log;
         // An empty `cleanup.policy` means infinite retention.
         let limit = |value: i64| (config.delete && value >= 0).then_some(value);
         let mut tiering = config.tiering?;
         tiering.copy_disabled |= is_rehearsed(topic_id);
         Some(Self {
             tiering,
-            retention_ms: limit(config.retention_ms),
+            // The segments of a mirror's copy go when the source's log start has passed them.
+            retention_ms: limit(config.retention_ms).filter(|_| settings.retention() != Retention::Source),
             retention_bytes: limit(config.retention_bytes).map(i64::unsigned_abs),
         })
     }

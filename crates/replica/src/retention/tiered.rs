@@ -7,7 +7,7 @@ use milena_log::{Checkpoint, DueSegments, Log, LogError, LogView, repair_snapsho
 use milena_types::Offset;
 use parking_lot::MutexGuard;
 
-use super::{log_deletion, log_failure, remove_segments, report_future_timestamp};
+use super::{log_deletion, log_failure, remove_segments, report_future_timestamp, roll_deleted_copy, unless_copied};
 use crate::partition::{Deletion, Partition};
 use crate::replicas::Replicas;
 use crate::storage::Storage;
@@ -17,6 +17,7 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage,
     if !may_delete(partition) {
         return;
     }
+    roll_deleted_copy(partition, storage);
     let expired = report(partition, delete_expired(partition, storage, replicas));
     let copied = report(partition, delete_copied(partition, storage));
     if let Some((expired, copied)) = expired.zip(copied) {
@@ -73,7 +74,7 @@ fn delete_expired(partition: &Arc<Partition>, storage: &Storage, replicas: &Repl
     let high_watermark = partition.high_watermark();
     let (due, mut log) =
         partition.read_optimistically(Log::view_of_all, |view| view.due_segments(high_watermark, now_ms));
-    let due = log.exclude_damaged(due?);
+    let due = log.exclude_damaged(unless_copied(partition, due?));
     // The active segment may have grown since.
     let Some(end) = end_of(&log, due.count()).filter(|end| *end <= high_watermark.min(partition.high_watermark()))
     else {

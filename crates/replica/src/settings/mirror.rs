@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use milena_config::Overrides;
-use milena_config::mirror::{Cut, Promotion, State, TopicMirror, cuts};
+use milena_config::mirror::{Cut, Promotion, Retention, State, TopicMirror, cuts};
+use milena_metadata::Image;
 use milena_ordered::CollectOrdered;
 use milena_types::LeaderEpoch;
 
@@ -14,15 +15,20 @@ pub struct MirrorSettings {
     pub(crate) state: State,
     pub(crate) foreign_epochs: Range<LeaderEpoch>,
     pub(crate) promotion: Option<Promotion>,
+    /// It is [`Retention::Own`] unless the topic is copied.
+    pub(crate) retention: Retention,
     cuts: BTreeMap<i32, Vec<Cut>>,
 }
 
 impl MirrorSettings {
-    pub(super) fn of(topic: &Overrides) -> Option<Self> {
+    pub(super) fn of(topic: &Overrides, image: &Image) -> Option<Self> {
         let TopicMirror { state, origin } = TopicMirror::of(topic)?;
         let promotion = origin.as_ref().and_then(|origin| origin.promotion);
+        let setting = |key: &str| Some(image.configs().cluster()?.get(key)?.as_str());
+        let copied = origin.as_ref().filter(|_| state.is_copied());
+        let retention = copied.map_or(Retention::Own, |origin| Retention::of(&origin.mirror, topic, setting));
         let foreign_epochs = origin.map(|origin| origin.foreign_epochs).unwrap_or_default();
-        Some(Self { state, foreign_epochs, promotion, cuts: cuts(topic).collect_map() })
+        Some(Self { state, foreign_epochs, promotion, retention, cuts: cuts(topic).collect_map() })
     }
 
     /// A partition's cuts, with the oldest first.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use milena_config::alter::Resource;
-use milena_config::mirror::{self, Cut, Mirror, State, TOPIC_KEY, TopicMirror, key};
+use milena_config::mirror::{self, Cut, KEEPS_HISTORY_KEY, Mirror, State, TOPIC_KEY, TopicMirror, key};
 use milena_config::{Overrides, topic};
 use milena_metadata::{ConfigResource, Topic};
 use milena_ordered::CollectOrdered;
@@ -51,7 +51,18 @@ pub(super) fn change(
     }
     let mut configs = Overrides::clone(&stored);
     set(&mut configs, TOPIC_KEY, value.map(|value| value.to_string()).as_deref());
-    copy_configs(view, &change.configs, &mut configs)?;
+    let mut copied = Vec::new();
+    for config in &change.configs {
+        if config.name == KEEPS_HISTORY_KEY {
+            set(&mut configs, KEEPS_HISTORY_KEY, config.value.as_ref().map(|_| "true"));
+        } else {
+            copied.push(config);
+        }
+    }
+    copy_configs(view, &copied, &mut configs)?;
+    if state == Some(State::Promoted) {
+        configs.remove(KEEPS_HISTORY_KEY);
+    }
     add_halts(topic, &change.halts, &mut configs)?;
     if !change.cuts.is_empty() {
         let epoch = epoch.filter(|_| is_copied).ok_or_else(|| invalid("only a rejoin has cuts."))?;
@@ -76,7 +87,7 @@ pub(super) fn change(
     Ok(records)
 }
 
-fn copy_configs(view: View<'_>, copied: &[CopiedConfig<'_>], configs: &mut Overrides) -> Result<(), ApiError> {
+fn copy_configs(view: View<'_>, copied: &[&CopiedConfig<'_>], configs: &mut Overrides) -> Result<(), ApiError> {
     if copied.is_empty() {
         return Ok(());
     }

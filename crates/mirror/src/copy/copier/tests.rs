@@ -5,6 +5,7 @@ use super::*;
 use crate::status::Duty;
 
 const COMPACTED: [(&str, &str); 2] = [("cleanup.policy", "compact"), ("delete.retention.ms", "100")];
+const OWN_RETENTION: [(&str, &str); 1] = [(milena_config::mirror::KEEPS_HISTORY_KEY, "true")];
 
 struct Fixture {
     copier: Copier,
@@ -27,7 +28,7 @@ impl Fixture {
             progress: Default::default(),
             is_revoked: false.into(),
         };
-        let round = Round { now_ms: 0, confirmed_ms: None, follows_start: true };
+        let round = Round { now_ms: 0, confirmed_ms: None };
         let mut fixture = Self { copier: Copier::new(Arc::new(assignment)), round };
         fixture.reconnect();
         fixture
@@ -194,8 +195,7 @@ fn a_low_high_watermark_halts_only_if_the_sources_log_is_short() {
 #[test]
 fn an_empty_log_starts_where_the_source_does_also_inside_a_batch() {
     const START: i64 = 5_000_000_000;
-    let mut copy = Fixture::new(&[]);
-    copy.round.follows_start = false;
+    let mut copy = Fixture::new(&OWN_RETENTION);
     assert_eq!(copy.out_of_range(START..START + 1).unwrap(), START);
     copy.receive(START..START + 1, &[batch(START - 1, "ab")]).unwrap();
     assert_eq!((copy.range(), &*copy.records(), copy.skipped()), (START..START + 1, "5000000000b", 0));
@@ -203,9 +203,8 @@ fn an_empty_log_starts_where_the_source_does_also_inside_a_batch() {
 
 #[test]
 fn the_sources_retention_takes_the_old_records_unless_the_mirror_has_its_own() {
-    for (follows_start, records) in [(true, "7c"), (false, "0a 1b 7c")] {
-        let mut copy = Fixture::new(&[]);
-        copy.round.follows_start = follows_start;
+    for (configs, records) in [(&[][..], "7c"), (&OWN_RETENTION, "0a 1b 7c")] {
+        let mut copy = Fixture::new(configs);
         copy.receive(0..2, &[batch(0, "ab")]).unwrap();
         copy.out_of_range(7..8).unwrap();
         copy.receive(7..8, &[batch(6, "Xc")]).unwrap();
@@ -215,8 +214,7 @@ fn the_sources_retention_takes_the_old_records_unless_the_mirror_has_its_own() {
 
 #[test]
 fn a_kept_transaction_whose_marker_may_be_deleted_halts() {
-    let mut copy = Fixture::new(&[]);
-    copy.round.follows_start = false;
+    let mut copy = Fixture::new(&OWN_RETENTION);
     copy.receive(0..5, &[transactional(0, "a")]).unwrap();
     assert_eq!(halt(copy.out_of_range(3..5)), Halt::MissingMarker(Offset(0)));
 }
@@ -247,7 +245,7 @@ fn a_compacted_gap_halts_only_a_copy_that_was_behind_for_long() {
     ] {
         let mut copy = Fixture::new(&COMPACTED);
         copy.receive(0..first_end, &[batch(0, "a")]).unwrap();
-        copy.round = Round { now_ms: 1000, confirmed_ms, follows_start: true };
+        copy.round = Round { now_ms: 1000, confirmed_ms };
         let result = copy.receive(0..4, &[next]);
         match halts {
             true => assert_eq!((halt(result), copy.range()), (Halt::MissingTombstone(Offset(1)), 0..1)),
@@ -302,4 +300,31 @@ fn messages_of_format_0_become_batches_and_compare_equal() {
     assert_eq!(copy.reconnect(), 1);
     assert_eq!(copy.receive(0..4, &[message(1, CRC), message(2, CRC), batch(3, "b")]).unwrap(), 4);
     assert_eq!(copy.records(), "0m 1m 2m 3b");
+}
+
+#[test]
+fn the_offsets_below_the_log_start_are_missing_while_they_are_within_retention() {
+    for (config, lookup, first_retained, missing) in [
+        (("retention.ms", "-1"), None, None, 3),
+        (("cleanup.policy", "compact"), None, None, 3),
+        (("retention.bytes", "1000000"), Some(0), Some(0), 3),
+        (("retention.bytes", "1"), None, None, 0),
+        (("retention.ms", "400"), Some(600), Some(1), 2),
+        (("retention.ms", "400"), Some(600), Some(3), 0),
+        (("retention.ms", "400"), Some(600), None, 0),
+        (OWN_RETENTION[0], None, None, 0),
+    ] {
+        let mut copy = Fixture::new(&[config]);
+        copy.receive(0..4, &[batch(0, "abcd")]).unwrap();
+        let assignment = Arc::clone(&copy.copier.assignment);
+        assert_eq!(assignment.missing_offsets(), Some(0));
+
+        assignment.partition.follow_source_start(Offset(3), assignment.epoch);
+        assert_eq!(copy.copier.retention_lookup(1000), lookup, "{config:?}");
+        if let Some(timestamp) = lookup {
+            assert_eq!(assignment.missing_offsets(), Some(3));
+            copy.copier.on_retained(timestamp, Ok(first_retained.map(Offset)), 1000);
+        }
+        assert_eq!(assignment.missing_offsets(), Some(missing), "{config:?}");
+    }
 }

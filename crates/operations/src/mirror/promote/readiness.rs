@@ -35,6 +35,7 @@ pub(super) fn pending(
     pending.extend(taken_names(mirror, &promotion.topics));
     pending.extend(failed.map(|notice| format!("topic {}: {}", notice.resource, notice.detail)));
     pending.extend(topics.iter().filter_map(|topic| backlog(topic)));
+    pending.extend(topics.iter().filter_map(|topic| topic.missing_history()));
     let unconfirmed = abbreviate(topics.iter().filter(|topic| !is_quiet(topic, began_ms)).map(|topic| &topic.name));
     if pending.is_empty() && !unconfirmed.is_empty() {
         pending.push(format!("the source must take no record for {} s in {unconfirmed}", QUIET_MS / 1000));
@@ -174,7 +175,7 @@ mod tests {
 
     #[test]
     fn each_condition_holds_back_a_planned_promotion_and_none_a_forced_one() {
-        let cases: [(Edit, &str); 14] = [
+        let cases: [(Edit, &str); 15] = [
             (|_, topic| topic.sync.complete_as_of_ms = Some(14_999), "no record for 5 s in t"),
             (|_, topic| topic.sync.quiet_since_ms = Some(10_001), "no record for 5 s in t"),
             (|_, topic| topic.sync.quiet_since_ms = None, "no record for 5 s in t"),
@@ -182,6 +183,7 @@ mod tests {
             (|_, topic| topic.sync.in_transaction = vec![0], "open transaction in t-0"),
             (|_, topic| topic.state = State::Copying, "not marked as following"),
             (|_, topic| topic.partitions[1].source_end = Some(8), "a lag of 1"),
+            (|_, topic| topic.partitions[1].missing_offsets = Some(3), "t lacks 3 offsets"),
             (|_, topic| topic.partitions[1].is_current = false, "unknown"),
             (|_, topic| topic.partitions[0] = PartitionReport::default(), "unknown"),
             (|_, topic| topic.partitions[1].halt = Some("why".to_owned()), "refused: t-1 has halted"),

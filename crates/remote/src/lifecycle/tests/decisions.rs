@@ -32,7 +32,7 @@ fn log(entries: &[(i32, i64)], bounds: &[i64]) -> TieredLog {
 }
 
 fn policy(overrides: Overrides<'_>) -> Policy {
-    Policy::of(id(1), &tiered_settings(overrides).log).unwrap()
+    Policy::of(id(1), &tiered_settings(overrides)).unwrap()
 }
 
 fn unfinished(segment: RemoteSegment) -> RemoteSegment {

@@ -68,7 +68,11 @@ fn a_new_follower_starts_inside_a_filler() {
 #[test]
 fn retention_and_compaction_remove_fillers() {
     run(|| {
+        // A copy expires nothing by time, unless its retention is its own.
         let node = sparse();
+        node.apply_retention();
+        assert_eq!(node.extent(), 0..FAR + 2);
+        node.publish(&leading(FIRST), &[COPYING, (milena_config::mirror::KEEPS_HISTORY_KEY, "true")]).unwrap();
         node.apply_retention();
         assert_eq!(node.extent(), 12 + 2 * MAX_FILLER_OFFSETS..FAR + 2);
         node.reboot(true, leading(FIRST + 1), &[COPYING]).assert_intact();
