@@ -1,14 +1,18 @@
 //! The state of mirrors. It is kept in ConfigRecords, because a Kafka controller fails on an unknown record type.
 
 mod client;
+mod configs;
 mod retention;
 mod settings;
 mod topic;
+mod vendor;
 
 pub use client::{CLIENT_KEYS, check_client};
+pub use configs::{COPIED_CONFIGS, ConfigOwner, CopyConfigs, TIMESTAMP_DIFFERENCE};
 pub use retention::{KEEPS_HISTORY_KEY, Retention};
 pub use settings::{Mirror, NameFilter, key};
 pub use topic::{Cut, Origin, Promotion, State, TOPIC_KEY, TopicMirror, cut_key, cuts, halt_key, halts};
+pub use vendor::Adjustment;
 
 use milena_ordered::CollectOrdered;
 
@@ -19,21 +23,6 @@ use crate::error::AlterError;
 pub const MAX_GAP: i64 = 1 << 41;
 /// The cluster-wide key with the next producer id before the first mirror raised it.
 pub const PRODUCER_ID_FLOOR_KEY: &str = "milena.mirrors.producer.id.floor";
-
-/// The topic configs that follow the source's effective values.
-pub const COPIED_CONFIGS: [&str; 11] = [
-    "cleanup.policy",
-    "compression.type",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "max.message.bytes",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.type",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-];
 
 /// Whether a key of a topic or of the cluster belongs to mirroring. No plain config change sets or drops it.
 pub fn is_key(name: &str) -> bool {

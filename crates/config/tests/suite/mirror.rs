@@ -47,6 +47,40 @@ fn a_mirror_selects_no_excluded_promoted_or_unnamed_internal_topic() {
 }
 
 #[test]
+fn a_copy_gets_a_valid_value_or_none_in_place_of_a_vendors() {
+    let unlimited = "9223372036854775807";
+    for (key, value, expected) in [
+        ("delete.retention.ms", "-1", Some("4611686018427387903")),
+        ("retention.ms", "-2", Some("-1")),
+        ("retention.ms", "infinite", Some("-1")),
+        ("retention.bytes", "18446744073709551615", Some("-1")),
+        ("cleanup.policy", "Delete, COMPACT", Some("compact,delete")),
+        ("cleanup.policy", "none", Some("")),
+        ("compression.type", "none", Some("uncompressed")),
+        ("compression.type", "ZSTD", Some("zstd")),
+        ("compression.type", "brotli", None),
+        ("message.timestamp.type", "logappendtime", Some("LogAppendTime")),
+        ("message.timestamp.after.max.ms", "-1", Some(unlimited)),
+        ("max.message.bytes", "4294967295", Some("2147483647")),
+        ("max.message.bytes", "", None),
+        ("min.compaction.lag.ms", "-1", Some("0")),
+        ("max.compaction.lag.ms", "-1", Some(unlimited)),
+        ("max.compaction.lag.ms", "0", None),
+    ] {
+        let copy = Mirror::default().copy_configs("t", overrides(&format!("{key}={value}")));
+        assert_eq!(copy.values.get(key).map(String::as_str), expected, "{key}={value}");
+        assert_eq!(copy.adjustments.len(), 1, "{key}={value}");
+    }
+
+    let copy = Mirror::default().copy_configs("t", overrides("min.compaction.lag.ms=9|max.compaction.lag.ms=5"));
+    assert_eq!(copy.values, overrides("min.compaction.lag.ms=9|max.compaction.lag.ms=9"));
+
+    // An override ends the notice.
+    let mirror = Mirror { topic_configs: overrides("delete.retention.ms=7"), ..Mirror::default() };
+    assert!(mirror.copy_configs("t", overrides("delete.retention.ms=-1")).adjustments.is_empty());
+}
+
+#[test]
 fn mirrors_are_read_from_the_cluster_configs() {
     let cluster = overrides(
         "log.retention.ms=1|milena.mirror.a.groups=g,h\ni|milena.mirror.a.client.ssl.key.password=hunter2|\

@@ -1,22 +1,16 @@
-//! Topic configs follow the source's effective values, because a different default here would delete records.
+//! Keeps the configs of the copies at the values that `Mirror::copy_configs` gives.
 
 use std::sync::Arc;
 
 use milena_client::Error;
 use milena_config::Overrides;
-use milena_config::mirror::{COPIED_CONFIGS, Mirror, TOPIC_KEY};
-use milena_metadata::SCHEMAS_TOPIC;
+use milena_config::mirror::{Adjustment, COPIED_CONFIGS, CopyConfigs, Mirror, TIMESTAMP_DIFFERENCE, TOPIC_KEY};
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, TopicChange};
 
 use super::local::Target;
 use super::notices::{Kind, Notices};
 use super::source::{Cluster, MAX_DESCRIBED, Source};
 use super::view::ByTopic;
-
-const POLICY: &str = "cleanup.policy";
-/// Before Kafka 4.0, this applies in place of either of the two limits that is unlimited or unknown.
-const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
-const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UnknownConfigs {
@@ -35,29 +29,16 @@ pub(super) fn wanted(
     mirror: &Mirror,
     topic: &str,
     described: Result<Overrides, Error>,
-) -> Result<Overrides, UnknownConfigs> {
-    let mut configs = match described {
+) -> Result<CopyConfigs, UnknownConfigs> {
+    let described = match described {
         Err(error) if error.is_retriable() || matches!(error, Error::Timeout { .. }) => {
             return Err(UnknownConfigs::Unavailable(error));
         }
         described => described.unwrap_or_default(),
     };
-    if let Some(difference) = configs.remove(TIMESTAMP_DIFFERENCE) {
-        for key in TIMESTAMP_LIMITS {
-            if configs.get(key).is_none_or(|limit| limit.parse() == Ok(i64::MAX)) {
-                configs.insert(key.to_owned(), difference.clone());
-            }
-        }
-    }
-    let is_copied = |key: &str| !(mirror.has_own_retention && key.starts_with("retention."));
-    configs.retain(|key, _| COPIED_CONFIGS.contains(&key.as_str()) && is_copied(key));
-    if topic == SCHEMAS_TOPIC {
-        // A policy, retention or tiering that was meant for the other topics must not remove schemas.
-        configs.entry(POLICY.to_owned()).or_insert_with(|| "compact".to_owned());
-        return Ok(configs);
-    }
-    configs.extend(mirror.topic_configs.clone());
-    match [POLICY, "retention.ms"].into_iter().find(|key| is_copied(key) && !configs.contains_key(*key)) {
+
+    let configs = mirror.copy_configs(topic, described);
+    match configs.hidden {
         Some(key) => Err(UnknownConfigs::Hidden(key)),
         None => Ok(configs),
     }
@@ -71,6 +52,7 @@ pub(super) struct Rotation {
     /// The mirror's overrides in the last round. A change applies to all topics at once.
     overrides: Overrides,
     failures: ByTopic<String>,
+    adjustments: ByTopic<Vec<Adjustment>>,
 }
 
 impl Rotation {
@@ -100,10 +82,12 @@ impl Rotation {
             self.failures.remove(&name);
             let topic = &view[&name];
             let wanted = wanted(mirror, &name, described).unwrap_or_else(|error| {
-                self.failures.insert(name, error.to_string());
-                Overrides::new()
+                self.failures.insert(Arc::clone(&name), error.to_string());
+                CopyConfigs::default()
             });
-            let different = wanted.into_iter().filter(|(key, value)| topic.configs.get(key) != Some(value));
+            self.adjustments.insert(name, wanted.adjustments);
+
+            let different = wanted.values.into_iter().filter(|(key, value)| topic.configs.get(key) != Some(value));
             let configs: Vec<_> =
                 different.map(|(key, value)| CopiedConfig { name: key.into(), value: Some(value.into()) }).collect();
             if !configs.is_empty() {
@@ -116,9 +100,21 @@ impl Rotation {
                 self.failures.insert(name.into(), format!("this cluster rejects its configs: {error}"));
             }
         }
+
         self.failures.retain(|name, _| follows(name));
-        notices.clear(&[Kind::ConfigFailed]);
-        self.failures.iter().for_each(|(name, cause)| notices.add(Kind::ConfigFailed, name, cause));
+        self.adjustments.retain(|name, adjustments| !adjustments.is_empty() && follows(name));
+        self.report(notices);
+    }
+
+    fn report(&self, notices: &Notices) {
+        notices.clear(&[Kind::ConfigFailed, Kind::ConfigAdjusted]);
+        for (name, cause) in &self.failures {
+            notices.add(Kind::ConfigFailed, name, cause);
+        }
+        for (name, adjustments) in &self.adjustments {
+            let texts = Vec::from_iter(adjustments.iter().map(Adjustment::to_string));
+            notices.add(Kind::ConfigAdjusted, name, texts.join("; "));
+        }
     }
 }
 
@@ -130,7 +126,7 @@ mod tests {
 
     /// `P`, `R` and `T.` abbreviate the keys.
     fn parse(text: &str) -> Overrides {
-        let text = text.replace('P', POLICY).replace('R', "retention.ms").replace("T.", "message.timestamp.");
+        let text = text.replace('P', "cleanup.policy").replace('R', "retention.ms").replace("T.", "message.timestamp.");
         text.split(' ').filter_map(|it| it.split_once('=')).map(|(key, value)| (key.into(), value.into())).collect()
     }
 
@@ -159,7 +155,7 @@ mod tests {
         for (topic, source, set, has_own_retention, expected) in cases {
             let mirror = Mirror { topic_configs: parse(set), has_own_retention, ..Default::default() };
             let wanted = wanted(&mirror, topic, source.map(parse).map_err(Error::from));
-            assert_eq!(wanted.ok(), expected.map(parse), "{source:?}, {set}");
+            assert_eq!(wanted.ok().map(|it| it.values), expected.map(parse), "{source:?}, {set}");
         }
     }
 }

@@ -22,6 +22,7 @@ pub(super) enum Kind {
     TopicLoop,
     GroupActive,
     GroupAhead,
+    ConfigAdjusted,
 }
 
 impl Kind {
@@ -36,6 +37,7 @@ impl Kind {
             Self::TopicLoop => "topic-loop",
             Self::GroupActive => "group-active",
             Self::GroupAhead => "group-ahead",
+            Self::ConfigAdjusted => "config-adjusted",
         }
     }
 }

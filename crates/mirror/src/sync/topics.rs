@@ -51,7 +51,7 @@ pub(super) async fn copy(
             _ if original.leaders.is_empty() => notices.add(Kind::TopicFailed, &name, "the source lists no partitions"),
             Err(error) => notices.add(Kind::TopicFailed, &name, error),
             Ok(configs) => {
-                let topic = creatable(target, mirror, &name, original, configs);
+                let topic = creatable(target, mirror, &name, original, configs.values);
                 if batch.records + records(&topic) > MAX_RECORDS {
                     std::mem::take(&mut batch).create(target, notices).await;
                 }
@@ -143,7 +143,7 @@ fn creatable(
             configs.entry(config.name.into()).or_insert(config.value.unwrap_or_default().into());
         }
     }
-    if !mirror.has_own_retention {
+    if mirror.config_owner(name, "retention.bytes").is_some() {
         configs.entry("retention.bytes".to_owned()).or_insert_with(|| "-1".to_owned());
     }
     let configs =
