@@ -1,6 +1,7 @@
 //! AlterConfigs, which replaces all of a resource's configuration, and IncrementalAlterConfigs, which edits it key by key.
 //! Values are validated against the config definitions.
 
+mod copies;
 mod resource;
 
 use milena_config::alter::{Edit, Operation};
@@ -10,6 +11,7 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{ErrorCode, Str};
 
+use self::copies::Copies;
 use crate::duplicates::Duplicates;
 use crate::error::ApiError;
 use crate::guarded::{GuardedRecords, GuardedView};
@@ -119,11 +121,12 @@ fn decide<'a>(
 ) -> (GuardedRecords, Vec<AlterOutcome<'a>>) {
     let duplicates = Duplicates::of(alterations.iter().map(|alteration| (alteration.kind, &alteration.name)));
     let mut records = GuardedRecords::default();
+    let copies = Copies::default();
     let decide = |alteration: &Alteration<'a, '_>| {
         let error = if duplicates.contains((alteration.kind, &alteration.name)) {
             ApiError::new(ErrorCode::INVALID_REQUEST, "Each resource must appear at most once.")
         } else {
-            resource::alter(view, alteration, &mut records).err().unwrap_or(ApiError::code(ErrorCode::NONE))
+            resource::alter(view, alteration, &copies, &mut records).err().unwrap_or(ApiError::code(ErrorCode::NONE))
         };
         AlterOutcome { kind: alteration.kind, name: alteration.name.clone(), error }
     };

@@ -7,7 +7,7 @@ use milena_metadata::{ApiError, Image};
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::create_topics_request::MirroredTopic;
 
-use super::{AlterableTopic, CreatableName, GuardedView};
+use super::{AlterableConfigs, AlterableTopic, CreatableName, GuardedView};
 use crate::mirrors::{about_topic, authorize, support, transition};
 
 /// Proof of the right to create the topics of mirrors, in a cluster whose nodes all support them.
@@ -27,6 +27,13 @@ impl<'a> GuardedView<'a> {
     pub(crate) fn alterable_by_mirror(&self, name: &str) -> Result<Option<AlterableTopic<'a>>, ErrorCode> {
         authorize(self.caller())?;
         Ok(self.image.topics().get(name).map(|topic| AlterableTopic { image: self.image, topic }))
+    }
+}
+
+impl AlterableConfigs<'_> {
+    /// The cluster's mirrors, which set some configs of their topics.
+    pub(crate) fn mirrors(&self) -> BTreeMap<String, Mirror> {
+        self.image.configs().cluster().map(Mirror::all).unwrap_or_default()
     }
 }
 

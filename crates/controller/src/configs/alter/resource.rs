@@ -10,6 +10,7 @@ use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_types::BrokerId;
 
+use super::copies::Copies;
 use super::{Alteration, RawEdit};
 use crate::config_records::{MAX_VALUE_LENGTH, MIN_INSYNC_REPLICAS, value_too_long};
 use crate::error::{ApiError, config_error};
@@ -19,6 +20,7 @@ use crate::guarded::{AlterableConfigs, GuardedRecords, GuardedView};
 pub(super) fn alter(
     view: GuardedView<'_>,
     alteration: &Alteration<'_, '_>,
+    copies: &Copies,
     records: &mut GuardedRecords,
 ) -> Result<(), ApiError> {
     check_shape(alteration)?;
@@ -38,6 +40,7 @@ pub(super) fn alter(
         check_change(view, configs.resource(), change)?;
     }
     check_outcome(view, resource, &configs, &existing, &changes)?;
+    copies.check(&configs, &changes)?;
     records.alter_configs(&configs, changes);
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Mirrors. The mirror `m` copies the topic `a` from the cluster `source`.
 
 mod acls;
+mod configs;
 mod settings;
 mod topics;
 
