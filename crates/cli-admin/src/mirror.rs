@@ -5,6 +5,7 @@ mod create;
 mod describe;
 mod freeze;
 mod options;
+mod patterns;
 mod promote;
 mod rejoin;
 mod source;
@@ -71,7 +72,7 @@ impl Command {
             Self::Create(create) => create.run(admin, at).await,
             Self::List => describe::list(admin, output).await,
             Self::Describe(describe) => describe.run(admin, output).await,
-            Self::Alter(alter) => alter.run(admin, output).await,
+            Self::Alter(alter) => alter.run(admin, at).await,
             Self::Pause(named) => named.set_paused(admin, output, true).await,
             Self::Resume(named) => named.set_paused(admin, output, false).await,
             Self::Delete(named) => named.delete(admin, output).await,

@@ -3,12 +3,15 @@
 //! The only clocks are tokio's and the brokers', so the simulator runs the same code. A command that was interrupted can be
 //! run again.
 
+pub mod alter;
 pub mod change;
 mod compare;
+mod configs;
 pub mod create;
 mod error;
 pub mod freeze;
 mod logs;
+mod patterns;
 pub mod promote;
 mod reader;
 pub mod rejoin;
@@ -22,5 +25,6 @@ pub use compare::{Difference, Field};
 pub use error::MirrorError;
 pub use logs::read_only;
 pub use milena_config::mirror::{Mirror, State, key};
+pub use patterns::PatternMatch;
 pub use report::{MirrorReport, Notice, PartitionReport, Report, SyncReport, TopicReport, TopicSync};
 pub use wait::Wait;

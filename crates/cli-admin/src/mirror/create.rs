@@ -11,6 +11,7 @@ use milena_operations::mirror::{Mirror, MirrorError, key};
 use serde_json::json;
 
 use super::options::{Execution, Selection, conclude};
+use super::patterns;
 use super::source::SourceFlags;
 
 #[derive(clap::Args)]
@@ -34,9 +35,16 @@ impl Create {
         let name = &self.name;
         let plan = self.plan(target, at).await?;
         let Mirror { bootstrap_servers: address, cluster_id, copies_acls, .. } = &plan.mirror;
-        let mut topics = Table::new(["topic", "partitions", "cleanup_policy", "not_copied"]);
+        let columns = ["topic", "partitions", "cleanup_policy", "not_copied"];
+        let mut topics = Table::new(columns).with_hidden_columns(&["configs_left_out"]);
         for it in &plan.topics {
-            topics.row([json!(it.topic.name), json!(it.topic.partitions), json!(it.cleanup_policy), json!(it.skipped)]);
+            topics.row([
+                json!(it.topic.name),
+                json!(it.topic.partitions),
+                json!(it.cleanup_policy),
+                json!(it.skipped),
+                json!(it.configs_left_out),
+            ]);
         }
         output.note(&format!("mirror {name} of cluster {cluster_id} at {address}"));
         if output.is_table() {
@@ -48,6 +56,7 @@ impl Create {
         if *copies_acls {
             output.note(&counted(plan.acls as u64, "ACL", "ACLs"));
         }
+        let patterns = patterns::show(output, &plan.patterns);
         plan.warnings.iter().for_each(|warning| warn(warning));
         MirrorError::check(&plan.obstacles)?;
         if self.execution.execute {
@@ -59,6 +68,7 @@ impl Create {
             "source_cluster_id": cluster_id,
             "topics": topics.value(),
             "groups": plan.groups,
+            "patterns": patterns,
             "acls": plan.acls,
             "warnings": plan.warnings,
         });

@@ -1,12 +1,15 @@
 //! `milena mirror` between two nodes.
 
+mod configs;
+mod patterns;
+
 use super::authorization::with_authorizer;
 use super::nodes::{assert_output, await_output, outcome, run_json};
 use super::tiers::{create_tiered, with_store};
 use super::*;
 
 /// Differs from the id of all other test servers.
-const TARGET_ID: &str = "bWlycm9yLXRhcmdldC0wMQ";
+pub(super) const TARGET_ID: &str = "bWlycm9yLXRhcmdldC0wMQ";
 
 pub(super) fn target_options() -> Options {
     Options::new(Kind::Milena(binary().into())).cluster_id(TARGET_ID)

@@ -9,15 +9,17 @@ use milena_client::Admin;
 use milena_client::admin::TopicListing;
 use milena_config::Overrides;
 use milena_config::mirror::TopicMirror;
-use milena_ordered::{CollectOrdered, SortIndirect};
+use milena_ordered::CollectOrdered;
 use milena_protocol::extended::describe_log_dirs_request::MirrorQuery;
 use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
 
 use super::change::{of_settings, send};
+use super::configs::{self, NewCopy, Proposal};
 use super::logs::{self, CLEANUP_POLICY, DELETE_RETENTION};
+use super::patterns::{self, AT_SOURCE, PatternMatch, TOPICS};
 use super::report::ask_brokers;
 use super::{Mirror, MirrorError, MirrorReport, Report, Settings, Wait, key};
-use crate::{abbreviate, is_internal};
+use crate::abbreviate;
 
 /// A first copy may well take longer than this.
 const SHORT_DELETE_RETENTION_MS: i64 = 3_600_000;
@@ -33,6 +35,8 @@ pub struct Plan {
     pub topics: Vec<TopicPlan>,
     /// The selected groups that the login can see.
     pub groups: Vec<String>,
+    /// The patterns of the topics, and then those of the groups.
+    pub patterns: Vec<PatternMatch>,
     /// The number of ACLs to copy.
     pub acls: usize,
     /// Effects that the user may not expect.
@@ -51,6 +55,8 @@ pub struct TopicPlan {
     pub skipped: Option<&'static str>,
     /// Its policy in this cluster. `None` if the source hides it.
     pub cleanup_policy: Option<String>,
+    /// The configs that are set on it at the source, and are not copied.
+    pub configs_left_out: Overrides,
 }
 
 impl Plan {
@@ -147,54 +153,70 @@ pub async fn plan(
             own_topics.remove(&topic.name);
         }
     }
-    add_topics(source, &mut plan, &own_id, &own_topics).await.map_err(MirrorError::Source)?;
+
+    let copies = Box::pin(add_topics(source, &mut plan, &own_id, &own_topics)).await.map_err(MirrorError::Source)?;
+    plan.warnings.extend(configs::warnings(&plan.mirror, &copies));
+    let proposal = Proposal { mirror: &plan.mirror, settings: &plan.settings, is_new: !plan.exists };
+    let values = copies.iter().map(|copy| (&*copy.name, &copy.configs.values)).collect();
+    let blocked = Box::pin(proposal.obstacles(target, values)).await?;
+    plan.obstacles.extend(blocked);
+
     Box::pin(rights::check(source, &cluster, &mut plan)).await.map_err(MirrorError::Source)?;
+    plan.warnings.extend(plan.patterns.iter().filter_map(|it| it.warning.clone()));
     Box::pin(acls::check(target, source, &mut plan, &own_topics, needs_authorizer)).await?;
     Ok(plan)
 }
 
+/// Returns the configs of the topics that are copied.
 async fn add_topics(
     source: &Admin,
     plan: &mut Plan,
     own_id: &str,
     own_topics: &BTreeSet<String>,
-) -> Result<(), milena_client::Error> {
-    let mut topics = source.list_topics().await?;
-    topics.retain(|topic| !is_internal(&topic.name, topic.internal) && plan.mirror.selects_topic(&topic.name));
-    topics.sort_indirect_by(|one, other| one.name.cmp(&other.name));
-    let mut configs = logs::configs(source, &Vec::from_iter(topics.iter().map(|topic| topic.name.clone()))).await?;
-    let overrides = &plan.mirror.topic_configs;
-    let has_retention = plan.mirror.has_own_retention || overrides.contains_key("retention.ms");
-    if plan.mirror.has_own_retention && !overrides.contains_key("retention.ms") {
+) -> Result<Vec<NewCopy>, milena_client::Error> {
+    let mut topics = patterns::source_topics(source).await?;
+    let mut names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
+    plan.patterns.extend(TOPICS.matches(&plan.mirror.topics, &names, AT_SOURCE));
+
+    topics.retain(|topic| plan.mirror.selects_topic(&topic.name));
+    names.retain(|name| plan.mirror.selects_topic(name));
+    let states = logs::configs(source, &names).await?;
+    let mut described = configs::describe(source, &names).await?;
+
+    if plan.mirror.has_own_retention && !plan.mirror.topic_configs.contains_key("retention.ms") {
         let warning =
             "this cluster's default retention will delete older records; choose one with --set retention.ms=…";
         plan.warnings.push(warning.to_owned());
     }
-    let at_risk =
-        abbreviate(configs.iter().filter(|(_, configs)| drops_tombstones_soon(configs)).map(|(name, _)| name));
+    let at_risk = abbreviate(states.iter().filter(|(_, configs)| drops_tombstones_soon(configs)).map(|(name, _)| name));
     if !at_risk.is_empty() {
         plan.warnings.push(format!(
             "a compacted topic halts if its copy is behind for {DELETE_RETENTION}, which is below 1 h in {at_risk}"
         ));
     }
+
+    let mut copies = Vec::new();
     for topic in topics {
-        let configs = configs.remove(&topic.name).unwrap_or_default();
-        let origin = TopicMirror::of(&configs).filter(|it| it.state.is_copied()).and_then(|it| it.origin);
-        let skipped = match origin {
+        let state = states.get(&topic.name).and_then(TopicMirror::of);
+        let skipped = match state.filter(|it| it.state.is_copied()).and_then(|it| it.origin) {
             Some(origin) if origin.cluster_id == own_id => Some("the source copies it from here"),
             _ => own_topics.contains(&topic.name).then_some("it exists here, and needs `rejoin`"),
         };
-        let described = configs.get(CLEANUP_POLICY);
-        let cleanup_policy =
-            overrides.get(CLEANUP_POLICY).filter(|_| described.is_some() || has_retention).or(described);
-        plan.topics.push(TopicPlan { topic, skipped, cleanup_policy: cleanup_policy.cloned() });
+
+        let copy = NewCopy::new(&plan.mirror, topic.name.clone(), described.remove(&topic.name).unwrap_or_default());
+        let cleanup_policy = copy.configs.values.get(CLEANUP_POLICY).filter(|_| copy.configs.hidden.is_none()).cloned();
+        plan.topics.push(TopicPlan { topic, skipped, cleanup_policy, configs_left_out: copy.left_out.clone() });
+        if skipped.is_none() {
+            copies.push(copy);
+        }
     }
-    Ok(())
+    Ok(copies)
 }
 
+/// A negative retention is another vendor's way to keep them for good.
 fn drops_tombstones_soon(configs: &Overrides) -> bool {
     let retention_ms = configs.get(DELETE_RETENTION).and_then(|text| text.parse::<i64>().ok());
-    logs::is_compacted(configs) && retention_ms.is_some_and(|ms| ms < SHORT_DELETE_RETENTION_MS)
+    logs::is_compacted(configs) && retention_ms.is_some_and(|ms| (0..SHORT_DELETE_RETENTION_MS).contains(&ms))
 }
 
 /// Creates the mirror, and waits until its topics exist and the brokers have reached the source.

@@ -5,12 +5,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use milena_client::admin::ClusterDescription;
 use milena_client::{Admin, Error, Target};
-use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 
 use super::Plan;
 use crate::abbreviate;
+use crate::mirror::patterns::{self, AT_SOURCE, GROUPS};
 use crate::mirror::reader::FETCH_VERSION;
 use crate::mirror::selection::unmatched;
 
@@ -43,8 +43,6 @@ async fn check_topics(source: &Admin, plan: &mut Plan) -> Result<(), Error> {
             && error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
         {
             denied.push(pattern.clone());
-        } else {
-            plan.warnings.push(format!("`{pattern}` selects none of the topics that the login can see"));
         }
     }
     if plan.topics.is_empty() && plan.mirror.topics.included.is_empty() {
@@ -81,9 +79,10 @@ async fn unreadable(source: &Admin, plan: &Plan) -> Result<Vec<String>, Error> {
 
 async fn check_groups(source: &Admin, plan: &mut Plan) -> Result<(), Error> {
     let filter = &plan.mirror.groups;
-    plan.groups =
-        source.list_groups(&[], &[]).await?.into_iter().map(|it| it.id).filter(|id| filter.matches(id)).collect();
-    plan.groups.sort_indirect();
+    let visible = patterns::source_groups(source, filter).await?;
+    plan.patterns.extend(GROUPS.matches(filter, &visible, AT_SOURCE));
+    plan.groups = visible.into_iter().filter(|id| filter.matches(id)).collect();
+
     // Describe on the cluster lists groups whose offsets are denied.
     let unlisted = unmatched(&filter.included, plan.groups.iter().map(String::as_str));
     let named = Vec::from_iter(plan.groups.iter().chain(unlisted.iter().copied().filter(|it| !it.contains('*'))));
@@ -99,9 +98,6 @@ async fn check_groups(source: &Admin, plan: &mut Plan) -> Result<(), Error> {
                 .map(|(id, _)| *id),
         );
     }
-    let unknown = unlisted.into_iter().filter(|pattern| !denied.contains(pattern));
-    plan.warnings
-        .extend(unknown.map(|pattern| format!("`{pattern}` selects none of the groups that the login can see")));
     if !denied.is_empty() {
         let remedy = "grant it, or pass --exclude-group";
         plan.obstacles.push(format!("the source denies Describe on group {}; {remedy}", abbreviate(denied)));
