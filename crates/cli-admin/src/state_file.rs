@@ -3,6 +3,7 @@
 
 mod acls;
 mod configs;
+mod copies;
 mod files;
 pub(super) mod plan;
 mod quotas;
@@ -27,6 +28,7 @@ use milena_ordered::SortIndirect;
 use milena_schema::RegistryClient;
 use serde_json::{Value, json};
 
+use self::copies::Copies;
 use self::plan::{Kind, Plan};
 use self::source::Problem;
 use self::spare::Spared;
@@ -130,23 +132,31 @@ impl StateFile {
 
     /// Adds the differences to the plan, in the order of their execution.
     pub(super) async fn compare(&self, cluster: &Cluster<'_>, plan: &mut Plan) -> Result<()> {
+        let copies = if self.topics.is_some() || self.acls.is_some() || self.schemas.subjects.is_some() {
+            Copies::read(cluster.admin).await.context("reading topics")?
+        } else {
+            Copies::default()
+        };
+        let spared = self.spared.with_copies(&copies.topics);
+
         for (kind, resources) in &self.configs {
             configs::compare(cluster.admin, *kind, resources, plan).await.context("reading configs")?;
         }
         if let Some(topics) = &self.topics {
-            topics::compare(cluster.admin, topics, &self.spared, plan).await.context("reading topics")?;
+            topics::compare(cluster.admin, topics, &spared, &copies, plan).await.context("reading topics")?;
         }
         if let Some(quotas) = &self.quotas {
             quotas::compare(cluster.admin, quotas, plan).await.context("reading quotas")?;
         }
         if let Some(users) = &self.users {
-            users::compare(cluster, users, &self.spared, plan).await.context("reading users")?;
+            users::compare(cluster, users, &spared, plan).await.context("reading users")?;
         }
         if let Some(acls) = &self.acls {
             acls::compare(cluster.admin, acls, plan).await.context("reading ACLs")?;
+            copies.warn_of_pruned_acls(plan);
         }
         match &cluster.registry {
-            Ok(registry) => schemas::compare(registry, &self.schemas, &self.spared, plan).context("reading schemas")?,
+            Ok(registry) => schemas::compare(registry, &self.schemas, &spared, plan).context("reading schemas")?,
             Err(reason) => plan.problems.extend(self.schemas.first_line().map(|line| Problem::at(line, reason))),
         }
         plan.changes.sort_indirect_by_key(plan::Change::step);

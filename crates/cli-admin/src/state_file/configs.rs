@@ -22,7 +22,7 @@ use super::source::{Line, MAX_PROBLEMS, Problem};
 use super::yaml::{Node, Parsed, each, scalar, suggestion};
 
 /// Resources in one DescribeConfigs request. Its response has all their defaults.
-const DESCRIBED_AT_ONCE: usize = 500;
+pub(super) const DESCRIBED_AT_ONCE: usize = 500;
 
 /// The line and the configs of each resource.
 pub(super) type Resources = BTreeMap<String, (Line, Vec<Field>)>;

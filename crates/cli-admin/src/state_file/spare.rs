@@ -1,7 +1,10 @@
 //! The section `spare`: the names that `--prune` leaves alone.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use milena_cli::patterns::{Regex, regex};
+use milena_operations::SCHEMAS_TOPIC;
 
 use super::source::Problem;
 use super::yaml::{Node, Parsed, each};
@@ -32,9 +35,13 @@ pub(crate) struct Arguments {
     no_default_spares: bool,
 }
 
-/// The patterns of topics, subjects and users.
 #[derive(Default)]
-pub(super) struct Spared([Option<Regex>; 3]);
+pub(super) struct Spared {
+    /// Of topics, subjects and users.
+    patterns: [Option<Regex>; 3],
+    /// The topics of mirrors.
+    copies: BTreeSet<String>,
+}
 
 impl Spared {
     /// Adds up the flags and the sections of all files.
@@ -51,21 +58,25 @@ impl Spared {
             }
         }
         let [topics, subjects, users] = patterns.map(|texts| (!texts.is_empty()).then(|| regex(&texts)).transpose());
-        Ok(Self([topics?, subjects?, users?]))
+        Ok(Self { patterns: [topics?, subjects?, users?], copies: BTreeSet::new() })
+    }
+
+    pub(super) fn with_copies(&self, copies: &BTreeSet<String>) -> Self {
+        Self { patterns: self.patterns.clone(), copies: copies.clone() }
     }
 
     fn matches(&self, index: usize, name: &str) -> bool {
-        self.0[index].as_ref().is_some_and(|patterns| patterns.is_match(name))
+        self.patterns[index].as_ref().is_some_and(|patterns| patterns.is_match(name))
     }
 
     pub(super) fn has_topic(&self, name: &str) -> bool {
-        self.matches(0, name)
+        self.matches(0, name) || self.copies.contains(name)
     }
 
-    /// The records of a spared topic need their schemas.
+    /// The records of a spared topic need their schemas. All subjects of a copied registry are the source's.
     pub(super) fn has_subject(&self, name: &str) -> bool {
         let topic = name.strip_suffix("-key").or(name.strip_suffix("-value"));
-        self.matches(1, name) || topic.is_some_and(|topic| self.has_topic(topic))
+        self.copies.contains(SCHEMAS_TOPIC) || self.matches(1, name) || topic.is_some_and(|topic| self.has_topic(topic))
     }
 
     pub(super) fn has_user(&self, name: &str) -> bool {
@@ -109,6 +120,14 @@ mod tests {
             ["changelog", "a-changelog-2", "order-status", "connection-status", "disconnect-status", "connect-events"]
         {
             assert!(!spared.has_topic(name) && !spared.has_subject(&format!("{name}-value")), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_subjects_of_a_copied_topic_or_registry_are_spared() {
+        for (copy, expected) in [("t", [true, false]), (SCHEMAS_TOPIC, [true, true])] {
+            let spared = Spared::default().with_copies(&[copy.to_owned()].into());
+            assert_eq!(["t-value", "other"].map(|name| spared.has_subject(name)), expected, "{copy}");
         }
     }
 }

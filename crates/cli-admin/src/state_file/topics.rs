@@ -10,6 +10,7 @@ use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use serde_json::{Value, json};
 
+use super::copies::Copies;
 use super::plan::{Action, Change, Field, Kind, PARTITIONS, Plan, REPLICATION_FACTOR, Target};
 use super::source::{Line, Problem};
 use super::spare::Spared;
@@ -74,7 +75,13 @@ async fn list(admin: &Admin) -> Result<BTreeMap<String, TopicListing>> {
     Ok(admin.list_topics().await?.into_iter().map(|it| (it.name.clone(), it)).collect_map())
 }
 
-pub(super) async fn compare(admin: &Admin, wanted: &Topics, spared: &Spared, plan: &mut Plan) -> Result<()> {
+pub(super) async fn compare(
+    admin: &Admin,
+    wanted: &Topics,
+    spared: &Spared,
+    copies: &Copies,
+    plan: &mut Plan,
+) -> Result<()> {
     let existing = list(admin).await?;
     for (name, topic) in wanted {
         match existing.get(name) {
@@ -102,11 +109,10 @@ pub(super) async fn compare(admin: &Admin, wanted: &Topics, spared: &Spared, pla
             let sets_throttle = topic.configs.iter().any(|field| REPLICAS.contains(&&*field.name));
             replicas.compare(&name, factor, current.as_ref().ok().filter(|_| !sets_throttle), plan);
         }
-        // Without its `cleanup.policy`, an internal topic would lose its records.
-        if is_internal(&name)
-            && let Ok(current) = &mut current
-        {
-            current.retain(|name, _| topic.configs.iter().any(|field| field.name == *name));
+        if let Ok(current) = &mut current {
+            // Without its `cleanup.policy`, an internal topic would lose its records.
+            let is_spared = |key: &str| is_internal(&name) || copies.has_config(&name, key);
+            current.retain(|key, _| !is_spared(key) || topic.configs.iter().any(|field| field.name == *key));
         }
         configs::compare_values(ConfigResource::topic(name), Some(topic.line), current, &topic.configs, plan);
     }

@@ -1,5 +1,6 @@
 //! `milena apply` and `milena export`.
 
+mod copies;
 mod schemas;
 mod team;
 
