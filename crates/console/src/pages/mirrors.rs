@@ -29,6 +29,13 @@ fn tone(state: &str) -> &'static str {
     }
 }
 
+/// The badge of a mirror in which only some topics have halted.
+fn partial_halt(report: &Report, mirror: &MirrorReport) -> Option<String> {
+    let total = report.topics_of(mirror).count();
+    let halted = report.topics_of(mirror).filter(|topic| topic.halts().next().is_some()).count();
+    (1..total).contains(&halted).then(|| format!("{} of {} topics halted", halted.grouped(), total.grouped()))
+}
+
 fn complete_as_of(mirror: &MirrorReport) -> Option<i64> {
     mirror.sync.as_ref()?.complete_as_of_ms
 }

@@ -181,7 +181,16 @@ impl Report {
 
     /// One word for a mirror: `paused`, `halted`, `unreachable`, `empty`, or the state of its least advanced topic.
     pub fn state_of(&self, mirror: &MirrorReport) -> &'static str {
-        let topics = self.topics_of(mirror);
+        Self::state_among(mirror, self.topics_of(mirror))
+    }
+
+    /// The same word for only the topics without a halt. It is `halted` if all have one.
+    pub fn state_without_halts(&self, mirror: &MirrorReport) -> &'static str {
+        let running = self.topics_of(mirror).filter(|topic| topic.halts().next().is_none());
+        if running.clone().next().is_none() { self.state_of(mirror) } else { Self::state_among(mirror, running) }
+    }
+
+    fn state_among<'a>(mirror: &MirrorReport, topics: impl Iterator<Item = &'a TopicReport> + Clone) -> &'static str {
         let state = |topic: &TopicReport| if topic.state == State::Frozen { State::Promoted } else { topic.state };
         match topics.clone().map(state).min().or(mirror.settings.is_promoted.then_some(State::Promoted)) {
             Some(state) if !state.is_copied() => state.name(),

@@ -42,6 +42,30 @@ fn a_topic_is_shown_as_read_only_until_its_promotion() {
 }
 
 #[test]
+fn one_halted_topic_does_not_halt_the_mirror() {
+    let source = source();
+    run(&source, "topic create gone kept");
+    let (target, site) = Site::embedded(milena());
+    mirror(&target, &source);
+    run(&target, "mirror describe old --wait 1m");
+
+    run(&source, "topic delete gone");
+    site.expect("/mirrors", "gone old 1 halted");
+    site.expect("/mirrors", &format!("old {} following 1 of 2 topics halted", source.addr()));
+    run(&source, "topic delete kept");
+    site.expect("/mirrors", &format!("old {} halted 2", source.addr()));
+}
+
+#[test]
+fn a_config_that_the_mirror_would_set_back_is_refused() {
+    let source = source();
+    run(&source, "topic create t");
+    let (target, site) = Site::embedded(milena());
+    mirror(&target, &source);
+    site.post("/configs", "topic=t&name=retention.ms&value=90d").assert(400, "milena mirror alter old --set");
+}
+
+#[test]
 fn the_transactions_and_groups_of_the_source_are_no_findings_on_the_target() {
     let source = source();
     topic(&source, "t", 1, "one\n");
