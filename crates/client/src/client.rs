@@ -178,7 +178,9 @@ impl Client {
         let inner = self.environment().connector.clone().unwrap_or_else(|| Arc::new(tcp));
         let security = self.environment().security.clone();
         let connector = Arc::new(SecuredConnector { inner, security: move || Ok(security.clone()) });
-        Peer::new(connector, config.client_id.clone(), config.request_timeout).with_max_response(config.max_response)
+        Peer::new(connector, config.client_id.clone(), config.request_timeout)
+            .with_max_response(config.max_response)
+            .with_older_versions()
     }
 
     pub(crate) async fn connection_to(&self, broker: &Broker) -> Result<Connection, Error> {

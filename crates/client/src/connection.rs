@@ -74,6 +74,7 @@ impl Connection {
         let rpc_config = ConnectionConfig {
             client_id: &config.client_id,
             handshake_id: config.handshake_id.as_deref(),
+            tries_older_versions: true,
             setup_timeout,
             max_idle: config.connections_max_idle,
             max_response: config.max_response,

@@ -4,6 +4,7 @@
 mod driver;
 mod frames;
 mod handshake;
+mod negotiation;
 /// Pending and received responses.
 pub(crate) mod response;
 mod sasl;
@@ -41,6 +42,9 @@ pub struct ConnectionConfig<'a> {
     pub client_id: &'a str,
     /// Replaces the client id in the opening ApiVersions request, to which no quota applies.
     pub handshake_id: Option<&'a str>,
+    /// Whether a node that drops the connection at ApiVersions is asked again in older versions. The nodes of a
+    /// cluster never need that, and must learn of a failure at once.
+    pub tries_older_versions: bool,
     /// Timeout for the name lookup, and for each address to accept the connection and respond to ApiVersions.
     pub setup_timeout: Duration,
     /// Idle time after which the connection is closed.

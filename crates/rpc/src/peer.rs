@@ -34,6 +34,7 @@ pub struct Peer {
     request_timeout: Duration,
     transfer_time: Duration,
     max_response: usize,
+    tries_older_versions: bool,
     /// Nodes do not throttle each other, so nothing waits for it.
     throttle: Throttle,
     /// A call takes it, and puts it back unless the exchange fails.
@@ -59,6 +60,7 @@ impl Peer {
             request_timeout,
             transfer_time: Duration::ZERO,
             max_response: i32::MAX as usize,
+            tries_older_versions: false,
             throttle,
             open: None,
         }
@@ -68,6 +70,12 @@ impl Peer {
     #[must_use]
     pub fn with_max_response(self, bytes: usize) -> Self {
         Self { max_response: bytes, ..self }
+    }
+
+    /// Sets [`ConnectionConfig::tries_older_versions`], for a node of another cluster.
+    #[must_use]
+    pub fn with_older_versions(self) -> Self {
+        Self { tries_older_versions: true, ..self }
     }
 
     /// Gives a response that has begun this much longer than the request timeout, for a slow link.
@@ -181,6 +189,7 @@ impl Peer {
         let config = ConnectionConfig {
             client_id: &self.client_id,
             handshake_id: None,
+            tries_older_versions: self.tries_older_versions,
             setup_timeout: self.request_timeout.min(MAX_SETUP_TIMEOUT),
             max_idle: MAX_IDLE,
             max_response: self.max_response,

@@ -25,6 +25,13 @@ impl NodeApiVersions {
         }
     }
 
+    /// Hides the versions of an API above `max`.
+    pub(crate) fn limit(&mut self, api: ApiKey, max: i16) {
+        if let Some(versions) = self.apis.get_mut(&api) {
+            *versions = *versions.start()..=max.min(*versions.end());
+        }
+    }
+
     /// The version ranges that the node advertises, sorted by API key.
     pub fn iter(&self) -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
         self.apis.iter().map(|(key, versions)| (*key, versions.clone()))

@@ -27,6 +27,7 @@ use lab::{Check, Lab};
 pub(crate) fn tests() -> Vec<Test> {
     vec![
         test("foreign/old-versions", Default, &[], foreign::old_versions_without_epochs_are_enough),
+        test("foreign/dropped-handshake", Default, &[], foreign::a_dropped_handshake_is_repeated_in_an_older_version),
         test("foreign/batch-boundaries", Default, &[], foreign::other_batch_boundaries_are_trimmed),
         test("foreign/missing-markers", Default, &[], foreign::missing_markers_halt),
         test("foreign/bad-bytes", Default, &[], foreign::bad_bytes_are_not_stored),

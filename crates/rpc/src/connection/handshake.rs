@@ -4,23 +4,18 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use milena_protocol::messages::ApiVersionsRequest;
-use milena_protocol::{ApiKey, ErrorCode, Request, Writer};
+use milena_protocol::{Request, Writer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::frames::FrameReader;
-use super::response::decode_response;
+use super::negotiation::Endpoint;
 use super::sasl::SaslSession;
 use super::{ConnectionConfig, driver};
 use crate::error::RpcError;
 use crate::race::{CONNECT_DELAY, first_success};
-use crate::secured::encrypt;
 use crate::transport::{Connector, Transport};
 use crate::versions::NodeApiVersions;
-
-/// The version of the first request. A node that does not support it responds in version 0.
-const NEWEST: i16 = 4;
 
 type Established = (Box<dyn Transport>, NodeApiVersions, Option<SaslSession>);
 
@@ -50,12 +45,8 @@ async fn connect_to_ip(
         Box::pin(SaslSession::begin(login, address)).await?;
     }
     let attempt = async {
-        let mut stream = connector.connect(ip, port).await.map_err(|error| RpcError::connect(address, error))?;
-        if let Some(tls) = security.tls {
-            stream =
-                Box::pin(encrypt(stream, host, tls)).await.map_err(|error| RpcError::during_setup(address, error))?;
-        }
-        let versions = request_versions(&mut *stream, address, config).await?;
+        let endpoint = Endpoint { connector, host, ip, port, address, tls: security.tls, config };
+        let (mut stream, versions) = endpoint.negotiate().await?;
         let mut sasl = security.login.map(|login| SaslSession::new(login, &versions, config)).transpose()?;
         if let Some(sasl) = &mut sasl {
             Box::pin(sasl.authenticate(&mut *stream, address)).await?;
@@ -64,33 +55,6 @@ async fn connect_to_ip(
     };
     let result = timeout(config.setup_timeout, attempt).await;
     result.unwrap_or_else(|_| Err(RpcError::connect(address, io::ErrorKind::TimedOut.into())))
-}
-
-async fn request_versions(
-    stream: &mut dyn Transport,
-    address: &Arc<str>,
-    config: ConnectionConfig<'_>,
-) -> Result<NodeApiVersions, RpcError> {
-    let request = ApiVersionsRequest {
-        client_software_name: "milena".into(),
-        client_software_version: env!("CARGO_PKG_VERSION").into(),
-        ..Default::default()
-    };
-    let client_id = config.handshake_id.unwrap_or(config.client_id);
-    let lost = |error| RpcError::during_setup(address, error);
-    let frame = exchange(stream, &request, NEWEST, client_id, config.max_response).await.map_err(lost)?;
-    let code = ErrorCode(i16::from_be_bytes(frame.get(4..6).and_then(|code| code.try_into().ok()).unwrap_or_default()));
-    if code != ErrorCode::UNSUPPORTED_VERSION {
-        return parse_versions(&frame, NEWEST);
-    }
-    // The response is in version 0. Newer nodes list the ApiVersions versions that they support in it.
-    let version = decode_response::<ApiVersionsRequest<'_>>(&frame, 0)?
-        .api_keys
-        .iter()
-        .find(|api| api.api_key == ApiKey::API_VERSIONS.0)
-        .map_or(0, |api| api.max_version.clamp(0, NEWEST));
-    let frame = exchange(stream, &request, version, client_id, config.max_response).await.map_err(lost)?;
-    parse_versions(&frame, version)
 }
 
 /// Sends one request and reads its response, on a stream that has no other in flight.
@@ -118,13 +82,5 @@ pub(super) async fn exchange(
         if stream.read_buf(frames.read_buffer()).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-    }
-}
-
-fn parse_versions(frame: &[u8], version: i16) -> Result<NodeApiVersions, RpcError> {
-    let response = decode_response::<ApiVersionsRequest<'_>>(frame, version)?;
-    match ErrorCode(response.error_code) {
-        ErrorCode::NONE => Ok(NodeApiVersions::new(&response)),
-        code => Err(code.into()),
     }
 }

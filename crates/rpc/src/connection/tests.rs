@@ -17,6 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const CONFIG: ConnectionConfig<'_> = ConnectionConfig {
     client_id: "test",
     handshake_id: None,
+    tries_older_versions: false,
     setup_timeout: TIMEOUT,
     max_idle: TIMEOUT.saturating_mul(10),
     max_response: 1000,

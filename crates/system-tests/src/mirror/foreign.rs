@@ -1,5 +1,6 @@
 //! Sources that are not a current Kafka. A proxy plays them in front of a Milena node.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
@@ -110,6 +111,30 @@ pub(super) fn old_versions_without_epochs_are_enough(lab: &Lab) -> Result<()> {
     target.run("mirror promote old --topic orders --execute")?;
     ensure!(target.log("orders").write("moved")? == orders.offsets()?.end, "the promotion has taken offsets");
     Ok(())
+}
+
+/// The source closes the connection at the versions of ApiVersions that name the client's software, although it lists them.
+pub(super) fn a_dropped_handshake_is_repeated_in_an_older_version(lab: &Lab) -> Result<()> {
+    let (_source, source) = lab.start(lab.milena("source"))?;
+    let (_target, target) = lab.start(lab.milena("target"))?;
+    let proxy = Rewriter::start(source.addr, None, |api, request, _| {
+        if api == "ApiVersions" && request["clientSoftwareName"] == "milena" {
+            return Err(io::Error::from(io::ErrorKind::ConnectionAborted).into());
+        }
+        Ok(())
+    })?;
+    let orders = source.create("orders", "")?;
+    orders.write("a b c")?;
+    source.run("group reset billing --topic orders --to 2 --execute")?;
+
+    target.mirror(proxy.addr())?;
+    orders.await_copy(target)?;
+    target.await_complete()?;
+    target.expect_offset("billing", "orders", 2)?;
+    target.run("mirror verify old")?;
+
+    // This command sends ApiVersions on an open connection.
+    lab.execute(&format!("kafka-features --bootstrap-server {} describe", proxy.addr())).map(drop)
 }
 
 /// Every response is one compressed batch of the whole log, so it begins below the target's log end.
