@@ -105,6 +105,7 @@ enum Command {
 
 fn main() -> ExitCode {
     kubernetes::enable_providers();
+    milena_objects::enable_msk_login();
     let line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     tools::run_tool(&line).or_else(|| completion::respond(&line, definition)).unwrap_or_else(|| run(parse(&line)))
 }

@@ -8,6 +8,7 @@ mod create;
 mod credentials;
 mod download;
 mod gcs;
+pub(crate) mod msk;
 mod profile;
 mod renewal;
 mod s3;

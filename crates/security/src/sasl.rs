@@ -13,11 +13,13 @@ use std::fmt;
 pub use client::{ClientExchange, Login};
 pub use delegation::{TokenSecret, token_password};
 pub(crate) use oauth::is_token_setting;
-pub use oauth::{BearerToken, verified_claims};
+pub use oauth::{AwsFinder, AwsIdentity, AwsKeys, AwsOptions, BearerToken, set_aws_finder, verified_claims};
 pub use scram::{ScramCredential, ScramMechanism};
 pub use server::{SaslServer, ScramAccount, ScramLookup, ScramName, ServerExchange, Step};
 
 use crate::properties::{Properties, SecurityError};
+
+const CLIENT_HANDLER: &str = "sasl.client.callback.handler.class";
 
 /// A SASL mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

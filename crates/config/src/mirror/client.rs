@@ -72,7 +72,40 @@ fn error(name: &str, defect: &str) -> ConfigError {
     // A line of a secret that lacks its backslash is read as a name.
     let is_name = name.len() < 100 && name.contains('.') && name.chars().all(|c| c.is_ascii_lowercase() || c == '.');
     let name = if is_name { name } else { crate::secrets::HIDDEN };
-    let remedy = "A mirror stores only a PLAIN or SCRAM login and PEM text. For anything else, set \
+    let remedy = "A mirror stores only a PLAIN or SCRAM login and PEM text. For anything else, such as Kerberos, \
+                  OAuth, or Amazon MSK's IAM login with sasl.mechanism=OAUTHBEARER, set \
                   milena.mirror.NAME.client.config to a client file on each broker.";
     ConfigError::rule(name, format!("The source's client property {name} {defect}. {remedy}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_stored_property_selects_the_aws_identity_of_a_broker() {
+        let handler = "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler";
+        let with = |name: &str, value: &str| {
+            let login = [
+                ("security.protocol", "SASL_SSL"),
+                ("sasl.mechanism", "PLAIN"),
+                ("sasl.jaas.config", LOGIN_MODULES[0]),
+            ];
+            let properties = login.into_iter().chain([(name, value)]);
+            check_client(&properties.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+        };
+        with("client.id", "mirror").unwrap();
+
+        for (name, value) in [
+            ("sasl.mechanism", "OAUTHBEARER"),
+            ("sasl.mechanism", "AWS_MSK_IAM"),
+            ("sasl.jaas.config", "software.amazon.msk.auth.iam.IAMLoginModule required;"),
+            ("sasl.login.callback.handler.class", handler),
+            ("sasl.client.callback.handler.class", handler),
+            ("plain.sasl.login.callback.handler.class", handler),
+        ] {
+            let error = with(name, value).unwrap_err().to_string();
+            assert!(error.contains(name) && error.contains("MSK's IAM login"), "{error}");
+        }
+    }
 }

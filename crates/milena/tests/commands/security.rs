@@ -3,6 +3,7 @@
 mod clusters;
 mod listeners;
 mod mirrors;
+mod msk;
 mod registry;
 mod sasl_states;
 mod secrets;

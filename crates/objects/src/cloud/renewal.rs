@@ -138,7 +138,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
                     && !was_failing
                 {
                     tracing::warn!(
-                        "the store's credentials were not renewed, and are used until they expire: {failure}"
+                        "the cloud's credentials were not renewed, and are used until they expire: {failure}"
                     );
                 }
             });

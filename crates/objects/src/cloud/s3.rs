@@ -40,6 +40,8 @@ const DEFAULTS: [(&str, &[&str], Option<&str>); 8] = [
     ("sse_bucket_key", &["AWS_SSE_BUCKET_KEY_ENABLED"], None),
 ];
 
+pub(super) const USUAL_VARIABLES: &str = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE";
+
 /// The origin of the keys.
 pub(super) enum Source {
     Library(Box<AmazonS3Builder>),
@@ -128,7 +130,7 @@ fn encrypting(bucket: &Bucket) -> Result<AmazonS3Builder, OpenError> {
     Ok(builder)
 }
 
-fn provider(
+pub(super) fn provider(
     source: Source,
     issuer: Issuer,
     bucket: &Bucket,
@@ -147,13 +149,20 @@ fn provider(
     Ok(issuer.renew(provider))
 }
 
-/// The first source that has credentials, in the order of AWS's Java SDK.
 pub(super) fn choose_credentials(bucket: &Bucket, variables: &Variables) -> Result<(&'static str, Source), OpenError> {
+    find_credentials(bucket, variables)?.ok_or_else(|| missing(USUAL_VARIABLES))
+}
+
+/// The first source that has credentials, in the order of AWS's Java SDK.
+pub(super) fn find_credentials(
+    bucket: &Bucket,
+    variables: &Variables,
+) -> Result<Option<(&'static str, Source)>, OpenError> {
     if bucket.is("anonymous") {
-        return Ok(("none", with_keys("", "", None).into()));
+        return Ok(Some(("none", with_keys("", "", None).into())));
     }
     if let Some(builder) = keys(["access_key_id", "secret_access_key", "session_token"], |name| bucket.get(name))? {
-        return Ok(("settings", builder.into()));
+        return Ok(Some(("settings", builder.into())));
     }
     let only =
         bucket.get("profile").or(bucket.get("credentials_file")).and(Some("profile")).or(bucket.get("credentials"));
@@ -165,19 +174,21 @@ pub(super) fn choose_credentials(bucket: &Bucket, variables: &Variables) -> Resu
             "web_identity" => web_identity(|name| variables.get(&format!("AWS_{}", name.to_ascii_uppercase()))),
             "profile" => from_profile(Profile::find(bucket, variables).read()?, only.is_some())?,
             "container" => match Agent::find(variables)? {
-                Some(agent) => return Ok((source, Source::Container(agent))),
+                Some(agent) => return Ok(Some((source, Source::Container(agent)))),
                 None => None,
             },
             _ => (only.is_some() || bucket.is("instance_credentials")).then(|| instance(variables)),
         };
         if let Some(builder) = found {
-            return Ok((source, builder.into()));
+            return Ok(Some((source, builder.into())));
         }
     }
-    Err(match only {
-        Some(source) => OpenError::new(format!("the source {source} has no credentials"), "set its AWS_ variables"),
-        None => missing("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"),
-    })
+    match only {
+        Some(source) => {
+            Err(OpenError::new(format!("the source {source} has no credentials"), "set its AWS_ variables"))
+        }
+        None => Ok(None),
+    }
 }
 
 fn with_keys(id: &str, secret: &str, token: Option<&str>) -> AmazonS3Builder {

@@ -12,7 +12,7 @@ use crate::mock::{self, Request, error, response};
 use crate::{ALL, body, open};
 
 /// Credentials that are due for renewal at once.
-fn issue(request: &Request) -> Vec<u8> {
+pub(crate) fn issue(request: &Request) -> Vec<u8> {
     let expiry = Timestamp::now() + Duration::from_secs(200);
     let xml = format!(
         "<R><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>issued</AccessKeyId><SessionToken>t</SessionToken>\

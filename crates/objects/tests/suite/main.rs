@@ -9,6 +9,7 @@ mod faults;
 mod location;
 mod memory;
 mod mock;
+mod msk;
 mod servers;
 
 use std::sync::Arc;

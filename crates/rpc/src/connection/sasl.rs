@@ -109,7 +109,12 @@ impl SaslSession {
             let response = decode_response::<SaslAuthenticateRequest<'_>>(&frame, self.version)?;
             if response.error_code != 0 {
                 let reason = response.error_message.as_deref().unwrap_or(ErrorCode(response.error_code).name());
-                return Err(RpcError::authentication(address, reason.replace(char::is_control, " ")));
+                let reason = reason.replace(char::is_control, " ");
+                // A new connection may have any principal, and shows whether the login itself is rejected.
+                if self.renew_at.is_some() && self.login.may_change_principal() {
+                    return Err(lost(io::Error::other(reason)));
+                }
+                return Err(RpcError::authentication(address, reason));
             }
             match steps.step(&response.auth_bytes).map_err(|error| RpcError::authentication(address, error))? {
                 Some(next) => message = next,

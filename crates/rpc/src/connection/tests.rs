@@ -6,6 +6,7 @@ use milena_protocol::messages::{
     ApiVersionsResponse, ListGroupsRequest, ListGroupsResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
 };
 use milena_protocol::{ApiKey, ErrorCode, Message};
+use milena_security::sasl::{AwsIdentity, AwsKeys, set_aws_finder};
 use milena_security::{ClientSecurity, Properties, Protocol, SecurityError};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
@@ -200,6 +201,62 @@ async fn a_peer_renews_its_sasl_session_before_a_call() {
         }
     };
     tokio::join!(serve, call);
+}
+
+struct DummyIdentity;
+
+impl AwsIdentity for DummyIdentity {
+    fn keys(&self) -> io::Result<AwsKeys> {
+        Ok(AwsKeys { id: "dummy".into(), secret: "dummy".into(), session_token: None })
+    }
+
+    fn region(&self) -> Option<&str> {
+        Some("eu-west-1")
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejected_renewal_of_an_msk_session_only_loses_the_connection() {
+    milena_testkit::wait::arm_watchdog();
+    set_aws_finder(|_| Ok(Box::new(DummyIdentity)));
+    let properties = Properties::from_iter([
+        ("sasl.mechanism", "OAUTHBEARER"),
+        ("sasl.jaas.config", "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;"),
+        ("sasl.login.callback.handler.class", "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler"),
+    ]);
+    let security = ClientSecurity::new(Protocol { tls: false, sasl: true }, &properties);
+
+    for is_renewal in [false, true] {
+        let (ours, mut node) = duplex(1 << 16);
+        let security = security.clone();
+        let inner = Box::new(Pipe(Mutex::new(Some(ours))));
+        let connector = crate::SecuredConnector { inner, security: move || security.clone() };
+        let mut peer = crate::Peer::new(Arc::new(connector), "test".into(), TIMEOUT);
+
+        let serve = async {
+            let supported = |key: ApiKey| ApiVersion { api_key: key.0, min_version: 0, max_version: 2 };
+            let api_keys = [ApiKey::LIST_GROUPS, ApiKey::SASL_AUTHENTICATE].map(supported).into();
+            respond(&mut node, &ApiVersionsResponse { api_keys, ..Default::default() }).await;
+            if is_renewal {
+                respond(&mut node, &SaslHandshakeResponse::default()).await;
+                respond(&mut node, &SaslAuthenticateResponse { session_lifetime_ms: 1000, ..Default::default() }).await;
+            }
+            let error_code = ErrorCode::SASL_AUTHENTICATION_FAILED.0;
+            respond(&mut node, &SaslHandshakeResponse::default()).await;
+            respond(&mut node, &SaslAuthenticateResponse { error_code, ..Default::default() }).await;
+        };
+        let call = async {
+            peer.connect("node", 1).await?;
+            tokio::time::sleep(TIMEOUT).await;
+            peer.call("node", 1, &ListGroupsRequest::default(), 2).await.map(drop)
+        };
+
+        match tokio::join!(serve, call).1.unwrap_err() {
+            RpcError::Disconnected { .. } if is_renewal => {}
+            RpcError::Authentication { .. } if !is_renewal => {}
+            other => panic!("{other:?}, with is_renewal={is_renewal}"),
+        }
+    }
 }
 
 /// Has a login, and must not be asked for a stream.

@@ -9,9 +9,11 @@ use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 
 use super::kerberos::{Initiated, Initiator, KerberosError};
-use super::oauth::{BearerToken, SEPARATOR, TokenSource, UnsecuredLogin, client_message};
+use super::oauth::{
+    AWS_MECHANISM, BearerToken, MSK_SETTINGS, MskLogin, SEPARATOR, TokenSource, UnsecuredLogin, client_message,
+};
 use super::scram::{ScramMechanism, attributes, escape};
-use super::{Mechanism, SaslError, TokenError, jaas, unusable_default};
+use super::{CLIENT_HANDLER, Mechanism, SaslError, TokenError, jaas, unusable_default};
 use crate::properties::{Properties, SecurityError};
 
 /// A client's mechanism and credentials.
@@ -26,6 +28,7 @@ enum Secret {
     Token(Box<TokenSource>),
     Bearer(BearerToken),
     Unsecured(Box<UnsecuredLogin>),
+    Msk(MskLogin),
     Kerberos(Arc<Initiator>),
 }
 
@@ -64,6 +67,9 @@ impl Login {
     /// The login with the mechanism in the setting `key`: a client's, or that of a node at its peers' `listener`.
     pub(crate) fn new(properties: &Properties, key: &str, listener: Option<&str>) -> Result<Self, SecurityError> {
         match properties.get(key) {
+            Some(AWS_MECHANISM) if listener.is_none() => {
+                Err(properties.error(key, format!("{AWS_MECHANISM:?} is not supported. {MSK_SETTINGS}")))
+            }
             Some(name) => Self::load(properties, Mechanism::parse(properties, key, name)?, listener),
             None => Self::load(properties, Mechanism::Gssapi, listener)
                 .map_err(|cause| unusable_default(properties, key, &cause)),
@@ -76,8 +82,13 @@ impl Login {
 
     fn load(properties: &Properties, mechanism: Mechanism, listener: Option<&str>) -> Result<Self, SecurityError> {
         let scoped = properties.scoped(mechanism.name());
+        // Never between nodes: a request can change a listener's settings, and must not get at the node's AWS identity.
+        if mechanism == Mechanism::OAuthBearer && listener.is_none() && MskLogin::is_selected(&scoped) {
+            return Ok(Self { mechanism, secret: Secret::Msk(MskLogin::new(&scoped)?) });
+        }
+
         let handlers = ["authenticator.SaslClientCallbackHandler", "kerberos.KerberosClientCallbackHandler"];
-        scoped.check_class("sasl.client.callback.handler.class", &handlers)?;
+        scoped.check_class(CLIENT_HANDLER, &handlers)?;
         let jaas::Context { source, modules } = jaas::load(&scoped, listener, mechanism)?;
         let options = &modules[0].options;
         let secret = match mechanism {
@@ -105,6 +116,12 @@ impl Login {
         matches!(&self.secret, Secret::Token(source) if source.needs_first_token())
     }
 
+    /// Whether renewed credentials can have another principal, which a broker rejects on an open connection. The
+    /// principal of an AWS role includes a session name, which EKS Pod Identity changes.
+    pub fn may_change_principal(&self) -> bool {
+        matches!(self.secret, Secret::Msk(_))
+    }
+
     /// Begins an exchange with `host`, and returns the first message. With OAUTHBEARER and GSSAPI it blocks.
     ///
     /// # Errors
@@ -120,6 +137,7 @@ impl Login {
                 return Ok((ClientExchange(Expected::Kerberos(exchange)), token));
             }
             (Secret::Unsecured(login), _) => (login.message(), Expected::TokenStatus),
+            (Secret::Msk(login), _) => (login.message(host)?, Expected::TokenStatus),
             (Secret::Bearer(token), _) => (client_message(&token.get(), ""), Expected::TokenStatus),
             (Secret::Token(source), _) => (source.message()?, Expected::TokenStatus),
             (Secret::Password(account), Mechanism::Scram(scram)) => {

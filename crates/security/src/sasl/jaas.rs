@@ -9,7 +9,7 @@ use milena_ordered::SortIndirect;
 use percent_encoding::percent_decode_str;
 
 use super::Mechanism;
-use super::oauth::{LOGIN_HANDLER, UNSECURED_LOGIN};
+use super::oauth::{LOGIN_HANDLER, MSK_PACKAGE, MSK_SETTINGS, UNSECURED_LOGIN};
 use crate::jvm::{expand, file_below, system_property};
 use crate::properties::{Properties, SecurityError, kafka_class, read_file};
 
@@ -52,8 +52,17 @@ pub(super) fn load(
     listener: Option<&str>,
     mechanism: Mechanism,
 ) -> Result<Context, SecurityError> {
-    properties.check_class("sasl.login.class", &["authenticator.DefaultLogin", "kerberos.KerberosLogin"])?;
     properties.check_class(LOGIN_HANDLER, &["oauthbearer.OAuthBearerLoginCallbackHandler", UNSECURED_LOGIN])?;
+    load_modules(properties, listener, mechanism)
+}
+
+/// As [`load`], for a caller that has checked the login's handler.
+pub(super) fn load_modules(
+    properties: &Properties,
+    listener: Option<&str>,
+    mechanism: Mechanism,
+) -> Result<Context, SecurityError> {
+    properties.check_class("sasl.login.class", &["authenticator.DefaultLogin", "kerberos.KerberosLogin"])?;
     let (key, sections) = match listener.map(str::to_lowercase) {
         Some(listener) => (
             format!("listener.name.{listener}.{}.{SETTING}", mechanism.name().to_lowercase()),
@@ -75,6 +84,10 @@ pub(super) fn load(
     context.modules.sort_indirect_by_key(|module| !module.is_for(mechanism));
     let is_known = |class: &str| class == KERBEROS || matches!(kafka_class(class), Some(PLAIN | SCRAM | OAUTH));
     match context.modules.iter().find(|module| !is_known(&module.class)) {
+        Some(Module { class, .. }) if listener.is_none() && class.starts_with(MSK_PACKAGE) => {
+            Err(properties
+                .error(context.source, format!("the login module {class:?} is not supported. {MSK_SETTINGS}")))
+        }
         Some(Module { class, .. }) => {
             Err(properties.error(context.source, format!("the login module {class:?} is not supported")))
         }

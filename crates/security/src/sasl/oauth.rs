@@ -1,4 +1,4 @@
-//! OAUTHBEARER (RFC 7628) with signed JWTs (KIP-768), or with unsigned ones.
+//! OAUTHBEARER (RFC 7628) with signed JWTs (KIP-768), with unsigned ones, or with the tokens of Amazon MSK.
 
 mod allowed;
 mod assertion;
@@ -8,6 +8,7 @@ mod fetcher;
 mod grant;
 mod jwks;
 mod keys;
+mod msk;
 mod source;
 mod unsecured;
 mod validator;
@@ -15,6 +16,8 @@ mod validator;
 use std::collections::BTreeMap;
 
 pub use bearer::BearerToken;
+pub(super) use msk::{AWS_MECHANISM, MSK_PACKAGE, MSK_SETTINGS, MskLogin};
+pub use msk::{AwsFinder, AwsIdentity, AwsKeys, AwsOptions, set_aws_finder};
 pub(super) use source::TokenSource;
 pub(crate) use source::is_token_setting;
 pub(super) use unsecured::{UNSECURED_LOGIN, UnsecuredLogin, UnsecuredValidator};

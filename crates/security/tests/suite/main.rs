@@ -1,6 +1,7 @@
 //! Clients and listeners, configured with Kafka's settings and connected in memory.
 
 mod certificates;
+mod msk;
 mod mutations;
 mod oauth;
 mod reload;
