@@ -1,6 +1,7 @@
 //! Mirroring against real processes: Kafka and Milena as sources, and clients that move to the target.
 
 mod applications;
+mod clusters;
 mod foreign;
 mod gaps;
 mod groups;
@@ -42,6 +43,8 @@ pub(crate) fn tests() -> Vec<Test> {
         test("logins", Compatibility, &[Kafka, OpenSsl, Kerberos], logins::every_mechanism),
         test("kafka-4.4", Compatibility, &[Kafka], kafka::current),
         test("kafka-2.8", Compatibility, &[Kafka2, OpenSsl], kafka::legacy),
+        test("kafka-cluster", Compatibility, &[Kafka], clusters::leaders_move_and_the_bootstrap_broker_stops),
+        test("kafka-unclean", Compatibility, &[Kafka], clusters::an_unclean_election_halts),
         test("fillers", Compatibility, &[Kafka, PythonPackages, GoClient], gaps::clients_read_past),
         test("schemas", Compatibility, &[PythonPackages], applications::serializers),
     ]

@@ -15,6 +15,9 @@ use crate::storage::now;
 
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
+/// The key types of FindCoordinator.
+pub(super) const GROUP_KEY: i8 = 0;
+pub(super) const TRANSACTION_KEY: i8 = 1;
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 /// The errors of a transaction coordinator that every client retries.
@@ -71,19 +74,24 @@ impl<'a> Log<'a> {
     /// Writes a word in a transaction, and leaves that open. The word is also the transactional id.
     pub(super) fn begin(self, id: &'a str) -> Result<Transaction<'a>> {
         self.await_leader()?;
-        coordinate(self.site, "FindCoordinator", &json!({"keyType": 1, "key": id}))?;
+        find_coordinator(self.site, TRANSACTION_KEY, id)?;
+        self.begin_with(self.site, id)
+    }
+
+    /// As [`Self::begin`], in a cluster where another broker may be the coordinator.
+    pub(super) fn begin_with(self, coordinator: Site<'a>, id: &'a str) -> Result<Transaction<'a>> {
         let init = json!({"transactionalId": id, "transactionTimeoutMs": 900_000});
-        let producer = coordinate(self.site, "InitProducerId", &init)?;
+        let producer = coordinate(coordinator, "InitProducerId", &init)?;
         let producer_id = int(&producer["producerId"]);
         let producer_epoch = int(&producer["producerEpoch"]).try_into()?;
         let add = json!({
             "v3AndBelowTransactionalId": id, "v3AndBelowProducerId": producer_id, "v3AndBelowProducerEpoch": producer_epoch,
             "v3AndBelowTopics": [{"name": self.topic, "partitions": [self.partition]}],
         });
-        coordinate(self.site, "AddPartitionsToTxn", &add)?;
+        coordinate(coordinator, "AddPartitionsToTxn", &add)?;
         let batch = Batch { attributes: TRANSACTIONAL, producer_id, producer_epoch, base_sequence: 0, ..batch(id)? };
         self.append(&batch, Some(id))?;
-        Ok(Transaction { log: self, id, producer_id, producer_epoch })
+        Ok(Transaction { log: self, coordinator, id, producer_id, producer_epoch })
     }
 
     pub(super) fn await_leader(self) -> Result<()> {
@@ -164,7 +172,9 @@ impl<'a> Log<'a> {
 }
 
 pub(super) struct Transaction<'a> {
-    log: Log<'a>,
+    /// It must be replaced when the leader moves.
+    pub(super) log: Log<'a>,
+    coordinator: Site<'a>,
     id: &'a str,
     producer_id: i64,
     producer_epoch: i16,
@@ -173,12 +183,18 @@ pub(super) struct Transaction<'a> {
 impl Transaction<'_> {
     /// Returns once the marker is in the log.
     pub(super) fn end(self, commits: bool) -> Result<()> {
-        let Self { log, id, producer_id, producer_epoch } = self;
+        let Self { log, coordinator, id, producer_id, producer_epoch } = self;
         let before = log.offsets()?;
         let end = json!({"transactionalId": id, "producerId": producer_id, "producerEpoch": producer_epoch, "committed": commits});
-        coordinate(log.site, "EndTxn", &end)?;
+        coordinate(coordinator, "EndTxn", &end)?;
         poll("the marker", || log.offsets(), |offsets| offsets.end > before.end).map(drop)
     }
+}
+
+/// Returns the coordinator's node id.
+pub(super) fn find_coordinator(site: Site<'_>, key_type: i8, key: &str) -> Result<i32> {
+    let response = coordinate(site, "FindCoordinator", &json!({"keyType": key_type, "key": key}))?;
+    Ok(int(&response["nodeId"]).try_into()?)
 }
 
 fn coordinate(site: Site<'_>, api: &str, body: &Value) -> Result<Value> {
