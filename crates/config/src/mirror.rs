@@ -1,5 +1,6 @@
 //! The state of mirrors. It is kept in ConfigRecords, because a Kafka controller fails on an unknown record type.
 
+mod checkpoint;
 mod client;
 mod configs;
 mod retention;
@@ -7,6 +8,7 @@ mod settings;
 mod topic;
 mod vendor;
 
+pub use checkpoint::{Checkpoint, SourceEpoch};
 pub use client::{CLIENT_KEYS, check_client};
 pub use configs::{COPIED_CONFIGS, ConfigOwner, CopyConfigs, TIMESTAMP_DIFFERENCE};
 pub use retention::{KEEPS_HISTORY_KEY, Retention};

@@ -4,8 +4,10 @@
 mod assign;
 mod batches;
 mod brokers;
+mod checkpoints;
 mod continuity;
 mod copier;
+mod epochs;
 mod link;
 mod log_start;
 mod pace;

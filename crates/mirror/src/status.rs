@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use milena_config::mirror::{Mirror, Retention};
+use milena_config::mirror::{Checkpoint, Mirror, Retention};
 use milena_metadata::PartitionId;
 use milena_metrics::Counter;
 use milena_protocol::Uuid;
@@ -67,6 +67,8 @@ pub(crate) struct Progress {
     pub is_current: bool,
     /// The log has all that the source had at this time, or it had no records then.
     pub complete_ms: Option<i64>,
+    /// The one that the metadata has.
+    pub checkpoint: Option<Checkpoint>,
     pub bytes: i64,
     pub skipped_offsets: i64,
     pub problem: Option<Problem>,

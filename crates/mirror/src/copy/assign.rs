@@ -1,10 +1,11 @@
 //! Finds the read-only partitions of a mirror that this broker leads.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use milena_config::mirror::{self, State, TopicMirror};
+use milena_config::mirror::{self, Checkpoint, State, TopicMirror};
 use milena_ordered::CollectOrdered;
 use parking_lot::Mutex;
 
@@ -27,6 +28,8 @@ pub(super) fn update(Context { host, name, status, .. }: &Context) -> Vec<Arc<As
         }
         let total = status.totals.lock().get(&*topic.name).cloned().unwrap_or_default();
         let halted = mirror::halts(configs).map(|(index, _)| index).collect_set();
+        let last_cuts =
+            LazyCell::new(|| mirror::cuts(configs).map(|(index, mut cuts)| (index, cuts.pop())).collect_map());
         for partition in hosted.partitions() {
             let led = topic.partition(partition.index).filter(|it| it.leader == Some(host.metadata.node.id));
             let Some(epoch) = led.map(|it| it.leader_epoch) else { continue };
@@ -40,6 +43,11 @@ pub(super) fn update(Context { host, name, status, .. }: &Context) -> Vec<Arc<As
                 current.extend(old.remove_entry(&partition.id()));
                 continue;
             }
+
+            // A rejoin may have replaced the records of an earlier checkpoint, and even their source.
+            let rejoin = last_cuts.get(&partition.index).copied().flatten().map(|cut| cut.epoch);
+            let checkpoint = Checkpoint::of(configs, partition.index).filter(|it| Some(it.leader_epoch) >= rejoin);
+            let progress = before.map(|it| carried_over(&it.progress.lock())).unwrap_or_default();
             let assignment = Arc::new(Assignment {
                 partition: Arc::clone(partition),
                 epoch,
@@ -47,7 +55,7 @@ pub(super) fn update(Context { host, name, status, .. }: &Context) -> Vec<Arc<As
                 source_id: origin.topic_id.as_deref().and_then(|id| id.parse().ok()),
                 is_first_copy: state == State::Copying,
                 totals: Arc::clone(&total),
-                progress: Mutex::new(before.map(|it| carried_over(&it.progress.lock())).unwrap_or_default()),
+                progress: Mutex::new(Progress { checkpoint, ..progress }),
                 is_revoked: false.into(),
             });
             current.insert(partition.id(), Arc::clone(&assignment));

@@ -14,9 +14,12 @@ use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
 use milena_types::{LeaderEpoch, Offset};
 
 use super::continuity::Digest;
+use super::epochs::Run;
 
 /// Conversions and fillers end at this size. The next fetch gets the rest again.
 const MAX_REWRITTEN_BYTES: usize = 32 << 20;
+/// A response is used up to this many of the source's epochs, which keeps its checkpoint short.
+const MAX_EPOCHS: usize = 8;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Malformed {
@@ -76,6 +79,8 @@ pub(super) struct Checked {
     pub widest_gap: Option<(i64, Offset)>,
     /// The first new offset that may lack a record, also inside a batch.
     pub first_missing: Option<Offset>,
+    /// The epochs that the batches have at the source.
+    pub runs: Vec<Run>,
 }
 
 /// Checks checksums and order, and stamps `epoch` on the batches. It stops before a bad batch, which fails once it is first.
@@ -94,6 +99,7 @@ pub(super) fn check(
             Err(BatchError::Truncated { .. }) => return Ok(checked),
             Err(error) => return if checked.end.is_some() { Ok(checked) } else { Err(error.into()) },
         };
+        let source_epoch = LeaderEpoch(batch.as_batch().partition_leader_epoch());
         batch.set_partition_leader_epoch(epoch.0);
         let batch = batch.as_batch();
         let base = Offset(batch.base_offset());
@@ -107,6 +113,13 @@ pub(super) fn check(
             };
         if is_doubtful || base < checked.end.unwrap_or(Offset::ZERO) || end <= base {
             return if checked.end.is_some() { Ok(checked) } else { Err(Malformed::Order(base.0)) };
+        }
+        if let Some(run) = checked.runs.last_mut().filter(|run| run.epoch == source_epoch) {
+            run.offsets.end = end;
+        } else if checked.runs.len() < MAX_EPOCHS {
+            checked.runs.push(Run { epoch: source_epoch, offsets: checked.end.unwrap_or(base.min(log_end))..end });
+        } else {
+            return Ok(checked);
         }
         checked.end = Some(end);
         checked.new.end += batch.size();

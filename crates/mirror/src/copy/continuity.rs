@@ -13,6 +13,8 @@ pub(super) enum Halt {
     Diverged(Offset),
     #[error("the source ends at offset {source_end}, below this log's end at {log_end}")]
     Ahead { source_end: Offset, log_end: Offset },
+    #[error("the source's leader epochs show that it has truncated its log at offset {0}")]
+    Truncated(Offset),
     #[error("the topic was deleted at the source")]
     Deleted,
     #[error("the topic was deleted and created again at the source, which gave it a new id")]

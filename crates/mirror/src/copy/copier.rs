@@ -1,5 +1,6 @@
 //! Applies the source's responses to one partition. `continuity` decides, and this module reads and appends.
 
+mod checkpoint;
 #[cfg(test)]
 mod tests;
 
@@ -8,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_config::mirror::MAX_GAP;
+use milena_config::mirror::{Checkpoint, MAX_GAP};
 use milena_log::LogError;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::fetcher::FetchPosition;
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 
 use super::batches::{self, Checked, Malformed};
 use super::continuity::{self, Halt, Phase, Reading, Recovery};
+use super::epochs::Lineage;
 use super::tail;
 use crate::status::{Assignment, Problem, Retained};
 
@@ -47,6 +49,8 @@ pub(super) enum Failure {
     Malformed(#[from] Malformed),
     #[error("the copied records wait for the in-sync replicas")]
     Uncommitted,
+    #[error("the copied records wait for the controller, which must store their checkpoint")]
+    Unstored,
     #[error("cannot append: {0}")]
     Append(#[from] AppendError),
     #[error("cannot use the local log: {0}")]
@@ -73,6 +77,15 @@ pub(super) struct Round {
     pub confirmed_ms: Option<i64>,
 }
 
+/// The part of a response that continues the log.
+pub(super) struct Accepted {
+    /// It replaces the response's records.
+    converted: Option<Vec<u8>>,
+    checked: Checked,
+    /// It must be stored before the append.
+    pub checkpoint: Option<Checkpoint>,
+}
+
 pub(super) struct Copier {
     pub assignment: Arc<Assignment>,
     pub route: Route,
@@ -86,6 +99,8 @@ pub(super) struct Copier {
     phase: Phase,
     log_end: Offset,
     has_records: bool,
+    /// What a new leader at the source has said about its log, until the comparison ends.
+    lineage: Option<Lineage>,
     /// The oldest reading whose end the log has not reached. A busy source is always ahead of the newest.
     goal: Option<Reading>,
     /// A missing marker that one more reading must confirm.
@@ -107,6 +122,7 @@ impl Copier {
             phase: Phase::Probing,
             log_end: Offset::ZERO,
             has_records: false,
+            lineage: None,
             goal: None,
             suspected: None,
             start: Offset::ZERO,
@@ -125,23 +141,14 @@ impl Copier {
 
     /// Joins a session. The source's log may have changed meanwhile, so the first fetch repeats the last records.
     pub(super) fn begin(&mut self, env: &Env) -> Result<(), Failure> {
-        let Assignment { partition, progress, is_first_copy, .. } = &*self.assignment;
+        let partition = &self.assignment.partition;
         self.log_end = partition.log_end_offset();
         let start = tail::start(partition)?;
         self.phase = Phase::at(start.unwrap_or(self.log_end), self.log_end);
         self.has_records = start.is_some();
+        self.lineage = None;
         self.goal = None;
-        if let Some(start) = start.filter(|_| partition.settings().log.compact && progress.lock().complete_ms.is_none())
-        {
-            // A new leader counts from the last write. The records of a first copy may be of any age.
-            let written_ms = if *is_first_copy {
-                tail::modified_ms(env, partition, start)
-            } else {
-                partition.log().last_written_ms()
-            };
-            progress.lock().complete_ms = written_ms?;
-        }
-        Ok(())
+        Ok(self.recall(env, start)?)
     }
 
     /// Leaves a session that had reported all new records until `confirmed_ms`.
@@ -163,8 +170,13 @@ impl Copier {
         FetchPosition { leader_epoch, offset: self.phase.offset(self.log_end), last_epoch: None, log_start: Offset(-1) }
     }
 
-    /// Compares the records that the log has, and appends the others.
-    pub(super) fn receive(&mut self, reading: &Reading, records: &mut [u8], round: &Round) -> Result<(), Failure> {
+    /// Compares the records that the log has. Returns the others once the source is known to continue the log.
+    pub(super) fn receive(
+        &mut self,
+        reading: &Reading,
+        records: &mut [u8],
+        round: &Round,
+    ) -> Result<Option<Accepted>, Failure> {
         if self.phase == Phase::Probing {
             return Err(Failure::Behind);
         }
@@ -173,20 +185,44 @@ impl Copier {
         }
         self.confirm(round.confirmed_ms);
         self.assignment.progress.lock().source_end = Some(reading.end);
+
         let mut converted = batches::converted(records)?;
         let records = converted.as_deref_mut().unwrap_or(records);
         let checked = batches::check(records, self.log_end, reading.end, self.assignment.epoch)?;
         self.compare(&records[..checked.known], reading)?;
+        if let Some(lineage) = &self.lineage {
+            lineage.check_batches(&checked.runs)?;
+        }
         if let Some(end) = checked.end.filter(|end| *end <= self.phase.offset(self.log_end)) {
             return Err(Malformed::Order(end.0 - 1).into());
         }
+
         self.phase = self.phase.after(checked.end, reading.end, self.log_end);
         if self.phase != Phase::Copying {
-            return Ok(());
+            return Ok(None);
+        }
+        if let Some(lineage) = self.lineage.take() {
+            lineage.check_end(reading.start, self.log_end)?;
+        }
+        let checkpoint = self.checkpoint_for(&checked, reading);
+        Ok(Some(Accepted { converted, checked, checkpoint }))
+    }
+
+    /// Appends what [`receive`](Self::receive) has accepted of these records.
+    pub(super) fn apply(
+        &mut self,
+        Accepted { converted, checked, checkpoint }: Accepted,
+        reading: &Reading,
+        records: &[u8],
+        round: &Round,
+    ) -> Result<(), Failure> {
+        if checkpoint.is_some() && self.assignment.progress.lock().checkpoint != checkpoint {
+            return Err(Failure::Unstored);
         }
         if !checked.new.is_empty() {
-            self.append_new(records, &checked, reading, round.now_ms)?;
+            self.append_new(converted.as_deref().unwrap_or(records), &checked, reading, round.now_ms)?;
         }
+
         self.reach(reading)?;
         let mut progress = self.assignment.progress.lock();
         progress.source_start = Some(reading.start);

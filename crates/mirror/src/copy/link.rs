@@ -17,6 +17,7 @@ use milena_rpc::{NodeApiVersions, Peer, RpcError, decode_response};
 use milena_types::Offset;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use super::checkpoints;
 use super::continuity::Reading;
 use super::copier::{Copier, Failure, Round};
 use super::pace::{MAX_FETCH_BYTES, MIN_FETCH_BYTES, next_limit};
@@ -35,6 +36,8 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 const TRANSFER_TIME: Duration = Duration::from_secs(20);
 /// The pause between two scans of all partitions, which also reach the idle ones.
 const SCAN_INTERVAL: Duration = Duration::from_secs(2);
+/// A scan that waits for an absent controller holds up the copying.
+const FAILED_SCAN_INTERVAL: Duration = Duration::from_secs(20);
 /// Caps the delay that the source's quota asks for.
 const MAX_QUOTA_DELAY: Duration = Duration::from_secs(300);
 
@@ -150,7 +153,8 @@ impl<'a> Link<'a> {
             if self.queues.unlisted.borrow_mut().remove(self.leader) {
                 return Err(SourceError::Unlisted);
             }
-            self.update_partitions();
+            let joined = self.update_partitions();
+            self.find_epoch_ends(joined).await?;
             if self.partitions.copiers.is_empty() {
                 return Ok(());
             }
@@ -160,7 +164,8 @@ impl<'a> Link<'a> {
             limit = next_limit(limit, received, started.elapsed(), self.queues.inboxes.borrow().len());
             if started >= next_scan {
                 self.find_retained().await?;
-                next_scan = Instant::now() + SCAN_INTERVAL;
+                let pause = if self.renew_checkpoints().await { SCAN_INTERVAL } else { FAILED_SCAN_INTERVAL };
+                next_scan = Instant::now() + pause;
             }
             if received < MIN_FETCH_BYTES / 2 {
                 sleep_until(started + LINGER).await;
@@ -177,18 +182,31 @@ impl<'a> Link<'a> {
         }
     }
 
-    fn update_partitions(&mut self) {
+    /// Returns the partitions that have joined the session.
+    fn update_partitions(&mut self) -> Vec<PartitionId> {
         if std::mem::replace(&mut self.generation, self.queues.generation.get()) != self.generation {
             let revoked = self.partitions.copiers.extract_if(.., |_, copier| copier.assignment.is_revoked());
             revoked.for_each(|(id, _)| self.partitions.session.remove(id));
         }
         let inbox = self.queues.inboxes.borrow_mut().get_mut(self.leader).map(std::mem::take);
+        let mut joined = Vec::new();
         for mut copier in inbox.into_iter().flatten().filter(|copier| !copier.assignment.is_revoked()) {
             match copier.begin(&self.context.host.env) {
-                Ok(()) => self.partitions.insert(copier),
+                Ok(()) => {
+                    joined.push(copier.assignment.partition.id());
+                    self.partitions.insert(copier);
+                }
                 Err(failure) => self.queues.fail(copier, &failure),
             }
         }
+        joined
+    }
+
+    /// Returns whether the controller has stored all that were due.
+    async fn renew_checkpoints(&self) -> bool {
+        let Partitions { copiers, confirmed_ms, .. } = &*self.partitions;
+        let due = copiers.values().filter_map(|copier| copier.renewed_checkpoint(*confirmed_ms));
+        checkpoints::store(self.context, due.collect()).await
     }
 
     /// Sends one Fetch, appends its records, and waits for their commit. Returns their size.
@@ -199,16 +217,7 @@ impl<'a> Link<'a> {
         let mut frame = self.peer.call_connected(&self.partitions.request(max_bytes), version).await?;
         let Some((entries, quota_delay)) = self.decode(&frame, version, sent_ms)? else { return Ok(0) };
         let round = Round { now_ms: self.context.host.env.now_ms(), confirmed_ms: self.partitions.confirmed_ms };
-        let mut out_of_range = Vec::new();
-        for Entry { id, error, reading, records } in &entries {
-            match *error {
-                ErrorCode::NONE => {
-                    self.step(*id, |copier| copier.receive(reading, &mut frame[records.clone()], &round))
-                }
-                ErrorCode::OFFSET_OUT_OF_RANGE => out_of_range.push(*id),
-                code => self.step(*id, |_| Err(code.into())),
-            }
-        }
+        let out_of_range = self.append(&entries, &mut frame, &round).await;
         drop(frame);
         if !out_of_range.is_empty() {
             self.find_ranges(out_of_range, &round).await?;
@@ -229,6 +238,36 @@ impl<'a> Link<'a> {
             sleep(quota_delay).await;
         }
         Ok(entries.iter().map(|entry| entry.records.len()).sum())
+    }
+
+    /// Appends the records of a response. Returns the partitions whose offsets are out of range.
+    async fn append(&mut self, entries: &[Entry], frame: &mut [u8], round: &Round) -> Vec<PartitionId> {
+        let mut out_of_range = Vec::new();
+        let mut unstored = Vec::new();
+        let mut waiting = Vec::new();
+        for entry @ Entry { id, error, reading, records } in entries {
+            let records = &mut frame[records.clone()];
+            match *error {
+                ErrorCode::NONE => self.step(*id, |copier| {
+                    let Some(accepted) = copier.receive(reading, records, round)? else { return Ok(()) };
+                    let Some(checkpoint) = accepted.checkpoint.clone() else {
+                        return copier.apply(accepted, reading, records, round);
+                    };
+                    unstored.push((Arc::clone(&copier.assignment), checkpoint));
+                    waiting.push((entry, accepted));
+                    Ok(())
+                }),
+                ErrorCode::OFFSET_OUT_OF_RANGE => out_of_range.push(*id),
+                code => self.step(*id, |_| Err(code.into())),
+            }
+        }
+
+        // All partitions that need a checkpoint share one change of the metadata.
+        checkpoints::store(self.context, unstored).await;
+        for (Entry { id, reading, records, .. }, accepted) in waiting {
+            self.step(*id, |copier| copier.apply(accepted, reading, &frame[records.clone()], round));
+        }
+        out_of_range
     }
 
     /// The partitions of a response, and the delay that the source's quota asks for. `None` if it has evicted the session.
@@ -255,6 +294,9 @@ impl<'a> Link<'a> {
                 records: data.records.and_then(|records| records.range_in(frame)).unwrap_or_default(),
             }));
         }
+        // A second entry of a partition would be checked against a log end that the first is about to change.
+        entries.sort_unstable_by_key(|entry| entry.id);
+        entries.dedup_by_key(|entry| entry.id);
         let delay = Duration::from_millis(response.throttle_time_ms.try_into().unwrap_or(0));
         Ok(Some((entries, delay.min(MAX_QUOTA_DELAY))))
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use milena_config::mirror::{self, Mirror, TopicMirror, key};
+use milena_config::mirror::{self, Checkpoint, Mirror, TopicMirror, key};
 use milena_metadata::{Image, Topic, nodes_without_mirroring};
 use milena_protocol::extended::describe_log_dirs_request::MirrorQuery;
 use milena_protocol::extended::describe_log_dirs_response::{
@@ -84,7 +84,7 @@ fn settings(image: &Image, is_wanted: impl Fn(&str) -> bool) -> Vec<MirrorKey<'s
 fn topic(image: &Image, topic: &Topic, is_wanted: impl Fn(&str) -> bool) -> Option<MirrorTopic<'static>> {
     let configs = image.configs().topic(&topic.name)?;
     let origin = TopicMirror::of(configs)?.origin;
-    let keys = configs.iter().filter(|(name, _)| mirror::is_key(name));
+    let keys = configs.iter().filter(|(name, _)| mirror::is_key(name) && Checkpoint::partition_of(name).is_none());
     is_wanted(origin.as_ref().map_or("", |origin| &origin.mirror)).then(|| MirrorTopic {
         name: topic.name.to_string().into(),
         topic_id: topic.id,

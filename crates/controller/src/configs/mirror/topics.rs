@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use milena_config::alter::Resource;
-use milena_config::mirror::{self, Cut, KEEPS_HISTORY_KEY, Mirror, State, TOPIC_KEY, TopicMirror, key};
+use milena_config::mirror::{self, Checkpoint, Cut, KEEPS_HISTORY_KEY, Mirror, State, TOPIC_KEY, TopicMirror, key};
 use milena_config::{Overrides, topic};
 use milena_metadata::{ConfigResource, Topic};
 use milena_ordered::CollectOrdered;
@@ -21,6 +21,7 @@ use crate::view::{Records, View};
 
 /// A longer reason for a halt is cut, so that a batch holds as many halts as other records.
 const MAX_REASON_BYTES: usize = 500;
+const MAX_CHECKPOINT_BYTES: usize = 500;
 
 /// Also updates what the mirror's `settings` say about promotions.
 pub(super) fn change(
@@ -51,17 +52,13 @@ pub(super) fn change(
     }
     let mut configs = Overrides::clone(&stored);
     set(&mut configs, TOPIC_KEY, value.map(|value| value.to_string()).as_deref());
-    let mut copied = Vec::new();
-    for config in &change.configs {
-        if config.name == KEEPS_HISTORY_KEY {
-            set(&mut configs, KEEPS_HISTORY_KEY, config.value.as_ref().map(|_| "true"));
-        } else {
-            copied.push(config);
-        }
-    }
-    copy_configs(view, &copied, &mut configs)?;
+    set_configs(view, topic, &change.configs, &mut configs)?;
     if state == Some(State::Promoted) {
         configs.remove(KEEPS_HISTORY_KEY);
+        // Without a metadata transaction, their removal could be too large. They do no harm.
+        if view.image.features().metadata_version().supports_transactions() {
+            configs.retain(|key, _| Checkpoint::partition_of(key).is_none());
+        }
     }
     add_halts(topic, &change.halts, &mut configs)?;
     if !change.cuts.is_empty() {
@@ -85,6 +82,37 @@ pub(super) fn change(
     let mut records = config_records(&ConfigResource::topic(&topic.name), &stored, &configs, str::to_owned);
     records.extend(raised);
     Ok(records)
+}
+
+/// The leaders and the commands send a few keys of mirroring in the same field as the source's configs.
+fn set_configs(
+    view: View<'_>,
+    topic: &Topic,
+    changed: &[CopiedConfig<'_>],
+    configs: &mut Overrides,
+) -> Result<(), ApiError> {
+    let mut copied = Vec::new();
+    for config in changed {
+        if config.name == KEEPS_HISTORY_KEY {
+            set(configs, KEEPS_HISTORY_KEY, config.value.as_ref().map(|_| "true"));
+        } else if let Some(index) = Checkpoint::partition_of(&config.name) {
+            configs.insert(Checkpoint::key(index), checkpoint(topic, index, config)?.to_string());
+        } else {
+            copied.push(config);
+        }
+    }
+    copy_configs(view, &copied, configs)
+}
+
+/// Only the current leader may store a checkpoint, because the next one relies on it.
+fn checkpoint(topic: &Topic, index: i32, config: &CopiedConfig<'_>) -> Result<Checkpoint, ApiError> {
+    let checkpoint =
+        config.value.as_deref().filter(|text| text.len() <= MAX_CHECKPOINT_BYTES).and_then(Checkpoint::parse);
+    let checkpoint = checkpoint.ok_or_else(|| invalid(format!("the checkpoint of partition {index} is malformed.")))?;
+    if topic.partition(index).is_none_or(|partition| partition.leader_epoch != checkpoint.leader_epoch) {
+        return Err(stale(format!("partition {index} is not in leader epoch {}.", checkpoint.leader_epoch)));
+    }
+    Ok(checkpoint)
 }
 
 fn copy_configs(view: View<'_>, copied: &[&CopiedConfig<'_>], configs: &mut Overrides) -> Result<(), ApiError> {

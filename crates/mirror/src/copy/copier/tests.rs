@@ -10,6 +10,9 @@ const OWN_RETENTION: [(&str, &str); 1] = [(milena_config::mirror::KEEPS_HISTORY_
 struct Fixture {
     copier: Copier,
     round: Round,
+    has_controller: bool,
+    /// The stored ones.
+    checkpoints: Vec<String>,
 }
 
 impl Fixture {
@@ -29,7 +32,8 @@ impl Fixture {
             is_revoked: false.into(),
         };
         let round = Round { now_ms: 0, confirmed_ms: None };
-        let mut fixture = Self { copier: Copier::new(Arc::new(assignment)), round };
+        let mut fixture =
+            Self { copier: Copier::new(Arc::new(assignment)), round, has_controller: true, checkpoints: Vec::new() };
         fixture.reconnect();
         fixture
     }
@@ -45,7 +49,14 @@ impl Fixture {
     fn receive(&mut self, source: Range<i64>, batches: &[Vec<u8>]) -> Result<i64, Failure> {
         let end = Offset(source.end);
         let reading = Reading { start: Offset(source.start), last_stable: end, end, at_ms: self.round.now_ms };
-        self.copier.receive(&reading, &mut batches.concat(), &self.round)?;
+        let mut records = batches.concat();
+        if let Some(accepted) = self.copier.receive(&reading, &mut records, &self.round)? {
+            if let Some(checkpoint) = accepted.checkpoint.clone().filter(|_| self.has_controller) {
+                self.checkpoints.push(checkpoint.to_string());
+                self.copier.assignment.progress.lock().checkpoint = Some(checkpoint);
+            }
+            self.copier.apply(accepted, &reading, &records, &self.round)?;
+        }
         self.copier.settle().map(|()| self.copier.position().offset.0)
     }
 
@@ -326,5 +337,37 @@ fn the_offsets_below_the_log_start_are_missing_while_they_are_within_retention()
             copy.copier.on_retained(timestamp, Ok(first_retained.map(Offset)), 1000);
         }
         assert_eq!(assignment.missing_offsets(), Some(missing), "{config:?}");
+    }
+}
+
+#[test]
+fn a_checkpoint_precedes_the_first_records_of_each_epoch_and_no_others() {
+    let in_epoch = |epoch, base, values| builder(base, values).leader_epoch(epoch).build().unwrap();
+    let mut copy = Fixture::new(&[]);
+    copy.copier.route.epoch = Some(LeaderEpoch(2));
+    copy.receive(0..9, &[in_epoch(1, 0, "ab")]).unwrap();
+    copy.receive(0..9, &[in_epoch(1, 2, "c")]).unwrap();
+
+    copy.has_controller = false;
+    assert!(matches!(copy.receive(0..9, &[in_epoch(1, 3, "d"), in_epoch(2, 4, "e")]), Err(Failure::Unstored)));
+    assert_eq!(copy.range(), 0..3);
+
+    copy.has_controller = true;
+    copy.receive(0..9, &[in_epoch(1, 3, "d"), in_epoch(2, 4, "e")]).unwrap();
+    assert_eq!(
+        Vec::from_iter(copy.checkpoints.iter().map(|it| it.split_once("source=").unwrap().1)),
+        ["1:0", "1:0,2:4"]
+    );
+}
+
+#[test]
+fn the_checkpoint_of_a_leader_that_has_not_written_the_last_record_is_ignored() {
+    for (leader, expected) in [(EPOCH, Some(LeaderEpoch(1))), (EPOCH - 1, None)] {
+        let mut copy = Fixture::new(&[]);
+        copy.receive(0..1, &[batch(0, "a")]).unwrap();
+        copy.copier.assignment.progress.lock().checkpoint = Checkpoint::parse(&format!("leader={leader} source=1:0"));
+        copy.copier.route.epoch = Some(LeaderEpoch(2));
+        copy.reconnect();
+        assert_eq!(copy.copier.doubted_epoch(), expected);
     }
 }

@@ -1,11 +1,14 @@
 //! The requests beside the fetches. They use the same connection, so they reach the same leader.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
+use milena_log::EpochEnd;
 use milena_metadata::PartitionId;
 use milena_peers::controller_channel::check;
-use milena_protocol::messages::ListOffsetsRequest;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use milena_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use milena_protocol::messages::{ListOffsetsRequest, OffsetForLeaderEpochRequest};
 use milena_protocol::{ApiKey, ErrorCode, Uuid};
 use milena_rpc::{RpcError, decode_response};
 use milena_types::{LeaderEpoch, Offset};
@@ -15,15 +18,64 @@ use crate::copy::copier::Round;
 
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
+/// Before Kafka 2.3 and version 3, OffsetForLeaderEpoch needs ClusterAction.
+const EPOCH_VERSIONS: RangeInclusive<i16> = 3..=4;
 
 /// `None` if the log has no such offset.
 type Listed = Result<Option<Offset>, ErrorCode>;
 
 impl Link<'_> {
+    /// Asks a new leader where the epochs of the last copied records end. The next Fetch names the same leader epoch, so
+    /// it reads the log that has responded.
+    pub(super) async fn find_epoch_ends(&mut self, joined: Vec<PartitionId>) -> Result<(), RpcError> {
+        let Partitions { copiers, names, by_name, .. } = &*self.partitions;
+        let mut lookups = Vec::from_iter(joined.into_iter().filter_map(|id| Some((id, copiers[&id].doubted_epoch()?))));
+        if lookups.is_empty() {
+            return Ok(());
+        }
+        let Ok(version) = self.versions.highest(ApiKey::OFFSET_FOR_LEADER_EPOCH, &EPOCH_VERSIONS) else {
+            return Ok(());
+        };
+
+        lookups.sort_unstable();
+        let partition = |&(id, epoch): &(PartitionId, LeaderEpoch)| OffsetForLeaderPartition {
+            partition: id.1,
+            current_leader_epoch: LeaderEpoch::to_wire(copiers[&id].route.epoch),
+            leader_epoch: epoch.0,
+        };
+        let topics = by_topic(&lookups).map(|(topic, lookups)| OffsetForLeaderTopic {
+            topic: names[&topic].0.as_str().into(),
+            partitions: lookups.iter().map(partition).collect(),
+        });
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics: topics.collect() };
+        let frame = self.peer.call_connected(&request, version).await?;
+
+        let mut ends = BTreeMap::new();
+        for topic in decode_response::<OffsetForLeaderEpochRequest<'_>>(&frame, version)?.topics {
+            let Some(local_id) = by_name.get(&*topic.topic) else { continue };
+            for found in &topic.partitions {
+                let end = LeaderEpoch::from_wire(found.leader_epoch).zip(Offset::from_wire(found.end_offset));
+                let end = end.map(|(epoch, end_offset)| EpochEnd { epoch, end_offset });
+                ends.insert((*local_id, found.partition), check(found.error_code).map(|()| end));
+            }
+        }
+
+        for (id, _) in lookups {
+            self.step(id, |copier| {
+                match ends.remove(&id).unwrap_or(Err(ErrorCode::OFFSET_NOT_AVAILABLE)) {
+                    Ok(Some(end)) => copier.on_epoch_end(end),
+                    Err(code) if code.is_retriable() => return Err(code.into()),
+                    // The source cannot tell, so only the records are compared.
+                    Ok(None) | Err(_) => {}
+                }
+                Ok(())
+            });
+        }
+        Ok(())
+    }
+
     /// Continues the partitions whose offsets were out of range.
     pub(super) async fn find_ranges(&mut self, mut ids: Vec<PartitionId>, round: &Round) -> Result<(), RpcError> {
-        ids.sort_unstable();
-        ids.dedup();
         ids.retain(|id| self.partitions.copiers.contains_key(id));
         let starts = self.list_offsets(&Vec::from_iter(ids.iter().map(|id| (*id, EARLIEST)))).await?;
         let ends = self.list_offsets(&Vec::from_iter(ids.iter().map(|id| (*id, LATEST)))).await?;
