@@ -17,6 +17,7 @@ mod log_progress;
 mod monitor;
 mod publisher;
 mod purgatory;
+mod remote_batches;
 mod schema_lookup;
 mod server;
 mod settings;

@@ -49,6 +49,7 @@ use crate::listeners::Listeners;
 use crate::log_progress::LogProgress;
 use crate::monitor::{BrokerMonitor, BrokerState};
 use crate::publisher::{Publisher, PublisherHandle, PublisherQueue, RecoveredLeaders};
+use crate::remote_batches::remote_batches;
 use crate::schema_lookup::SchemaLookup;
 use crate::share::{ShareContext, ShareSessions};
 use crate::withdrawal::Withdrawal;
@@ -469,6 +470,7 @@ impl Components {
             replicas: Arc::clone(&self.replicas),
             channel: Arc::clone(&self.channel),
             groups: Arc::clone(&self.coordinators) as _,
+            remote: self.tiering.as_ref().map(|tiering| remote_batches(tiering.manager.reader())),
         });
     }
 

@@ -12,6 +12,7 @@ mod link;
 mod log_start;
 mod pace;
 mod queues;
+mod remote_tail;
 mod route;
 mod tail;
 
@@ -48,6 +49,7 @@ pub(crate) async fn run(context: &Context) {
             () = record_halts(context, &queues.halted) => {}
             () = log_start::follow(context, &queues.start_moved) => {}
             () = route::run(context, &queues), if !mirror.is_paused => {}
+            () = remote_tail::run(context, &queues), if !mirror.is_paused => {}
             () = brokers::remember(context), if !mirror.is_paused => {}
         }
     }

@@ -3,19 +3,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use milena_log::Slice;
 use milena_metadata::ApiError;
 use milena_peers::controller_channel::ControllerChannel;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
 use milena_protocol::extended::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_runtime::Env;
-use milena_types::BrokerId;
+use milena_types::{BrokerId, Offset};
 
 use crate::local_groups::LocalGroups;
 
 const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Reads the batch with an offset from tiered storage. It gives `None` for one that is lost there.
+pub type RemoteBatches =
+    Box<dyn Fn(&Arc<Partition>, Offset) -> BoxFuture<'static, Result<Option<Slice>, ErrorCode>> + Send + Sync>;
 
 /// The parts of a broker that its mirrors use.
 pub struct Host {
@@ -29,6 +36,8 @@ pub struct Host {
     pub channel: Arc<ControllerChannel>,
     /// The coordinators.
     pub groups: Arc<dyn LocalGroups>,
+    /// `None` without tiered storage.
+    pub remote: Option<RemoteBatches>,
 }
 
 impl Host {

@@ -9,6 +9,6 @@ mod mirrors;
 mod status;
 mod sync;
 
-pub use host::Host;
+pub use host::{Host, RemoteBatches};
 pub use local_groups::LocalGroups;
 pub use mirrors::Mirrors;

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use super::batches::{self, Checked, Malformed};
 use super::continuity::{self, Halt, Phase, Reading, Recovery};
 use super::epochs::Lineage;
+use super::remote_tail::RemoteTail;
 use super::tail;
 use crate::status::{Assignment, Problem, Retained};
 
@@ -51,6 +52,8 @@ pub(super) enum Failure {
     Uncommitted,
     #[error("the copied records wait for the controller, which must store their checkpoint")]
     Unstored,
+    #[error("the last records cannot be read from tiered storage: {}", .0.name())]
+    Remote(ErrorCode),
     #[error("cannot append: {0}")]
     Append(#[from] AppendError),
     #[error("cannot use the local log: {0}")]
@@ -95,6 +98,8 @@ pub(super) struct Copier {
     pub missing_since: Option<Instant>,
     /// Whether to ask all brokers for the leader, because one may have old metadata.
     pub is_misled: bool,
+    /// Kept until the next append.
+    pub remote_tail: Option<RemoteTail>,
     failures: u32,
     phase: Phase,
     log_end: Offset,
@@ -118,6 +123,7 @@ impl Copier {
             due: Instant::now(),
             missing_since: None,
             is_misled: false,
+            remote_tail: None,
             failures: 0,
             phase: Phase::Probing,
             log_end: Offset::ZERO,
@@ -139,12 +145,26 @@ impl Copier {
         if partition.high_watermark() < partition.log_end_offset() { Err(Failure::Uncommitted) } else { Ok(()) }
     }
 
+    pub(super) fn has_failed_for_long(&self) -> bool {
+        self.failures >= PERSISTENT_FAILURES
+    }
+
+    pub(super) fn needs_remote_tail(&self) -> bool {
+        self.remote_tail.is_none() && tail::is_remote(&self.assignment.partition)
+    }
+
     /// Joins a session. The source's log may have changed meanwhile, so the first fetch repeats the last records.
     pub(super) fn begin(&mut self, env: &Env) -> Result<(), Failure> {
+        // Local retention has just deleted them.
+        if self.needs_remote_tail() {
+            return Err(Failure::Remote(ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE));
+        }
+
         let partition = &self.assignment.partition;
         self.log_end = partition.log_end_offset();
         let start = tail::start(partition)?;
-        self.phase = Phase::at(start.unwrap_or(self.log_end), self.log_end);
+        let remote_start = self.remote_tail.as_ref().and_then(|tail| Some(tail.digests.first()?.0));
+        self.phase = Phase::at(remote_start.or(start).unwrap_or(self.log_end), self.log_end);
         self.has_records = start.is_some();
         self.lineage = None;
         self.goal = None;
@@ -237,6 +257,11 @@ impl Copier {
 
     fn compare(&self, known: &[u8], reading: &Reading) -> Result<(), Failure> {
         let Some(base) = known.first_chunk().map(|base| Offset(i64::from_be_bytes(*base))) else { return Ok(()) };
+        if let Some(RemoteTail { offsets, digests }) = self.remote_tail.as_ref().filter(|it| !it.digests.is_empty()) {
+            let offsets = offsets.start.max(reading.start)..offsets.end;
+            continuity::compare(digests, &batches::digests(known, &offsets)?, Some(offsets.start))?;
+        }
+
         let partition = &self.assignment.partition;
         let Some(start) = tail::start(partition)? else { return Ok(()) };
         let offsets = base.max(start).max(reading.start)..self.log_end;
@@ -286,6 +311,7 @@ impl Copier {
     fn append(&mut self, batches: &[u8], skipped: i64, now_ms: i64) -> Result<(), AppendError> {
         let Assignment { partition, epoch, totals, progress, .. } = &*self.assignment;
         self.log_end = partition.append_mirrored(batches, *epoch, self.log_end, now_ms)?.end_offset;
+        self.remote_tail = None;
         totals.bytes.add_exclusive(batches.len() as u64);
         totals.skipped_offsets.add_exclusive(skipped.unsigned_abs());
         let mut progress = progress.lock();

@@ -21,6 +21,9 @@ pub(super) struct Leader {
 pub(super) struct Queues {
     pub waiting: RefCell<Vec<Copier>>,
     pub has_waiting: Notify,
+    /// The copiers whose last records must be read from tiered storage first.
+    pub remote: RefCell<Vec<Copier>>,
+    pub has_remote: Notify,
     /// A leader has an entry while its link runs.
     pub inboxes: RefCell<BTreeMap<Leader, Vec<Copier>>>,
     /// The leaders whose links must end, because the source may have replaced them.

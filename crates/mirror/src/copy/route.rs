@@ -113,6 +113,10 @@ impl Router<'_> {
         let mut ready = Vec::new();
         for copier in due.into_iter().filter(|copier| !copier.assignment.is_revoked()) {
             match copier.check_ready() {
+                Ok(()) if copier.needs_remote_tail() => {
+                    self.queues.remote.borrow_mut().push(copier);
+                    self.queues.has_remote.notify_one();
+                }
                 Ok(()) => ready.push(copier),
                 Err(failure) => self.queues.fail(copier, &failure),
             }

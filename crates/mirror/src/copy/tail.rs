@@ -16,16 +16,24 @@ const MAX_PASSED: usize = 2048;
 
 /// Where the comparison begins: at the last batch with a producer's records. `None` if the log has only fillers.
 pub(super) fn start(partition: &Partition) -> Result<Option<Offset>, LogError> {
+    Ok(last_batch(partition)?.map(|batch| batch.base.max(partition.local_log_start_offset())))
+}
+
+/// Whether the last batch with a producer's records can only be in tiered storage.
+pub(super) fn is_remote(partition: &Partition) -> bool {
+    partition.local_log_start_offset() > partition.log_start_offset()
+        && last_batch(partition).is_ok_and(|batch| batch.is_none_or(|batch| batch.is_marker))
+}
+
+/// The last local batch with a producer's records, or without one the earliest marker that the search has passed.
+fn last_batch(partition: &Partition) -> Result<Option<Found>, LogError> {
     let mut end = partition.log_end_offset();
-    let mut found = None;
+    let mut found: Option<Found> = None;
     for _ in 0..MAX_PASSED {
         let Some(batch) = batch_before(partition, end)? else { break };
         end = batch.base;
-        if !batch.is_empty {
-            found = Some(batch.base.max(partition.local_log_start_offset()));
-            if !batch.is_marker {
-                break;
-            }
+        if !batch.is_empty && !found.insert(batch).is_marker {
+            break;
         }
     }
     Ok(found)
@@ -92,7 +100,7 @@ pub(super) fn modified_ms(env: &Env, partition: &Partition, offset: Offset) -> R
     env.disk().modified_ms(&path).map(Some).map_err(|source| LogError::Io { operation: "examining", path, source })
 }
 
-fn load(partition: &Partition, slice: &Slice) -> Result<Vec<u8>, LogError> {
+pub(super) fn load(partition: &Partition, slice: &Slice) -> Result<Vec<u8>, LogError> {
     let mut bytes = vec![0; slice.len];
     let failed = |source| LogError::Io { operation: "reading from", path: partition.log().dir().to_owned(), source };
     slice.file.read_exact_at(&mut bytes, slice.position).map_err(failed)?;
