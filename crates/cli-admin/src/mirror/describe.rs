@@ -152,7 +152,7 @@ fn partition_table(output: Output, topics: &[&TopicReport]) -> Table {
     table
 }
 
-/// Each halt, and the first error.
+/// Each halt, the first error, and the old records that are missing.
 fn problems(topic: &TopicReport) -> impl Iterator<Item = String> {
     let name = &topic.name;
     let mut running = topic.partitions.iter().enumerate().filter(|(_, partition)| partition.halt.is_none());
@@ -163,7 +163,8 @@ fn problems(topic: &TopicReport) -> impl Iterator<Item = String> {
              `promote --force --topic {name}` keeps this copy, and `milena topic delete {name}` discards it"
         )
     });
-    topic.halts().map(move |(index, reason)| format!("{name}-{index} has halted: {reason}")).chain(remedy).chain(error)
+    let halts = topic.halts().map(move |(index, reason)| format!("{name}-{index} has halted: {reason}"));
+    halts.chain(remedy).chain(error).chain(topic.missing_history())
 }
 
 /// The settings that nothing else shows.

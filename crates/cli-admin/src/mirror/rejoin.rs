@@ -1,11 +1,13 @@
 //! `milena mirror rejoin`.
 
+use std::ops::Range;
+
 use anyhow::Result;
 use milena_cli::connect;
 use milena_cli::output::{Table, counted, warn};
 use milena_client::Admin;
 use milena_operations::abbreviate;
-use milena_operations::mirror::rejoin::{self, Plan, Restart};
+use milena_operations::mirror::rejoin::{self, History, PartitionPlan, Plan, Restart};
 use milena_operations::mirror::{MirrorError, Report, State};
 use serde_json::json;
 
@@ -19,6 +21,12 @@ pub(super) struct Rejoin {
     /// The topics; `*` stands for any text.
     #[arg(long, required = true, value_name = "PATTERN", value_delimiter = ',', value_parser = topic_pattern)]
     topic: Vec<String>,
+    /// Keeps the old records that the source lacks, and the topics' own retention and cleanup policy.
+    #[arg(long, conflicts_with = "delete_history")]
+    keep_history: bool,
+    /// Follows the source's log start and retention, also if that deletes the only copy of records.
+    #[arg(long)]
+    delete_history: bool,
     #[command(flatten)]
     source: SourceFlags,
     #[command(flatten)]
@@ -30,15 +38,22 @@ impl Rejoin {
         let output = at.output();
         let name = &self.mirror;
         let source = self.source.connect(target, name, at).await?;
+        let history = match (self.keep_history, self.delete_history) {
+            (true, _) => History::Keep,
+            (_, true) => History::Delete,
+            _ => History::Undecided,
+        };
         let plan = if self.execution.execute {
-            let executed =
-                self.execution.run(async |wait| rejoin::execute(target, &source, name, &self.topic, wait).await).await;
+            let executed = self
+                .execution
+                .run(async |wait| rejoin::execute(target, &source, name, &self.topic, history, wait).await)
+                .await;
             if executed.is_err() {
                 warn_of_frozen_topics(target).await;
             }
             executed?
         } else {
-            rejoin::plan(target, &source, name, &self.topic).await?
+            rejoin::plan(target, &source, name, &self.topic, history).await?
         };
         let [partitions, groups] = [partitions(&plan), groups(&plan)];
         for table in [&partitions, &groups] {
@@ -54,10 +69,33 @@ impl Rejoin {
             output.note("the offsets that are given up move to *.cut files, which `milena doctor` lists");
             output.note("read them with `milena log dump --print-data-log FILE`");
         }
+        warn_of_effects(&plan, name, history);
         let document = json!({ "mirror": name, "partitions": partitions.value(), "groups": groups.value() });
         let result = format!("{} rejoined", counted(plan.partitions.len() as u64, "partition", "partitions"));
         conclude(output, document, self.execution.execute, &result);
         Ok(())
+    }
+}
+
+fn warn_of_effects(plan: &Plan, mirror: &str, history: History) {
+    let listed = |offsets: fn(&PartitionPlan) -> &Range<i64>| {
+        let affected = plan.partitions.iter().filter(|it| !offsets(it).is_empty());
+        abbreviate(affected.map(|it| format!("{} to {} of {}", offsets(it).start, offsets(it).end - 1, it.partition)))
+    };
+
+    let deleted = listed(|partition| &partition.history);
+    if history == History::Delete && !deleted.is_empty() {
+        warn(&format!("only this cluster has the offsets {deleted}, and --delete-history deletes them"));
+    }
+    let shared = listed(|partition| &partition.shared);
+    if !shared.is_empty() {
+        warn(&format!(
+            "a transaction spans the failover, so the offsets {shared} are given up too; the source also has the other \
+             producers' records among them"
+        ));
+    }
+    if plan.resumes_mirror {
+        warn(&format!("mirror {mirror} was promoted, and copies the source's new topics again after the rejoin"));
     }
 }
 
@@ -73,12 +111,13 @@ async fn warn_of_frozen_topics(target: &Admin) {
 
 fn partitions(plan: &Plan) -> Table {
     let columns = ["topic", "partition", "end", "common_end", "given_up", "to_copy", "copied_anew"];
-    let mut table = Table::new(columns).with_hidden_columns(&["cut", "source_end"]);
+    let mut table = Table::new(columns).with_hidden_columns(&["cut", "source_end", "history"]);
     for it in &plan.partitions {
         let reason = it.cut.restart.map(|restart| match restart {
             Restart::NoCommonRecord => "no record is in both logs",
             Restart::Compacted => "compaction may have removed older values",
             Restart::TombstonesMayBeGone => "the source may have removed tombstones",
+            Restart::Incomplete => "the source retains older records",
         });
         table.row([
             json!(&*it.partition.topic),
@@ -90,6 +129,7 @@ fn partitions(plan: &Plan) -> Table {
             json!(reason),
             json!(it.cut.offset()),
             json!(it.source.end),
+            json!(it.history.end - it.history.start),
         ]);
     }
     table

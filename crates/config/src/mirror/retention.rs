@@ -6,6 +6,11 @@ use crate::Overrides;
 /// The key of a topic that has rejoined with `--keep-history`, until its promotion.
 pub const KEEPS_HISTORY_KEY: &str = "milena.mirror.keeps.history";
 
+/// Whether a topic keeps its own value of a config that would otherwise follow the source's.
+pub fn is_kept(topic: &Overrides, config: &str) -> bool {
+    topic.contains_key(KEEPS_HISTORY_KEY) && (config.starts_with("retention.") || config == "cleanup.policy")
+}
+
 /// What deletes the old records of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retention {

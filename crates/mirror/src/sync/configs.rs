@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use milena_client::Error;
 use milena_config::Overrides;
-use milena_config::mirror::{Adjustment, COPIED_CONFIGS, CopyConfigs, Mirror, TIMESTAMP_DIFFERENCE, TOPIC_KEY};
+use milena_config::mirror::{
+    Adjustment, COPIED_CONFIGS, CopyConfigs, Mirror, TIMESTAMP_DIFFERENCE, TOPIC_KEY, is_kept,
+};
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, TopicChange};
 
 use super::local::Target;
@@ -87,7 +89,8 @@ impl Rotation {
             });
             self.adjustments.insert(name, wanted.adjustments);
 
-            let different = wanted.values.into_iter().filter(|(key, value)| topic.configs.get(key) != Some(value));
+            let followed = wanted.values.into_iter().filter(|(key, _)| !is_kept(&topic.configs, key));
+            let different = followed.filter(|(key, value)| topic.configs.get(key) != Some(value));
             let configs: Vec<_> =
                 different.map(|(key, value)| CopiedConfig { name: key.into(), value: Some(value.into()) }).collect();
             if !configs.is_empty() {

@@ -9,7 +9,7 @@ use milena_client::{Admin, Corruption, Error, Target, TopicPartition, check};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use milena_protocol::messages::fetch_response::PartitionData;
-use milena_records::{AnyBatch, BatchError, Decompressor, Headers, any_batches};
+use milena_records::{AnyBatch, Batch, BatchError, Decompressor, Headers, any_batches};
 
 use super::MirrorError;
 use super::compare::{Comparison, Entry};
@@ -36,16 +36,8 @@ impl Pair<'_> {
     /// Compares offsets that are below both high watermarks. The numbers passed to `progress` add up to their count.
     pub(super) async fn compare(&self, range: Range<i64>, progress: &dyn Fn(u64)) -> Result<Comparison, MirrorError> {
         let mut comparison = Comparison { is_compacted: self.is_compacted, ..Default::default() };
-        let [mut local, mut source] = [self.target, self.source].map(|admin| Reader {
-            admin,
-            partition: &self.partition,
-            unread: range.clone(),
-            log_start: range.start,
-            fetched: Vec::new(),
-            decoded_bytes: 0,
-            entries: VecDeque::new(),
-            decompressor: Decompressor::new(MAX_DECOMPRESSED_BYTES),
-        });
+        let [mut local, mut source] =
+            [self.target, self.source].map(|admin| Reader::new(admin, &self.partition, range.clone()));
         let named = |error| in_partition(&self.partition, error);
         let mut reported = range.start;
         loop {
@@ -77,7 +69,20 @@ struct Reader<'a> {
     decompressor: Decompressor,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    fn new(admin: &'a Admin, partition: &'a TopicPartition, offsets: Range<i64>) -> Self {
+        Self {
+            admin,
+            partition,
+            log_start: offsets.start,
+            unread: offsets,
+            fetched: Vec::new(),
+            decoded_bytes: 0,
+            entries: VecDeque::new(),
+            decompressor: Decompressor::new(MAX_DECOMPRESSED_BYTES),
+        }
+    }
+
     async fn peek(&mut self) -> Result<Option<Entry>, Error> {
         while self.entries.is_empty() && !self.unread.is_empty() {
             if self.decoded_bytes == self.fetched.len() {
@@ -114,6 +119,27 @@ impl Reader<'_> {
         }
         Ok(())
     }
+}
+
+/// Visits the batches that have these offsets, apart from those in old formats and those that retention deletes meanwhile.
+pub(super) async fn for_each_batch(
+    admin: &Admin,
+    partition: &TopicPartition,
+    offsets: Range<i64>,
+    mut visit: impl FnMut(&Batch<'_>),
+) -> Result<(), Error> {
+    let mut reader = Reader::new(admin, partition, offsets);
+    while !reader.unread.is_empty() {
+        reader.fetched.clear();
+        Box::pin(reader.refill()).await.map_err(|error| in_partition(partition, error))?;
+        for batch in any_batches(&reader.fetched).map_while(Result::ok) {
+            reader.unread.start = reader.unread.start.max(batch.next_offset());
+            if let Some(batch) = batch.as_batch().filter(|batch| batch.base_offset() < reader.unread.end) {
+                visit(batch);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The first offset of the oldest open transaction. `end` is a recent high watermark.

@@ -1,7 +1,9 @@
 //! Turns existing topics into copies of the source's, and keeps the records that both have.
 
 mod groups;
+mod history;
 mod search;
+mod spanning;
 mod topic;
 
 use std::ops::Range;
@@ -11,6 +13,7 @@ use milena_client::{Admin, TopicPartition};
 use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, TopicChange};
 
 pub use self::groups::GroupPlan;
+pub use self::history::History;
 pub use self::search::{Cut, Restart};
 use self::topic::Rejoined;
 use super::change::send;
@@ -29,6 +32,8 @@ pub struct Plan {
     pub groups: Vec<GroupPlan>,
     /// Why the plan cannot be executed, with the remedies.
     pub obstacles: Vec<String>,
+    /// Whether the mirror was promoted, and will copy new topics and ACLs again.
+    pub resumes_mirror: bool,
     /// The topics that still take writes, so that their cuts are provisional.
     writable: Vec<String>,
     changes: Vec<TopicChange<'static>>,
@@ -45,6 +50,10 @@ pub struct PartitionPlan {
     pub source: Range<i64>,
     /// Where copying continues.
     pub cut: Cut,
+    /// The offsets from the common end on that both clusters have. A transaction among them is committed only here.
+    pub shared: Range<i64>,
+    /// The offsets before the common end that only this cluster has, and that its retention would keep.
+    pub history: Range<i64>,
     /// Whether a mirror has written it last.
     is_copied: bool,
     /// Whether a local coordinator has a transaction open in it.
@@ -64,7 +73,13 @@ impl PartitionPlan {
 }
 
 /// Compares the local topics that match with the source's. Changes nothing.
-pub async fn plan(target: &Admin, source: &Admin, name: &str, patterns: &[String]) -> Result<Plan, MirrorError> {
+pub async fn plan(
+    target: &Admin,
+    source: &Admin,
+    name: &str,
+    patterns: &[String],
+    history: History,
+) -> Result<Plan, MirrorError> {
     let report = Report::read(target).await?;
     let mirror = report.mirror(name)?;
     check_source(source, mirror).await?;
@@ -93,6 +108,7 @@ pub async fn plan(target: &Admin, source: &Admin, name: &str, patterns: &[String
             cluster_id: &cluster_id,
             local,
             remote,
+            history,
         };
         if let Some(obstacle) = topic.obstacle() {
             plan.obstacles.push(format!("topic {name} {obstacle}"));
@@ -100,13 +116,15 @@ pub async fn plan(target: &Admin, source: &Admin, name: &str, patterns: &[String
         }
         let searches = stream::iter(topic.diverged()).map(|index| topic.search(index));
         let partitions: Vec<PartitionPlan> = searches.buffered(CONCURRENT_PARTITIONS).try_collect().await?;
+        plan.changes.extend(topic.change(&partitions));
         if !partitions.is_empty() {
+            plan.obstacles.extend(topic.history_obstacle(&partitions)?);
             plan.obstacles.extend(topic.remote_obstacle(&partitions).await?);
             plan.writable.extend(matches!(topic.state(), None | Some(State::Promoted)).then(|| name.clone()));
-            plan.changes.push(topic.change(&partitions));
             plan.partitions.extend(partitions);
         }
     }
+    plan.resumes_mirror = mirror.settings.is_promoted && !plan.partitions.is_empty();
     plan.groups = groups::plan(target, source, &mirror.settings, &plan.partitions).await?;
     let active = plan.groups.iter().filter(|group| group.has_members);
     plan.obstacles
@@ -121,11 +139,12 @@ pub async fn execute(
     source: &Admin,
     name: &str,
     patterns: &[String],
+    history: History,
     wait: &mut Wait,
 ) -> Result<Plan, MirrorError> {
     wait.restart();
     loop {
-        let plan = Box::pin(plan(target, source, name, patterns)).await?;
+        let plan = Box::pin(plan(target, source, name, patterns, history)).await?;
         MirrorError::check(&plan.obstacles)?;
         if !plan.writable.is_empty() {
             freeze::execute(target, &plan.writable, false, wait).await?;

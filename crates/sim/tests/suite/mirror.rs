@@ -6,6 +6,7 @@ mod deposed;
 mod faults;
 mod groups;
 mod halts;
+mod history;
 mod link;
 mod logs;
 mod moves;
@@ -14,6 +15,7 @@ mod observer;
 mod operator;
 mod producers;
 mod rejoin;
+mod restarts;
 mod site;
 mod topics;
 

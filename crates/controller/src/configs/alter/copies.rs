@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use milena_config::alter::Change;
-use milena_config::mirror::{ConfigOwner, Mirror, TopicMirror, halts};
+use milena_config::mirror::{ConfigOwner, Mirror, TopicMirror, halts, is_kept};
 use milena_metadata::SCHEMAS_TOPIC;
 
 use crate::error::ApiError;
@@ -19,7 +19,9 @@ impl Copies {
     pub(super) fn check(&self, configs: &AlterableConfigs<'_>, changes: &[Change]) -> Result<(), ApiError> {
         let Some(mirror) = self.mirror_of(configs) else { return Ok(()) };
         let topic = &configs.resource().name;
-        let owned = changes.iter().find_map(|it| Some((&it.name, mirror.config_owner(topic, &it.name)?)));
+        let mut followed =
+            changes.iter().filter(|it| !configs.overrides().is_some_and(|stored| is_kept(stored, &it.name)));
+        let owned = followed.find_map(|it| Some((&it.name, mirror.config_owner(topic, &it.name)?)));
         let Some((key, owner)) = owned else { return Ok(()) };
 
         let name = &mirror.name;

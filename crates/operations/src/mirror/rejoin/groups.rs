@@ -124,6 +124,8 @@ mod tests {
             (Some(Restart::Compacted), false, Some(7), 3),
         ] {
             let plan = PartitionPlan {
+                shared: 0..0,
+                history: 0..0,
                 partition: TopicPartition::new("t", 0),
                 local: 0..12,
                 source: 3..20,

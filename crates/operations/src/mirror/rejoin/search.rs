@@ -15,6 +15,8 @@ pub(super) struct Logs {
     pub source: Range<i64>,
     /// Nothing is kept from this offset on, even if it is equal.
     pub limit: Option<i64>,
+    /// The offset up to which one cluster is known to have copied the other.
+    pub copied_to: Option<i64>,
     /// With compaction: the time before which the source may have removed tombstones and markers.
     pub tombstone_horizon_ms: Option<i64>,
 }
@@ -28,6 +30,8 @@ pub enum Restart {
     Compacted,
     /// A key that the source has deleted would stay here.
     TombstonesMayBeGone,
+    /// The source retains records before this log's start.
+    Incomplete,
 }
 
 /// The result of a search.
@@ -53,13 +57,14 @@ pub(super) struct Search {
     candidates: Range<i64>,
     step: i64,
     found: Option<Entry>,
+    has_difference: bool,
 }
 
 impl Search {
     pub(super) fn new(logs: Logs) -> Self {
         let start = logs.local.start.max(logs.source.start);
         let end = logs.local.end.min(logs.source.end).min(logs.limit.unwrap_or(i64::MAX));
-        Self { logs, candidates: start..end, step: FIRST_STEP, found: None }
+        Self { logs, candidates: start..end, step: FIRST_STEP, found: None, has_difference: false }
     }
 
     /// The range to compare next, or `None` when the search is over.
@@ -73,11 +78,23 @@ impl Search {
         if comparison.difference.is_none() || comparison.equal >= MIN_EQUAL {
             self.found = comparison.last_equal;
         }
+        self.has_difference |= comparison.difference.is_some();
         self.candidates.end = comparison.difference.map_or(window.start, |difference| difference.offset);
         self.step = self.step.saturating_mul(2);
     }
 
     pub(super) fn cut(&self) -> Cut {
+        let mut cut = self.cut_by_records();
+
+        // Compaction has removed values that were copied, at the source because it has newer ones. They are not stranded.
+        let Logs { local, limit, copied_to, tombstone_horizon_ms, .. } = &self.logs;
+        if let Some(copied_to) = copied_to.filter(|_| tombstone_horizon_ms.is_some() && !self.has_difference) {
+            cut.common_end = cut.common_end.max(copied_to.min(local.end).min(limit.unwrap_or(i64::MAX)));
+        }
+        cut
+    }
+
+    fn cut_by_records(&self) -> Cut {
         let Logs { local, source, tombstone_horizon_ms, .. } = &self.logs;
         let Some(last) = self.found.filter(|last| last.boundary > local.start) else {
             let is_behind = local.is_empty() && local.end <= source.start;
@@ -113,8 +130,13 @@ mod tests {
     /// The cut, and the compared windows.
     fn search(local: &str, source: &str, limit: Option<i64>, horizon: Option<i64>) -> (Cut, Vec<Range<i64>>) {
         let range = |log: &str| log.matches('_').count() as i64..log.len() as i64;
-        let mut search =
-            Search::new(Logs { local: range(local), source: range(source), limit, tombstone_horizon_ms: horizon });
+        let mut search = Search::new(Logs {
+            local: range(local),
+            source: range(source),
+            limit,
+            copied_to: limit,
+            tombstone_horizon_ms: horizon,
+        });
         let mut windows = Vec::new();
         while let Some(window) = search.window() {
             let mut comparison = Comparison { is_compacted: horizon.is_some(), ..Default::default() };
@@ -174,6 +196,18 @@ mod tests {
             ("a.", ".b", 0, 0, Some(NoCommonRecord)),
         ] {
             assert_eq!(search(local, source, None, Some(horizon)).0, Cut { common_end, restart }, "{local} {source}");
+        }
+    }
+
+    #[test]
+    fn the_stranded_records_of_a_compacted_log_begin_at_the_promotion_unless_an_earlier_one_differs() {
+        for (local, source, common_end, restart) in [
+            ("abcx", "a..bc", 3, Some(Compacted)),
+            ("abcx", "...abc", 3, Some(NoCommonRecord)),
+            ("ab", "a..bc", 2, Some(Compacted)),
+            ("abcx", "ay.bc", 1, Some(Compacted)),
+        ] {
+            assert_eq!(search(local, source, Some(3), Some(0)).0, Cut { common_end, restart }, "{local} {source}");
         }
     }
 

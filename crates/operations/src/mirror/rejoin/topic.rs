@@ -2,13 +2,14 @@
 
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
-use milena_config::mirror::{Origin, TOPIC_KEY, TopicMirror};
-use milena_protocol::extended::incremental_alter_configs_request::{PartitionCut, TopicChange};
+use milena_config::mirror::{KEEPS_HISTORY_KEY, Origin, Retention, TOPIC_KEY, TopicMirror};
+use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, PartitionCut, TopicChange};
 
-use super::PartitionPlan;
-use super::search::{Logs, Search};
+use super::history::{History, stricter_config};
+use super::search::{Cut, Logs, Restart, Search};
+use super::{PartitionPlan, spanning};
 use crate::abbreviate;
-use crate::mirror::logs::{DELETE_RETENTION, REMOTE_STORAGE, TopicLogs, offsets, promotion_offset};
+use crate::mirror::logs::{DELETE_RETENTION, REMOTE_STORAGE, TopicLogs, offsets, promotion_offset, retention};
 use crate::mirror::reader::{Pair, open_transaction};
 use crate::mirror::{Mirror, MirrorError, Report, State, TopicReport};
 
@@ -22,6 +23,7 @@ pub(super) struct Rejoined<'a> {
     pub cluster_id: &'a str,
     pub local: &'a TopicLogs,
     pub remote: &'a TopicLogs,
+    pub history: History,
 }
 
 impl Rejoined<'_> {
@@ -49,6 +51,16 @@ impl Rejoined<'_> {
         self.reported().and_then(|topic| topic.partitions.get(index)).is_some_and(|partition| partition.halt.is_some())
     }
 
+    /// Whether the copy lacks old records that it should have.
+    fn is_incomplete(&self, index: usize) -> bool {
+        let partition = self.reported().and_then(|topic| topic.partitions.get(index));
+        self.history != History::Keep && partition.is_some_and(|partition| partition.missing_offsets > Some(0))
+    }
+
+    fn has_kept_history(&self) -> bool {
+        self.reported().is_some_and(|topic| topic.keys.contains_key(KEEPS_HISTORY_KEY))
+    }
+
     /// The origin of the source's topic, if that is this cluster.
     fn source_origin(&self) -> Option<Origin> {
         TopicMirror::of(&self.remote.configs)?.origin.filter(|origin| origin.cluster_id == self.cluster_id)
@@ -71,13 +83,15 @@ impl Rejoined<'_> {
         obstacles.into_iter().find_map(|(applies, text)| applies.then_some(text))
     }
 
-    /// The partitions that the mirror is not copying.
+    /// The partitions that the mirror is not copying, or must copy anew.
     pub(super) fn diverged(&self) -> Vec<usize> {
         let source_id = self.remote.description.id.to_string();
         let is_same =
             |it: &Origin| it.mirror == self.mirror.name && it.topic_id.as_ref().is_none_or(|id| *id == source_id);
         let is_followed = self.is_copied() && self.origin().is_some_and(is_same);
-        (0..self.local.ranges.len()).filter(|index| !is_followed || self.is_halted(*index)).collect()
+        (0..self.local.ranges.len())
+            .filter(|index| !is_followed || self.is_halted(*index) || self.is_incomplete(*index))
+            .collect()
     }
 
     pub(super) async fn search(&self, index: usize) -> Result<PartitionPlan, MirrorError> {
@@ -88,18 +102,111 @@ impl Rejoined<'_> {
         let open = open_transaction(self.target, &partition, local.end).await?;
         // A halted partition may have missed a marker, so it copies its open transactions again.
         let unfinished = open.filter(|_| self.is_halted(index));
+        let promotion = self.promotion_offset(&partition).await?;
         let mut search = Search::new(Logs {
             local: local.clone(),
             source: source.clone(),
-            limit: self.promotion_offset(&partition).await?.into_iter().chain(unfinished).min(),
+            limit: promotion.into_iter().chain(unfinished).min(),
+            // A log forgets its promotion offset with its old segments, and then gives its start.
+            copied_to: promotion.filter(|offset| *offset > source.start),
             tombstone_horizon_ms: is_compacted.then(|| self.tombstone_horizon_ms(index)),
         });
         let pair = Pair { target: self.target, source: self.source, partition, is_compacted };
         while let Some(window) = search.window() {
             search.on_compared(&pair.compare(window, &|_| {}).await?);
         }
-        let is_in_transaction = open.is_some() && !is_copied;
-        Ok(PartitionPlan { partition: pair.partition, local, source, cut: search.cut(), is_copied, is_in_transaction })
+
+        let found = search.cut();
+        let local_transaction = open.filter(|_| !is_copied);
+        let mut cut = Cut {
+            common_end: self.first_stranded(&pair.partition, found.common_end, local_transaction).await?,
+            ..found
+        };
+        let shared = cut.common_end..found.common_end;
+        if is_compacted && !shared.is_empty() {
+            cut.restart.get_or_insert(Restart::Compacted);
+        }
+        if self.is_incomplete(index) {
+            cut.restart.get_or_insert(Restart::Incomplete);
+        }
+
+        // Without a common record, the whole log counts as stranded.
+        let mut history = local.start..source.start.min(cut.common_end).max(local.start);
+        if !history.is_empty() {
+            history.start = self
+                .local
+                .first_retained(self.target, index, self.report.now_ms)
+                .await?
+                .clamp(history.start, history.end);
+        }
+        let is_in_transaction = local_transaction.is_some();
+        Ok(PartitionPlan {
+            partition: pair.partition,
+            local,
+            source,
+            cut,
+            shared,
+            history,
+            is_copied,
+            is_in_transaction,
+        })
+    }
+
+    /// Steps back from the end of the equal records to the start of any transaction that may commit only here.
+    async fn first_stranded(
+        &self,
+        partition: &TopicPartition,
+        equal_to: i64,
+        open: Option<i64>,
+    ) -> Result<i64, MirrorError> {
+        let log = &self.local.ranges[partition.partition as usize];
+        if equal_to <= log.start {
+            return Ok(equal_to);
+        }
+        let committed = spanning::first_offset(self.target, partition, log, equal_to).await?;
+        Ok(committed.into_iter().chain(open).fold(equal_to, i64::min))
+    }
+
+    /// Why following the source would delete records that only this cluster has, or that it keeps for longer.
+    pub(super) fn history_obstacle(&self, plans: &[PartitionPlan]) -> Result<Option<String>, MirrorError> {
+        if self.history == History::Delete {
+            return Ok(None);
+        }
+        let name = self.name();
+        let only_here = plans.iter().filter(|plan| !plan.history.is_empty());
+
+        // Those records move to `*.cut` files, but the export of the stranded ones does not have them.
+        let restarted =
+            abbreviate(only_here.clone().filter(|plan| plan.cut.restart.is_some()).map(|plan| &plan.partition));
+        if !restarted.is_empty() {
+            return Ok(Some(format!(
+                "topic {name} has old records that the source lacks in {restarted}, which must be copied anew; save them \
+                 with `milena consume`, and add --delete-history"
+            )));
+        }
+
+        let keys = self.reported().map(|topic| topic.keys.clone()).unwrap_or_default();
+        if self.history == History::Keep || retention(self.report.mirror(&self.mirror.name)?, &keys) == Retention::Own {
+            return Ok(None);
+        }
+
+        let remedy =
+            "add --keep-history to keep its records and its retention, or --delete-history to follow the source";
+        let offsets =
+            only_here.map(|plan| format!("{} to {} of {}", plan.history.start, plan.history.end - 1, plan.partition));
+        let offsets = abbreviate(offsets);
+        if !offsets.is_empty() {
+            return Ok(Some(format!(
+                "topic {name} would lose the offsets {offsets}, which the source no longer has; {remedy}"
+            )));
+        }
+
+        // A copy has its configs from the source anyway.
+        let keeps_records = plans.iter().any(|plan| plan.cut.offset() > plan.local.start && !plan.is_copied);
+        let stricter = stricter_config(&self.local.configs, &self.remote.configs, &self.mirror.topic_configs);
+        let stricter = stricter.filter(|_| keeps_records);
+        Ok(stricter
+            .map(|config| format!("topic {name} would get the source's {config}, which keeps fewer records; {remedy}")))
     }
 
     /// Where one cluster has stopped copying the other. If the other's epochs have passed the foreign range, it has rejoined
@@ -118,7 +225,9 @@ impl Rejoined<'_> {
 
     /// A missed tombstone may be the cause of a halt, and the source may not tell how long it keeps them.
     fn tombstone_horizon_ms(&self, index: usize) -> i64 {
-        let retention = self.remote.configs.get(DELETE_RETENTION).and_then(|text| text.parse().ok());
+        // This translates a vendor's value.
+        let configs = Mirror::default().copy_configs(self.name(), self.remote.configs.clone()).values;
+        let retention = configs.get(DELETE_RETENTION).and_then(|text| text.parse().ok());
         retention.filter(|_| !self.is_halted(index)).map_or(i64::MAX, |ms| self.report.now_ms.saturating_sub(ms))
     }
 
@@ -140,19 +249,33 @@ impl Rejoined<'_> {
             .then(|| format!("topic {} would give up remote segments in {affected}; {remedy}", self.name())))
     }
 
-    /// A cut at the high watermark is stored too, because a replica may have records above it.
-    pub(super) fn change(&self, plans: &[PartitionPlan]) -> TopicChange<'static> {
-        let cut =
-            |plan: &PartitionPlan| PartitionCut { partition: plan.partition.partition, offset: plan.cut.offset() };
-        TopicChange {
+    /// `None` if the topic follows the source already as the operator wants it.
+    pub(super) fn change(&self, plans: &[PartitionPlan]) -> Option<TopicChange<'static>> {
+        let mut change = TopicChange {
             name: self.name().to_owned().into(),
             topic_id: self.local.description.id,
             expected: self.reported().and_then(|topic| topic.keys.get(TOPIC_KEY)).map(|text| text.clone().into()),
+            ..Default::default()
+        };
+
+        let keeps_history = self.history == History::Keep;
+        if self.history != History::Undecided && keeps_history != self.has_kept_history() {
+            let value = keeps_history.then(|| true.to_string().into());
+            change.configs.push(CopiedConfig { name: KEEPS_HISTORY_KEY.into(), value });
+        }
+        if plans.is_empty() {
+            return (!change.configs.is_empty()).then_some(change);
+        }
+
+        // A cut at the high watermark is stored too, because a replica may have records above it.
+        let cut =
+            |plan: &PartitionPlan| PartitionCut { partition: plan.partition.partition, offset: plan.cut.offset() };
+        Some(TopicChange {
             state: Some(State::Copying.name().into()),
             source_topic_id: self.remote.description.id,
             source_epoch: self.remote.highest_epoch(),
             cuts: plans.iter().map(cut).collect(),
-            ..Default::default()
-        }
+            ..change
+        })
     }
 }

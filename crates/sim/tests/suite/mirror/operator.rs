@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use milena_client::{Admin, Client};
 use milena_config::mirror::key;
+use milena_operations::mirror::rejoin::History;
 use milena_operations::mirror::{MirrorError, Settings, Wait, change, create, freeze, promote, rejoin, verify};
-use milena_sim::{ClientHost, PORT, Simulation};
+use milena_sim::{ClientFactory, ClientHost, PORT, Simulation};
 
 use super::TOPIC;
 use super::link::Link;
@@ -26,9 +27,11 @@ pub(super) enum Command {
         gap: i64,
     },
     Rejoin(Topics),
+    RejoinKeeping(Topics),
+    RejoinDeleting(Topics),
     Freeze(Topics),
     Unfreeze(Topics),
-    /// Panics on a difference.
+    /// Fails at a difference.
     Verify,
     Delete,
 }
@@ -52,17 +55,29 @@ impl Command {
             }
             Self::Promote => promote::execute(target, &promotion(false, 0), wait).await.map(drop),
             Self::Force { gap } => promote::execute(target, &promotion(true, gap), wait).await.map(drop),
-            Self::Rejoin(topics) => rejoin::execute(target, source, name, &names(topics), wait).await.map(drop),
+            Self::Rejoin(topics) | Self::RejoinKeeping(topics) | Self::RejoinDeleting(topics) => {
+                let history = match self {
+                    Self::RejoinKeeping(_) => History::Keep,
+                    Self::RejoinDeleting(_) => History::Delete,
+                    _ => History::Undecided,
+                };
+                rejoin::execute(target, source, name, &names(topics), history, wait).await.map(drop)
+            }
             Self::Freeze(topics) => freeze::execute(target, &names(topics), false, wait).await.map(drop),
             Self::Unfreeze(topics) => freeze::execute(target, &names(topics), true, wait).await.map(drop),
             Self::Verify => {
                 let verified = verify::run(target, source, name, &[], &|_, _| {}).await?;
-                assert!(!verified.is_empty() && verified.iter().all(|it| it.difference.is_none()), "{verified:?}");
-                Ok(())
+                assert!(!verified.is_empty());
+                let difference = verified.iter().find_map(|it| Some(format!("{}: {}", it.partition, it.difference?)));
+                difference.map_or(Ok(()), |text| Err(MirrorError::NotFound(text)))
             }
             Self::Delete => change::delete(target, name, false).await.map(drop),
         }
     }
+}
+
+fn admins(clients: &ClientFactory, domains: [&'static str; 2]) -> [Admin; 2] {
+    domains.map(|it| clients.build_for(it, Client::builder().properties(SETTINGS).unwrap()).admin())
 }
 
 impl Link<'_> {
@@ -71,9 +86,7 @@ impl Link<'_> {
         let nodes = self.source.nodes;
         sim.record(format_args!("{command:?} on {target}"));
         self.target.spawn(sim, async move |clients| {
-            let admins =
-                domains.map(|it| clients.build_for(it, Client::builder().properties(SETTINGS).unwrap()).admin());
-            command.run(&admins, name, nodes).await.map_err(|error| error.to_string())
+            command.run(&admins(&clients, domains), name, nodes).await.map_err(|error| error.to_string())
         })
     }
 
@@ -93,6 +106,16 @@ impl Link<'_> {
     pub(super) fn expect_error(self, sim: &mut Simulation, command: Command, text: &str) {
         let error = self.try_run(sim, command).unwrap_err();
         assert!(error.contains(text), "{error}");
+    }
+
+    /// Where the stranded records of a topic's first partition begin, according to the plan of a rejoin.
+    pub(super) fn common_end(self, sim: &mut Simulation, topic: &'static str) -> i64 {
+        let domains @ [_, name] = [self.target, self.source].map(|site| site.domain);
+        self.target.block_on(sim, async move |clients| {
+            let [target, source] = admins(&clients, domains);
+            let plan = rejoin::plan(&target, &source, name, &[topic.to_owned()], History::Undecided).await;
+            plan.unwrap().partitions[0].cut.common_end
+        })
     }
 
     /// Creates [`TOPIC`] with these keys and a mirror with these settings, and waits for the copy.
