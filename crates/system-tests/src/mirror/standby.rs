@@ -68,7 +68,7 @@ pub(super) fn follow_manual(lab: &Lab) -> Result<()> {
         east.log(topic).await_copy(west)?;
         [east, west].iter().try_for_each(|site| site.expect_values(topic, values))?;
     }
-    // The ACL was copied by the mirror that has since been deleted.
+    // The rejoin has resumed the copying of ACLs.
     revoke("alice", east, secured)?;
     ensure!(
         !(east_node.log() + &west_node.log() + &lab.transcript()?).contains("mirror-pw"),
