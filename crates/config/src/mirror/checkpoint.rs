@@ -10,12 +10,14 @@ const PREFIX: &str = "milena.mirror.checkpoint.";
 
 /// A leader stores it before it appends the records that it describes.
 ///
-/// Its text is `leader=100007 complete=1800000000000 source=5:0,6:100`.
+/// Its text is `leader=100007 end=120 complete=1800000000000 source=5:0,6:100`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkpoint {
     /// The local epoch in which it was stored. It says nothing about the records of a later one.
     pub leader_epoch: LeaderEpoch,
-    /// The log has all that the source had at this time, or it had no records then.
+    /// The log end offset when it was stored. Only an unclean election gives a later leader a shorter log.
+    pub log_end: Offset,
+    /// A log with that end has all that the source had at this time, or it had no records then.
     pub complete_ms: Option<i64>,
     /// The source's epochs of the last records, ascending by offset. Empty if the source has none.
     pub source_epochs: Vec<SourceEpoch>,
@@ -55,6 +57,7 @@ impl Checkpoint {
         });
         Some(Self {
             leader_epoch: LeaderEpoch(field("leader")?.parse().ok()?),
+            log_end: Offset(field("end")?.parse().ok()?),
             complete_ms: field("complete").map(str::parse).transpose().ok()?,
             source_epochs: source_epochs.collect::<Option<_>>()?,
         })
@@ -68,7 +71,7 @@ impl Checkpoint {
 
 impl fmt::Display for Checkpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "leader={}", self.leader_epoch.0)?;
+        write!(f, "leader={} end={}", self.leader_epoch.0, self.log_end.0)?;
         if let Some(complete_ms) = self.complete_ms {
             write!(f, " complete={complete_ms}")?;
         }
@@ -83,17 +86,18 @@ mod tests {
 
     #[test]
     fn a_checkpoint_is_read_as_it_is_written_and_a_malformed_one_not_at_all() {
-        for text in ["leader=7 complete=1800 source=5:0,6:100", "leader=7 source="] {
+        for text in ["leader=7 end=9 complete=1800 source=5:0,6:100", "leader=7 end=9 source="] {
             assert_eq!(Checkpoint::parse(text).unwrap().to_string(), text);
         }
-        for text in ["", "leader=7", "leader=7 source=5", "leader=7 complete=x source=", "source=5:0"] {
+        for text in ["", "leader=7 end=9", "leader=7 end=9 source=5", "leader=7 end=9 complete=x source=", "source=5:0"]
+        {
             assert_eq!(Checkpoint::parse(text), None, "{text}");
         }
     }
 
     #[test]
     fn the_last_epoch_is_that_of_a_record_which_the_log_has() {
-        let checkpoint = Checkpoint::parse("leader=7 source=5:10,6:100").unwrap();
+        let checkpoint = Checkpoint::parse("leader=7 end=9 source=5:10,6:100").unwrap();
         let epochs = [10, 11, 100, 101].map(|end| checkpoint.last_epoch(Offset(end)).map(|last| last.epoch.0));
         assert_eq!(epochs, [None, Some(5), Some(5), Some(6)]);
     }

@@ -29,7 +29,8 @@ impl Copier {
         let written_in = partition.log().epoch_for_offset(self.log_end - 1);
         let mut known = progress.lock();
         known.checkpoint.take_if(|checkpoint| written_in > Some(checkpoint.leader_epoch));
-        known.complete_ms = known.complete_ms.or(known.checkpoint.as_ref().and_then(|it| it.complete_ms));
+        let reached = known.checkpoint.as_ref().filter(|checkpoint| checkpoint.log_end <= self.log_end);
+        known.complete_ms = known.complete_ms.or(reached.and_then(|checkpoint| checkpoint.complete_ms));
         let is_unknown = known.complete_ms.is_none();
         drop(known);
 
@@ -79,7 +80,12 @@ impl Copier {
         let is_needed = has_new_epoch || (!checked.new.is_empty() && (is_first || (is_new_leader && has_facts)));
 
         let complete_ms = if self.has_records { progress.complete_ms } else { Some(reading.at_ms) };
-        is_needed.then_some(Checkpoint { leader_epoch: self.assignment.epoch, complete_ms, source_epochs })
+        is_needed.then_some(Checkpoint {
+            leader_epoch: self.assignment.epoch,
+            log_end: self.log_end,
+            complete_ms,
+            source_epochs,
+        })
     }
 
     /// A checkpoint with a later time, if that of a compacted log is getting old. Call it only when all records are
@@ -104,6 +110,7 @@ impl Copier {
 
         let checkpoint = Checkpoint {
             leader_epoch: self.assignment.epoch,
+            log_end: self.log_end,
             complete_ms: Some(complete_ms),
             source_epochs: Vec::from_iter(stored.and_then(|it| it.last_epoch(self.log_end))),
         };

@@ -365,9 +365,22 @@ fn the_checkpoint_of_a_leader_that_has_not_written_the_last_record_is_ignored() 
     for (leader, expected) in [(EPOCH, Some(LeaderEpoch(1))), (EPOCH - 1, None)] {
         let mut copy = Fixture::new(&[]);
         copy.receive(0..1, &[batch(0, "a")]).unwrap();
-        copy.copier.assignment.progress.lock().checkpoint = Checkpoint::parse(&format!("leader={leader} source=1:0"));
+        copy.copier.assignment.progress.lock().checkpoint =
+            Checkpoint::parse(&format!("leader={leader} end=0 source=1:0"));
         copy.copier.route.epoch = Some(LeaderEpoch(2));
         copy.reconnect();
         assert_eq!(copy.copier.doubted_epoch(), expected);
+    }
+}
+
+#[test]
+fn a_leader_with_a_shorter_log_does_not_take_over_the_time_of_the_checkpoint() {
+    for (end, is_taken) in [(1, true), (2, false)] {
+        let mut copy = Fixture::new(&COMPACTED);
+        copy.receive(0..1, &[batch(0, "a")]).unwrap();
+        let checkpoint = Checkpoint::parse(&format!("leader={EPOCH} end={end} complete=5000 source="));
+        *copy.copier.assignment.progress.lock() = crate::status::Progress { checkpoint, ..Default::default() };
+        copy.reconnect();
+        assert_eq!(copy.copier.assignment.progress.lock().complete_ms == Some(5000), is_taken);
     }
 }

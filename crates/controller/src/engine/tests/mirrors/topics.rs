@@ -189,14 +189,14 @@ fn only_the_current_leader_stores_a_checkpoint_and_the_promotion_removes_it() {
     const KEY: &str = "milena.mirror.checkpoint.0";
     let mut cluster = copying(1);
     for (value, code) in [
-        ("leader=100006 source=", STALE),
+        ("leader=100006 end=0 source=", STALE),
         ("leader=100007", ErrorCode::INVALID_REQUEST),
-        ("leader=100007 source=5:0", OK),
+        ("leader=100007 end=0 source=5:0", OK),
     ] {
         let configs = vec![CopiedConfig { name: KEY.into(), value: Some(value.into()) }];
         assert_eq!(cluster.change_topic(TopicChange { configs, ..cluster.unchanged() }).code, code, "{value}");
     }
-    assert_eq!(cluster.topic_configs()[KEY], "leader=100007 source=5:0");
+    assert_eq!(cluster.topic_configs()[KEY], "leader=100007 end=0 source=5:0");
 
     cluster.go_through(&["following", "promoting", "promoted"]);
     assert!(!cluster.topic_configs().contains_key(KEY));
