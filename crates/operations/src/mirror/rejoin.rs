@@ -118,7 +118,7 @@ pub async fn plan(
         let partitions: Vec<PartitionPlan> = searches.buffered(CONCURRENT_PARTITIONS).try_collect().await?;
         plan.changes.extend(topic.change(&partitions));
         if !partitions.is_empty() {
-            plan.obstacles.extend(topic.history_obstacle(&partitions)?);
+            plan.obstacles.extend(topic.history_obstacle(&partitions));
             plan.obstacles.extend(topic.remote_obstacle(&partitions).await?);
             plan.writable.extend(matches!(topic.state(), None | Some(State::Promoted)).then(|| name.clone()));
             plan.partitions.extend(partitions);

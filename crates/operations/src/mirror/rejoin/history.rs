@@ -17,14 +17,11 @@ pub enum History {
     Delete,
 }
 
-/// The source's config that would delete records which the local configs keep, as `KEY=VALUE`. The mirror's `overrides`
+/// The adopted config that would delete records which the local configs keep, as `KEY=VALUE`. The mirror's `overrides`
 /// are the operator's choice.
-pub(super) fn stricter_config(local: &Overrides, source: &Overrides, overrides: &Overrides) -> Option<String> {
-    let mut adopted = source.clone();
-    adopted.extend(overrides.clone());
-
-    let is_lower = |key: &&str| limit(&adopted, key).is_some_and(|new| limit(local, key).is_none_or(|old| new < old));
-    let compacts = (is_compacted(&adopted) && !is_compacted(local)).then_some(CLEANUP_POLICY);
+pub(super) fn stricter_config(local: &Overrides, adopted: &Overrides, overrides: &Overrides) -> Option<String> {
+    let is_lower = |key: &&str| limit(adopted, key).is_some_and(|new| limit(local, key).is_none_or(|old| new < old));
+    let compacts = (is_compacted(adopted) && !is_compacted(local)).then_some(CLEANUP_POLICY);
     let mut stricter = [RETENTION_MS, RETENTION_BYTES].into_iter().filter(is_lower).chain(compacts);
     stricter.find(|key| !overrides.contains_key(*key)).map(|key| format!("{key}={}", adopted[key]))
 }
@@ -53,7 +50,8 @@ mod tests {
             ("P=delete T=5", "P=compact T=5", "", Some("cleanup.policy=compact")),
             ("P=delete T=5", "", "", None),
         ] {
-            let stricter = stricter_config(&parse(local), &parse(source), &parse(overrides));
+            let stricter =
+                stricter_config(&parse(local), &parse(&format!("{local} {source} {overrides}")), &parse(overrides));
             assert_eq!(stricter.as_deref(), expected, "{local}; {source}");
         }
     }

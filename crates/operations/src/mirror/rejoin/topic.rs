@@ -2,14 +2,14 @@
 
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
-use milena_config::mirror::{KEEPS_HISTORY_KEY, Origin, Retention, TOPIC_KEY, TopicMirror};
+use milena_config::mirror::{KEEPS_HISTORY_KEY, Origin, TOPIC_KEY, TopicMirror};
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, PartitionCut, TopicChange};
 
 use super::history::{History, stricter_config};
 use super::search::{Cut, Logs, Restart, Search};
 use super::{PartitionPlan, spanning};
 use crate::abbreviate;
-use crate::mirror::logs::{DELETE_RETENTION, REMOTE_STORAGE, TopicLogs, offsets, promotion_offset, retention};
+use crate::mirror::logs::{DELETE_RETENTION, REMOTE_STORAGE, TopicLogs, offsets, promotion_offset};
 use crate::mirror::reader::{Pair, open_transaction};
 use crate::mirror::{Mirror, MirrorError, Report, State, TopicReport};
 
@@ -130,8 +130,10 @@ impl Rejoined<'_> {
             cut.restart.get_or_insert(Restart::Incomplete);
         }
 
-        // Without a common record, the whole log counts as stranded.
-        let mut history = local.start..source.start.min(cut.common_end).max(local.start);
+        // Without a common record, the whole log counts as stranded. After a promotion, the source may just have expired it.
+        let has_expired = promotion.is_some() && !is_compacted && found.restart == Some(Restart::NoCommonRecord);
+        let copied_end = if has_expired { local.end } else { cut.common_end };
+        let mut history = local.start..source.start.min(copied_end).max(local.start);
         if !history.is_empty() {
             history.start = self
                 .local
@@ -139,6 +141,11 @@ impl Rejoined<'_> {
                 .await?
                 .clamp(history.start, history.end);
         }
+        if has_expired && !history.is_empty() && local.end <= source.start && self.history != History::Delete {
+            // No offset is in both logs, so all of this one can stay.
+            cut = Cut { common_end: local.end, restart: None };
+        }
+
         let is_in_transaction = local_transaction.is_some();
         Ok(PartitionPlan {
             partition: pair.partition,
@@ -168,9 +175,9 @@ impl Rejoined<'_> {
     }
 
     /// Why following the source would delete records that only this cluster has, or that it keeps for longer.
-    pub(super) fn history_obstacle(&self, plans: &[PartitionPlan]) -> Result<Option<String>, MirrorError> {
+    pub(super) fn history_obstacle(&self, plans: &[PartitionPlan]) -> Option<String> {
         if self.history == History::Delete {
-            return Ok(None);
+            return None;
         }
         let name = self.name();
         let only_here = plans.iter().filter(|plan| !plan.history.is_empty());
@@ -179,15 +186,14 @@ impl Rejoined<'_> {
         let restarted =
             abbreviate(only_here.clone().filter(|plan| plan.cut.restart.is_some()).map(|plan| &plan.partition));
         if !restarted.is_empty() {
-            return Ok(Some(format!(
+            return Some(format!(
                 "topic {name} has old records that the source lacks in {restarted}, which must be copied anew; save them \
                  with `milena consume`, and add --delete-history"
-            )));
+            ));
         }
 
-        let keys = self.reported().map(|topic| topic.keys.clone()).unwrap_or_default();
-        if self.history == History::Keep || retention(self.report.mirror(&self.mirror.name)?, &keys) == Retention::Own {
-            return Ok(None);
+        if self.history == History::Keep || self.has_kept_history() {
+            return None;
         }
 
         let remedy =
@@ -195,18 +201,21 @@ impl Rejoined<'_> {
         let offsets =
             only_here.map(|plan| format!("{} to {} of {}", plan.history.start, plan.history.end - 1, plan.partition));
         let offsets = abbreviate(offsets);
-        if !offsets.is_empty() {
-            return Ok(Some(format!(
+        if !offsets.is_empty() && !self.mirror.has_own_retention {
+            return Some(format!(
                 "topic {name} would lose the offsets {offsets}, which the source no longer has; {remedy}"
-            )));
+            ));
         }
 
         // A copy has its configs from the source anyway.
         let keeps_records = plans.iter().any(|plan| plan.cut.offset() > plan.local.start && !plan.is_copied);
-        let stricter = stricter_config(&self.local.configs, &self.remote.configs, &self.mirror.topic_configs);
+        let mut adopted = self.local.configs.clone();
+        adopted.extend(self.mirror.copy_configs(name, self.remote.configs.clone()).values);
+        let stricter = stricter_config(&self.local.configs, &adopted, &self.mirror.topic_configs);
         let stricter = stricter.filter(|_| keeps_records);
-        Ok(stricter
-            .map(|config| format!("topic {name} would get the source's {config}, which keeps fewer records; {remedy}")))
+        stricter.map(|config| {
+            format!("topic {name} would follow the source's configs, and with {config} keep fewer records; {remedy}")
+        })
     }
 
     /// Where one cluster has stopped copying the other. If the other's epochs have passed the foreign range, it has rejoined

@@ -80,14 +80,18 @@ fn a_copy_may_lack_what_its_own_retention_has_deleted() {
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
 fn a_rejoin_deletes_the_only_copy_of_old_records_only_if_it_is_told_to() {
-    for (command, words) in [(Command::RejoinKeeping(&[TOPIC]), "a b c d"), (Command::RejoinDeleting(&[TOPIC]), "c d")]
-    {
+    for (start, command, words) in [
+        (2, Command::RejoinKeeping(&[TOPIC]), "a b c d"),
+        (2, Command::RejoinDeleting(&[TOPIC]), "c d"),
+        // No record is in both logs.
+        (3, Command::RejoinKeeping(&[TOPIC]), "a b c d"),
+    ] {
         with_sites([1, 1], |sim, [a, b]| {
             let link = Link { source: a, target: b };
             let back = link.reversed();
             link.follow(sim, "a b c", &[]);
             fail_over(sim, link, TOPIC, "d");
-            b.delete_records(sim, TOPIC, 2).unwrap();
+            b.delete_records(sim, TOPIC, start).unwrap();
 
             back.expect_error(sim, Command::Rejoin(&[TOPIC]), "--keep-history");
             back.run(sim, command);
