@@ -6,6 +6,7 @@ mod disks;
 mod elections;
 mod failover;
 mod full_volumes;
+mod harms;
 mod history;
 mod load;
 mod machines;

@@ -153,7 +153,7 @@ fn run_week(sim: &mut Simulation, days: usize) {
 
     // A start examines the files that the week has left.
     week.pass_day(&events::ROLLING_RESTART);
-    week.finish().expect_no_harm();
+    week.finish().harms.expect_none("the week was worse than on Kafka");
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn the_checks_detect_the_harm_of_a_cut_that_outlasts_the_session() {
         week.sim.repair_links();
         week.await_full_isr();
 
-        let found = Vec::from_iter(week.finish().harm.take().into_keys());
+        let found = week.finish().harms.kinds();
         assert_eq!(found, [Harm::LostRecord, Harm::CutFile, Harm::DamageReport, Harm::DoctorFinding]);
     });
 }

@@ -1,7 +1,6 @@
 //! What has happened in a week, shared between the test and its clients.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::Range;
 
@@ -9,6 +8,7 @@ use milena_io::SimRng;
 use tokio::time::{Instant, sleep};
 
 use super::SECOND;
+use crate::harms::Harms;
 use crate::workload::pause;
 
 /// Something that does not happen on Kafka.
@@ -50,14 +50,12 @@ pub(super) struct Journal {
     /// Most clients send nothing.
     pub(super) is_night: Cell<bool>,
     pub(super) is_over: Cell<bool>,
-    /// A week goes on after harm, so that one kind does not hide another.
-    pub(super) harm: RefCell<BTreeMap<Harm, Vec<String>>>,
+    pub(super) harms: Harms<Harm>,
 }
 
 impl Journal {
     pub(super) fn report(&self, harm: Harm, detail: impl Display) {
-        tracing::info!("{harm:?}: {detail}");
-        self.harm.borrow_mut().entry(harm).or_default().push(detail.to_string());
+        self.harms.report(harm, detail);
     }
 
     /// Waits less than `max_ms`, or until the morning. Returns whether a client should go on.
@@ -67,11 +65,5 @@ impl Journal {
             sleep(SECOND).await;
         }
         !self.is_over.get()
-    }
-
-    pub(super) fn expect_no_harm(&self) {
-        let harm = self.harm.borrow();
-        let lines = harm.iter().map(|(harm, cases)| format!("\n  {harm:?}, first of {}: {}", cases.len(), cases[0]));
-        assert!(harm.is_empty(), "the week was worse than on Kafka:{}", String::from_iter(lines));
     }
 }
