@@ -203,6 +203,11 @@ impl Simulation {
         self.start.elapsed()
     }
 
+    /// The wall clock of a host without skew, in ms since 1970.
+    pub fn now_ms(&self) -> i64 {
+        HostClock::new(self.start).now_ms()
+    }
+
     /// The state of the metadata quorum of the nodes without a domain.
     pub fn quorum(&self) -> QuorumStatus {
         self.quorum_of("")

@@ -1,4 +1,5 @@
-//! Mirrors between simulated clusters. `moves` has the runs under random faults, and the other tests have one case each.
+//! Mirrors between simulated clusters. `moves` has the runs under random faults, and `week` those of an operator's
+//! routine. The other tests have one case each.
 
 mod application;
 mod checks;
@@ -18,6 +19,7 @@ mod rejoin;
 mod restarts;
 mod site;
 mod topics;
+mod week;
 
 use std::fmt::Debug;
 use std::time::Duration;

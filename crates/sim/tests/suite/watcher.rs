@@ -45,6 +45,7 @@ struct Observations {
     leaders: BTreeMap<(Uuid, i32, i32), i32>,
     /// Every response: the broker, the time from the request to the response, and the partitions.
     history: Vec<(Node, Range<Instant>, Partitions)>,
+    is_resting: bool,
 }
 
 pub(crate) struct Watcher {
@@ -62,12 +63,22 @@ impl Watcher {
         Self { brokers: brokers.len(), observations }
     }
 
+    /// A resting watcher sends no request, which saves a run that needs no history some of its time.
+    pub(crate) fn set_resting(&self, is_resting: bool) {
+        self.observations.borrow_mut().is_resting = is_resting;
+    }
+
     /// Waits until all brokers agree that none is fenced, and that every partition has a leader and a full ISR.
     pub(crate) fn await_full_isr(&self, sim: &mut Simulation) -> Partitions {
         self.await_full_isr_within(sim, FULL_ISR_TIMEOUT)
     }
 
     pub(crate) fn await_full_isr_within(&self, sim: &mut Simulation, timeout: Duration) -> Partitions {
+        self.try_await_full_isr(sim, timeout).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// The error names the partitions that are not in sync.
+    pub(crate) fn try_await_full_isr(&self, sim: &mut Simulation, timeout: Duration) -> Result<Partitions, String> {
         // A broker that has just restarted may have responses of its predecessor under way.
         sim.run_for(POLL_INTERVAL);
         self.observations.borrow_mut().views.clear();
@@ -79,7 +90,7 @@ impl Watcher {
                 && unfenced.len() == self.brokers
                 && partitions.values().all(PartitionState::is_in_sync)
             {
-                return partitions.clone();
+                return Ok(partitions.clone());
             }
         }
 
@@ -87,7 +98,7 @@ impl Watcher {
         for (_, partitions) in views.values_mut() {
             partitions.retain(|_, state| !state.is_in_sync());
         }
-        panic!("the ISRs do not become full: {views:?}");
+        Err(format!("the ISRs do not become full: {views:?}"))
     }
 
     /// The first and last leader epoch in which `broker` may have led a partition during `time`, by its own metadata.
@@ -159,7 +170,8 @@ async fn watch(clients: &ClientFactory, broker: Node, observations: &RefCell<Obs
     let request = MetadataRequest { topics: None, ..Default::default() };
     loop {
         let sent = Instant::now();
-        if let Ok(response) = peer.call(broker, PORT, &request, 12).await {
+        let is_resting = observations.borrow().is_resting;
+        if !is_resting && let Ok(response) = peer.call(broker, PORT, &request, 12).await {
             let (mut observations, mut view) = (observations.borrow_mut(), BTreeMap::new());
             let response = response.decode().unwrap();
             for topic in response.topics {

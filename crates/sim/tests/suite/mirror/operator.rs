@@ -13,15 +13,20 @@ use super::link::Link;
 use crate::topology::Node;
 use crate::workload::SETTINGS;
 
-const TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
+/// A cut link does not retransmit, so an attempt to connect may last for `socket.connection.setup.timeout.max.ms`.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(45);
 
-type Pairs = &'static [(&'static str, &'static str)];
+pub(super) type Pairs = &'static [(&'static str, &'static str)];
 type Topics = &'static [&'static str];
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Command {
+    /// Unless the settings have an address, it is that of all nodes.
     Create(Pairs),
     Set(&'static str, &'static str),
+    /// `describe --wait`.
+    AwaitComplete,
     Promote,
     Force {
         gap: i64,
@@ -46,12 +51,15 @@ impl Command {
             Self::Create(pairs) => {
                 let servers = Vec::from_iter(nodes.iter().map(|node| format!("{node}:{PORT}"))).join(",");
                 let mut settings = Settings::from_iter(pairs.iter().map(setting));
-                settings.insert(key::BOOTSTRAP_SERVERS.to_owned(), Some(servers));
+                settings.entry(key::BOOTSTRAP_SERVERS.to_owned()).or_insert(Some(servers));
                 let plan = create::plan(target, source, name, settings, false).await?;
                 create::execute(target, &plan, wait).await.map(drop)
             }
             Self::Set(key, value) => {
                 change::alter(target, name, &[setting(&(key, value))].into(), false).await.map(drop)
+            }
+            Self::AwaitComplete => {
+                promote::await_complete(target, name, &mut Wait::new(COMPLETION_TIMEOUT)).await.map(drop)
             }
             Self::Promote => promote::execute(target, &promotion(false, 0), wait).await.map(drop),
             Self::Force { gap } => promote::execute(target, &promotion(true, gap), wait).await.map(drop),
@@ -67,9 +75,10 @@ impl Command {
             Self::Unfreeze(topics) => freeze::execute(target, &names(topics), true, wait).await.map(drop),
             Self::Verify => {
                 let verified = verify::run(target, source, name, &[], &|_, _| {}).await?;
-                assert!(!verified.is_empty());
-                let difference = verified.iter().find_map(|it| Some(format!("{}: {}", it.partition, it.difference?)));
-                difference.map_or(Ok(()), |text| Err(MirrorError::NotFound(text)))
+                assert!(!verified.is_empty(), "mirror {name} has no partition");
+                let differences =
+                    verified.iter().filter_map(|it| Some(format!("{}: {}", it.partition, it.difference?)));
+                MirrorError::check(&Vec::from_iter(differences))
             }
             Self::Delete => change::delete(target, name, false).await.map(drop),
         }
@@ -82,15 +91,24 @@ fn admins(clients: &ClientFactory, domains: [&'static str; 2]) -> [Admin; 2] {
 
 impl Link<'_> {
     pub(super) fn spawn(self, sim: &mut Simulation, command: Command) -> ClientHost<Result<(), String>> {
-        let domains @ [target, name] = [self.target, self.source].map(|site| site.domain);
         let nodes = self.source.nodes;
-        sim.record(format_args!("{command:?} on {target}"));
+        sim.record(format_args!("{command:?} on {}", self.target.domain));
+        self.spawn_with(sim, async move |admins, name| command.run(admins, name, nodes).await)
+    }
+
+    /// Runs an operation with the clients of the target and the source, and the mirror's name.
+    pub(super) fn spawn_with<T: 'static>(
+        self,
+        sim: &mut Simulation,
+        operation: impl AsyncFnOnce(&[Admin; 2], &str) -> Result<T, MirrorError> + 'static,
+    ) -> ClientHost<Result<T, String>> {
+        let domains @ [_, name] = [self.target, self.source].map(|site| site.domain);
         self.target.spawn(sim, async move |clients| {
-            command.run(&admins(&clients, domains), name, nodes).await.map_err(|error| error.to_string())
+            operation(&admins(&clients, domains), name).await.map_err(|error| error.to_string())
         })
     }
 
-    fn try_run(self, sim: &mut Simulation, command: Command) -> Result<(), String> {
+    pub(super) fn try_run(self, sim: &mut Simulation, command: Command) -> Result<(), String> {
         let host = self.spawn(sim, command);
         sim.join(host)
     }

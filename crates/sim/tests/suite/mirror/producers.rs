@@ -1,6 +1,6 @@
 //! Local producers and transactions beside copied ones.
 
-use milena_client::{Error, Record, Target, TopicPartition, check};
+use milena_client::{Error, Record, Target, TopicPartition, Transaction, check};
 use milena_protocol::Records;
 use milena_protocol::messages::ProduceRequest;
 use milena_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -17,29 +17,51 @@ use crate::workload::client;
 /// The wall clock at the start of a run.
 const TIMESTAMP_MS: i64 = 1_800_000_000_000;
 
-/// A transaction that has sent one record to [`TOPIC`].
+/// A transaction that sends its records, and then stays open.
 pub(super) struct OpenTransaction {
-    end: oneshot::Sender<()>,
+    /// Whether to commit.
+    end: oneshot::Sender<bool>,
     host: ClientHost<Result<(), Error>>,
 }
 
 impl OpenTransaction {
+    /// Sends one record to [`TOPIC`].
     pub(super) fn begin(sim: &mut Simulation, site: &Site, key: &'static str) -> Self {
+        let send = async move |transaction: &Transaction| transaction.send(&Record::to(TOPIC).key(key)).await.map(drop);
+        let transaction = Self::spawn(sim, site, key, send);
+        sim.run_for(A_WHILE / 2);
+        transaction
+    }
+
+    /// Lets no time pass, so the records are not sent yet.
+    pub(super) fn spawn(
+        sim: &mut Simulation,
+        site: &Site,
+        transactional_id: &'static str,
+        send: impl AsyncFnOnce(&Transaction) -> Result<(), Error> + 'static,
+    ) -> Self {
         let (end, ended) = oneshot::channel();
         let host = site.spawn(sim, async move |clients| {
-            let producer = client(&clients).producer().transactional_id(key);
+            let producer = client(&clients).producer().transactional_id(transactional_id);
             let producer = producer.properties([("transaction.timeout.ms", "600000")])?.build()?;
             let transaction = producer.begin().await?;
-            transaction.send(&Record::to(TOPIC).key(key)).await?;
-            _ = ended.await;
-            transaction.commit().await
+            send(&transaction).await?;
+            if ended.await.unwrap_or(true) { transaction.commit().await } else { transaction.abort().await }
         });
-        sim.run_for(A_WHILE / 2);
         Self { end, host }
     }
 
+    /// Whether it has ended without a call of [`Self::end`].
+    pub(super) fn has_failed(&self) -> bool {
+        self.host.has_finished()
+    }
+
     pub(super) fn commit(self, sim: &mut Simulation) -> Result<(), Error> {
-        drop(self.end);
+        self.end(sim, true)
+    }
+
+    pub(super) fn end(self, sim: &mut Simulation, commits: bool) -> Result<(), Error> {
+        _ = self.end.send(commits);
         sim.join(self.host)
     }
 }

@@ -31,7 +31,7 @@ pub(super) struct Site {
     pub(super) domain: &'static str,
     /// All are brokers, and the last three are controllers.
     pub(super) nodes: &'static [Node],
-    watcher: Watcher,
+    pub(super) watcher: Watcher,
 }
 
 impl Site {
