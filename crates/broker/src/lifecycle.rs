@@ -239,8 +239,8 @@ impl<'d> InFlight<'d> {
 /// The meaning of an error of the lifecycle's requests, for an operator.
 pub(crate) fn explain(error: ErrorCode) -> String {
     if is_unanswered(error) {
-        return "no active controller responds; check controller.quorum.bootstrap.servers or controller.quorum.voters, \
-                and that a majority of the controllers is running"
+        return "no active controller responds, as during an election; if that lasts, check \
+                controller.quorum.bootstrap.servers or controller.quorum.voters, and that a majority of the controllers is running"
             .to_owned();
     }
     let meaning = match error {

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use milena_client::admin::{
-    BrokerDescription, ConfigResource, Feature, Outcomes, QuorumDescription, ResourceType, TopicDescription,
-    TopicPartition,
+    BrokerDescription, ConfigResource, Feature, Outcomes, QuorumDescription, Reassignment, ResourceType,
+    TopicDescription, TopicPartition,
 };
 use milena_client::{Admin, Error};
+use milena_ordered::CollectOrdered;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
@@ -21,6 +22,9 @@ use crate::cluster_state::{
 };
 use crate::recovery::{self, Reports};
 use crate::throttle::Throttled;
+
+/// An absent controller has its own finding, and must not delay the others.
+const MOVES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Connect timeout per broker.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -145,18 +149,19 @@ async fn data(
         }
         (listed.iter().flatten().any(|group| group.kind.eq_ignore_ascii_case("share")), mirrors)
     };
-    let (factors, (has_share_groups, mirrors), open, relays, ..) = tokio::join!(
+    let (factors, (has_share_groups, mirrors), open, relays, moves, ..) = tokio::join!(
         replication_factors(admin, &brokers),
         groups,
         writes::check(admin, &brokers, topics, &mut of_writes),
         Box::pin(crate::relay::Reports::read(admin, None, true)),
+        reassignments(admin, topics),
         coordinators::long_transactions(admin, &mut of_transactions),
         throttles(admin, topics, &mut of_throttles),
         settings::check_hidden(admin, &brokers, &mut of_settings),
         settings::check_acls(admin, &mut of_acls),
         log_dirs(admin, &brokers, reports, findings),
     );
-    partitions(topics, findings);
+    partitions(topics, &moves, findings);
     unreplicated(topics, registered, findings);
     findings.append([of_throttles, of_writes]);
     internal_topics(topics, registered, &factors, has_share_groups, findings);
@@ -350,7 +355,15 @@ fn unreplicated(topics: &[TopicDescription], brokers: usize, findings: &mut Find
     }
 }
 
-fn partitions(topics: &[TopicDescription], findings: &mut Findings) {
+/// Only the controller knows them, so it is asked only if they could explain a short ISR.
+async fn reassignments(admin: &Admin, topics: &[TopicDescription]) -> Vec<Reassignment> {
+    let is_short = topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.in_sync.len() < it.replicas.len());
+    if is_short { admin.within(MOVES_TIMEOUT).list_reassignments().await.unwrap_or_default() } else { Vec::new() }
+}
+
+/// As in Kafka, a replica that a move is adding does not make its partition under-replicated.
+fn partitions(topics: &[TopicDescription], moves: &[Reassignment], findings: &mut Findings) {
+    let adding = moves.iter().map(|it| (TopicPartition::new(&*it.topic, it.partition), &it.adding)).collect_map();
     let mut count = 0;
     let mut leaderless = Vec::new();
     let mut under_replicated = Vec::new();
@@ -358,15 +371,20 @@ fn partitions(topics: &[TopicDescription], findings: &mut Findings) {
         for partition in &topic.partitions {
             let name = TopicPartition::new(topic.name.as_str(), partition.partition);
             count += 1;
+            let is_adding = |id| adding.get(&name).is_some_and(|ids| ids.contains(id));
             if partition.leader.is_none() {
                 leaderless.push(name);
-            } else if partition.in_sync.len() < partition.replicas.len() {
+            } else if partition.replicas.iter().any(|id| !is_adding(id) && !partition.in_sync.contains(id)) {
                 under_replicated.push(name);
             }
         }
     }
     if leaderless.is_empty() && under_replicated.is_empty() {
-        findings.ok("partitions", format!("{count}, all with a leader and all replicas in sync"));
+        let moving = match moves.len() {
+            0 => String::new(),
+            moves => format!(", apart from the new ones of {moves} being reassigned"),
+        };
+        findings.ok("partitions", format!("{count}, all with a leader and all replicas in sync{moving}"));
     }
     if !leaderless.is_empty() {
         let message = format!("{} without a leader: {}", leaderless.len(), abbreviate(leaderless));
@@ -376,7 +394,7 @@ fn partitions(topics: &[TopicDescription], findings: &mut Findings) {
     }
     if !under_replicated.is_empty() {
         let message = format!("{} under-replicated: {}", under_replicated.len(), abbreviate(under_replicated));
-        let advice = "A broker is down or too slow to stay in the ISR, or a new replica is catching up. `milena cluster` shows the state of each broker.";
+        let advice = "A broker is down or too slow to stay in the ISR, or a replica is catching up. `milena cluster` shows the state of each broker.";
         findings.add(Level::Warning, "partitions", message, advice);
     }
 }

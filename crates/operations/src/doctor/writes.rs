@@ -58,7 +58,7 @@ pub(super) async fn check(
     }
     if let Some((first, reason)) = rejecting.first() {
         let all = abbreviate(rejecting.iter().map(|(partition, _)| partition));
-        let advice = "Free disk space, raise the limit of open files, or start the missing replicas; the leader's log has details.";
+        let advice = "Start the missing replicas, or else free disk space or raise the limit of open files; the leader's log has details.";
         findings.add(Level::Error, "writes", format!("rejected by {all} ({first}: {reason})"), advice);
     }
     open

@@ -4,10 +4,21 @@ use crate::fixtures::topic;
 #[test]
 fn leaderless_partitions_are_an_error_and_under_replicated_ones_a_warning() {
     let mut findings = Findings::default();
-    partitions(&[topic("a", None, &[]), topic("b", Some(1), &[1]), topic("c", Some(1), &[1, 2])], &mut findings);
+    partitions(&[topic("a", None, &[]), topic("b", Some(1), &[1]), topic("c", Some(1), &[1, 2])], &[], &mut findings);
     let seen: Vec<_> = findings.all.iter().map(|finding| (finding.level, finding.message.as_str())).collect();
     let expected = [(Level::Error, "1 without a leader: a-0"), (Level::Warning, "1 under-replicated: b-0")];
     assert_eq!(seen, expected);
+}
+
+#[test]
+fn a_replica_that_a_move_is_adding_is_no_warning() {
+    let moves =
+        [Reassignment { topic: "t".into(), partition: 0, replicas: vec![1, 2], adding: vec![2], removing: vec![] }];
+    for (in_sync, level) in [(1, Level::Ok), (2, Level::Warning)] {
+        let mut findings = Findings::default();
+        partitions(&[topic("t", Some(in_sync), &[in_sync])], &moves, &mut findings);
+        assert_eq!(Vec::from_iter(findings.all.iter().map(|finding| finding.level)), [level]);
+    }
 }
 
 #[test]
