@@ -130,10 +130,13 @@ impl Rejoined<'_> {
             cut.restart.get_or_insert(Restart::Incomplete);
         }
 
-        // Without a common record, the whole log counts as stranded. After a promotion, the source may just have expired it.
-        let has_expired = promotion.is_some() && !is_compacted && found.restart == Some(Restart::NoCommonRecord);
-        let copied_end = if has_expired { local.end } else { cut.common_end };
-        let mut history = local.start..source.start.min(copied_end).max(local.start);
+        // Without a common record, the whole log counts as stranded. But after a promotion the source may just have expired
+        // it, also since the plan for which the operator has chosen to keep it.
+        let is_disjoint = found.restart == Some(Restart::NoCommonRecord);
+        let has_expired = is_disjoint && promotion.is_some() && !is_compacted;
+        let is_history = has_expired || (is_disjoint && self.history == History::Keep);
+        let stranded_from = if is_history { local.end } else { cut.common_end };
+        let mut history = local.start..source.start.min(stranded_from).max(local.start);
         if !history.is_empty() {
             history.start = self
                 .local

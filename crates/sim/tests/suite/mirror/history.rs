@@ -179,3 +179,17 @@ fn after_a_drill_new_topics_are_copied_again() {
         link.await_copy(sim, "deleted");
     });
 }
+
+#[test]
+fn a_rejoin_that_is_to_keep_the_history_gives_none_up_for_lack_of_a_common_record() {
+    with_sites([1, 1], |sim, [a, b]| {
+        let link = Link { source: a, target: b };
+        link.follow(sim, "a b c", &[]);
+        fail_over(sim, link, TOPIC, "d");
+        a.write(sim, TOPIC, "stranded");
+        b.delete_records(sim, TOPIC, 3).unwrap();
+
+        link.reversed().expect_error(sim, Command::RejoinKeeping(&[TOPIC]), "must be copied anew");
+        assert_eq!(a.words(sim, TOPIC), "a b c stranded");
+    });
+}
