@@ -13,7 +13,7 @@ pub use client::{CLIENT_KEYS, check_client};
 pub use configs::{COPIED_CONFIGS, ConfigOwner, CopyConfigs, TIMESTAMP_DIFFERENCE};
 pub use retention::{KEEPS_HISTORY_KEY, Retention, is_kept};
 pub use settings::{Mirror, NameFilter, key};
-pub use topic::{Cut, Origin, Promotion, State, TOPIC_KEY, TopicMirror, cut_key, cuts, halt_key, halts};
+pub use topic::{Cut, Origin, Promotion, State, TOPIC_KEY, TRUNCATED_AT, TopicMirror, cut_key, cuts, halt_key, halts};
 pub use vendor::Adjustment;
 
 use milena_ordered::CollectOrdered;

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use milena_config::mirror::MAX_GAP;
+use milena_config::mirror::{MAX_GAP, TRUNCATED_AT};
 use milena_types::Offset;
 
 /// Why a partition stops copying.
@@ -13,7 +13,7 @@ pub(super) enum Halt {
     Diverged(Offset),
     #[error("the source ends at offset {source_end}, below this log's end at {log_end}")]
     Ahead { source_end: Offset, log_end: Offset },
-    #[error("the source's leader epochs show that it has truncated its log at offset {0}")]
+    #[error("{}{}", TRUNCATED_AT, .0)]
     Truncated(Offset),
     #[error("the topic was deleted at the source")]
     Deleted,

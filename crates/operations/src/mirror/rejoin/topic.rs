@@ -2,7 +2,7 @@
 
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
-use milena_config::mirror::{KEEPS_HISTORY_KEY, Origin, TOPIC_KEY, TopicMirror};
+use milena_config::mirror::{KEEPS_HISTORY_KEY, Origin, TOPIC_KEY, TRUNCATED_AT, TopicMirror};
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, PartitionCut, TopicChange};
 
 use super::history::{History, stricter_config};
@@ -49,6 +49,11 @@ impl Rejoined<'_> {
 
     fn is_halted(&self, index: usize) -> bool {
         self.reported().and_then(|topic| topic.partitions.get(index)).is_some_and(|partition| partition.halt.is_some())
+    }
+
+    /// Where the source has truncated what this partition had copied.
+    fn truncation(&self, index: usize) -> Option<i64> {
+        self.reported()?.partitions.get(index)?.halt.as_deref()?.strip_prefix(TRUNCATED_AT)?.parse().ok()
     }
 
     /// Whether the copy lacks old records that it should have.
@@ -106,9 +111,9 @@ impl Rejoined<'_> {
         let mut search = Search::new(Logs {
             local: local.clone(),
             source: source.clone(),
-            limit: promotion.into_iter().chain(unfinished).min(),
+            limit: promotion.into_iter().chain(unfinished).chain(self.truncation(index)).min(),
             // A log forgets its promotion offset with its old segments, and then gives its start.
-            copied_to: promotion.filter(|offset| *offset > source.start),
+            copied_to: promotion.filter(|offset| *offset > source.start).or(self.truncation(index)),
             tombstone_horizon_ms: is_compacted.then(|| self.tombstone_horizon_ms(index)),
         });
         let pair = Pair { target: self.target, source: self.source, partition, is_compacted };

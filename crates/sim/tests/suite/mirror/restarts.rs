@@ -81,7 +81,7 @@ fn an_unclean_election_halts_although_compaction_has_removed_the_records_that_di
     with_sites([3, 1], |sim, [source, target]| {
         let link = Link { source, target };
         create_unsafe_topic(sim, source, COMPACTED, &COMPACTION);
-        source.write(sim, COMPACTED, "a");
+        source.write(sim, COMPACTED, "a busy");
         link.run(sim, Command::Create(&[]));
         sim.stop_node(source.node(2));
         source.write(sim, COMPACTED, "lost gone");
@@ -95,7 +95,8 @@ fn an_unclean_election_halts_although_compaction_has_removed_the_records_that_di
         sim.start_node(target.nodes[0]);
 
         await_halt(sim, link, "truncated");
-        assert_eq!(target.words(sim, COMPACTED), "a lost gone");
+        assert_eq!(target.words(sim, COMPACTED), "a busy lost gone");
+        assert_eq!(link.common_end(sim, COMPACTED), 2);
     });
 }
 
