@@ -47,6 +47,8 @@ pub(super) struct Journal {
     pub(super) leader_changes: Periods,
     /// While a node was paused.
     pub(super) pauses: Periods,
+    /// Whether topics are relayed by default. A write with acks=1 then waits for its commit.
+    pub(super) has_relay: Cell<bool>,
     /// Most clients send nothing.
     pub(super) is_night: Cell<bool>,
     pub(super) is_over: Cell<bool>,

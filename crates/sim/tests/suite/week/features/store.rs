@@ -53,6 +53,7 @@ impl Feature for Tiering {
 }
 
 pub(super) fn start_relay(week: &mut Week<'_>) -> Box<dyn Feature> {
+    week.journal.has_relay.set(true);
     Box::new(Relay(start_stream(week, "relayed")))
 }
 

@@ -153,7 +153,8 @@ impl Writer {
         }
 
         let is_first = self.first_writes.overlap(time);
-        let may_wait = self.acks != Acks::Leader || is_first || self.journal.pauses.overlap(time);
+        let awaits_commit = self.acks != Acks::Leader || self.journal.has_relay.get();
+        let may_wait = awaits_commit || is_first || self.journal.pauses.overlap(time);
         match copies {
             // The documented price of early failover.
             0 if self.acks == Acks::None && (is_first || self.leader_returns.overlap(time)) => None,
