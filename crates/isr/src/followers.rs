@@ -64,6 +64,8 @@ struct Follower {
     /// Whether it has fetched or taken bytes since the last tick.
     is_heard: Arc<AtomicBool>,
     unheard_ticks: u32,
+    /// The ticks since its last Fetch.
+    unfetched_ticks: u32,
     /// The wait of its last Fetch, until the leader has responded.
     held_for: Option<Duration>,
     is_copying: bool,
@@ -87,6 +89,7 @@ impl Follower {
         let grace = if self.probed.is_none() { GRACE } else { 0 };
         let is_heard = self.is_heard.swap(false, Ordering::Relaxed);
         self.unheard_ticks = if is_heard { 0 } else { self.unheard_ticks.saturating_add(1) };
+        self.unfetched_ticks = self.unfetched_ticks.saturating_add(1);
         // The leader may be reading from its disk, but a request whose connection has closed never gets a response.
         let is_held = self.is_held(LATE + grace);
         // No commit waits for an excluded follower, so it is seen behind only once for each append.
@@ -129,7 +132,9 @@ impl Follower {
 
     fn is_better_than(&self, sick: &Self) -> bool {
         // If neither is heard, the fault is more likely the leader's. When it ends, they return one by one.
-        let is_heard = self.unheard_ticks < SILENT - LATE || self.is_held(LATE);
+        // Only a Fetch counts here, because the socket's buffer takes a response also while the leader is cut off.
+        let has_fetched = self.unfetched_ticks < SILENT - LATE || self.is_held(LATE);
+        let is_heard = has_fetched && !self.delay.is_late() && self.probed != Some(Symptom::Silent);
         let is_clear = sick.delay.is_silent()
             || sick.probed.is_some()
             || sick.delay.lateness().is_slow_beside(self.delay.lateness());
@@ -149,6 +154,7 @@ impl Followers {
             return self.on_fetch(id, epoch, max_wait);
         };
         follower.is_heard.store(true, Ordering::Relaxed);
+        follower.unfetched_ticks = 0;
         follower.held_for = Some(max_wait);
         follower.is_copying = false;
         follower.exclusion.is_some()

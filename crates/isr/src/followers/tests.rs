@@ -135,7 +135,9 @@ fn a_follower_that_has_never_fetched_gets_time_only_while_it_responds_to_probes(
         let mut followers = Followers::default();
         followers.on_fetch(IDS[1], BrokerEpoch(1), 20 * WAIT);
         let found = (0..1000).find(|_| {
-            followers.tick(&[Behind { id: IDS[0], is_awaited: true, has_fetched: false }], |_| probed);
+            followers.tick(&[Behind { id: IDS[0], is_awaited: true, has_fetched: false }], |id| {
+                probed.filter(|_| id == IDS[0])
+            });
             followers.sick().iter().any(|sick| sick.better == [IDS[1]])
         });
         assert_eq!(found, Some(leaves_at));
@@ -154,4 +156,32 @@ fn after_both_were_silent_the_second_follower_has_a_second_to_return_too() {
         leader.followers.sick()[0].better == [IDS[1]]
     });
     assert_eq!(leaves, Some(SILENT));
+}
+
+#[test]
+fn a_leader_that_is_cut_off_blames_neither_follower() {
+    for (probed, is_copying, has_queued) in
+        [(None, false, false), (None, true, false), (None, false, true), (Some(Silent), false, false)]
+    {
+        let mut followers = Followers::default();
+        IDS.into_iter().for_each(|id| _ = followers.on_fetch(id, BrokerEpoch(1), WAIT));
+        followers.on_response(IDS[0], false);
+
+        let behind = IDS.map(|id| Behind { id, is_awaited: true, has_fetched: true });
+        for tick in 0..200 {
+            // The response to broker 3's held Fetch goes into the socket's buffer. Another Fetch may have waited behind it.
+            if tick == ticks(WAIT) {
+                if has_queued {
+                    followers.on_fetch(IDS[1], BrokerEpoch(1), WAIT);
+                }
+                followers.on_response(IDS[1], is_copying).unwrap().store(true, Ordering::Relaxed);
+            }
+            followers.tick(&behind, |_| probed);
+            assert!(
+                followers.sick().iter().all(|sick| sick.better.is_empty()),
+                "{probed:?}, {is_copying}, {has_queued}, {tick}"
+            );
+        }
+        assert_eq!(followers.sick().len(), 2);
+    }
 }
