@@ -38,7 +38,9 @@ impl Absence {
             Some(id) => self.leader.filter(is_replica).or(process(id)),
             None => self.leader,
         };
-        self.leader = self.leader.filter(|it| is_replica(it) && new.leader != Some(it.0));
+        // Nothing is taken from the preferred replica: the operator could not elect it, because it leads already.
+        let is_preferred = new.leader == new.replicas.first().copied();
+        self.leader = self.leader.filter(|it| is_replica(it) && new.leader != Some(it.0) && !is_preferred);
     }
 }
 
@@ -107,7 +109,7 @@ mod tests {
     #[test]
     fn a_leadership_is_owed_to_the_first_leader_that_left_unless_an_election_was_planned() {
         let image = image([1, 2, 3].map(|id| broker(id, false)).into_iter().chain(topic("t", 1, &[&[1, 2, 3]])));
-        let rows: [(&[Step], i32, &[i32]); 8] = [
+        let rows: [(&[Step], i32, &[i32]); 10] = [
             (&[(1, &[1, 2])], -1, &[3]),
             (&[(2, &[1, 2, 3])], -1, &[]),
             (&[(2, &[2, 3])], 1, &[1]),
@@ -115,6 +117,8 @@ mod tests {
             (&[(2, &[2, 3]), (3, &[3])], 1, &[1, 2]),
             (&[(2, &[2, 3]), (3, &[2, 3])], -1, &[1]),
             (&[(2, &[2, 3]), (2, &[1, 2, 3]), (1, &[1, 3])], -1, &[2]),
+            (&[(2, &[1, 2, 3]), (3, &[1, 3])], 2, &[2]),
+            (&[(2, &[1, 2, 3]), (1, &[1, 3])], -1, &[2]),
             (&[(-1, &[]), (3, &[3])], 1, &[1, 2]),
         ];
         for (steps, leader, followers) in rows {
