@@ -143,9 +143,14 @@ impl Failover {
         self.fences_early && findings().all(agrees) && findings().count() >= 2
     }
 
-    /// Whether the broker should lead nothing that another one can.
+    /// Whether its peers have found the broker slow lately.
     pub(crate) fn is_slow(&self, broker: &Broker) -> bool {
         self.of(broker).is_some_and(|process| self.now < process.slow_until)
+    }
+
+    /// Whether the broker should lead nothing that another one can. An exempt one is treated as in Kafka.
+    pub(crate) fn is_demoted(&self, broker: &Broker) -> bool {
+        self.is_slow(broker) && self.of(broker).is_some_and(|process| process.is_replaceable)
     }
 
     /// Whether the broker is slow, and knows it.
@@ -167,8 +172,7 @@ impl Failover {
     /// More failures at once are more likely those of the network, or of this controller.
     fn may_replace(&self, cluster: &Cluster, broker: &Broker) -> bool {
         let others = cluster.brokers().filter(|other| other.id != broker.id);
-        let is_demoted = |other: &Broker| self.is_slow(other) && self.of(other).is_some_and(|it| it.is_replaceable);
-        let replaced = Vec::from_iter(others.filter(|other| self.is_fenced_early(other) || is_demoted(other)));
+        let replaced = Vec::from_iter(others.filter(|other| self.is_fenced_early(other) || self.is_demoted(other)));
         let is_one_rack = replaced.iter().all(|other| other.rack.is_some() && other.rack == broker.rack);
         is_one_rack && 2 * (replaced.len() + 1) < cluster.brokers().count()
     }

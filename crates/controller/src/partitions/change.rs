@@ -264,7 +264,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             None => return current,
             Some(election @ (Election::Preferred | Election::Of(_))) => {
                 let wanted = if let Election::Of(id) = election { Some(id) } else { replicas.first().copied() };
-                match wanted.filter(|id| is_valid(id) && (current.is_none() || !self.is_slow(*id))) {
+                match wanted.filter(|id| is_valid(id) && (current.is_none() || !self.is_too_slow(*id))) {
                     None => return current,
                     preferred => preferred,
                 }
@@ -304,8 +304,11 @@ impl<'a> PartitionChangeBuilder<'a> {
         Some(winner)
     }
 
-    fn is_slow(&self, id: BrokerId) -> bool {
-        self.view.image.cluster().broker(id).is_some_and(|broker| self.view.reports.failover.is_slow(broker))
+    /// A leadership returns only to a broker that is well. A preferred election is Kafka's for one that is exempt.
+    fn is_too_slow(&self, id: BrokerId) -> bool {
+        let Some(broker) = self.view.image.cluster().broker(id) else { return false };
+        let failover = &self.view.reports.failover;
+        if self.election == Some(Election::Preferred) { failover.is_demoted(broker) } else { failover.is_slow(broker) }
     }
 
     /// Whether a replica was fenced early, and may return with the records that an unclean election would lose.
