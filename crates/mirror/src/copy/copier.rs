@@ -106,6 +106,8 @@ pub(super) struct Copier {
     has_records: bool,
     /// What a new leader at the source has said about its log, until the comparison ends.
     lineage: Option<Lineage>,
+    /// The source's `delete.retention.ms` until the log has caught up, if the topic's configs here are more lenient.
+    source_retention_ms: Option<i64>,
     /// The oldest reading whose end the log has not reached. A busy source is always ahead of the newest.
     goal: Option<Reading>,
     /// A missing marker that one more reading must confirm.
@@ -129,6 +131,7 @@ impl Copier {
             log_end: Offset::ZERO,
             has_records: false,
             lineage: None,
+            source_retention_ms: None,
             goal: None,
             suspected: None,
             start: Offset::ZERO,
@@ -303,9 +306,30 @@ impl Copier {
 
     fn check_tombstones(&self, gap: Offset, now_ms: i64) -> Result<(), Halt> {
         let settings = self.assignment.partition.settings();
-        let complete_ms =
-            self.assignment.progress.lock().complete_ms.filter(|_| settings.log.compact && self.has_records);
-        continuity::check_compacted(gap, complete_ms, settings.compaction.delete_retention_ms, now_ms)
+        let own_retention_ms = settings.log.compact.then_some(settings.compaction.delete_retention_ms);
+        let Some(retention_ms) = self.source_retention_ms.into_iter().chain(own_retention_ms).min() else {
+            return Ok(());
+        };
+
+        // A log that was not compacted here may have no recorded time.
+        let unknown_ms = own_retention_ms.is_none().then_some(i64::MIN);
+        let complete_ms = self.assignment.progress.lock().complete_ms.or(unknown_ms).filter(|_| self.has_records);
+        continuity::check_compacted(gap, complete_ms, retention_ms, now_ms)
+    }
+
+    pub(super) fn has_records(&self) -> bool {
+        self.has_records
+    }
+
+    /// Takes the compaction that the topic will have once its configs are copied again. The source may have changed it
+    /// during a pause or an outage, and the records do not wait for the configs.
+    pub(super) fn on_compaction(&mut self, is_compacted: Option<bool>, retention_ms: Option<i64>) {
+        let own = self.assignment.partition.settings();
+        let retention_ms = retention_ms.unwrap_or(own.compaction.delete_retention_ms);
+        let is_stricter = !own.log.compact || retention_ms < own.compaction.delete_retention_ms;
+        if is_compacted.unwrap_or(own.log.compact) && is_stricter {
+            self.source_retention_ms = Some(retention_ms);
+        }
     }
 
     fn append(&mut self, batches: &[u8], skipped: i64, now_ms: i64) -> Result<(), AppendError> {
@@ -324,6 +348,7 @@ impl Copier {
     fn reach(&mut self, newest: &Reading) -> Result<(), Failure> {
         let goal = *self.goal.get_or_insert(*newest);
         let Some(reached) = [*newest, goal].into_iter().find(|it| it.end <= self.log_end) else { return Ok(()) };
+        self.source_retention_ms = None;
         self.goal = Some(*newest).filter(|it| it.end > self.log_end);
         self.assignment.progress.lock().complete_ms = Some(reached.at_ms);
         let Err(halt) = reached.check_markers(self.first_open_transaction()) else { return Ok(()) };

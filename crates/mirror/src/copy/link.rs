@@ -1,6 +1,7 @@
 //! One connection to a leader at the source, with its fetch session. It never reconnects: its partitions are looked up
 //! and compared again instead.
 
+mod compaction;
 mod lookups;
 
 use std::collections::BTreeMap;
@@ -154,6 +155,7 @@ impl<'a> Link<'a> {
                 return Err(SourceError::Unlisted);
             }
             let joined = self.update_partitions();
+            self.find_compaction(&joined).await?;
             self.find_epoch_ends(joined).await?;
             if self.partitions.copiers.is_empty() {
                 return Ok(());

@@ -266,6 +266,32 @@ fn a_compacted_gap_halts_only_a_copy_that_was_behind_for_long() {
 }
 
 #[test]
+fn a_gap_is_checked_against_the_stricter_of_the_two_compactions() {
+    const LENIENT: [(&str, &str); 2] = [("cleanup.policy", "compact"), ("delete.retention.ms", "5000")];
+    for (own, is_compacted, retention_ms, halts) in [
+        (&[][..], Some(true), Some(100), true),
+        (&[], Some(true), Some(5000), false),
+        (&[], Some(false), Some(100), false),
+        (&[], None, Some(100), false),
+        (&LENIENT, None, Some(100), true),
+        (&LENIENT, Some(true), None, false),
+        (&COMPACTED, Some(true), Some(5000), true),
+        (&COMPACTED, Some(false), None, true),
+    ] {
+        let mut copy = Fixture::new(own);
+        copy.receive(0..1, &[batch(0, "a")]).unwrap();
+        copy.round.now_ms = 1000;
+        copy.copier.on_compaction(is_compacted, retention_ms);
+
+        let result = copy.receive(0..4, &[batch(3, "d")]);
+        match halts {
+            true => assert_eq!(halt(result), Halt::MissingTombstone(Offset(1))),
+            false => assert_eq!(result.unwrap(), 4),
+        }
+    }
+}
+
+#[test]
 fn the_next_fetch_waits_for_the_followers() {
     let mut copy = Fixture::new(&[]);
     let partition = Arc::clone(&copy.copier.assignment.partition);

@@ -175,6 +175,31 @@ fn a_transaction_whose_marker_the_source_has_deleted_halts() {
 
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
+fn a_copy_halts_if_the_source_has_begun_to_drop_tombstones_during_an_outage() {
+    for policy in ["compact", "delete"] {
+        with_link(|sim, link| {
+            link.source.create_topic(sim, COMPACTED, &COMPACTION);
+            link.source.set_config(sim, COMPACTED, "cleanup.policy", policy);
+            link.source.write(sim, COMPACTED, "a b");
+            link.run(sim, Command::Create(&[]));
+            link.await_copy(sim, COMPACTED);
+
+            link.disturb(sim, LinkFault::Reject);
+            link.source.set_config(sim, COMPACTED, "cleanup.policy", "compact");
+            link.source.set_config(sim, COMPACTED, "delete.retention.ms", "3000");
+            link.source.write(sim, COMPACTED, "-a");
+            compact(sim, link.source, "c", "b a c");
+            sim.run_for(A_WHILE);
+            compact(sim, link.source, "d", "b c d");
+
+            sim.repair_links();
+            expect_halt(sim, link, COMPACTED, "delete.retention.ms", "a b");
+        });
+    }
+}
+
+#[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn a_compacted_topic_halts_if_it_may_have_missed_a_tombstone() {
     for is_forced in [true, false] {
         with_link(|sim, link| {
