@@ -115,7 +115,8 @@ impl Run<'_> {
         let kept = link.source.block_on(self.sim, workload::read_logs);
         self.application.start(self.sim, link.source);
         link.run(self.sim, Command::Create(&[]));
-        self.interrupt(self.faults(link), Command::Rejoin(TOPICS));
+        // The application deletes old records on purpose, and may have done so already.
+        self.interrupt(self.faults(link), Command::RejoinDeleting(TOPICS));
         link.await_state(self.sim, TOPICS, State::Following);
         link.target.await_full_isr(self.sim);
         for ((topic, index, offset), id) in
