@@ -136,10 +136,13 @@ fn a_broker_hands_over_once_two_peers_agree_that_it_is_slow_and_it_knows() {
 fn a_preferred_election_skips_a_slow_broker_unless_it_is_exempt() {
     for (is_replaceable, leader) in [(true, 3), (false, 2)] {
         let mut cluster = Cluster::led_by_2();
+        // After a handover it is still in the ISR.
+        let handover = Handover { topic_id: cluster.topic_id(), successor: 3, ..Default::default() };
+        cluster.report_peer(2, PeerReport::default(), |it| it.handovers = vec![handover]);
+        assert_eq!(cluster.partition().leader, Some(BrokerId(3)));
         for id in [3, 1] {
             cluster.report_peer(id, PeerReport { is_slow: true, ..Default::default() }, |_| {});
         }
-        cluster.report_peer(2, PeerReport::default(), |it| it.gives_up_leaderships = true);
         cluster.report_peer(2, PeerReport::default(), |it| it.is_replaceable = is_replaceable);
 
         let request = ElectLeadersRequest { election_type: 0, topic_partitions: None, timeout_ms: 1000 };
