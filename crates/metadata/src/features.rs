@@ -73,9 +73,13 @@ pub fn features() -> &'static [Feature] {
 /// controller fails on the level of an unknown feature.
 pub const MIRROR_VERSION: &str = "milena.mirror.version";
 
+/// The level of [`MIRROR_VERSION`] from which a node keeps the old records of a topic that has rejoined with
+/// `--keep-history`.
+pub const KEPT_HISTORY_LEVEL: i16 = 2;
+
 /// The features in a node's registration: [`features`] and [`MIRROR_VERSION`].
 pub fn registered_features() -> impl Iterator<Item = &'static Feature> + Clone {
-    static MIRRORING: Feature = plain(MIRROR_VERSION, 1, &[]);
+    static MIRRORING: Feature = plain(MIRROR_VERSION, KEPT_HISTORY_LEVEL, &[]);
     FEATURES.iter().chain([&MIRRORING])
 }
 

@@ -34,13 +34,13 @@ pub use epoch_step::{may_span_step, stepped_epoch};
 pub use error::ReplayError;
 pub use error_response::{RequestError, error_response};
 pub use features::{
-    ELR_VERSION, Feature, FeatureError, Features, KRAFT_VERSION, METADATA_VERSION, MIRROR_VERSION, bootstrap_features,
-    feature, features, registered_features,
+    ELR_VERSION, Feature, FeatureError, Features, KEPT_HISTORY_LEVEL, KRAFT_VERSION, METADATA_VERSION, MIRROR_VERSION,
+    bootstrap_features, feature, features, registered_features,
 };
 pub use image::{Image, PRODUCER_ID_STEP, Provenance};
 pub use loader::{Loaded, Loader};
 pub use milena_acl::{Acl, Acls};
-pub use mirroring::nodes_without_mirroring;
+pub use mirroring::{mirror_level, nodes_without_mirroring};
 pub use partition::{
     LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, Partition, directory_lost, directory_migrating,
     directory_unassigned,

@@ -1,8 +1,11 @@
 //! Which nodes support mirrors.
 
+use std::collections::BTreeMap;
+
 use milena_ordered::CollectOrdered;
 use milena_types::BrokerId;
 
+use crate::cluster::VersionRange;
 use crate::features::MIRROR_VERSION;
 use crate::image::Image;
 
@@ -11,7 +14,12 @@ use crate::image::Image;
 pub fn nodes_without_mirroring(image: &Image) -> Vec<BrokerId> {
     let brokers = image.cluster().brokers().map(|broker| (broker.id, &broker.features));
     let controllers = image.cluster().controllers().map(|controller| (controller.id, &controller.features));
-    let lacking = brokers.chain(controllers).filter(|(_, features)| !features.contains_key(MIRROR_VERSION));
+    let lacking = brokers.chain(controllers).filter(|(_, features)| mirror_level(features) == 0);
     let ids = lacking.map(|(id, _)| id).collect_set();
     ids.into_iter().collect()
+}
+
+/// The highest level of [`MIRROR_VERSION`] in a node's registration, or 0 if it has no mirrors.
+pub fn mirror_level(features: &BTreeMap<String, VersionRange>) -> i16 {
+    features.get(MIRROR_VERSION).map_or(0, |range| range.max)
 }

@@ -94,6 +94,9 @@ fn set_configs(
     let mut copied = Vec::new();
     for config in changed {
         if config.name == KEEPS_HISTORY_KEY {
+            if config.value.is_some() {
+                support::check_nodes_keep_history(view.image, view.voters)?;
+            }
             set(configs, KEEPS_HISTORY_KEY, config.value.as_ref().map(|_| "true"));
         } else if let Some(index) = Checkpoint::partition_of(&config.name) {
             configs.insert(Checkpoint::key(index), checkpoint(topic, index, config)?.to_string());

@@ -9,7 +9,9 @@ use milena_config::Overrides;
 use milena_config::mirror::{self, Mirror};
 use milena_protocol::extended;
 use milena_protocol::extended::create_topics_request::MirroredTopic;
-use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, MirrorSetting, TopicChange};
+use milena_protocol::extended::incremental_alter_configs_request::{
+    CopiedConfig, MirrorChange, MirrorSetting, TopicChange,
+};
 
 use super::*;
 use crate::error::ApiError;
@@ -121,6 +123,28 @@ fn a_broker_without_mirrors_and_a_read_only_topic_exclude_each_other() {
     assert_eq!(cluster.change_topic(cluster.to("frozen")).code, REFUSED);
     assert_eq!(cluster.create_copy(1), REFUSED);
     assert!(cluster.change(creation("n", &[])).to_string().contains("read-only: 2. Upgrade"));
+}
+
+#[test]
+fn a_broker_that_would_delete_a_kept_history_and_such_a_topic_exclude_each_other() {
+    let mut cluster = Cluster::with_mirror();
+    assert_eq!(cluster.create_copy(1), OK);
+    let mut earlier = cluster.registration(2);
+    let feature = earlier.features.iter_mut().find(|feature| feature.name == milena_metadata::MIRROR_VERSION);
+    feature.unwrap().max_supported_version = 1;
+    let set = |cluster: &mut Cluster, value: Option<&'static str>| {
+        let configs = vec![CopiedConfig { name: mirror::KEEPS_HISTORY_KEY.into(), value: value.map(Into::into) }];
+        cluster.change_topic(TopicChange { configs, ..cluster.unchanged() })
+    };
+
+    assert_eq!(set(&mut cluster, Some("true")).code, OK);
+    assert_eq!(cluster.register(&earlier), Err(ErrorCode::UNSUPPORTED_VERSION));
+
+    assert_eq!(set(&mut cluster, None).code, OK);
+    cluster.register(&earlier).unwrap();
+    let refusal = set(&mut cluster, Some("true"));
+    assert_eq!(refusal.code, REFUSED);
+    assert!(refusal.to_string().contains("delete the old records: 2. Upgrade"), "{refusal}");
 }
 
 #[test]
