@@ -46,12 +46,22 @@ impl Site {
         properties: &str,
         release: &'static str,
     ) -> Self {
+        Self::start_with_shipped_timeouts(sim, index, size, &[PROPERTIES, properties].concat(), release)
+    }
+
+    pub(super) fn start_with_shipped_timeouts(
+        sim: &mut Simulation,
+        index: usize,
+        size: usize,
+        properties: &str,
+        release: &'static str,
+    ) -> Self {
         let nodes = &NODES[index][..size];
         let factor = size.min(3);
         let min_isr = size.min(2);
         let settings = SETTINGS.map(|(key, value)| format!("{key}={value}\n")).concat();
         let properties = format!(
-            "{PROPERTIES}{settings}
+            "{settings}
             log.dirs=/data
             metadata.max.idle.interval.ms=0
             auto.create.topics.enable=false

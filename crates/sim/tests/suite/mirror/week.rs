@@ -34,21 +34,17 @@ const DAYS: usize = 5;
 const SECOND: Duration = Duration::from_secs(1);
 /// The sizes of the two clusters. Three nodes triple the cost of a week, so most clusters have one.
 const LAYOUTS: [[usize; 2]; 8] = [[1, 1], [1, 1], [1, 1], [1, 1], [1, 1], [1, 1], [1, 3], [3, 1]];
-/// Nothing crashes in a week, so checkpoints and snapshots can be rare.
+/// Retention, compaction and snapshots happen within a day. The timeouts are the shipped ones.
 const PROPERTIES: &str = "
     offsets.topic.num.partitions=1
     transaction.state.log.num.partitions=1
     num.network.threads=1
-    broker.heartbeat.interval.ms=1000
-    broker.session.timeout.ms=4000
-    controller.quorum.fetch.timeout.ms=2000
-    replica.lag.time.max.ms=3000
     log.retention.check.interval.ms=1000
     log.cleaner.min.cleanable.ratio=0.01
     log.flush.offset.checkpoint.interval.ms=60000
-    replica.high.watermark.checkpoint.interval.ms=5000
     metadata.log.max.snapshot.interval.ms=20000
     metadata.log.segment.ms=20000
+    metadata.max.retention.bytes=1
     transaction.abort.timed.out.transaction.cleanup.interval.ms=10000
 ";
 /// These follow [`tiered::PROPERTIES`].
@@ -221,7 +217,8 @@ fn run_week(sim: &mut Simulation, days: usize) {
     let [a, b] = &[0, 1].map(|index| {
         let store = if stores[index] { &[tiered::PROPERTIES, SLOWER_TIERING].concat() } else { "" };
         let offsets = if has_short_offsets_retention { SHORT_OFFSETS_RETENTION } else { "" };
-        let site = Site::start(sim, index, sizes[index], &[PROPERTIES, store, offsets].concat());
+        let properties = [PROPERTIES, store, offsets].concat();
+        let site = Site::start_with_shipped_timeouts(sim, index, sizes[index], &properties, "4.4");
         site.watcher.set_resting(true);
         site
     });
