@@ -14,7 +14,7 @@ use milena_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 
-use super::{MirrorError, MirrorReport};
+use super::{MirrorError, MirrorReport, Report};
 
 pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 pub(super) const DELETE_RETENTION: &str = "delete.retention.ms";
@@ -98,6 +98,32 @@ pub(super) fn limit(configs: &Overrides, key: &str) -> Option<i64> {
 pub(super) fn retention(mirror: &MirrorReport, keys: &Overrides) -> Retention {
     let setting = |key: &str| Some(mirror.keys.get(Mirror::split_key(key)?.1)?.as_str());
     Retention::of(&mirror.settings.name, keys, setting)
+}
+
+/// The source's first offset that is within retention and below the start of a copy, unless the operator has chosen
+/// another retention for that.
+pub(super) async fn first_missing(
+    source: &Admin,
+    report: &Report,
+    mirror: &MirrorReport,
+    [local, remote]: [&TopicLogs; 2],
+    index: usize,
+) -> Result<Option<i64>, MirrorError> {
+    let topic = &report.topics[&local.description.name];
+    let start = local.ranges[index].start;
+    let follows_start = topic.state.is_copied() && retention(mirror, &topic.keys) == Retention::Source;
+    if !follows_start || start <= remote.ranges[index].start {
+        return Ok(None);
+    }
+
+    // Only the leader knows whether the copy has reached its limit in bytes.
+    let reported = topic.partitions.get(index).and_then(|partition| partition.missing_offsets);
+    if local.limit(RETENTION_BYTES).is_some() && reported <= Some(0) {
+        return Ok(None);
+    }
+
+    let first = remote.first_retained(source, index, report.now_ms).await.map_err(MirrorError::Source)?;
+    Ok((first < start).then_some(first))
 }
 
 /// Fails if the client has reached another cluster than the mirror's source.

@@ -100,22 +100,15 @@ pub async fn plan(
             plan.obstacles.push(format!("the source has no topic {name}"));
             continue;
         };
-        let topic = Rejoined {
-            target,
-            source,
-            report: &report,
-            mirror: &mirror.settings,
-            cluster_id: &cluster_id,
-            local,
-            remote,
-            history,
-        };
+        let topic =
+            Rejoined { target, source, report: &report, mirror, cluster_id: &cluster_id, local, remote, history };
         if let Some(obstacle) = topic.obstacle() {
             plan.obstacles.push(format!("topic {name} {obstacle}"));
             continue;
         }
-        let searches = stream::iter(topic.diverged()).map(|index| topic.search(index));
-        let partitions: Vec<PartitionPlan> = searches.buffered(CONCURRENT_PARTITIONS).try_collect().await?;
+        let plans = stream::iter(0..local.ranges.len()).map(|index| topic.plan(index));
+        let plans: Vec<Option<PartitionPlan>> = plans.buffered(CONCURRENT_PARTITIONS).try_collect().await?;
+        let partitions = Vec::from_iter(plans.into_iter().flatten());
         plan.changes.extend(topic.change(&partitions));
         if !partitions.is_empty() {
             plan.obstacles.extend(topic.history_obstacle(&partitions));

@@ -5,11 +5,10 @@ use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use milena_client::{Admin, TopicPartition};
-use milena_config::mirror::Retention;
 
-use super::logs::{RETENTION_BYTES, TopicLogs, check_source, promotion_offset, retention};
+use super::logs::{TopicLogs, check_source, first_missing, promotion_offset};
 use super::reader::{CONCURRENT_PARTITIONS, Pair};
-use super::{Difference, Field, MirrorError, MirrorReport, Report};
+use super::{Difference, Field, MirrorError, Report};
 
 /// The result for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,30 +106,6 @@ pub async fn run(
         Ok(Verified { records: found.equal, removed: found.removed, difference, ..verified })
     });
     compared.buffered(CONCURRENT_PARTITIONS).try_collect().await
-}
-
-/// The source's first offset that is within retention and below the start of a copy, unless the operator has chosen
-/// another retention for that.
-async fn first_missing(
-    source: &Admin,
-    report: &Report,
-    mirror: &MirrorReport,
-    [local, remote]: [&TopicLogs; 2],
-    index: usize,
-) -> Result<Option<i64>, MirrorError> {
-    let topic = &report.topics[&local.description.name];
-    if !topic.state.is_copied() || retention(mirror, &topic.keys) != Retention::Source {
-        return Ok(None);
-    }
-
-    // Only the leader knows whether the copy has reached its limit in bytes.
-    let reported = topic.partitions.get(index).and_then(|partition| partition.missing_offsets);
-    if local.limit(RETENTION_BYTES).is_some() && reported <= Some(0) {
-        return Ok(None);
-    }
-
-    let first = remote.first_retained(source, index, report.now_ms).await.map_err(MirrorError::Source)?;
-    Ok((first < local.ranges[index].start).then_some(first))
 }
 
 #[cfg(test)]

@@ -9,16 +9,16 @@ use super::history::{History, stricter_config};
 use super::search::{Cut, Logs, Restart, Search};
 use super::{PartitionPlan, spanning};
 use crate::abbreviate;
-use crate::mirror::logs::{DELETE_RETENTION, REMOTE_STORAGE, TopicLogs, offsets, promotion_offset};
+use crate::mirror::logs::{DELETE_RETENTION, REMOTE_STORAGE, TopicLogs, first_missing, offsets, promotion_offset};
 use crate::mirror::reader::{Pair, open_transaction};
-use crate::mirror::{Mirror, MirrorError, Report, State, TopicReport};
+use crate::mirror::{Mirror, MirrorError, MirrorReport, Report, State, TopicReport};
 
 /// A topic that both clusters have.
 pub(super) struct Rejoined<'a> {
     pub target: &'a Admin,
     pub source: &'a Admin,
     pub report: &'a Report,
-    pub mirror: &'a Mirror,
+    pub mirror: &'a MirrorReport,
     /// The target's.
     pub cluster_id: &'a str,
     pub local: &'a TopicLogs,
@@ -56,10 +56,12 @@ impl Rejoined<'_> {
         self.reported()?.partitions.get(index)?.halt.as_deref()?.strip_prefix(TRUNCATED_AT)?.parse().ok()
     }
 
-    /// Whether the copy lacks old records that it should have.
-    fn is_incomplete(&self, index: usize) -> bool {
-        let partition = self.reported().and_then(|topic| topic.partitions.get(index));
-        self.history != History::Keep && partition.is_some_and(|partition| partition.missing_offsets > Some(0))
+    /// Whether the copy lacks old records that it should have. The leader's report would not tell after a restart.
+    async fn is_incomplete(&self, index: usize) -> Result<bool, MirrorError> {
+        if self.history == History::Keep {
+            return Ok(false);
+        }
+        Ok(first_missing(self.source, self.report, self.mirror, [self.local, self.remote], index).await?.is_some())
     }
 
     fn has_kept_history(&self) -> bool {
@@ -88,18 +90,21 @@ impl Rejoined<'_> {
         obstacles.into_iter().find_map(|(applies, text)| applies.then_some(text))
     }
 
-    /// The partitions that the mirror is not copying, or must copy anew.
-    pub(super) fn diverged(&self) -> Vec<usize> {
+    /// `None` if the mirror copies this partition already, and need not copy it anew.
+    pub(super) async fn plan(&self, index: usize) -> Result<Option<PartitionPlan>, MirrorError> {
         let source_id = self.remote.description.id.to_string();
-        let is_same =
-            |it: &Origin| it.mirror == self.mirror.name && it.topic_id.as_ref().is_none_or(|id| *id == source_id);
+        let is_same = |it: &Origin| {
+            it.mirror == self.mirror.settings.name && it.topic_id.as_ref().is_none_or(|id| *id == source_id)
+        };
         let is_followed = self.is_copied() && self.origin().is_some_and(is_same);
-        (0..self.local.ranges.len())
-            .filter(|index| !is_followed || self.is_halted(*index) || self.is_incomplete(*index))
-            .collect()
+        let is_incomplete = is_followed && self.is_incomplete(index).await?;
+        if is_followed && !is_incomplete && !self.is_halted(index) {
+            return Ok(None);
+        }
+        self.search(index, is_incomplete).await.map(Some)
     }
 
-    pub(super) async fn search(&self, index: usize) -> Result<PartitionPlan, MirrorError> {
+    async fn search(&self, index: usize, is_incomplete: bool) -> Result<PartitionPlan, MirrorError> {
         let partition = TopicPartition::new(self.name(), index as i32);
         let [local, source] = [self.local, self.remote].map(|topic| topic.ranges[index].clone());
         let is_copied = self.is_copied();
@@ -131,7 +136,7 @@ impl Rejoined<'_> {
         if is_compacted && !shared.is_empty() {
             cut.restart.get_or_insert(Restart::Compacted);
         }
-        if self.is_incomplete(index) {
+        if is_incomplete {
             cut.restart.get_or_insert(Restart::Incomplete);
         }
 
@@ -209,7 +214,7 @@ impl Rejoined<'_> {
         let offsets =
             only_here.map(|plan| format!("{} to {} of {}", plan.history.start, plan.history.end - 1, plan.partition));
         let offsets = abbreviate(offsets);
-        if !offsets.is_empty() && !self.mirror.has_own_retention {
+        if !offsets.is_empty() && !self.mirror.settings.has_own_retention {
             return Some(format!(
                 "topic {name} would lose the offsets {offsets}, which the source no longer has; {remedy}"
             ));
@@ -218,8 +223,8 @@ impl Rejoined<'_> {
         // A copy has its configs from the source anyway.
         let keeps_records = plans.iter().any(|plan| plan.cut.offset() > plan.local.start && !plan.is_copied);
         let mut adopted = self.local.configs.clone();
-        adopted.extend(self.mirror.copy_configs(name, self.remote.configs.clone()).values);
-        let stricter = stricter_config(&self.local.configs, &adopted, &self.mirror.topic_configs);
+        adopted.extend(self.mirror.settings.copy_configs(name, self.remote.configs.clone()).values);
+        let stricter = stricter_config(&self.local.configs, &adopted, &self.mirror.settings.topic_configs);
         let stricter = stricter.filter(|_| keeps_records);
         stricter.map(|config| {
             format!("topic {name} would follow the source's configs, and with {config} keep fewer records; {remedy}")
@@ -233,7 +238,9 @@ impl Rejoined<'_> {
         if let Some(origin) = self.source_origin().filter(|origin| covers(origin, self.local)) {
             return promotion_offset(self.source, partition, &origin).await.map_err(MirrorError::Source);
         }
-        match self.origin().filter(|origin| origin.cluster_id == self.mirror.cluster_id && covers(origin, self.remote))
+        match self
+            .origin()
+            .filter(|origin| origin.cluster_id == self.mirror.settings.cluster_id && covers(origin, self.remote))
         {
             Some(origin) => Ok(promotion_offset(self.target, partition, origin).await?),
             None => Ok(None),
