@@ -119,7 +119,10 @@ impl Topic {
     pub(super) fn lose_lag(&mut self, served: &Served) {
         let promotion_offset = served.promotion_offset.expect("the topic is promoted");
         let before = self.clone();
-        self.entries.retain(|_, entry| entry.is_copied || entry.offset < promotion_offset);
+        let may_be_lag = |entry: &Entry| {
+            entry.offset >= promotion_offset || (served.starts_at_promotion && entry.fate == Fate::Kept)
+        };
+        self.entries.retain(|_, entry| entry.is_copied || !may_be_lag(entry));
 
         let uncopied = self.entries.iter_mut().filter(|(id, entry)| !entry.is_copied && !served.has(**id));
         for (id, entry) in uncopied.filter(|(_, entry)| entry.fate == Fate::Kept) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use milena_client::admin::ConfigResource;
+use milena_client::admin::{ConfigResource, OffsetSpec};
 use milena_client::{Admin, ConsumerRecords, Target, TopicPartition, check};
 use milena_config::mirror::Origin;
 use milena_operations::mirror::Report;
@@ -25,6 +25,8 @@ pub(super) struct Served {
     /// The offset of the topic's group.
     pub(super) committed: Option<i64>,
     pub(super) promotion_offset: Option<i64>,
+    /// Whether the log starts there. It may then have forgotten a lower one with its old segments.
+    pub(super) starts_at_promotion: bool,
 }
 
 impl Served {
@@ -63,7 +65,10 @@ pub(super) fn read(sim: &mut Simulation, site: &Site) -> Snapshot {
                 names.retain(|readable| *readable != name);
             }
             if let Some(origin) = topic.origin.filter(|origin| origin.promotion.is_some()) {
-                snapshot.get_mut(&name).unwrap().promotion_offset = promotion_offset(&admin, &name, &origin).await;
+                let served = snapshot.get_mut(&name).unwrap();
+                served.promotion_offset = promotion_offset(&admin, &name, &origin).await;
+                let mut starts = admin.list_offsets(vec![(TopicPartition::new(&*name, 0), OffsetSpec::Earliest)]).await;
+                served.starts_at_promotion = starts.remove(0).1.unwrap().offset == served.promotion_offset;
             }
         }
 
