@@ -78,20 +78,27 @@ impl Rejoin {
 }
 
 fn warn_of_effects(plan: &Plan, mirror: &str, history: History) {
-    let listed = |offsets: fn(&PartitionPlan) -> &Range<i64>| {
+    let listed = |offsets: fn(&PartitionPlan) -> Range<i64>| {
         let affected = plan.partitions.iter().filter(|it| !offsets(it).is_empty());
         abbreviate(affected.map(|it| format!("{} to {} of {}", offsets(it).start, offsets(it).end - 1, it.partition)))
     };
 
-    let deleted = listed(|partition| &partition.history);
+    let deleted = listed(|partition| partition.history.clone());
     if history == History::Delete && !deleted.is_empty() {
         warn(&format!("only this cluster has the offsets {deleted}, and --delete-history deletes them"));
     }
-    let shared = listed(|partition| &partition.shared);
+    let shared = listed(|partition| partition.shared.clone());
     if !shared.is_empty() {
         warn(&format!(
             "a transaction spans the failover, so the offsets {shared} are given up too; the source also has the other \
              producers' records among them"
+        ));
+    }
+    let doubted = listed(PartitionPlan::doubted);
+    if !doubted.is_empty() {
+        warn(&format!(
+            "the source has deleted its records from before the failover, so nothing shows which of the offsets {doubted} \
+             are stranded; they all stay here, and the export from COMMON-END has them all"
         ));
     }
     if plan.resumes_mirror {

@@ -52,7 +52,7 @@ pub struct PartitionPlan {
     pub cut: Cut,
     /// The offsets from the common end on that both clusters have. A transaction among them is committed only here.
     pub shared: Range<i64>,
-    /// The offsets before the common end that only this cluster has, and that its retention would keep.
+    /// The offsets before the cut that only this cluster has, and that its retention would keep.
     pub history: Range<i64>,
     /// Whether a mirror has written it last.
     is_copied: bool,
@@ -64,6 +64,11 @@ impl PartitionPlan {
     /// The offsets that move to `*.cut` files.
     pub fn given_up(&self) -> i64 {
         (self.local.end - self.cut.offset().max(self.local.start)).max(0)
+    }
+
+    /// The offsets that stay although they may be stranded.
+    pub fn doubted(&self) -> Range<i64> {
+        self.cut.common_end..self.cut.kept_end.unwrap_or(self.cut.common_end)
     }
 
     /// The offsets that are copied from the source.

@@ -129,7 +129,7 @@ mod tests {
                 partition: TopicPartition::new("t", 0),
                 local: 0..12,
                 source: 3..20,
-                cut: Cut { common_end: 10, restart },
+                cut: Cut { common_end: 10, restart, kept_end: None },
                 is_copied,
                 is_in_transaction: false,
             };

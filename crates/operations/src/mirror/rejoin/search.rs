@@ -35,18 +35,24 @@ pub enum Restart {
 }
 
 /// The result of a search.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Cut {
     /// The local records from here on are not known to be at the source.
     pub common_end: i64,
     /// Set if the earlier records are given up too.
     pub restart: Option<Restart>,
+    /// Set if the records up to this later offset stay, because the source may have had them and expired them.
+    pub kept_end: Option<i64>,
 }
 
 impl Cut {
+    fn at(common_end: i64, restart: Option<Restart>) -> Self {
+        Self { common_end, restart, kept_end: None }
+    }
+
     /// The first offset that is copied again.
     pub fn offset(&self) -> i64 {
-        if self.restart.is_some() { 0 } else { self.common_end }
+        if self.restart.is_some() { 0 } else { self.kept_end.unwrap_or(self.common_end) }
     }
 }
 
@@ -85,11 +91,16 @@ impl Search {
 
     pub(super) fn cut(&self) -> Cut {
         let mut cut = self.cut_by_records();
+        let Logs { local, source, limit, copied_to, tombstone_horizon_ms } = &self.logs;
+        let Some(copied_to) = copied_to.filter(|_| !self.has_difference) else { return cut };
+        let copied_end = copied_to.min(local.end).min(limit.unwrap_or(i64::MAX));
 
-        // Compaction has removed values that were copied, at the source because it has newer ones. They are not stranded.
-        let Logs { local, limit, copied_to, tombstone_horizon_ms, .. } = &self.logs;
-        if let Some(copied_to) = copied_to.filter(|_| tombstone_horizon_ms.is_some() && !self.has_difference) {
-            cut.common_end = cut.common_end.max(copied_to.min(local.end).min(limit.unwrap_or(i64::MAX)));
+        if tombstone_horizon_ms.is_some() {
+            // Compaction has removed values that were copied, at the source because it has newer ones. They are not stranded.
+            cut.common_end = cut.common_end.max(copied_end);
+        } else if local.start < copied_end && copied_end <= source.start {
+            // Nor are those that the source has expired.
+            cut = Cut::at(copied_end, None);
         }
         cut
     }
@@ -98,7 +109,7 @@ impl Search {
         let Logs { local, source, tombstone_horizon_ms, .. } = &self.logs;
         let Some(last) = self.found.filter(|last| last.boundary > local.start) else {
             let is_behind = local.is_empty() && local.end <= source.start;
-            return Cut { common_end: local.start, restart: (!is_behind).then_some(Restart::NoCommonRecord) };
+            return Cut::at(local.start, (!is_behind).then_some(Restart::NoCommonRecord));
         };
         let restart = match *tombstone_horizon_ms {
             Some(_) if last.boundary < local.end || last.boundary > source.end => Some(Restart::Compacted),
@@ -107,7 +118,7 @@ impl Search {
             }
             _ => None,
         };
-        Cut { common_end: last.boundary, restart }
+        Cut::at(last.boundary, restart)
     }
 }
 
@@ -174,13 +185,16 @@ mod tests {
             ("__", "__c", None, 2, None),
             ("__", "_bc", None, 2, Some(NoCommonRecord)),
             ("ab", "__c", None, 0, Some(NoCommonRecord)),
+            ("abx", "__c", Some(2), 2, None),
+            ("abx", "____e", Some(2), 2, None),
+            ("__x", "____e", Some(2), 2, Some(NoCommonRecord)),
             ("ab", "", None, 0, Some(NoCommonRecord)),
             ("___d", "ab", None, 3, Some(NoCommonRecord)),
             ("_Bx", "abc", None, 1, Some(NoCommonRecord)),
             ("xy", "ab", None, 0, Some(NoCommonRecord)),
         ] {
             let (cut, _) = search(local, source, limit, None);
-            assert_eq!(cut, Cut { common_end, restart }, "{local} {source}");
+            assert_eq!(cut, Cut::at(common_end, restart), "{local} {source}");
             assert_eq!(cut.offset(), restart.map_or(common_end, |_| 0));
         }
     }
@@ -195,7 +209,7 @@ mod tests {
             ("abc", "ab.d", 0, 2, Some(Compacted)),
             ("a.", ".b", 0, 0, Some(NoCommonRecord)),
         ] {
-            assert_eq!(search(local, source, None, Some(horizon)).0, Cut { common_end, restart }, "{local} {source}");
+            assert_eq!(search(local, source, None, Some(horizon)).0, Cut::at(common_end, restart), "{local} {source}");
         }
     }
 
@@ -207,7 +221,7 @@ mod tests {
             ("ab", "a..bc", 2, Some(Compacted)),
             ("abcx", "ay.bc", 1, Some(Compacted)),
         ] {
-            assert_eq!(search(local, source, Some(3), Some(0)).0, Cut { common_end, restart }, "{local} {source}");
+            assert_eq!(search(local, source, Some(3), Some(0)).0, Cut::at(common_end, restart), "{local} {source}");
         }
     }
 

@@ -113,12 +113,14 @@ impl Rejoined<'_> {
         // A halted partition may have missed a marker, so it copies its open transactions again.
         let unfinished = open.filter(|_| self.is_halted(index));
         let promotion = self.promotion_offset(&partition).await?;
+        // A log forgets its promotion offset with its old segments, and then gives its start.
+        let is_forgotten = self.source_origin().is_some() && promotion == Some(source.start);
+        let known_promotion = promotion.filter(|_| !is_forgotten);
         let mut search = Search::new(Logs {
             local: local.clone(),
             source: source.clone(),
             limit: promotion.into_iter().chain(unfinished).chain(self.truncation(index)).min(),
-            // A log forgets its promotion offset with its old segments, and then gives its start.
-            copied_to: promotion.filter(|offset| *offset > source.start).or(self.truncation(index)),
+            copied_to: known_promotion.or(self.truncation(index)),
             tombstone_horizon_ms: is_compacted.then(|| self.tombstone_horizon_ms(index)),
         });
         let pair = Pair { target: self.target, source: self.source, partition, is_compacted };
@@ -140,12 +142,13 @@ impl Rejoined<'_> {
             cut.restart.get_or_insert(Restart::Incomplete);
         }
 
-        // Without a common record, the whole log counts as stranded. But after a promotion the source may just have expired
-        // it, also since the plan for which the operator has chosen to keep it.
+        // Without a common record, the whole log counts as stranded. But the source may just have expired it together with
+        // its promotion, also since the plan for which the operator has chosen to keep it.
         let is_disjoint = found.restart == Some(Restart::NoCommonRecord);
-        let has_expired = is_disjoint && promotion.is_some() && !is_compacted;
+        let has_expired = is_disjoint && is_forgotten && !is_compacted;
         let is_history = has_expired || (is_disjoint && self.history == History::Keep);
-        let stranded_from = if is_history { local.end } else { cut.common_end };
+        let stranded_from =
+            if is_history { local.end.min(known_promotion.unwrap_or(i64::MAX)) } else { cut.common_end };
         let mut history = local.start..source.start.min(stranded_from).max(local.start);
         if !history.is_empty() {
             history.start = self
@@ -155,8 +158,8 @@ impl Rejoined<'_> {
                 .clamp(history.start, history.end);
         }
         if has_expired && !history.is_empty() && local.end <= source.start && self.history != History::Delete {
-            // No offset is in both logs, so all of this one can stay.
-            cut = Cut { common_end: local.end, restart: None };
+            // No offset is in both logs, so all of this one can stay. Any of its records may still be stranded.
+            cut = Cut { common_end: local.start, restart: None, kept_end: Some(local.end) };
         }
 
         let is_in_transaction = local_transaction.is_some();

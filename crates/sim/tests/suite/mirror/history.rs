@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use milena_config::mirror::key;
+use milena_operations::mirror::rejoin::{self, History};
 use milena_sim::{LinkFault, Simulation};
 
 use super::link::Link;
@@ -191,5 +192,67 @@ fn a_rejoin_that_is_to_keep_the_history_gives_none_up_for_lack_of_a_common_recor
 
         link.reversed().expect_error(sim, Command::RejoinKeeping(&[TOPIC]), "must be copied anew");
         assert_eq!(a.words(sim, TOPIC), "a b c stranded");
+    });
+}
+
+/// The first offset of the export that the manual describes.
+fn common_end(sim: &mut Simulation, link: Link<'_>, history: History) -> i64 {
+    let host = link.spawn_with(sim, async move |[target, source], name| {
+        rejoin::plan(target, source, name, &[TOPIC.to_owned()], history).await
+    });
+    sim.join(host).unwrap().partitions[0].cut.common_end
+}
+
+#[test]
+fn the_export_has_the_stranded_records_also_if_the_source_has_forgotten_its_promotion() {
+    with_sites([1, 1], |sim, [a, b]| {
+        let link = Link { source: a, target: b };
+        let back = link.reversed();
+        link.follow(sim, "a b", &[]);
+        fail_over(sim, link, TOPIC, "c d e");
+        a.write(sim, TOPIC, "stranded");
+        b.delete_records(sim, TOPIC, 4).unwrap();
+
+        assert_eq!(common_end(sim, back, History::Keep), 0);
+        back.run(sim, Command::RejoinKeeping(&[TOPIC]));
+        back.await_copy(sim, TOPIC);
+        assert_eq!(a.words(sim, TOPIC), "a b stranded e");
+    });
+}
+
+#[test]
+fn a_kept_history_ends_where_the_drill_began() {
+    for (written, start, words) in [("", 2, "a b"), ("c d e", 4, "a b e")] {
+        with_sites([1, 1], |sim, [source, target]| {
+            let link = Link { source, target };
+            link.follow(sim, "a b", &[]);
+            link.run(sim, Command::Force { gap: 0 });
+            target.write(sim, TOPIC, "drill");
+            source.write(sim, TOPIC, written);
+            source.delete_records(sim, TOPIC, start).unwrap();
+
+            assert_eq!(common_end(sim, link, History::Keep), 2);
+            link.run(sim, Command::RejoinKeeping(&[TOPIC]));
+            link.await_copy(sim, TOPIC);
+            assert_eq!(target.words(sim, TOPIC), words);
+        });
+    }
+}
+
+#[test]
+fn a_rejoin_completes_a_copy_also_before_its_leader_has_reached_the_source() {
+    with_sites([1, 1], |sim, [source, target]| {
+        let link = Link { source, target };
+        link.follow(sim, "a b c", &[]);
+        link.run(sim, Command::Force { gap: 0 });
+        target.delete_records(sim, TOPIC, 2).unwrap();
+        link.run(sim, Command::Rejoin(&[TOPIC]));
+        link.run(sim, Command::Set(key::PAUSED, "true"));
+        target.restart(sim);
+
+        link.run(sim, Command::Rejoin(&[TOPIC]));
+        link.run(sim, Command::Set(key::PAUSED, "false"));
+        link.await_copy(sim, TOPIC);
+        assert_eq!(target.words(sim, TOPIC), "a b c");
     });
 }

@@ -59,10 +59,14 @@ impl Week<'_> {
             let name = &*partition.partition.topic;
             // A copy that has halted without a divergence has no records of its own.
             let Some(own) = self.standby.topics.get_mut(name) else { continue };
-            let new = &self.active.topics[name];
+            let new = self.active.topics.get_mut(name).unwrap();
             own.expire(self.sim.now_ms());
             findings.extend(in_topic(name, check_export(own, new, &local[name], partition)));
 
+            // These stay as if the source had had them, and had deleted them.
+            for (id, entry) in own.entries.iter().filter(|(_, entry)| partition.doubted().contains(&entry.offset)) {
+                new.entries.entry(*id).or_insert(Entry { fate: Fate::Deleted, ..*entry });
+            }
             retain_history(own, new, &source[name], partition);
             if history == History::Delete {
                 own.entries.retain(|_, entry| !partition.history.contains(&entry.offset));
@@ -163,7 +167,7 @@ fn check_export(own: &Topic, new: &Topic, local: &Served, plan: &PartitionPlan) 
 /// Leaves the records of which the standby has the only copy, unless the plan has named them, and those that have expired.
 fn retain_history(own: &mut Topic, new: &Topic, source: &Served, plan: &PartitionPlan) {
     own.entries.retain(|id, entry| {
-        let is_only_copy = !source.has(*id) && entry.offset < plan.cut.common_end;
+        let is_only_copy = !source.has(*id) && entry.offset < plan.cut.common_end.max(plan.cut.offset());
         !is_stranded(*id, new) && (entry.fate != Fate::Kept || is_only_copy)
     });
 }
