@@ -98,8 +98,8 @@ impl Search {
         if tombstone_horizon_ms.is_some() {
             // Compaction has removed values that were copied, at the source because it has newer ones. They are not stranded.
             cut.common_end = cut.common_end.max(copied_end);
-        } else if local.start < copied_end && copied_end <= source.start {
-            // Nor are those that the source has expired.
+        } else if cut.restart.is_some() && local.start < copied_end && copied_end <= source.end {
+            // Nor are those that the source has expired, perhaps during the search.
             cut = Cut::at(copied_end, None);
         }
         cut
@@ -188,6 +188,7 @@ mod tests {
             ("abx", "__c", Some(2), 2, None),
             ("abx", "____e", Some(2), 2, None),
             ("__x", "____e", Some(2), 2, Some(NoCommonRecord)),
+            ("ab", "", Some(2), 0, Some(NoCommonRecord)),
             ("ab", "", None, 0, Some(NoCommonRecord)),
             ("___d", "ab", None, 3, Some(NoCommonRecord)),
             ("_Bx", "abc", None, 1, Some(NoCommonRecord)),
@@ -197,6 +198,14 @@ mod tests {
             assert_eq!(cut, Cut::at(common_end, restart), "{local} {source}");
             assert_eq!(cut.offset(), restart.map_or(common_end, |_| 0));
         }
+    }
+
+    #[test]
+    fn records_that_expire_during_the_search_are_not_stranded() {
+        let mut search =
+            Search::new(Logs { local: 0..9, source: 4..9, limit: Some(7), copied_to: Some(7), ..Logs::default() });
+        search.on_compared(&Comparison::default());
+        assert_eq!((search.window(), search.cut()), (None, Cut::at(7, None)));
     }
 
     #[test]

@@ -68,6 +68,11 @@ impl Rejoined<'_> {
         self.reported().is_some_and(|topic| topic.keys.contains_key(KEEPS_HISTORY_KEY))
     }
 
+    /// Whether the operator has chosen that, now or earlier.
+    fn keeps_log_start(&self) -> bool {
+        self.history == History::Keep || self.has_kept_history() || self.mirror.settings.has_own_retention
+    }
+
     /// The origin of the source's topic, if that is this cluster.
     fn source_origin(&self) -> Option<Origin> {
         TopicMirror::of(&self.remote.configs)?.origin.filter(|origin| origin.cluster_id == self.cluster_id)
@@ -113,8 +118,7 @@ impl Rejoined<'_> {
         // A halted partition may have missed a marker, so it copies its open transactions again.
         let unfinished = open.filter(|_| self.is_halted(index));
         let promotion = self.promotion_offset(&partition).await?;
-        // A log forgets its promotion offset with its old segments, and then gives its start.
-        let is_forgotten = self.source_origin().is_some() && promotion == Some(source.start);
+        let is_forgotten = self.has_source_forgotten(&partition, promotion).await?;
         let known_promotion = promotion.filter(|_| !is_forgotten);
         let mut search = Search::new(Logs {
             local: local.clone(),
@@ -146,7 +150,7 @@ impl Rejoined<'_> {
         // its promotion, also since the plan for which the operator has chosen to keep it.
         let is_disjoint = found.restart == Some(Restart::NoCommonRecord);
         let has_expired = is_disjoint && is_forgotten && !is_compacted;
-        let is_history = has_expired || (is_disjoint && self.history == History::Keep);
+        let is_history = has_expired || (is_disjoint && self.keeps_log_start());
         let stranded_from =
             if is_history { local.end.min(known_promotion.unwrap_or(i64::MAX)) } else { cut.common_end };
         let mut history = local.start..source.start.min(stranded_from).max(local.start);
@@ -248,6 +252,19 @@ impl Rejoined<'_> {
             Some(origin) => Ok(promotion_offset(self.target, partition, origin).await?),
             None => Ok(None),
         }
+    }
+
+    /// A log forgets its promotion offset with its old segments, and then gives its start. That may have moved just now.
+    async fn has_source_forgotten(
+        &self,
+        partition: &TopicPartition,
+        promotion: Option<i64>,
+    ) -> Result<bool, MirrorError> {
+        if promotion.is_none() || self.source_origin().is_none() {
+            return Ok(false);
+        }
+        let starts = offsets(self.source, std::slice::from_ref(partition), OffsetSpec::Earliest).await;
+        Ok(promotion <= starts.map_err(MirrorError::Source)?[partition])
     }
 
     /// A missed tombstone may be the cause of a halt, and the source may not tell how long it keeps them.
