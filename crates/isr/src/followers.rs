@@ -73,7 +73,7 @@ struct Follower {
     is_due: bool,
     waited: u32,
     delay: Delay,
-    /// The ticks until its last silence is a second ago.
+    /// The ticks until it has been in touch for a second.
     recovering: u32,
     /// What the probes show.
     probed: Option<Symptom>,
@@ -98,8 +98,14 @@ impl Follower {
         self.waited = if self.is_due && !is_heard && !is_held { self.waited.saturating_add(1) } else { 0 };
         let has_grace = self.is_copying || !(is_behind || is_excluded);
         self.delay.tick(self.waited.saturating_sub(if has_grace { grace } else { 0 }));
-        self.recovering =
-            if self.symptom() == Some(Symptom::Silent) { SILENT } else { self.recovering.saturating_sub(1) };
+        self.recovering = if self.is_out_of_touch() { SILENT } else { self.recovering.saturating_sub(1) };
+    }
+
+    /// This holds also while no commit waits for it. Only a Fetch counts, because the socket's buffer takes a response
+    /// also while the leader is cut off.
+    fn is_out_of_touch(&self) -> bool {
+        let has_fetched = self.unfetched_ticks < SILENT - LATE || self.is_held(LATE);
+        !has_fetched || self.delay.is_silent() || self.probed == Some(Symptom::Silent)
     }
 
     fn is_held(&self, extra_ticks: u32) -> bool {
@@ -132,13 +138,11 @@ impl Follower {
 
     fn is_better_than(&self, sick: &Self) -> bool {
         // If neither is heard, the fault is more likely the leader's. When it ends, they return one by one.
-        // Only a Fetch counts here, because the socket's buffer takes a response also while the leader is cut off.
-        let has_fetched = self.unfetched_ticks < SILENT - LATE || self.is_held(LATE);
-        let is_heard = has_fetched && !self.delay.is_late() && self.probed != Some(Symptom::Silent);
+        let is_heard = self.recovering == 0 && !self.delay.is_late();
         let is_clear = sick.delay.is_silent()
             || sick.probed.is_some()
             || sick.delay.lateness().is_slow_beside(self.delay.lateness());
-        self.is_well() && is_heard && self.recovering == 0 && is_clear
+        self.is_well() && is_heard && is_clear
     }
 }
 

@@ -185,3 +185,21 @@ fn a_leader_that_is_cut_off_blames_neither_follower() {
         assert_eq!(followers.sick().len(), 2);
     }
 }
+
+#[test]
+fn a_follower_that_no_commit_awaited_during_a_cut_shows_nothing_when_it_returns_first() {
+    let mut followers = Followers::default();
+    for id in IDS {
+        followers.on_fetch(id, BrokerEpoch(1), WAIT);
+        followers.on_response(id, false);
+    }
+    let behind = [Behind { id: IDS[0], is_awaited: true, has_fetched: true }];
+    (0..3 * SILENT).for_each(|_| _ = followers.tick(&behind, |_| None));
+
+    let leaves_at = (1..100).find(|_| {
+        followers.on_fetch(IDS[1], BrokerEpoch(1), WAIT);
+        followers.tick(&behind, |_| None);
+        followers.sick().iter().any(|sick| sick.better == [IDS[1]])
+    });
+    assert_eq!(leaves_at, Some(SILENT));
+}
