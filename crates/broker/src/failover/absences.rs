@@ -23,6 +23,12 @@ pub(super) struct Absence {
 }
 
 impl Absence {
+    /// That of a partition which is new to this broker. Its first leader may have left it in the same batch of metadata.
+    fn of_new(cluster: &Cluster, new: &Partition) -> Self {
+        let absent = new.replicas.first().filter(|id| !new.isr.contains(id));
+        Self { followers: Vec::new(), leader: absent.and_then(|id| Some((*id, cluster.broker(*id)?.epoch))) }
+    }
+
     /// Follows a change of the partition. `cluster` is from before it.
     fn update(&mut self, cluster: &Cluster, old: &Partition, new: &Partition, now: Duration) {
         let process = |id| cluster.broker(id).map(|broker| (id, broker.epoch));
@@ -69,15 +75,18 @@ impl Failover {
             let mut absences = self.absences.lock();
             let mut absence = absences.remove(&(topic, index)).unwrap_or_default();
             let states = [before.topics(), image.topics()].map(|it| it.get_by_id(topic)?.partition(index));
-            let [Some(old), Some(new)] = states else { continue };
+            let [old, Some(new)] = states else { continue };
             let Some(hosted) = topics.by_id(topic).and_then(|it| it.partition(index)) else { continue };
 
             leads_again |= new.leader == Some(own) && absence.leader.is_some_and(|(id, _)| id == own);
-            if old.isr.contains(&own) && !new.isr.contains(&own) {
+            if old.is_some_and(|old| old.isr.contains(&own)) && !new.isr.contains(&own) {
                 hosted.suspend_throttle(metadata.config().replica_lag_time_max());
             }
 
-            absence.update(before.cluster(), old, new, now);
+            match old {
+                Some(old) => absence.update(before.cluster(), old, new, now),
+                None => absence = Absence::of_new(before.cluster(), new),
+            }
             if absence != Absence::default() {
                 absences.insert((topic, index), absence);
             }
@@ -132,6 +141,18 @@ mod tests {
             }
             assert_eq!(BrokerId::to_wire(absence.leader.map(|(id, _)| id)), leader, "{steps:?}");
             assert_eq!(Vec::from_iter(absence.followers.iter().map(|((id, _), _)| id.0)), followers, "{steps:?}");
+        }
+    }
+
+    #[test]
+    fn a_new_partition_is_owed_to_its_preferred_replica_if_that_has_left_already() {
+        let image = image([1, 2, 3].map(|id| broker(id, false)).into_iter().chain(topic("t", 1, &[&[1, 2, 3]])));
+        let created = image.topics().get("t").unwrap().partition(0).unwrap();
+        for (isr, owed_to) in [(&[1, 2, 3][..], -1), (&[1, 2], -1), (&[2, 3], 1)] {
+            let isr = BrokerId::list_from_wire(isr).to_vec();
+            let new = Partition { leader: Some(isr[0]), isr, ..Partition::clone(created) };
+            let absence = Absence::of_new(image.cluster(), &new);
+            assert_eq!(BrokerId::to_wire(absence.leader.map(|(id, _)| id)), owed_to, "{new:?}");
         }
     }
 }
