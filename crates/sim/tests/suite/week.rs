@@ -44,6 +44,8 @@ struct Week<'a> {
     tables: Vec<&'static str>,
     /// The topics whose replicas may delete segments that are in the object store.
     tiered: Vec<&'static str>,
+    /// The topic that was first tiered today. It has all its old segments to upload.
+    newly_tiered: Option<&'static str>,
     /// The partitions when all ISRs were last full.
     partitions: Partitions,
     /// The nodes that today's event has hit.
@@ -69,6 +71,7 @@ impl<'a> Week<'a> {
             logs: Vec::new(),
             tables: Vec::new(),
             tiered: Vec::new(),
+            newly_tiered: None,
             partitions: Partitions::new(),
             victims: Vec::new(),
             tasks: Vec::new(),
@@ -87,6 +90,7 @@ impl<'a> Week<'a> {
 
     fn pass_day(&mut self, event: &Event) {
         self.sim.record(format_args!("today: {}", event.name));
+        self.newly_tiered = None;
         self.each_feature(|feature, week| feature.prepare(week, event));
         (event.run)(self);
 

@@ -72,9 +72,13 @@ impl Week<'_> {
         }
     }
 
-    /// Whether a warning describes a node that today's event has hit. Once the cluster has recovered, none is true.
+    /// Whether a warning describes a backlog of today, or a node that today's event has hit and that has not recovered.
     fn is_true(&self, warning: &Finding) -> bool {
         let message = &warning.message;
+        if let Some((_, lagging)) = message.strip_prefix("copy lag: ").and_then(|rest| rest.split_once(" in ")) {
+            return lagging.split(", ").all(|it| it.rsplit_once('-').map(|(topic, _)| topic) == self.newly_tiered);
+        }
+
         self.victims.iter().map(|node| id(node)).any(|id| match warning.check {
             "brokers" => *message == format!("fenced: {id}") || message.starts_with(&format!("broker {id} is ")),
             "quorum" => message.starts_with(&format!("voter {id} is down or lagging")),

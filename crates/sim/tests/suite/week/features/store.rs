@@ -37,7 +37,10 @@ pub(super) fn start_tiering(week: &mut Week<'_>) -> Box<dyn Feature> {
 fn tier(week: &mut Week<'_>, topic: &'static str) {
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", "1"), ("segment.ms", "6000")];
     week.configure(ConfigResource::topic(topic), &configs);
-    week.tiered.push(topic);
+    if !week.tiered.contains(&topic) {
+        week.tiered.push(topic);
+        week.newly_tiered = Some(topic);
+    }
 }
 
 impl Feature for Tiering {
