@@ -87,10 +87,17 @@ fn warn_of_effects(plan: &Plan, mirror: &str, history: History) {
     if history == History::Delete && !deleted.is_empty() {
         warn(&format!("only this cluster has the offsets {deleted}, and --delete-history deletes them"));
     }
+    if !plan.shortened.is_empty() {
+        warn(&format!(
+            "these topics adopt the source's shorter retention, and keep it after a promotion until `milena config set` \
+             changes it: {}",
+            abbreviate(&plan.shortened)
+        ));
+    }
     let shared = listed(|partition| partition.shared.clone());
     if !shared.is_empty() {
         warn(&format!(
-            "a transaction spans the failover, so the offsets {shared} are given up too; the source also has the other \
+            "a transaction spans the failover, so the offsets {shared} are given up too; the source also has any other \
              producers' records among them"
         ));
     }
@@ -103,6 +110,9 @@ fn warn_of_effects(plan: &Plan, mirror: &str, history: History) {
     }
     if plan.resumes_mirror {
         warn(&format!("mirror {mirror} was promoted, and copies the source's new topics again after the rejoin"));
+    }
+    if plan.is_paused {
+        warn(&format!("mirror {mirror} is paused, and copies nothing until `milena mirror resume {mirror} --execute`"));
     }
 }
 

@@ -111,6 +111,24 @@ fn a_rejoin_lowers_groups_and_keeps_the_stranded_writes() {
 }
 
 #[test]
+fn a_rejoin_warns_of_a_shorter_retention_and_of_a_paused_mirror() {
+    let source = server();
+    let target = target_options().start().unwrap();
+    topic(&source, "t", 1, "common\n");
+    mirror(&target, &source);
+    run(&target, "mirror pause m --execute");
+    run(&target, "mirror promote m --force --execute");
+    run(&source, "config set topic t retention.ms=3600000");
+    await_output(&source, "topic describe t", 0, "3600000");
+
+    let (code, text) = outcome(&target, "mirror rejoin m --topic t --delete-history --execute");
+    assert_eq!(code, 0, "{text}");
+    for warning in ["changes it: t (retention.ms=3600000)", "mirror m is paused"] {
+        assert!(text.contains(warning), "{warning}: {text}");
+    }
+}
+
+#[test]
 fn a_topic_that_the_source_has_replaced_differs_until_it_rejoins() {
     let mut source = server();
     let target = target_options().start().unwrap();

@@ -34,6 +34,10 @@ pub struct Plan {
     pub obstacles: Vec<String>,
     /// Whether the mirror was promoted, and will copy new topics and ACLs again.
     pub resumes_mirror: bool,
+    /// Whether the mirror is paused, and so copies nothing after the rejoin.
+    pub is_paused: bool,
+    /// The topics that adopt a shorter retention with [`History::Delete`], each with that config.
+    pub shortened: Vec<String>,
     /// The topics that still take writes, so that their cuts are provisional.
     writable: Vec<String>,
     changes: Vec<TopicChange<'static>>,
@@ -99,7 +103,7 @@ pub async fn plan(
             "no topic that matches is in both clusters and selected by mirror {name}"
         )));
     }
-    let mut plan = Plan::default();
+    let mut plan = Plan { is_paused: mirror.settings.is_paused, ..Plan::default() };
     for (name, local) in &TopicLogs::read(target, &names).await? {
         let Some(remote) = source_topics.get(name) else {
             plan.obstacles.push(format!("the source has no topic {name}"));
@@ -115,6 +119,9 @@ pub async fn plan(
         let plans: Vec<Option<PartitionPlan>> = plans.buffered(CONCURRENT_PARTITIONS).try_collect().await?;
         let partitions = Vec::from_iter(plans.into_iter().flatten());
         plan.changes.extend(topic.change(&partitions));
+        if history == History::Delete {
+            plan.shortened.extend(topic.stricter_config().map(|config| format!("{name} ({config})")));
+        }
         if !partitions.is_empty() {
             plan.obstacles.extend(topic.history_obstacle(&partitions));
             plan.obstacles.extend(topic.remote_obstacle(&partitions).await?);

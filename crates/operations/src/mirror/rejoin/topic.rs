@@ -229,13 +229,17 @@ impl Rejoined<'_> {
 
         // A copy has its configs from the source anyway.
         let keeps_records = plans.iter().any(|plan| plan.cut.offset() > plan.local.start && !plan.is_copied);
-        let mut adopted = self.local.configs.clone();
-        adopted.extend(self.mirror.settings.copy_configs(name, self.remote.configs.clone()).values);
-        let stricter = stricter_config(&self.local.configs, &adopted, &self.mirror.settings.topic_configs);
-        let stricter = stricter.filter(|_| keeps_records);
-        stricter.map(|config| {
+        self.stricter_config().filter(|_| keeps_records).map(|config| {
             format!("topic {name} would follow the source's configs, and with {config} keep fewer records; {remedy}")
         })
+    }
+
+    /// The source's config with which this topic would keep fewer records than now, as `KEY=VALUE`.
+    pub(super) fn stricter_config(&self) -> Option<String> {
+        let settings = &self.mirror.settings;
+        let mut adopted = self.local.configs.clone();
+        adopted.extend(settings.copy_configs(self.name(), self.remote.configs.clone()).values);
+        stricter_config(&self.local.configs, &adopted, &settings.topic_configs)
     }
 
     /// Where one cluster has stopped copying the other. If the other's epochs have passed the foreign range, it has rejoined
