@@ -68,9 +68,9 @@ impl Rejoined<'_> {
         self.reported().is_some_and(|topic| topic.keys.contains_key(KEEPS_HISTORY_KEY))
     }
 
-    /// Whether the operator has chosen that, now or earlier.
-    fn keeps_log_start(&self) -> bool {
-        self.history == History::Keep || self.has_kept_history() || self.mirror.settings.has_own_retention
+    /// Whether the operator has chosen that, now or in an earlier rejoin.
+    fn keeps_history(&self) -> bool {
+        self.history == History::Keep || (self.history == History::Undecided && self.has_kept_history())
     }
 
     /// The origin of the source's topic, if that is this cluster.
@@ -150,7 +150,7 @@ impl Rejoined<'_> {
         // its promotion, also since the plan for which the operator has chosen to keep it.
         let is_disjoint = found.restart == Some(Restart::NoCommonRecord);
         let has_expired = is_disjoint && is_forgotten && !is_compacted;
-        let is_history = has_expired || (is_disjoint && self.keeps_log_start());
+        let is_history = has_expired || (is_disjoint && self.keeps_history());
         let stranded_from =
             if is_history { local.end.min(known_promotion.unwrap_or(i64::MAX)) } else { cut.common_end };
         let mut history = local.start..source.start.min(stranded_from).max(local.start);
@@ -212,7 +212,7 @@ impl Rejoined<'_> {
             ));
         }
 
-        if self.history == History::Keep || self.has_kept_history() {
+        if self.keeps_history() {
             return None;
         }
 
