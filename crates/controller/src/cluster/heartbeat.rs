@@ -185,6 +185,11 @@ fn return_leaderships(view: View<'_>, broker: &Broker, handovers: &[Handover]) -
         if partition.leader != Some(broker.id) || partition.leader_epoch.0 != handover.leader_epoch {
             return None;
         }
+        // The operator may have made the sender the preferred replica since, which leaves the leader epoch as it is.
+        if partition.replicas.first() == Some(&broker.id) {
+            return None;
+        }
+
         let election = Election::Of(BrokerId(handover.successor));
         PartitionChangeBuilder::new(view, topic, index, partition).election(election).build()
     });

@@ -3,6 +3,7 @@
 use milena_protocol::extended;
 use milena_protocol::extended::broker_heartbeat_request::{Handover, PeerReport};
 
+use super::reassignments::reassign;
 use super::*;
 
 const STEP: Duration = Duration::from_millis(250);
@@ -138,7 +139,9 @@ fn a_preferred_election_skips_a_slow_broker_unless_it_is_exempt() {
         let mut cluster = Cluster::led_by_2();
         // After a handover it is still in the ISR.
         let handover = Handover { topic_id: cluster.topic_id(), successor: 3, ..Default::default() };
+        reassign(&mut cluster, &[Some(&[3, 2, 1])]);
         cluster.report_peer(2, PeerReport::default(), |it| it.handovers = vec![handover]);
+        reassign(&mut cluster, &[Some(&[2, 3, 1])]);
         assert_eq!(cluster.partition().leader, Some(BrokerId(3)));
         for id in [3, 1] {
             cluster.report_peer(id, PeerReport { is_slow: true, ..Default::default() }, |_| {});
@@ -184,10 +187,23 @@ fn only_the_current_leader_can_name_a_successor_and_only_one_in_the_isr() {
     for (sender, leader_epoch, successor, leader) in [(2, 0, 1, 1), (3, 0, 1, 2), (2, 1, 1, 2), (2, 0, 4, 2)] {
         let mut cluster = Cluster::led_by_2();
         cluster.join(&cluster.registration(4));
+        reassign(&mut cluster, &[Some(&[1, 2, 3])]);
         let handover = Handover { topic_id: cluster.topic_id(), partition: 0, leader_epoch, successor };
         cluster.report_peer(sender, PeerReport::default(), |it| it.handovers = vec![handover; 2]);
         assert_eq!((cluster.partition().leader, cluster.partition().isr.len()), (Some(BrokerId(leader)), 3));
     }
+}
+
+#[test]
+fn a_return_in_flight_does_not_undo_a_reassignment_that_prefers_the_interim_leader() {
+    let mut cluster = Cluster::led_by_2();
+    reassign(&mut cluster, &[Some(&[1, 2, 3])]);
+    let leader_epoch = cluster.partition().leader_epoch.0;
+    let handover = Handover { topic_id: cluster.topic_id(), partition: 0, leader_epoch, successor: 1 };
+
+    reassign(&mut cluster, &[Some(&[2, 1, 3])]);
+    cluster.report_peer(2, PeerReport::default(), |it| it.handovers = vec![handover]);
+    assert_eq!(cluster.partition().leader, Some(BrokerId(2)));
 }
 
 #[test]

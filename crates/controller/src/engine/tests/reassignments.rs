@@ -12,7 +12,7 @@ fn cluster() -> Cluster {
 }
 
 /// Lists the partition once per target, and returns the last error code. `None` cancels.
-fn reassign(cluster: &mut Cluster, targets: &[Option<&[i32]>]) -> ErrorCode {
+pub(super) fn reassign(cluster: &mut Cluster, targets: &[Option<&[i32]>]) -> ErrorCode {
     let entry = |target: &Option<&[i32]>| ReassignablePartition {
         partition_index: 0,
         replicas: target.map(|ids| ids.to_vec().into()),
