@@ -28,6 +28,8 @@ const CREDENTIAL_ERRORS: [&str; 7] = [
     "RequestTimeTooSkewed",
     "SignatureDoesNotMatch",
 ];
+/// Limit on the listing that shows whether one key exists. A store may return pages without any key.
+const MAX_PAGES: usize = 32;
 
 pub(super) trait Api: ObjectStore + MultipartStore + PaginatedListStore {}
 
@@ -121,22 +123,36 @@ impl Backend {
             _ => false,
         };
         let Some(failure) = Failure::of(&error).filter(is_ambiguous).cloned() else { return error };
-        // A key comes before all others that begin with it.
-        let options = PaginatedListOptions { max_keys: Some(1), ..PaginatedListOptions::default() };
-        let page = match self.api.list_paginated(Some(path.as_ref()), options).await.map_err(io_error) {
-            Ok(page) => page,
+        match self.is_listed(path).await {
+            Ok(false) => {}
+            // The listing also shows that the credentials are valid.
+            Ok(true) => return Failure { is_unreadable: failure.status == Some(403), ..failure }.into(),
             Err(outage) if Failure::of(&outage).is_some_and(Failure::is_retriable) => return outage,
             Err(_) => return error,
-        };
-        let objects = page.result.objects;
-        if objects.iter().any(|object| object.location == *path) {
-            // The listing also shows that the credentials are valid.
-            return Failure { is_unreadable: failure.status == Some(403), ..failure }.into();
         }
-        if objects.is_empty() && page.page_token.is_some_and(|token| !token.is_empty()) {
-            return error;
-        }
+
         let advice = "check the prefix, and that no lifecycle rule deletes objects";
         Failure::new(io::ErrorKind::NotFound, format!("{}, and does not list the object", failure.cause), advice).into()
+    }
+
+    /// Whether a whole listing of the keys that differ at most from the last character on has this one.
+    async fn is_listed(&self, path: &Path) -> io::Result<bool> {
+        // The library drops the blob whose name equals the prefix from Azure's listings.
+        let mut prefix = path.to_string();
+        prefix.pop();
+
+        let mut page_token = None;
+        for _ in 0..MAX_PAGES {
+            let options = PaginatedListOptions { page_token, ..PaginatedListOptions::default() };
+            let page = self.api.list_paginated(Some(&prefix), options).await.map_err(io_error)?;
+            if page.result.objects.iter().any(|object| object.location == *path) {
+                return Ok(true);
+            }
+            page_token = page.page_token.filter(|token| !token.is_empty());
+            if page_token.is_none() {
+                return Ok(false);
+            }
+        }
+        Err(io::Error::other("the listing does not end"))
     }
 }

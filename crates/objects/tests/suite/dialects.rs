@@ -1,4 +1,4 @@
-//! S3 stores and bucket policies that differ from the plain API, and what a probe says of them.
+//! Stores and bucket policies that differ from the plain API, and what a probe says of them.
 
 use std::io::ErrorKind;
 
@@ -51,6 +51,23 @@ async fn a_listing_decides_whether_a_rejected_key_is_missing() {
         assert_ne!(store.get("ab", ALL).await.unwrap_err().kind(), ErrorKind::NotFound);
         store.delete("ab").await.unwrap_err();
     }
+}
+
+#[tokio::test]
+async fn a_denied_blob_that_azure_lists_is_not_missing() {
+    let endpoint = mock::start(None, |request| {
+        let listing = "<EnumerationResults><Prefix>PREFIX</Prefix><Blobs><Blob><Name>ab</Name><Properties>\
+                       <Last-Modified>Mon, 01 Jan 2024 00:00:00 GMT</Last-Modified><Content-Length>1</Content-Length>\
+                       <Content-Type>x</Content-Type></Properties></Blob></Blobs></EnumerationResults>";
+        let listed = request.get("prefix").map(|prefix| response(200, "", listing.replace("PREFIX", prefix)));
+        listed.or(Some(error(403, "AuthorizationPermissionMismatch")))
+    });
+    let connection = format!("AccountName=a;AccountKey=AAAA;BlobEndpoint={endpoint};");
+    let store = open("az://b", &[("AZURE_STORAGE_CONNECTION_STRING", &connection)]);
+
+    assert_eq!(store.delete("ab").await.unwrap_err().kind(), ErrorKind::PermissionDenied);
+    assert_eq!(store.get("ab", ALL).await.unwrap_err().kind(), ErrorKind::PermissionDenied);
+    assert_eq!(store.get("ac", ALL).await.unwrap_err().kind(), ErrorKind::NotFound);
 }
 
 #[tokio::test]

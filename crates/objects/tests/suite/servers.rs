@@ -1,10 +1,12 @@
 //! The clients of the clouds against real servers.
 
+use std::io::ErrorKind::{NotFound, PermissionDenied};
+
 use milena_io::objects::Body;
 use milena_testkit::objects::{AZURE_ACCOUNT, AZURE_KEY, BUCKET, ObjectServer};
 
 use crate::conformance::{self, ODD};
-use crate::{PART, S3_KEYS, assert_probe_names, open, pattern};
+use crate::{ALL, PART, S3_KEYS, assert_probe_names, body, open, pattern};
 
 #[tokio::test]
 #[ignore = "needs MinIO"]
@@ -42,4 +44,27 @@ async fn azure_conforms_and_names_wrong_settings_on_azurite() {
     conformance::check(&*store(BUCKET, AZURE_KEY)).await;
     assert_probe_names(&*store(BUCKET, "hunter22"), "its key").await;
     assert_probe_names(&*store("other", AZURE_KEY), "create the container").await;
+}
+
+#[tokio::test]
+#[ignore = "needs Azurite"]
+async fn a_denied_blob_is_missing_only_if_azurite_does_not_list_it() {
+    let server = ObjectServer::azure().unwrap();
+    // Each signature is that of an account SAS with these rights, under the test account's key.
+    let store = |rights, signature| {
+        let token = format!("sv=2019-12-12&ss=b&srt=sco&sp={rights}&se=2099-01-01T00:00:00Z&sig={signature}");
+        let endpoint = server.endpoint();
+        let text = format!("AccountName={AZURE_ACCOUNT};SharedAccessSignature={token};BlobEndpoint={endpoint};");
+        open(&format!("az://{BUCKET}"), &[("AZURE_STORAGE_CONNECTION_STRING", &text)])
+    };
+    let listing = store("wl", "%2BNg0GtSgOzUM9lEUnYGsidlzRutq3xeEqI1chz0tpE0%3D");
+    let blind = store("w", "gyoM%2BjvmEP4spWvpXYhwMpNmSTGOKr%2F7y%2FGpEg5aHCk%3D");
+    blind.put("d/ab", body("1")).await.unwrap();
+
+    assert_eq!(listing.delete("d/ab").await.unwrap_err().kind(), PermissionDenied);
+    assert_eq!(listing.get("d/ab", ALL).await.unwrap_err().kind(), PermissionDenied);
+    for absent in ["d/a", "d/ac"] {
+        assert_eq!(listing.get(absent, ALL).await.unwrap_err().kind(), NotFound);
+        assert_eq!(blind.get(absent, ALL).await.unwrap_err().kind(), PermissionDenied);
+    }
 }
