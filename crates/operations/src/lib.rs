@@ -42,6 +42,11 @@ pub fn is_internal(topic: &str, is_marked: bool) -> bool {
     is_marked || topic == "__remote_log_metadata"
 }
 
+/// Joins all names, for a list that the reader must act on.
+pub fn enumerate<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+    Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(", ")
+}
+
 /// Joins the first few names and counts the rest.
 pub fn abbreviate<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
     const MAX_SHOWN: usize = 5;

@@ -158,6 +158,24 @@ fn the_schemas_are_restored_once_and_never_mixed_with_others() {
 }
 
 #[test]
+fn the_plan_names_every_user_and_topic_and_its_json_every_partition() {
+    let store = Store::new();
+    let old = store.options().start().unwrap();
+    run(&old, &format!("topic create t -p 6 {TIERED}"));
+    for name in "abcdef".chars() {
+        run(&old, &format!("topic create {name} -p 1"));
+        run(&old, &format!("kafka-configs {{at}} --alter --user {name} --add-config SCRAM-SHA-256=[password=dummy]"));
+    }
+    store.await_backup(false);
+    drop(old);
+
+    let new = store.options().start().unwrap();
+    let lists = ["topics: a, b, c, d, e, f", "users: a, b, c, d, e, f"];
+    assert_has(&run(&new, &store.restore("--force")), &lists);
+    assert_has(&run_json(&new, &store.restore("--force")), &[lists[0], lists[1], "t-5 from offset 0"]);
+}
+
+#[test]
 fn a_cluster_whose_disks_are_destroyed_is_restored_and_its_groups_resume() {
     let store = Store::new();
     let old = store.options().set("log.retention.ms", "-1").start().unwrap();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use milena_log::{RemoteState, counted};
-use milena_operations::abbreviate;
+use milena_operations::enumerate;
 use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
 use milena_remote::layout::{SegmentStore, is_lasting};
@@ -166,7 +166,7 @@ impl Extent {
         let mut losses = Vec::new();
         if let Some(first) = self.unreadable.first() {
             let count = counted(self.unreadable.len() as u64, "unreadable segment", "unreadable segments");
-            let starts = abbreviate(self.unreadable.iter().map(|it| it.start_offset));
+            let starts = enumerate(self.unreadable.iter().map(|it| it.start_offset));
             losses.push(format!("has {count} at offset {starts}: {}", first.error));
         }
         if start > self.log_start {

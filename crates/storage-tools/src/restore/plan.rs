@@ -10,7 +10,7 @@ use milena_cli::failure::{self, NotFound};
 use milena_cli::output::{Progress, warn};
 use milena_log::counted;
 use milena_metadata::{ConfigMap, SCHEMAS_TOPIC};
-use milena_operations::abbreviate;
+use milena_operations::enumerate;
 use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
 use milena_remote::backup::{Backup, PRODUCER_ID_STEP, TopicBackup};
@@ -198,7 +198,7 @@ impl<'a> Planner<'a> {
                 ([], []) => return Err(NotFound(format!("topic {wanted} is not in the backup")).into()),
                 _ => bail!(
                     "several topics were named {wanted}; choose an id: {}",
-                    abbreviate(unlisted.iter().map(|it| it.topic.id))
+                    enumerate(unlisted.iter().map(|it| it.topic.id))
                 ),
             };
         }
@@ -213,7 +213,7 @@ impl<'a> Planner<'a> {
             let mut causes = vec![format!("{} has no backup of another cluster's topics", self.bucket.store)];
             causes.extend(plan.warnings.into_iter().take(1));
             if !plan.unlisted.is_empty() {
-                causes.push(format!("--topic restores the segments of {}", abbreviate(plan.unlisted)));
+                causes.push(format!("--topic restores the segments of {}", enumerate(plan.unlisted)));
             }
             return Err(NotFound(causes.join("; ")).into());
         }
@@ -264,7 +264,7 @@ impl<'a> Planner<'a> {
                 ensure!(
                     active.is_empty(),
                     "stop the members of these groups, so that their offsets can be set: {}",
-                    abbreviate(active)
+                    enumerate(active)
                 );
                 self.adapt(plan);
                 self.read_segments(plan).await?;
@@ -460,7 +460,7 @@ fn warn_of_losses(TopicPlan { topic, extents, warnings, .. }: &mut TopicPlan) {
     if !ahead.is_empty() {
         warnings.push(format!(
             "these groups had read uncopied records, and resume at the restored end: {}",
-            abbreviate(ahead)
+            enumerate(ahead)
         ));
     }
 }

@@ -5,7 +5,7 @@ use milena_cli::commands::restore::Arguments;
 use milena_cli::output::Output;
 use milena_client::TopicPartition;
 use milena_log::counted;
-use milena_operations::{abbreviate, tiers};
+use milena_operations::{enumerate, tiers};
 use milena_remote::backup::TopicBackup;
 use milena_remote::ownership::Claim;
 
@@ -76,7 +76,7 @@ async fn examine(plan: &mut TopicPlan, bucket: &Bucket, target: &Target<'_>) -> 
             offsets.start = first.start_offset;
         }
         let missing = own.iter().filter(|segment| !extent.epochs.contains_key(&segment.id));
-        let missing = abbreviate(missing.map(|it| format!("{} to {}", it.start_offset, it.last_offset)));
+        let missing = enumerate(missing.map(|it| format!("{} to {}", it.start_offset, it.last_offset)));
         if !missing.is_empty() {
             plan.warnings.push(format!("partition {index} has lost the remote segments with offsets {missing}"));
         }

@@ -8,7 +8,7 @@ use milena_cli::failure::Multiple;
 use milena_cli::output::{Output, Table};
 use milena_log::counted;
 use milena_metadata::SCHEMAS_TOPIC;
-use milena_operations::abbreviate;
+use milena_operations::{abbreviate, enumerate};
 use serde_json::json;
 
 use super::bucket::describe;
@@ -45,7 +45,7 @@ pub(crate) fn print_plan(plan: &Plan<'_>, output: Output) {
         let effect = if plan.is_rehearsal { "only a real restore takes" } else { "to take" };
         output.note(&format!("{effect} from the relay's objects: {}", counted(offsets, "offset", "offsets")));
     }
-    not_restored(plan).iter().for_each(|line| output.note(&format!("not restored: {line}")));
+    not_restored(plan, output).iter().for_each(|line| output.note(&format!("not restored: {line}")));
     warnings(plan).iter().for_each(|line| output.note(&format!("warning: {line}")));
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn finish(plan: &Plan<'_>, is_requested: bool, is_executed: bool, out
             "group_configs": plan.settings.group_configs.len(),
             "schema_versions": plan.schemas.versions(),
             "relayed_offsets": relayed_offsets(plan),
-            "not_restored": not_restored(plan),
+            "not_restored": not_restored(plan, output),
             "warnings": warnings(plan),
             "errors": errors,
         }));
@@ -129,7 +129,7 @@ fn action(topic: &TopicPlan) -> &'static str {
     }
 }
 
-fn not_restored(plan: &Plan<'_>) -> Vec<String> {
+fn not_restored(plan: &Plan<'_>, output: Output) -> Vec<String> {
     if plan.reclaims() {
         return vec![
             "what clients wrote to the other cluster; a run that takes topics back changes only their claims"
@@ -147,14 +147,17 @@ fn not_restored(plan: &Plan<'_>) -> Vec<String> {
     let has_records = |it: &TopicPlan| it.topic.is_tiered || (has_schemas && it.takes_schemas());
     let untiered = plan.topics.iter().filter(|it| !has_records(it)).map(|it| it.name.clone());
     let users = plan.source.iter().flat_map(|source| source.users.clone());
+    // Every partition has a tail, so only this list is shortened for the eye.
+    let tails = if output.is_table() { abbreviate(tails) } else { enumerate(tails) };
     let lists = [
-        ("the uncopied tail of each partition", tails.collect()),
-        ("the records and group offsets of compacted and other untiered topics", untiered.collect()),
-        ("topics with segments that are in no backup, unless --topic names them", plan.unlisted.clone()),
-        ("SCRAM users", users.collect()),
+        ("the uncopied tail of each partition", tails),
+        ("the records and group offsets of compacted and other untiered topics", enumerate(untiered)),
+        ("topics with segments that are in no backup, unless --topic names them", enumerate(&plan.unlisted)),
+        ("SCRAM users", enumerate(users)),
     ];
+
     let lists = lists.into_iter().filter(|(_, items)| !items.is_empty());
-    let mut lines: Vec<_> = lists.map(|(title, items)| format!("{title}: {}", abbreviate(items))).collect();
+    let mut lines: Vec<_> = lists.map(|(title, items)| format!("{title}: {items}")).collect();
     lines.extend(plan.settings.omitted.iter().map(|it| (*it).to_owned()));
     if has_schemas && plan.topics.iter().all(|it| it.name != SCHEMAS_TOPIC) {
         lines.push(format!("the schemas, unless --topic names {SCHEMAS_TOPIC}"));
