@@ -167,6 +167,7 @@ fn the_plan_names_every_user_and_topic_and_its_json_every_partition() {
         run(&old, &format!("kafka-configs {{at}} --alter --user {name} --add-config SCRAM-SHA-256=[password=dummy]"));
     }
     store.await_backup(false);
+    await_output(&old, "doctor", 0, "no records of the untiered topics a, b, c, d, e, f\n");
     drop(old);
 
     let new = store.options().start().unwrap();

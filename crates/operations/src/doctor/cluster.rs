@@ -72,6 +72,7 @@ pub async fn check(admin: &Admin, budget: Duration, stores: Stores, findings: &m
                     if let Err(error) = Box::pin(switched_off).await {
                         of_stores.failed(remote::CHECK, &error);
                     }
+                    Box::pin(remote::unrestorable(&admin, &topics, &reports.remote, &mut of_stores)).await;
                     if stores == Stores::Probe && !reports.remote.stores.is_empty() {
                         Box::pin(remote::probe(&admin, &reports.remote, &mut of_stores)).await;
                     }

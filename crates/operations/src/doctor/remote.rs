@@ -8,10 +8,10 @@ use milena_client::{Admin, Error, Target};
 use milena_protocol::extended::describe_log_dirs_request::RemoteQuery;
 
 use super::{Findings, Level};
-use crate::abbreviate;
 use crate::cluster_state::{is_denied, topic_configs};
 use crate::recovery::brokers;
 use crate::tiers::{RemoteReports, RemoteStatus, request};
+use crate::{SCHEMAS_TOPIC, abbreviate, enumerate, is_internal};
 
 pub(super) const CHECK: &str = "tiered storage";
 const BACKUP_CHECK: &str = "backups";
@@ -66,6 +66,38 @@ fn check_backups(reports: &RemoteReports, findings: &mut Findings) {
     } else if !reports.backups.is_empty() {
         let advice = "A restore would bring back only the segments. Set milena.remote.backup.interval.ms above 0.";
         findings.add(Level::Note, BACKUP_CHECK, "off", advice);
+    }
+}
+
+/// Names the topics that a restore would create empty, in a cluster that writes backups.
+pub(super) async fn unrestorable(
+    admin: &Admin,
+    topics: &[TopicDescription],
+    reports: &RemoteReports,
+    findings: &mut Findings,
+) {
+    if reports.newest_backup().is_none() {
+        return;
+    }
+
+    // A backup has the offsets and the schemas, and a restore rebuilds the segments' metadata.
+    let is_covered = |topic: &TopicDescription| is_internal(&topic.name, topic.internal) || topic.name == SCHEMAS_TOPIC;
+    let is_untiered = |entry: ConfigEntry| {
+        (entry.name == "remote.storage.enable" && entry.value.as_deref() == Some("false")).then_some(())
+    };
+    match topic_configs(admin, topics.iter().filter(|topic| !is_covered(topic)), is_untiered).await {
+        Ok(untiered) if untiered.is_empty() => {}
+        Ok(untiered) => {
+            let message = format!("a restore brings no records of the untiered topics {}", enumerate(untiered.keys()));
+            let advice = "Set remote.storage.enable=true on those that matter. A compacted topic cannot be tiered, so \
+                          mirror it. Without their topics, Kafka Streams resumes with empty state stores, and Connect \
+                          has no connectors and no source offsets.";
+            findings.add(Level::Note, BACKUP_CHECK, message, advice);
+        }
+        Err(error) => {
+            let advice = "A restore brings the records of tiered topics only.";
+            findings.add(Level::Note, BACKUP_CHECK, format!("the topics are not checked: {error}"), advice);
+        }
     }
 }
 
