@@ -10,13 +10,18 @@ use milena_types::Offset;
 
 use super::object::{self, Entry};
 
-/// The pieces of the object, and the place of each range. A range that its log no longer has is left out.
+/// The pieces of the object, and the place of each range. Records that their log no longer has, or that a remote segment
+/// has by now, are left out.
 pub(super) fn assemble(ranges: &[AppendedRange], buffers: &Buffers) -> (Vec<Bytes>, Vec<StoredRange>) {
     let mut buffer = buffers.take(ranges.iter().map(|range| range.bytes).sum());
     let mut entries = Vec::with_capacity(ranges.len());
     let mut indexes = Vec::with_capacity(ranges.len());
     let mut position = 0;
     for (index, range) in ranges.iter().enumerate() {
+        if range.followers.is_empty() && range.partition.highest_remote_offset() >= Some(range.offsets.end - 1) {
+            continue;
+        }
+
         let Some(records) = read(range, &mut buffer.as_mut()[position..position + range.bytes]) else {
             range.partition.note_relay_gap(range.offsets.end);
             continue;

@@ -1,16 +1,18 @@
 //! Closes a leader's objects, uploads them, and releases their records. Its thread takes no log's lock.
 
-use std::io;
+use std::future::ready;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, iter};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use futures_util::future::OptionFuture;
+use futures_util::stream::{self, FuturesUnordered};
 use milena_io::Rng;
 use milena_objects::Buffers;
-use milena_replica::partition::{AppendedRange, PendingObject, RelayQueue, StoredRange};
+use milena_replica::partition::{AppendedRange, FULL_OBJECT_BYTES, PendingObject, RelayQueue, StoredRange};
 use milena_runtime::{Shutdown, ThreadPool};
 use milena_types::{BrokerId, Route};
 use tokio::time::{sleep, timeout};
@@ -21,10 +23,13 @@ use super::backoff::Backoff;
 use super::{LATE, Relay, object, relayed_partitions, too_late, within};
 use crate::ownership::incarnation;
 
-/// Limit on an upload for which only a restore waits. Giving it up would take a roll of its partitions.
+/// Limit on an upload for which only a restore waits, and on all uploads at a shutdown.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of the empty object that shows whether the store is back.
 const PROBE: i64 = 0;
+
+/// The ranges of a failed upload.
+type Failed = Arc<[AppendedRange]>;
 
 struct Uploader<'r> {
     relay: &'r Relay,
@@ -42,12 +47,8 @@ pub(super) async fn run(relay: &Relay, shutdown: &Shutdown) {
         readers: relay.env.pool("relay-read", relay.env.cores()),
         buffers: Buffers::default(),
     };
-    shutdown.unless_requested(relay.metadata.wait_until(|image| incarnation(image).is_some())).await;
-    while !shutdown.is_requested() {
-        // Random, so that no number of an earlier run comes again.
-        uploader.queue.open((relay.env.rng().next_u64() >> 2).cast_signed());
+    if shutdown.unless_requested(relay.metadata.wait_until(|image| incarnation(image).is_some())).await.is_some() {
         uploader.serve(shutdown).await;
-        shutdown.unless_requested(uploader.pause()).await;
     }
 }
 
@@ -60,67 +61,102 @@ impl Uploader<'_> {
         self.relay.uploads.backoff(self.node_id, |backoff| backoff.is_paused(self.now()))
     }
 
-    /// Runs until a pause or the shutdown, and closes the queue.
+    /// Runs until the shutdown, and then uploads what a restore still lacks.
     async fn serve(&self, shutdown: &Shutdown) {
-        let mut uploads = FuturesUnordered::new();
-        let mut backlog = Backlog::default();
-        while !self.is_paused() && !shutdown.is_requested() {
-            let linger = self.relay.metadata.config().milena_relay_linger();
-            let wait = self.queue.due(linger).or(backlog.due(linger)).map(|due| due.saturating_sub(self.now()));
-            if wait == Some(Duration::ZERO) {
+        // Random, so that no number of an earlier process comes again. The backlog's objects count down from it.
+        let first_number = (self.relay.env.rng().next_u64() >> 2).cast_signed();
+        let mut backlog_numbers = (0..first_number).rev();
+        self.queue.open(first_number);
+
+        let buffer_bytes = self.relay.uploads.buffer_bytes as usize;
+        let mut backlog = Backlog::new(buffer_bytes);
+        // The other half of the memory stays free for the objects that followers wait for.
+        let max_catch_ups = buffer_bytes / 2 / FULL_OBJECT_BYTES;
+        let mut catch_up = |ranges| self.catch_up(backlog_numbers.next().unwrap_or_default(), ranges);
+        let (mut uploads, mut catch_ups, mut pause) = (FuturesUnordered::new(), FuturesUnordered::new(), None);
+
+        while !shutdown.is_requested() {
+            if pause.is_none() && self.is_paused() {
+                pause = Some(Box::pin(self.pause()));
+                self.queue.pause().iter().for_each(|pending| bypass(pending, Route::UploadFailed, &mut backlog));
+            }
+
+            let now = self.now();
+            let object_due = self.queue.due(self.relay.metadata.config().milena_relay_linger());
+            if object_due.is_some_and(|due| due <= now) {
                 let pending = self.queue.take().expect("the queue is open");
-                uploads.extend(self.choose(&pending, &mut backlog, linger).map(|ranges| self.upload(pending, ranges)));
+                uploads.extend(self.choose(&pending, &mut backlog).map(|ranges| self.upload(pending, ranges)));
                 continue;
             }
+
+            let backlog_due = backlog.due().filter(|_| pause.is_none() && catch_ups.len() < max_catch_ups);
+            if backlog_due.is_some_and(|due| due <= now) {
+                catch_ups.extend(backlog.take().map(&mut catch_up));
+                continue;
+            }
+
+            let wait = object_due.into_iter().chain(backlog_due).min().map(|due| due - now);
             tokio::select! {
                 biased;
-                Some(()) = uploads.next() => {}
+                Some(outcome) = uploads.next() => outcome.unwrap_or_else(|failed| backlog.add(&failed, self.now())),
+                Some(outcome) = catch_ups.next() => outcome.unwrap_or_else(|failed| backlog.add(&failed, self.now())),
+                Some(()) = OptionFuture::from(pause.as_mut()) => {
+                    pause = None;
+                    self.queue.resume();
+                }
                 () = self.queue.changed.notified() => {}
                 () = sleep(wait.unwrap_or_default()), if wait.is_some() => {}
                 () = shutdown.requested() => {}
             }
         }
-        for pending in self.queue.close() {
-            pending.release(Err(Route::UploadFailed));
-            backlog.add(pending.ranges(), pending.opened_at);
-            // A cluster that is stopped for its restore thus loses nothing.
-            uploads.extend(Some(backlog.take()).filter(|it| !it.is_empty()).map(|ranges| self.upload(pending, ranges)));
+
+        // A cluster that is stopped for its restore thus loses nothing.
+        self.queue.close().iter().for_each(|pending| bypass(pending, Route::UploadFailed, &mut backlog));
+        let rest = stream::iter(iter::from_fn(|| backlog.take())).map(catch_up).buffer_unordered(max_catch_ups);
+        let outcomes = stream::select(stream::select(uploads, catch_ups), rest);
+        let is_lost = |failed: Failed| failed.iter().any(|range| range.is_restorable);
+        let losses = outcomes.filter(|outcome| ready(outcome.clone().is_err_and(is_lost))).count();
+        if timeout(RESTORE_TIMEOUT, losses).await != Ok(0) {
+            tracing::warn!("one of the relay's last uploads has failed, so a restore may lack its records");
         }
-        uploads.count().await;
     }
 
     /// The ranges to upload for an object that is due. If it would cost more than it saves, its records are released.
-    fn choose(&self, pending: &PendingObject, backlog: &mut Backlog, linger: Duration) -> Option<Vec<AppendedRange>> {
+    fn choose(&self, pending: &PendingObject, backlog: &mut Backlog) -> Option<Vec<AppendedRange>> {
         let held: usize = pending.ranges().iter().filter(|it| !it.followers.is_empty()).map(|it| it.bytes).sum();
         if held >= self.relay.metadata.config().milena_relay_min_bytes().max(1) as usize {
-            return Some([pending.ranges(), &backlog.take()].concat());
+            return Some([pending.ranges(), &backlog.take_remainder()].concat());
         }
-        pending.release(Err(Route::Small));
-        backlog.add(pending.ranges(), pending.opened_at);
-        backlog.due(linger).filter(|due| *due <= self.now()).map(|_| backlog.take())
+        bypass(pending, Route::Small, backlog);
+        None
     }
 
-    async fn upload(&self, pending: PendingObject, ranges: Vec<AppendedRange>) {
+    /// Uploads an object that followers wait for. A late one goes on without them if a restore needs it.
+    async fn upload(&self, pending: PendingObject, ranges: Vec<AppendedRange>) -> Result<(), Failed> {
         let ranges = Arc::<[_]>::from(ranges);
-        let is_held = ranges.iter().any(|range| !range.followers.is_empty());
         let mut put = pin!(within(RESTORE_TIMEOUT, self.put(pending.number(), Arc::clone(&ranges))));
-        let outcome = if is_held { timeout(LATE, &mut put).await.ok() } else { Some((&mut put).await) };
-        let is_restorable = ranges.iter().any(|range| range.is_restorable);
-        let goes_on = outcome.is_none() && is_restorable;
-        let outcome = outcome.unwrap_or_else(|| Err(too_late(LATE)));
+        let in_time = timeout(LATE, &mut put).await.ok();
+        let goes_on = in_time.is_none() && ranges.iter().any(|range| range.is_restorable);
+
+        let outcome = in_time.unwrap_or_else(|| Err(too_late(LATE)));
         self.relay.uploads.record(self.node_id, outcome.as_ref().err(), self.now());
-        let has_failed = outcome.is_err();
+        let is_stored = outcome.is_ok();
         pending.release(outcome.map_err(|_| Route::UploadFailed));
-        if has_failed {
-            // A pause may have begun.
-            self.queue.changed.notify_one();
-            if !goes_on || put.await.is_err() {
-                ranges.iter().for_each(|range| range.partition.note_relay_gap(range.offsets.end));
-                if is_restorable && !self.queue.is_open() {
-                    tracing::warn!("one of the relay's last uploads has failed, so a restore may lack its records");
-                }
-            }
+        if is_stored {
+            return Ok(());
         }
+
+        // A pause may have begun.
+        self.queue.changed.notify_one();
+        if goes_on && put.await.is_ok() { Ok(()) } else { Err(ranges) }
+    }
+
+    /// Uploads an object that only a restore reads.
+    async fn catch_up(&self, number: i64, ranges: Vec<AppendedRange>) -> Result<(), Failed> {
+        let ranges = Arc::<[_]>::from(ranges);
+        let outcome = within(RESTORE_TIMEOUT, self.put(number, Arc::clone(&ranges))).await;
+        self.relay.uploads.record(self.node_id, outcome.as_ref().err(), self.now());
+        outcome.map(drop).map_err(|_| ranges)
     }
 
     async fn put(&self, number: i64, ranges: Arc<[AppendedRange]>) -> io::Result<Vec<StoredRange>> {
@@ -140,7 +176,8 @@ impl Uploader<'_> {
     /// Returns when the pause is over and the store takes an object in time, or no topic needs it.
     async fn pause(&self) {
         let Relay { uploads, replicas, .. } = self.relay;
-        while uploads.problem(self.now()).is_some() {
+        // An upload that fails during a probe begins the next pause, whatever the probe shows.
+        while self.is_paused() || uploads.problem(self.now()).is_some() {
             sleep(uploads.backoff(self.node_id, |backoff| backoff.retry_at.saturating_sub(self.now()))).await;
             if relayed_partitions(&replicas.topics()).next().is_none() {
                 return;
@@ -151,4 +188,10 @@ impl Uploader<'_> {
             uploads.backoff(self.node_id, |backoff| backoff.fail_probe(error.to_string(), self.now()));
         }
     }
+}
+
+/// Sends an object's records directly, and leaves those that a restore needs to the backlog.
+fn bypass(pending: &PendingObject, route: Route, backlog: &mut Backlog) {
+    pending.release(Err(route));
+    backlog.add(pending.ranges(), pending.opened_at);
 }

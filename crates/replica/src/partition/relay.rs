@@ -42,7 +42,7 @@ impl Partition {
     /// Whether it has the relay, and uploads do not pause.
     #[inline]
     pub fn is_relaying(&self) -> bool {
-        self.has_relay() && self.flusher.relay.is_open()
+        self.has_relay() && self.flusher.relay.is_uploading()
     }
 
     /// Forgets what is held, once a new leader epoch or setting is published. The caller wakes the waiters.
@@ -70,11 +70,15 @@ impl Partition {
         };
         // The producer's next transaction waits for a marker, and nothing commits under min ISR.
         let is_urgent = is_marker && spans.last_in(&open.object, offsets.start).is_none_or(|last| !last.is_held);
-        let may_hold = !is_urgent && !self.role.is_under_min_isr() && !queue.is_shutting_down();
+        let may_hold = queue.is_uploading() && !is_urgent && !self.role.is_under_min_isr() && !queue.is_shutting_down();
         let followers = leader.relay_use().filter_map(|(id, is_relayed)| (is_relayed && may_hold).then_some(id));
         let is_held = followers.clone().next().is_some();
         if !is_held {
-            spans.bypass = if is_urgent { Route::Small } else { Route::CatchUp };
+            spans.bypass = match is_urgent {
+                _ if !queue.is_uploading() => Route::UploadFailed,
+                true => Route::Small,
+                false => Route::CatchUp,
+            };
             if !is_restorable {
                 return false;
             }

@@ -78,9 +78,10 @@ impl Drop for PendingObject {
 /// The objects that wait for the uploader. Lock it after a partition's spans.
 #[derive(Default)]
 pub struct RelayQueue {
-    /// The open one is last. Empty while the queue takes no appends.
+    /// The open one is last. Empty before the uploader's start and after its end.
     pub(super) objects: Mutex<VecDeque<PendingObject>>,
-    is_open: AtomicBool,
+    /// Whether the queue is open, and the uploads do not pause.
+    is_uploading: AtomicBool,
     /// Never on a broker without a store.
     pub(super) was_opened: AtomicBool,
     is_shutting_down: AtomicBool,
@@ -92,19 +93,33 @@ impl RelayQueue {
     /// Takes appends from now on. The queue must be closed.
     pub fn open(&self, first_number: i64) {
         self.objects.lock().push_back(PendingObject::new(first_number));
-        self.is_open.store(true, Ordering::Relaxed);
+        self.resume();
         self.was_opened.store(true, Ordering::Relaxed);
     }
 
     /// Takes no more appends, and returns the objects that it has.
     pub fn close(&self) -> VecDeque<PendingObject> {
-        self.is_open.store(false, Ordering::Relaxed);
+        self.is_uploading.store(false, Ordering::Relaxed);
         std::mem::take(&mut self.objects.lock())
     }
 
-    /// Whether it takes appends.
-    pub fn is_open(&self) -> bool {
-        self.is_open.load(Ordering::Relaxed)
+    /// Holds no records until [`resume`](Self::resume), and returns the objects that may have held ones. The ranges that a
+    /// restore needs are still collected.
+    pub fn pause(&self) -> Vec<PendingObject> {
+        let mut objects = self.objects.lock();
+        self.is_uploading.store(false, Ordering::Relaxed);
+        let count = objects.len();
+        open_next(&mut objects);
+        objects.drain(..count).collect()
+    }
+
+    /// Ends a pause.
+    pub fn resume(&self) {
+        self.is_uploading.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_uploading(&self) -> bool {
+        self.is_uploading.load(Ordering::Relaxed)
     }
 
     /// Holds no records from now on, and releases those of `partitions`.

@@ -107,7 +107,7 @@ fn a_restore_lacks_only_the_last_seconds_however_the_followers_got_the_records()
 
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
-fn a_roll_closes_the_gap_after_a_switch_an_outage_or_a_crash() {
+fn the_gap_closes_after_a_switch_an_outage_or_a_crash() {
     for cause in ["switch", "outage", "lost upload", "crash"] {
         run(0, |sim| {
             let properties = if cause == "crash" { "milena.relay.min.bytes=262144" } else { "" };
@@ -127,6 +127,39 @@ fn a_roll_closes_the_gap_after_a_switch_an_outage_or_a_crash() {
             restores.expect_last_seconds(1);
         });
     }
+}
+
+/// The switch uses up the roll that a partition gets in five minutes.
+#[test]
+fn the_records_of_failed_uploads_and_of_a_pause_are_uploaded_again() {
+    for (properties, seconds) in [("", 1), ("", 12), ("broker.rack=same", 20)] {
+        run(0, |sim| {
+            let mut restores = Restores::start(sim, properties, &[("milena.relay.enable", "false")]);
+            let zones = &mut restores.zones;
+            zones.admin(async |admin| switch(&admin, TOPIC, true).await).unwrap();
+            zones.sim.run_for(12 * SECOND);
+
+            zones.disturb_store(zones.brokers, &Faults::outage());
+            zones.sim.run_for(seconds * SECOND);
+            zones.disturb_store(zones.brokers, &Faults::delay(STORE_DELAY));
+            zones.sim.run_for(8 * SECOND);
+            restores.expect_last_seconds(1);
+        });
+    }
+}
+
+#[test]
+fn a_stop_uploads_the_records_of_a_pause() {
+    run(0, |sim| {
+        let mut restores = Restores::start(sim, "", &[]);
+        restores.zones.disturb_store(&[node(1)], &Faults::outage());
+        restores.zones.sim.run_for(3 * SECOND);
+        restores.writer.stop(restores.zones.sim);
+
+        restores.zones.disturb_store(&[node(1)], &Faults::default());
+        restores.zones.sim.stop_node(node(1));
+        assert_eq!(restores.loss(), Duration::ZERO);
+    });
 }
 
 #[test]
