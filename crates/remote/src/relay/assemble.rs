@@ -18,26 +18,31 @@ pub(super) fn assemble(ranges: &[AppendedRange], buffers: &Buffers) -> (Vec<Byte
     let mut indexes = Vec::with_capacity(ranges.len());
     let mut position = 0;
     for (index, range) in ranges.iter().enumerate() {
-        if range.followers.is_empty() && range.partition.highest_remote_offset() >= Some(range.offsets.end - 1) {
+        let start = range.offsets.start.max(range.partition.log_start_offset());
+        let is_copied = || range.partition.highest_remote_offset() >= Some(range.offsets.end - 1);
+        if start >= range.offsets.end || (range.followers.is_empty() && is_copied()) {
             continue;
         }
 
-        let Some(records) = read(range, &mut buffer.as_mut()[position..position + range.bytes]) else {
+        let Some((start, records)) = read(range, start, &mut buffer.as_mut()[position..position + range.bytes]) else {
             range.partition.note_relay_gap(range.offsets.end);
             continue;
         };
+        let is_whole = start == range.offsets.start;
         let entry = Entry {
             partition: range.partition.id(),
             epoch: range.epoch,
-            previous_epoch: range.previous_epoch,
-            offsets: range.offsets.clone(),
+            previous_epoch: if is_whole { range.previous_epoch } else { Some(range.epoch) },
+            offsets: start..range.offsets.end,
             position: position as u64,
             length: records.len() as u32,
             checksum: crc32c(records),
         };
-        position += records.len();
-        entries.push((entry, &*range.followers));
+
+        // A follower's pointer stands for the whole range.
+        entries.push((entry, if is_whole { &*range.followers } else { &[] }));
         indexes.push(index);
+        position += records.len();
     }
     let (pieces, places) = object::encode(&buffer.freeze(), &entries);
     let mut stored = vec![StoredRange::default(); ranges.len()];
@@ -45,20 +50,31 @@ pub(super) fn assemble(ranges: &[AppendedRange], buffers: &Buffers) -> (Vec<Byte
     (pieces, stored)
 }
 
-/// The log may have been truncated and written again, but an offset has only one record in each leader epoch.
-fn read<'b>(range: &AppendedRange, buffer: &'b mut [u8]) -> Option<&'b [u8]> {
-    let mut offset = range.offsets.start;
+/// The batches of a range that have its records from `start` on, and their first offset. The log may have been truncated
+/// and written again, but an offset has only one record in each leader epoch.
+fn read<'b>(range: &AppendedRange, start: Offset, buffer: &'b mut [u8]) -> Option<(Offset, &'b [u8])> {
+    let mut first = None;
+    let mut offset = start;
     let mut filled = 0;
     while offset < range.offsets.end {
         let slice = locate(range, offset)?;
         let bytes = buffer.get_mut(filled..filled + slice.len)?;
         slice.file.read_exact_at(bytes, slice.position).ok()?;
+
         let batches = FetchedBatches::verify(bytes, range.epoch).ok()?;
-        let is_intact = !batches.has_gap(offset, false) && !batches.has_descending_epoch(Some(range.epoch));
-        offset = batches.offsets().filter(|offsets| is_intact && offsets.start == offset)?.end;
+        let offsets = batches.offsets()?;
+        // Only the log start can be inside of a batch.
+        let earliest = if first.is_none() { range.offsets.start } else { offset };
+        let is_intact = !batches.has_gap(offsets.start, false) && !batches.has_descending_epoch(Some(range.epoch));
+        if !is_intact || !(earliest..=offset).contains(&offsets.start) {
+            return None;
+        }
+
+        first.get_or_insert(offsets.start);
+        offset = offsets.end;
         filled += batches.bytes().len();
     }
-    (offset == range.offsets.end).then_some(&buffer[..filled])
+    first.filter(|_| offset == range.offsets.end).map(|first| (first, &buffer[..filled]))
 }
 
 fn locate(AppendedRange { partition, offsets, bytes, .. }: &AppendedRange, from: Offset) -> Option<Slice> {

@@ -58,6 +58,24 @@ fn a_tail_is_restored_with_its_transactions_and_a_rehearsal_only_counts_it() {
 }
 
 #[test]
+fn a_deletion_before_the_upload_costs_no_later_record() {
+    let store = Store::new();
+    let mut old = store.options().start().unwrap();
+    run(&old, "topic create t -p 1 -c remote.storage.enable=true -c milena.relay.enable=true");
+    store.await_backup(false);
+    produce(&old, "t", "a\n");
+    produce(&old, "t", "b\nc\n");
+    run(&old, "topic delete-records t:0:2");
+    produce(&old, "t", "d\n");
+    store.await_backup(false);
+    old.stop().unwrap();
+
+    let new = store.options().start().unwrap();
+    run(&new, &store.restore("--force --execute"));
+    assert_eq!(read(&new, "t --from beginning -e"), "cd");
+}
+
+#[test]
 fn a_tail_ends_before_an_object_that_is_missing_or_damaged() {
     let store = Store::new();
     lose(&store, &["a", "b", "c"]);
