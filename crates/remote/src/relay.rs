@@ -5,6 +5,7 @@ mod assemble;
 mod backlog;
 mod backoff;
 mod download;
+mod holding;
 mod object;
 mod rolls;
 mod sweep;

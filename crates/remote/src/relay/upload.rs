@@ -20,6 +20,7 @@ use tokio::time::{sleep, timeout};
 use super::assemble::assemble;
 use super::backlog::Backlog;
 use super::backoff::Backoff;
+use super::holding::{Holding, Outcome};
 use super::{LATE, Relay, object, relayed_partitions, too_late, within};
 use crate::ownership::incarnation;
 
@@ -68,6 +69,7 @@ impl Uploader<'_> {
         let mut backlog_numbers = (0..first_number).rev();
         self.queue.open(first_number);
 
+        let mut holding = Holding::default();
         let buffer_bytes = self.relay.uploads.buffer_bytes as usize;
         let mut backlog = Backlog::new(buffer_bytes);
         // The other half of the memory stays free for the objects that followers wait for.
@@ -81,11 +83,15 @@ impl Uploader<'_> {
                 self.queue.pause().iter().for_each(|pending| bypass(pending, Route::UploadFailed, &mut backlog));
             }
 
+            // Without a minimum, any record is worth an object.
+            self.queue.set_holding(holding.is_on() || self.relay.metadata.config().milena_relay_min_bytes() == 0);
+
             let now = self.now();
             let object_due = self.queue.due(self.relay.metadata.config().milena_relay_linger());
             if object_due.is_some_and(|due| due <= now) {
                 let pending = self.queue.take().expect("the queue is open");
-                uploads.extend(self.choose(&pending, &mut backlog).map(|ranges| self.upload(pending, ranges)));
+                let ranges = self.choose(&pending, &mut holding, &mut backlog);
+                uploads.extend(ranges.map(|ranges| self.upload(pending, ranges)));
                 continue;
             }
 
@@ -122,9 +128,18 @@ impl Uploader<'_> {
     }
 
     /// The ranges to upload for an object that is due. If it would cost more than it saves, its records are released.
-    fn choose(&self, pending: &PendingObject, backlog: &mut Backlog) -> Option<Vec<AppendedRange>> {
-        let held: usize = pending.ranges().iter().filter(|it| !it.followers.is_empty()).map(|it| it.bytes).sum();
-        if held >= self.relay.metadata.config().milena_relay_min_bytes().max(1) as usize {
+    fn choose(
+        &self,
+        pending: &PendingObject,
+        holding: &mut Holding,
+        backlog: &mut Backlog,
+    ) -> Option<Vec<AppendedRange>> {
+        let config = self.relay.metadata.config();
+        let was_held = pending.ranges().iter().any(|range| !range.followers.is_empty());
+        let is_filled = pending.offered_bytes >= config.milena_relay_min_bytes().max(1) as usize;
+        holding.record(Outcome { was_held, is_filled }, config.milena_relay_linger(), self.now());
+
+        if was_held && is_filled {
             return Some([pending.ranges(), &backlog.take_remainder()].concat());
         }
         bypass(pending, Route::Small, backlog);

@@ -68,23 +68,26 @@ impl Partition {
             spans.bypass = if queue.was_opened.load(Ordering::Relaxed) { Route::UploadFailed } else { Route::Off };
             return false;
         };
+
         // The producer's next transaction waits for a marker, and nothing commits under min ISR.
         let is_urgent = is_marker && spans.last_in(&open.object, offsets.start).is_none_or(|last| !last.is_held);
         let may_hold = queue.is_uploading() && !is_urgent && !self.role.is_under_min_isr() && !queue.is_shutting_down();
-        let followers = leader.relay_use().filter_map(|(id, is_relayed)| (is_relayed && may_hold).then_some(id));
-        let is_held = followers.clone().next().is_some();
+        let followers = leader.relay_use().filter_map(|(id, is_relayed)| is_relayed.then_some(id));
+        let is_offered = may_hold && followers.clone().next().is_some();
+        let is_held = is_offered && queue.is_holding();
         if !is_held {
-            spans.bypass = match is_urgent {
+            spans.bypass = match is_urgent || is_offered {
                 _ if !queue.is_uploading() => Route::UploadFailed,
                 true => Route::Small,
                 false => Route::CatchUp,
             };
-            if !is_restorable {
+            if !is_restorable && !is_offered {
                 return false;
             }
         }
-        let is_first = open.ranges.is_empty();
+
         match spans.last_in(&open.object, offsets.start).filter(|last| last.is_held == is_held) {
+            _ if !is_held && !is_restorable => {}
             Some(last) => {
                 let range = &mut open.ranges[last.index];
                 last.offsets.end = offsets.end;
@@ -102,11 +105,14 @@ impl Partition {
                     previous_epoch: log.epoch_for_offset(offsets.start - 1),
                     offsets,
                     bytes,
-                    followers: followers.collect(),
+                    followers: followers.filter(|_| is_held).collect(),
                     is_restorable,
                 });
             }
         }
+
+        let is_first = open.bytes == 0;
+        open.offered_bytes += if is_offered { bytes } else { 0 };
         open.bytes += bytes;
         if is_first {
             open.opened_at = self.flusher.monotonic();

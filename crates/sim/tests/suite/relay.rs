@@ -285,8 +285,10 @@ fn the_setting_is_switched_under_load_and_all_objects_expire_also_those_of_an_ab
 #[test]
 fn a_trickle_goes_directly_and_brokers_of_one_rack_wait_for_nothing() {
     with_topic("milena.relay.min.bytes=262144", |zones| {
-        zones.write(TOPIC, 1, "all");
+        let start = Instant::now();
+        let writer = zones.write(TOPIC, 1, "all");
         zones.expect_routes(8, &[Route::Small]);
+        assert!(writer.latencies(start).1 < SECOND / 10);
         assert_eq!(objects(zones.sim), [""; 0]);
     });
     with_topic("broker.rack=same", |zones| {

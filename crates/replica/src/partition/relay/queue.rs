@@ -39,7 +39,10 @@ pub struct AppendedRange {
 pub struct PendingObject {
     pub(super) object: Arc<Object>,
     pub(super) ranges: Vec<AppendedRange>,
+    /// The size of the ranges and of the offered records.
     pub(super) bytes: usize,
+    /// The size of the records that followers wait for, or would if the queue held records.
+    pub offered_bytes: usize,
     /// The time of the first append, on the monotonic clock.
     pub opened_at: Duration,
 }
@@ -47,7 +50,7 @@ pub struct PendingObject {
 impl PendingObject {
     fn new(number: i64) -> Self {
         let object = Arc::new(Object { number, ..Object::default() });
-        Self { object, ranges: Vec::new(), bytes: 0, opened_at: Duration::ZERO }
+        Self { object, ranges: Vec::new(), bytes: 0, offered_bytes: 0, opened_at: Duration::ZERO }
     }
 
     /// Each object has the number after the previous one's.
@@ -82,10 +85,11 @@ pub struct RelayQueue {
     pub(super) objects: Mutex<VecDeque<PendingObject>>,
     /// Whether the queue is open, and the uploads do not pause.
     is_uploading: AtomicBool,
+    is_holding: AtomicBool,
     /// Never on a broker without a store.
     pub(super) was_opened: AtomicBool,
     is_shutting_down: AtomicBool,
-    /// An object has got its first range, or is full.
+    /// An object has got its first bytes, or is full.
     pub changed: Notify,
 }
 
@@ -122,6 +126,15 @@ impl RelayQueue {
         self.is_uploading.load(Ordering::Relaxed)
     }
 
+    /// Decides whether followers wait for the objects of the next appends.
+    pub fn set_holding(&self, is_holding: bool) {
+        self.is_holding.store(is_holding, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_holding(&self) -> bool {
+        self.is_holding.load(Ordering::Relaxed)
+    }
+
     /// Holds no records from now on, and releases those of `partitions`.
     pub fn begin_shutdown<'p>(&self, partitions: impl Iterator<Item = &'p Arc<Partition>>) {
         self.is_shutting_down.store(true, Ordering::Relaxed);
@@ -135,7 +148,7 @@ impl RelayQueue {
     /// When the oldest object is due, on the monotonic clock.
     pub fn due(&self, linger: Duration) -> Option<Duration> {
         let objects = self.objects.lock();
-        let oldest = objects.front().filter(|oldest| !oldest.ranges.is_empty())?;
+        let oldest = objects.front().filter(|oldest| oldest.bytes > 0)?;
         Some(if objects.len() > 1 { Duration::ZERO } else { oldest.opened_at + linger })
     }
 

@@ -224,7 +224,7 @@ fn tiered_clusters_share_a_bucket_and_a_cut_into_remote_segments_is_refused() {
 #[test]
 fn a_target_with_the_relay_replicates_the_copy_and_its_promotion() {
     run(0, |sim| {
-        let properties = [tiered::PROPERTIES, crate::relay::UNDER_FAULTS].concat();
+        let properties = [tiered::PROPERTIES, crate::relay::PROPERTIES].concat();
         let (source, target) = &(Site::start(sim, 0, 1, ""), Site::start(sim, 1, 3, &properties));
         let link = Link { source, target };
         link.follow(sim, "a", &[]);

@@ -23,6 +23,33 @@ fn acks_1_loses_nothing_at_a_planned_change_of_the_leader() {
     });
 }
 
+/// The producer offers 2 MB/s, and waits for its acknowledgements once it has this many bytes in flight.
+#[test]
+fn a_producer_that_cannot_fill_an_object_keeps_its_rate_and_one_that_can_uses_the_store() {
+    for (in_flight, route) in [(80_000, Route::Small), (1_200_000, Route::Store)] {
+        with_topic("milena.relay.min.bytes=262144", |zones| {
+            let elapsed = zones.sim.block_on(async move |clients| {
+                let producer = clients.build(Client::builder()).producer().build().unwrap();
+                let start = Instant::now();
+                let mut deliveries = std::collections::VecDeque::new();
+                for _ in 0..600 {
+                    if deliveries.len() == in_flight / 20_000 {
+                        let oldest: milena_client::Delivery = deliveries.pop_front().unwrap();
+                        oldest.await.unwrap();
+                    }
+                    deliveries.push_back(producer.send(&Record::to(TOPIC).value(&[0; 20_000])).await.unwrap());
+                    sleep(Duration::from_millis(10)).await;
+                }
+                start.elapsed()
+            });
+
+            let traffic = zones.reports().traffic(TOPIC).unwrap();
+            let is_main_route = traffic.of(route) * 10 > traffic.bytes.iter().sum::<u64>() * 8;
+            assert!(elapsed < 9 * SECOND && is_main_route, "{in_flight}: {elapsed:?}, {traffic:?}");
+        });
+    }
+}
+
 #[test]
 fn acks_1_waits_for_no_commit_under_min_isr() {
     with_topic("min.insync.replicas=3", |zones| {
