@@ -28,6 +28,7 @@ use milena_types::BrokerId;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::catalog::Catalog;
 use crate::document;
 use crate::layout::SegmentStore;
 use crate::ownership::incarnation;
@@ -44,6 +45,7 @@ pub struct Relay {
     storage: Arc<Storage>,
     replicas: Arc<Replicas>,
     store: SegmentStore,
+    catalog: Catalog,
     uploads: Direction,
     downloads: Direction,
 }
@@ -102,6 +104,7 @@ impl Relay {
         storage: &Arc<Storage>,
         replicas: &Arc<Replicas>,
         store: &SegmentStore,
+        catalog: &Catalog,
     ) -> Arc<Self> {
         let buffer_bytes = metadata.config().milena_relay_buffer_bytes().unsigned_abs();
         storage.env().metrics().register(Arc::new(Self {
@@ -110,6 +113,7 @@ impl Relay {
             storage: Arc::clone(storage),
             replicas: Arc::clone(replicas),
             store: store.clone(),
+            catalog: catalog.clone(),
             uploads: Direction::new("upload", buffer_bytes),
             downloads: Direction::new("download", buffer_bytes),
         }))

@@ -62,7 +62,7 @@ impl Tiering {
         };
         let manager = Arc::new(RemoteLogManager::new(settings, host, catalog)?);
         Ok(Some(Self {
-            relay: Relay::new(metadata, storage, replicas, manager.store()),
+            relay: Relay::new(metadata, storage, replicas, manager.store(), manager.catalog()),
             manager,
             client,
             channel: Arc::clone(channel),

@@ -139,7 +139,7 @@ pub async fn find(
     Ok(faults)
 }
 
-async fn read_index(store: &SegmentStore, key: &str) -> io::Result<Vec<Entry>> {
+pub(super) async fn read_index(store: &SegmentStore, key: &str) -> io::Result<Vec<Entry>> {
     let mut start = store.objects().get(key, 0..FIRST_READ_BYTES).await?.bytes;
     let end = object::index_end(key, &start)?;
     if end > start.len() {

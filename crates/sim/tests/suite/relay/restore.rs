@@ -149,6 +149,22 @@ fn the_records_of_failed_uploads_and_of_a_pause_are_uploaded_again() {
 }
 
 #[test]
+fn an_old_object_stays_until_a_segment_has_its_records() {
+    run(0, |sim| {
+        let mut restores = Restores::start(sim, "milena.relay.retention.ms=10000", &[]);
+        let no_copies = Faults { only: Some(Operation::Put), key_contains: "t-".into(), ..Faults::outage() };
+        restores.zones.disturb_store(restores.zones.brokers, &no_copies);
+        restores.zones.sim.run_for(15 * SECOND);
+        restores.expect_last_seconds(1);
+
+        restores.writer.stop(restores.zones.sim);
+        restores.zones.disturb_store(restores.zones.brokers, &Faults::default());
+        restores.zones.sim.run_for(15 * SECOND);
+        assert_eq!((objects(restores.zones.sim), restores.loss()), (Vec::new(), Duration::ZERO));
+    });
+}
+
+#[test]
 fn a_stop_uploads_the_records_of_a_pause() {
     run(0, |sim| {
         let mut restores = Restores::start(sim, "", &[]);
