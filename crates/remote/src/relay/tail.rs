@@ -34,6 +34,10 @@ struct Located {
     entry: Entry,
     key: Arc<str>,
     uploaded_ms: i64,
+    /// Tells the broker's process that has uploaded it from the others.
+    process: usize,
+    /// Whether its end was lowered to an offset that need not begin one of its batches.
+    may_end_in_batch: bool,
 }
 
 /// The records that continue one partition. It is empty until [`find`] has run.
@@ -45,6 +49,7 @@ pub struct Tail {
     /// The state at `start`, unless the log begins there.
     state: Option<RemoteState>,
     ranges: Vec<Located>,
+    beginnings: chain::Beginnings,
     /// Where the records end that a gap cuts off.
     pub unreachable_end: Option<Offset>,
     /// Whether this is the last known partition of its topic, and the objects have later ones.
@@ -79,7 +84,18 @@ impl Tail {
         segments
     }
 
+    fn add(&mut self, range: Located) {
+        // Also a range that a segment has may show a rollback.
+        self.beginnings.add(&range);
+        if range.entry.offsets.end > self.start {
+            self.ranges.push(range);
+        }
+    }
+
     fn choose(&mut self) {
+        self.beginnings.drop_rolled_back(&mut self.ranges);
+        self.ranges.retain(|range| range.entry.offsets.end > self.start);
+
         let newest = |ranges: &[Located]| ranges.iter().map(|it| (it.entry.epoch, it.entry.offsets.end)).max();
         let seen = newest(&self.ranges);
         let last_epoch = self.last_epoch.filter(|_| self.state.is_some());
@@ -109,11 +125,12 @@ pub async fn find(
 ) -> io::Result<Vec<io::Error>> {
     let mut tails =
         tails.into_iter().map(|((topic, index), tail)| ((rehearsal::original(topic), index), tail)).collect_map();
-    let read =
-        async |object: ObjectInfo| (retry(patience, async |_| read_index(store, &object.key).await).await, object);
-    let mut indexes = stream::iter(objects).map(read).buffer_unordered(CONCURRENCY);
+    let read = async |(object, process): (ObjectInfo, usize)| {
+        (retry(patience, async |_| read_index(store, &object.key).await).await, object, process)
+    };
+    let mut indexes = stream::iter(with_processes(objects)).map(read).buffer_unordered(CONCURRENCY);
     let mut faults = Vec::new();
-    while let Some((index, object)) = indexes.next().await {
+    while let Some((index, object, process)) = indexes.next().await {
         progress();
         let key = Arc::from(object.key);
         let index = index.or_else(|error| match error.kind() {
@@ -130,13 +147,31 @@ pub async fn find(
             let Some((partition, tail)) = tails.range_mut(of_topic).next_back() else { continue };
             if *partition != entry.partition {
                 tail.has_unknown_successors = true;
-            } else if entry.offsets.end > tail.start && Some(entry.epoch) >= tail.last_epoch {
-                tail.ranges.push(Located { entry, key: Arc::clone(&key), uploaded_ms: object.modified_ms });
+            } else if Some(entry.epoch) >= tail.last_epoch {
+                let (key, uploaded_ms) = (Arc::clone(&key), object.modified_ms);
+                tail.add(Located { entry, key, uploaded_ms, process, may_end_in_batch: false });
             }
         }
     }
-    tails.into_values().for_each(Tail::choose);
+
+    for tail in tails.into_values() {
+        tail.choose();
+        tail.end_with_whole_batch(store, patience).await?;
+    }
     Ok(faults)
+}
+
+/// Numbers the processes that have written these objects. Each has counted from a random number of 62 bits.
+fn with_processes(objects: Vec<ObjectInfo>) -> Vec<(ObjectInfo, usize)> {
+    const MAX_DISTANCE: u64 = 1 << 32;
+    let number = |object: &ObjectInfo| object.key.rsplit('/').next().and_then(|it| u64::from_str_radix(it, 16).ok());
+    let numbers = objects.iter().filter_map(number).collect_set();
+
+    let is_first = |number: &u64| numbers.range(number.saturating_sub(MAX_DISTANCE)..*number).next().is_none();
+    let firsts = Vec::from_iter(numbers.iter().copied().filter(is_first));
+    let process = |object: &ObjectInfo| firsts.partition_point(|first| Some(*first) <= number(object));
+    let processes = Vec::from_iter(objects.iter().map(process));
+    objects.into_iter().zip(processes).collect()
 }
 
 pub(super) async fn read_index(store: &SegmentStore, key: &str) -> io::Result<Vec<Entry>> {

@@ -11,7 +11,7 @@ use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
 
 use super::{Located, SEGMENT_BYTES, Tail};
-use crate::layout::{SegmentData, SegmentStore, is_lasting};
+use crate::layout::{SegmentData, SegmentStore, corrupt, is_lasting};
 use crate::read::buffer::Buffer;
 use crate::relay::object;
 use crate::retry::retry;
@@ -50,8 +50,9 @@ impl Tail {
             let data = SegmentData::from(export);
             retry(patience, async |_| store.upload(&segment, data.clone()).await).await.map(drop)
         };
-        let download = async |range| retry(patience, async |_| read(store, range).await).await;
-        let mut downloads = stream::iter(&self.ranges).map(download).buffered(CONCURRENCY);
+        let log_start = self.state.is_none().then_some(self.start);
+        let read = async |range| retry(patience, async |_| read(store, range, log_start).await).await;
+        let mut downloads = stream::iter(&self.ranges).map(read).buffered(CONCURRENCY);
         let fault = loop {
             let records = match downloads.next().await {
                 None => break None,
@@ -69,16 +70,44 @@ impl Tail {
         upload(&mut builder).await?;
         Ok(Exported { state, fault })
     }
+
+    /// Drops the batch that a lowered end falls into. A log is truncated by whole batches, so all of it was discarded.
+    pub(super) async fn end_with_whole_batch(&mut self, store: &SegmentStore, patience: Duration) -> io::Result<()> {
+        let Some(last) = self.ranges.last_mut().filter(|last| last.may_end_in_batch) else { return Ok(()) };
+        let bytes = match retry(patience, async |_| download(store, last).await).await {
+            // The export reports it.
+            Err(error) if is_lasting(&error) => return Ok(()),
+            bytes => bytes?,
+        };
+
+        let offsets = &mut last.entry.offsets;
+        let ends = milena_records::any_batches(&bytes).flatten().map(|batch| Offset(batch.next_offset()));
+        offsets.end = ends.take_while(|end| *end <= offsets.end).last().unwrap_or(offsets.start);
+        self.ranges.pop_if(|last| last.entry.offsets.is_empty());
+        Ok(())
+    }
 }
 
-/// The batches of a range that have its chosen offsets.
-async fn read(store: &SegmentStore, Located { entry, key, .. }: &Located) -> io::Result<Bytes> {
+/// The batches of a range that have its chosen offsets. Only the start of the log can be inside of one.
+async fn read(store: &SegmentStore, range: &Located, log_start: Option<Offset>) -> io::Result<Bytes> {
+    let bytes = download(store, range).await?;
+    let batches = || milena_records::any_batches(&bytes).flatten();
+    let offsets = &range.entry.offsets;
+
+    let is_boundary = |offset: Offset| batches().any(|it| [it.base_offset(), it.next_offset()].contains(&offset.0));
+    if !is_boundary(offsets.end) || !(Some(offsets.start) == log_start || is_boundary(offsets.start)) {
+        return Err(corrupt(&range.key, "has batches that overlap those of another object"));
+    }
+
+    let size_below = |offset: Offset| -> usize {
+        batches().take_while(|batch| batch.next_offset() <= offset.0).map(|batch| batch.size()).sum()
+    };
+    Ok(bytes.slice(size_below(offsets.start)..size_below(offsets.end)))
+}
+
+/// All batches of a range.
+async fn download(store: &SegmentStore, Located { entry, key, .. }: &Located) -> io::Result<Bytes> {
     let download =
         store.objects().get(key, entry.bytes()).await.map_err(|error| milena_objects::with_key(error, key))?;
-    let bytes = object::verified(key, &download.bytes, 0..entry.length as usize, entry.checksum)?;
-    let size_below = |offset: Offset| -> usize {
-        let batches = milena_records::any_batches(&bytes).flatten();
-        batches.take_while(|batch| batch.next_offset() <= offset.0).map(|batch| batch.size()).sum()
-    };
-    Ok(bytes.slice(size_below(entry.offsets.start)..size_below(entry.offsets.end)))
+    object::verified(key, &download.bytes, 0..entry.length as usize, entry.checksum)
 }
