@@ -321,6 +321,9 @@ impl Broker {
         let Self { server, mut components, .. } = self;
         components.monitor.set_state(BrokerState::PendingControlledShutdown);
         components.storage.flusher().relay.begin_shutdown(components.replicas.topics().partitions());
+        if let Some(tiering) = &mut components.tiering {
+            tiering.finish_backups().await;
+        }
         if components.has_active_peer() {
             // The outcome stays, and is checked below.
             _ = components.controlled_shutdown().await;

@@ -1,13 +1,17 @@
-//! Writes the cluster's backup to the object store: at an interval, and soon after a change of its metadata or schemas.
+//! Writes the cluster's backup to the object store: at an interval, soon after a change of its metadata or schemas, after
+//! DeleteRecords and the end of a restore, and when a broker stops.
 //!
 //! Every broker runs this, because any other may be a Kafka broker. The one that wrote the newest backup goes on, and
-//! another takes over when that broker is fenced or stops writing. Two writers are harmless: their keys differ.
+//! another takes over when that broker is fenced or stops writing. A broker that has deleted records or stops writes one
+//! itself. Two writers are harmless: their keys differ.
 
 mod offsets;
 mod schemas;
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use milena_metadata::{Image, SCHEMAS_TOPIC, Topic};
@@ -15,6 +19,7 @@ use milena_peers::metadata_cache::MetadataCache;
 use milena_peers::single_partition::SinglePartition;
 use milena_protocol::Uuid;
 use milena_runtime::{Env, Task};
+use milena_types::Offset;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::backup::{Backup, BackupId, BackupStatus, Backups, Newest, RegistryBackup};
@@ -35,6 +40,23 @@ const CHECKED_BYTES_PER_SECOND: u64 = 100_000;
 const CLAIMS_PER_BACKUP: usize = 8;
 /// The consecutive backups whose flaws are not reported. Every election and every start can cause one.
 const TOLERATED_FLAWS: u32 = 2;
+/// Limit on all requests for offsets to one broker. A cluster whose backups are late looks stopped to a restore.
+const OFFSETS_TIMEOUT: Duration = Duration::from_secs(20);
+/// Limits on the backup that a stop waits for, and on its requests for offsets.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+const STOP_OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
+const STOP_RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// Why a backup is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    /// One that every broker sees, so that only the writer of the newest backup acts.
+    Routine,
+    /// DeleteRecords on this broker.
+    Purge,
+    /// This broker's clean shutdown.
+    Stop,
+}
 
 pub(crate) struct BackupWriter {
     env: Env,
@@ -50,6 +72,10 @@ pub(crate) struct BackupWriter {
     flawed_count: u32,
     checked_claims: usize,
     next_schemas_check: Instant,
+    /// Frequent purges cause one more backup in each interval.
+    next_purge_backup: Instant,
+    /// The ids of the topics that the last backup has left out, because their restore was not complete.
+    restoring: VecDeque<Uuid>,
 }
 
 impl BackupWriter {
@@ -61,7 +87,7 @@ impl BackupWriter {
         interval: Duration,
     ) -> io::Result<Task> {
         let store = remote.store();
-        let writer = Self {
+        let mut writer = Self {
             env: env.clone(),
             metadata: Arc::clone(metadata),
             store: store.clone(),
@@ -73,43 +99,101 @@ impl BackupWriter {
             flawed_count: 0,
             checked_claims: 0,
             next_schemas_check: Instant::now(),
+            next_purge_backup: Instant::now(),
+            restoring: VecDeque::new(),
         };
         env.spawn_networked("backup", |shutdown| async move {
             shutdown.unless_requested(writer.run()).await;
+            if writer.status.wants_last.load(Ordering::Relaxed)
+                && let Err(error) = timeout(STOP_TIMEOUT, writer.finish()).await.unwrap_or_else(|late| Err(late.into()))
+            {
+                tracing::warn!(%error, "the backup at the stop has failed, so a restore may have earlier offsets");
+            }
         })
     }
 
-    async fn run(mut self) {
+    async fn run(&mut self) {
         loop {
             self.metadata.wait_until(|image| incarnation(image).is_some()).await;
             let image = Image::clone(&self.metadata.image());
             let Some(cluster) = incarnation(&image) else { continue };
             let started = Instant::now();
+            let cause = if self.is_purge_due() { Cause::Purge } else { Cause::Routine };
+            if cause == Cause::Purge {
+                self.next_purge_backup = started + self.interval;
+            }
+
             let schemas_end = self.schemas_end().await;
-            let result = self.back_up(cluster, &image, schemas_end).await;
+            let result = self.back_up(cause, cluster, &image, schemas_end).await;
             self.status.record(result.err().map(|error| error.to_string()));
+
             // Constant changes keep a large cluster's writer busy for a fifth of the time.
             let pause = (started.elapsed() * 4).max(CHECK_INTERVAL).min(self.interval);
             sleep(pause).await;
             while started.elapsed() < self.interval
                 && !has_changed(&image, &self.metadata.image())
+                && !self.is_purge_due()
                 && (!self.schemas.is_compacted() || self.schemas_end().await == schemas_end)
+                && !self.has_restore_ended().await
             {
                 sleep(CHECK_INTERVAL).await;
             }
         }
     }
 
-    async fn back_up(&mut self, cluster: Uuid, image: &Image, schemas_end: Option<EndOffset>) -> io::Result<()> {
+    /// Writes this broker's last backup.
+    async fn finish(&mut self) -> io::Result<()> {
+        loop {
+            let image = Image::clone(&self.metadata.image());
+            let Some(cluster) = incarnation(&image) else { return Ok(()) };
+            let schemas_end = self.schemas_end().await;
+            match self.back_up(Cause::Stop, cluster, &image, schemas_end).await {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => sleep(STOP_RETRY_DELAY).await,
+                result => return result,
+            }
+        }
+    }
+
+    fn is_purge_due(&self) -> bool {
+        self.status.has_purged.load(Ordering::Relaxed) && Instant::now() >= self.next_purge_backup
+    }
+
+    /// Only the store shows that. The topics take turns, so that each check is one request.
+    async fn has_restore_ended(&mut self) -> bool {
+        let Some(topic_id) = self.restoring.pop_front() else { return false };
+        self.restoring.push_back(topic_id);
+        let claim = timeout(CHECK_INTERVAL * 2, self.ownership.last_claim(topic_id)).await;
+        matches!(claim, Ok(Ok(Some(claim))) if claim.is_complete)
+    }
+
+    async fn back_up(
+        &mut self,
+        cause: Cause,
+        cluster: Uuid,
+        image: &Image,
+        schemas_end: Option<EndOffset>,
+    ) -> io::Result<()> {
         let time_ms = self.env.now_ms();
         let backups = Backups::new(Arc::clone(self.store.objects()), self.store.prefix());
+        self.restoring.clear();
         let listed = backups.list(cluster).await?;
-        if listed.last().is_some_and(|newest| !self.is_writer(image, *newest)) {
+        if listed.last().is_some_and(|newest| !self.is_writer(image, *newest)) && cause == Cause::Routine {
             return Ok(());
         }
+
+        // Before the log starts are read, so that no purge is missed.
+        self.status.has_purged.store(false, Ordering::Relaxed);
         let Newest { backup: previous, damaged } = backups.read(cluster, &listed).await?;
         previous.iter().for_each(|previous| self.status.set_newest(previous.time_ms));
+
+        // A broker that is cut off from the controller would hide newer topics and ACLs.
+        let metadata_offset = Offset::to_wire(image.provenance().last_contained_offset);
+        if cause != Cause::Routine && previous.as_ref().is_some_and(|it| it.metadata_offset > metadata_offset) {
+            return Ok(());
+        }
+
         let mut backup = Backup {
+            metadata_offset,
             incarnation: cluster,
             cluster_id: self.metadata.node.cluster_id.clone(),
             time_ms,
@@ -118,13 +202,23 @@ impl BackupWriter {
             ..Backup::new(image, &self.metadata.config(), previous.unwrap_or_default())
         };
         self.add_claims(&mut backup).await?;
-        let offsets = offsets::update(&self.env, &self.metadata, image, &mut backup).await;
+
+        let limit = if cause == Cause::Stop { STOP_OFFSETS_TIMEOUT } else { OFFSETS_TIMEOUT };
+        let offsets = offsets::update(&self.env, &self.metadata, image, &mut backup, limit).await;
         backup.has_stale_offsets = offsets.is_err();
+        // Another broker that stops takes its coordinators away, but only after its own backup, which must not be hidden.
+        if cause == Cause::Stop && offsets.is_err() && backups.list(cluster).await? != listed {
+            return Err(io::Error::new(io::ErrorKind::Interrupted, "another broker has written one meanwhile"));
+        }
+
         let schemas = self.copy_schemas(schemas_end, &mut backup, &backups, &listed).await;
         backups.write(&backup, self.metadata.node.id, &listed).await?;
         self.status.set_newest(time_ms);
-        let claims = self.check_claims(&backup).await;
+        if cause == Cause::Stop {
+            return Ok(());
+        }
 
+        let claims = self.check_claims(&backup).await;
         let flaws = [
             damaged.first().map(|error| format!("backups cannot be read back: {error}")),
             schemas.err().map(|error| format!("backups may lack records of {SCHEMAS_TOPIC}: {error}")),
@@ -136,13 +230,15 @@ impl BackupWriter {
         flaw.filter(|_| self.flawed_count > TOLERATED_FLAWS).map_or(Ok(()), |flaw| Err(io::Error::other(flaw)))
     }
 
-    async fn add_claims(&self, backup: &mut Backup) -> io::Result<()> {
+    async fn add_claims(&mut self, backup: &mut Backup) -> io::Result<()> {
         let claims = self.ownership.claims(backup.claims().collect(), true).await?;
         backup.topics.retain(|_, topic| {
             let Some(claim) = claims.get(&topic.id).filter(|claim| !claim.owner.is_zero()) else { return true };
             topic.claim = Some(Claim::clone(claim));
             // Until a topic's restore is complete, only the backup that it comes from has its offsets.
-            claim.is_complete || claim.owner != backup.incarnation
+            let is_restoring = !claim.is_complete && claim.owner == backup.incarnation;
+            self.restoring.extend(is_restoring.then_some(topic.id));
+            !is_restoring
         });
         Ok(())
     }

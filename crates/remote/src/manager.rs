@@ -1,6 +1,7 @@
 //! Creates, starts and holds the parts of a broker's tiered storage.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use milena_metadata::Image;
 use milena_replica::replicas::Replicas;
@@ -93,6 +94,11 @@ impl RemoteLogManager {
     /// The metrics, and the status of the led partitions.
     pub fn metrics(&self) -> &RemoteMetrics {
         &self.metrics
+    }
+
+    /// Has a backup follow soon, so that a restore does not bring the deleted records back.
+    pub fn on_records_deleted(&self) {
+        self.backups.has_purged.store(true, Ordering::Relaxed);
     }
 
     /// The task that copies and deletes segments.

@@ -7,6 +7,7 @@ mod snapshots;
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use milena_metadata::Image;
 use milena_peers::controller_channel::ControllerChannel;
@@ -39,6 +40,7 @@ pub struct Tiering {
     images: watch::Sender<Image>,
     listening: Arc<SetOnce<()>>,
     tasks: Vec<Task>,
+    backups: Option<Task>,
 }
 
 impl Tiering {
@@ -69,6 +71,7 @@ impl Tiering {
             images,
             listening: Arc::default(),
             tasks: Vec::new(),
+            backups: None,
         }))
     }
 
@@ -80,13 +83,8 @@ impl Tiering {
         self.tasks.push(self.start_lifecycle()?);
         self.tasks.extend(self.relay.start()?);
         if let Some(interval) = self.manager.settings().backup_interval {
-            self.tasks.push(BackupWriter::start(
-                &self.client.env,
-                &self.client.metadata,
-                &self.manager,
-                schemas,
-                interval,
-            )?);
+            let MetadataTopic { env, metadata, .. } = &*self.client;
+            self.backups = Some(BackupWriter::start(env, metadata, &self.manager, schemas, interval)?);
         }
         Ok(())
     }
@@ -96,9 +94,17 @@ impl Tiering {
         _ = self.listening.set(());
     }
 
+    /// Writes a last backup within a few seconds. Call it while the broker still serves its groups' offsets.
+    pub async fn finish_backups(&mut self) {
+        self.manager.backups.wants_last.store(true, Ordering::Relaxed);
+        if let Some(task) = self.backups.take() {
+            task.stop().await;
+        }
+    }
+
     /// Cancels all requests to the store, and writes the catalog's snapshot.
     pub async fn stop(self) {
-        for task in self.tasks.into_iter().rev() {
+        for task in self.tasks.into_iter().chain(self.backups).rev() {
             task.stop().await;
         }
     }

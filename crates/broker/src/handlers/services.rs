@@ -41,6 +41,24 @@ impl FromServices<Services> for RemoteReader {
     }
 }
 
+/// The cluster's backups, if the broker has tiered storage. It gives out nothing of them.
+#[derive(Clone)]
+pub(crate) struct Backups(Option<Arc<RemoteLogManager>>);
+
+impl Guarded for Backups {}
+
+impl FromServices<Services> for Backups {
+    fn from_services(services: &Services) -> Self {
+        Self(services.remote.clone())
+    }
+}
+
+impl Backups {
+    pub(crate) fn on_records_deleted(&self) {
+        self.0.iter().for_each(|remote| remote.on_records_deleted());
+    }
+}
+
 /// Validates schemas. It needs the rules of a `Partition`, which only a guard gives out.
 #[derive(Clone)]
 pub(crate) struct Schemas(pub Option<Arc<dyn SchemaLookup>>);

@@ -23,6 +23,8 @@ pub struct Backup {
     pub cluster_id: String,
     /// When the backup began, in milliseconds since the Unix epoch.
     pub time_ms: i64,
+    /// The last offset of the metadata log that it reflects.
+    pub metadata_offset: i64,
     /// The time until the next one.
     pub interval_ms: i64,
     /// Whether the segments have the layout of `LocalTieredStorage` instead of Aiven's.

@@ -1,6 +1,7 @@
-//! The age and the failures of the cluster's backups, as one broker knows them.
+//! The age and the failures of the cluster's backups as one broker knows them, and its own reasons for the next.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use milena_io::Clock;
@@ -13,6 +14,10 @@ pub(crate) struct BackupStatus {
     /// Zero if backups are off.
     interval: Duration,
     state: Mutex<State>,
+    /// Whether this broker has deleted records of a tiered topic on request since its last backup.
+    pub has_purged: AtomicBool,
+    /// Whether the writer's task ends with a backup.
+    pub wants_last: AtomicBool,
 }
 
 struct State {
@@ -25,7 +30,8 @@ struct State {
 impl BackupStatus {
     pub(crate) fn new(clock: Arc<dyn Clock>, interval: Option<Duration>) -> Self {
         let state = State { newest_ms: clock.now_ms(), failures: 0, problem: None };
-        Self { clock, interval: interval.unwrap_or_default(), state: state.into() }
+        let (has_purged, wants_last) = Default::default();
+        Self { clock, interval: interval.unwrap_or_default(), state: state.into(), has_purged, wants_last }
     }
 
     pub(crate) fn set_newest(&self, time_ms: i64) {

@@ -27,8 +27,6 @@ use crate::backup::{Backup, GroupKind, GroupOffsets};
 /// The last version of OffsetFetch with topic names.
 const OFFSET_FETCH_VERSION: i16 = 9;
 const GROUPS_PER_REQUEST: usize = 100;
-/// Limit on all requests to one broker. A cluster whose backups are late looks stopped to a restore.
-const BROKER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The subjects of the requests to one broker.
 #[derive(Default)]
@@ -46,6 +44,8 @@ struct Report {
     error: Option<RpcError>,
 }
 
+/// `limit` applies to all requests to one broker.
+///
 /// # Errors
 /// One of the causes if some offsets were not updated.
 pub(super) async fn update(
@@ -53,6 +53,7 @@ pub(super) async fn update(
     metadata: &Arc<MetadataCache>,
     image: &Image,
     backup: &mut Backup,
+    limit: Duration,
 ) -> Result<(), RpcError> {
     let client = TopicClient::new(env, metadata, "backup", Route::Listener);
     let reports = queries(image, backup).into_iter().map(async |(leader, query)| {
@@ -62,7 +63,7 @@ pub(super) async fn update(
             report.read_groups(&client, leader, query.groups).await?;
             report.read_log_starts(&client, leader, query.partitions).await
         };
-        if let Err(error) = timeout(BROKER_TIMEOUT, read).await.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT.into())) {
+        if let Err(error) = timeout(limit, read).await.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT.into())) {
             report.error = Some(error);
         }
         report

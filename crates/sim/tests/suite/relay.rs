@@ -1,6 +1,7 @@
 //! Replication through the object store, with the default timeouts. Its fallback hides every fault, so the tests check the
 //! routes of the bytes.
 
+mod backups;
 mod producers;
 mod restore;
 mod store;

@@ -23,10 +23,10 @@ use milena_types::{BrokerId, Offset};
 use tokio::time::Instant;
 
 use crate::guarded::{GuardedMetadata, GuardedReplicas, GuardedTopics};
-use crate::handlers::services::Checkpoints;
+use crate::handlers::services::{Backups, Checkpoints};
 use crate::purgatory::Waiting;
 
-type State = (GuardedReplicas, Checkpoints, GuardedMetadata);
+type State = (GuardedReplicas, Checkpoints, GuardedMetadata, Backups);
 
 /// Advances the log start offset of partitions.
 pub(in crate::handlers) const API: Api<State> =
@@ -35,7 +35,7 @@ pub(in crate::handlers) const API: Api<State> =
 /// Stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-fn handle(request: OwnedRequest, (replicas, Checkpoints(maintenance), metadata): State) -> HandlerFuture {
+fn handle(request: OwnedRequest, (replicas, Checkpoints(maintenance), metadata, backups): State) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let requested: DeleteRecordsRequest<'_> = call.request()?;
@@ -48,6 +48,11 @@ fn handle(request: OwnedRequest, (replicas, Checkpoints(maintenance), metadata):
                 *result = failed(result.partition_index, ErrorCode::KAFKA_STORAGE_ERROR);
             });
         }
+
+        if response.topics.iter().any(|topic| has_tiered_success(topic, &topics)) {
+            backups.on_records_deleted();
+        }
+
         let is_alive =
             |id| metadata.image(&call.session.caller).cluster().broker(id).is_some_and(|broker| !broker.fenced);
         await_followers(&mut response, &topics, is_alive, deadline).await;
@@ -97,6 +102,13 @@ fn responses<'r>(
 
 fn succeeded(result: &DeleteRecordsPartitionResult) -> bool {
     result.error_code == ErrorCode::NONE.0
+}
+
+/// A backup has the log starts of tiered partitions only.
+fn has_tiered_success(topic: &DeleteRecordsTopicResult<'_>, topics: &GuardedTopics<'_>) -> bool {
+    let deleted = topic.partitions.iter().find(|result| succeeded(result));
+    let partition = deleted.and_then(|result| topics.by_name(&topic.name).ok()?.partition(result.partition_index));
+    partition.is_some_and(|partition| partition.settings().log.tiering.is_some())
 }
 
 fn failed(partition_index: i32, error: ErrorCode) -> DeleteRecordsPartitionResult {

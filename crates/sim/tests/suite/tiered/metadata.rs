@@ -157,7 +157,8 @@ fn a_broker_serves_while_there_are_too_few_for_the_topic() {
 }
 
 #[test]
-fn neither_a_hung_store_nor_a_long_poll_delays_a_stop() {
+fn a_stop_waits_for_a_hung_store_only_for_its_backup_and_for_no_long_poll() {
+    const BACKUP_LIMIT: Duration = Duration::from_secs(5);
     run(0, |sim| {
         start(sim, 1);
         sim.set_store_faults(NODE, Faults::hang());
@@ -165,7 +166,7 @@ fn neither_a_hung_store_nor_a_long_poll_delays_a_stop() {
         sim.run_for(Duration::from_secs(2));
         let before = sim.elapsed();
         restart(sim, |sim| sim.set_store_faults(NODE, Faults::default()));
-        assert!(sim.elapsed() - before < Duration::from_secs(2), "{:?}", sim.elapsed() - before);
+        assert!(sim.elapsed() - before < BACKUP_LIMIT + Duration::from_secs(2), "{:?}", sim.elapsed() - before);
         await_remote(sim, TOPIC, 0);
     });
 }

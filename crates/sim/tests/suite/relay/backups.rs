@@ -1,0 +1,103 @@
+//! The events that a backup follows. The interval is too long to explain any.
+
+use std::sync::Arc;
+
+use milena_client::{CommittedOffset, TopicPartition};
+use milena_objects::MemoryStore;
+use milena_remote::backup::{Backup, Backups};
+use milena_remote::ownership::{Claim, Ownership};
+
+use super::*;
+
+fn with_backups(test: impl Fn(&mut Zones<'_>) + Sync) {
+    run(0, |sim| {
+        let mut zones = Zones::start(sim, 3, "milena.remote.backup.interval.ms=60000\noffsets.topic.num.partitions=3");
+        zones.disturb_store(zones.brokers, &Faults::default());
+        zones.create(TOPIC, &[[1, 2, 3], [2, 3, 1], [3, 1, 2]], &[("remote.storage.enable", "true")]);
+        zones.write(TOPIC, 3, "all").stop(zones.sim);
+        zones.sim.run_for(3 * SECOND);
+        test(&mut zones);
+    });
+}
+
+fn bucket(sim: &Simulation) -> Arc<MemoryStore> {
+    Arc::new(sim.store().client())
+}
+
+fn newest(sim: &mut Simulation) -> Backup {
+    let backups = Backups::new(bucket(sim), "");
+    sim.block_on(async move |_| {
+        let (cluster, listed) = backups.list_all().await.unwrap().pop_first().unwrap();
+        backups.read(cluster, &listed).await.unwrap().backup.unwrap()
+    })
+}
+
+fn purge(zones: &mut Zones<'_>, partition: i32, offset: i64) {
+    let offsets = vec![(TopicPartition::new(TOPIC, partition), offset)];
+    zones.admin(async |admin| admin.delete_records(offsets).await).remove(0).1.unwrap();
+}
+
+#[test]
+fn a_backup_follows_a_purge_on_any_broker_and_frequent_ones_cause_no_more() {
+    with_backups(|zones| {
+        let mut expected = [0; 3];
+        for partition in 0..3 {
+            purge(zones, partition, 1);
+            zones.sim.run_for(2 * SECOND);
+            expected[partition as usize] = 1;
+            assert_eq!(newest(zones.sim).topics[TOPIC].log_start_offsets, expected);
+        }
+
+        let before = newest(zones.sim);
+        for offset in 2..10 {
+            purge(zones, 0, offset);
+            zones.sim.run_for(2 * SECOND);
+        }
+        assert_eq!(newest(zones.sim), before);
+    });
+}
+
+#[test]
+fn a_stopped_cluster_has_backed_up_its_last_offsets() {
+    for is_at_once in [false, true] {
+        with_backups(|zones| {
+            for group in ["a", "b", "c"] {
+                let offset = CommittedOffset { offset: 5, leader_epoch: None, metadata: String::new() };
+                let offsets = [(TopicPartition::new(TOPIC, 0), offset)];
+                let mut outcomes = zones.admin(async move |admin| admin.alter_offsets(group, &offsets).await).unwrap();
+                outcomes.remove(0).1.unwrap();
+                // The creation of the offsets topic causes a backup.
+                zones.sim.run_for(3 * SECOND);
+            }
+
+            for broker in zones.brokers {
+                if is_at_once { zones.sim.request_stop(broker) } else { zones.sim.stop_node(broker) }
+            }
+            zones.sim.run_for(6 * SECOND);
+            let backup = newest(zones.sim);
+            assert_eq!(Vec::from_iter(backup.topics[TOPIC].group_offsets().map(|(.., it)| it[&0].0)), [5; 3]);
+        });
+    }
+}
+
+#[test]
+fn a_backup_follows_the_end_of_a_restore() {
+    with_backups(|zones| {
+        let backup = newest(zones.sim);
+        let (topic_id, owner) = (backup.topics[TOPIC].id, backup.incarnation);
+        let claim = |sim: &mut Simulation, number, is_complete| {
+            let ownership = Ownership::new(bucket(sim), "");
+            let claim = Claim { number, owner, is_complete, ..Claim::default() };
+            sim.block_on(async move |_| ownership.add(topic_id, &claim).await).unwrap();
+        };
+
+        claim(zones.sim, 1, false);
+        zones.create("other", &[[1, 2, 3]], &[]);
+        zones.sim.run_for(3 * SECOND);
+        assert!(!newest(zones.sim).topics.contains_key(TOPIC));
+
+        claim(zones.sim, 2, true);
+        zones.sim.run_for(2 * SECOND);
+        assert!(newest(zones.sim).topics.contains_key(TOPIC));
+    });
+}
