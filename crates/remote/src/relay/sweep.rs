@@ -77,7 +77,8 @@ async fn sweep(relay: &Relay, directory: &str, before_ms: i64, kept: &mut Kept) 
         },
     };
 
-    let (kept, unread) = (RefCell::new(kept), RefCell::new(Ok(())));
+    let kept = RefCell::new(kept);
+    let unread = RefCell::new(Ok(()));
     let expired = objects.list(directory).try_filter(|object| std::future::ready(object.modified_ms < before_ms));
     let swept = expired.try_for_each_concurrent(CONCURRENCY, async |object| {
         match find_needed(&object.key).await {
@@ -94,7 +95,8 @@ async fn sweep(relay: &Relay, directory: &str, before_ms: i64, kept: &mut Kept) 
 
 /// The names of the topics whose segments are copied, by id.
 fn copied_topics(relay: &Relay) -> BTreeMap<Uuid, Arc<str>> {
-    let (image, broker) = (relay.metadata.image(), relay.metadata.config());
+    let image = relay.metadata.image();
+    let broker = relay.metadata.config();
     let copied = image.topics().iter().filter(|topic| {
         let config = image.configs().topic(&topic.name).map(|overrides| TopicConfig::new(&broker, overrides));
         config.is_some_and(|config| config.remote_storage_enable && !config.remote_log_copy_disable)

@@ -148,7 +148,8 @@ pub async fn find(
             if *partition != entry.partition {
                 tail.has_unknown_successors = true;
             } else if Some(entry.epoch) >= tail.last_epoch {
-                let (key, uploaded_ms) = (Arc::clone(&key), object.modified_ms);
+                let key = Arc::clone(&key);
+                let uploaded_ms = object.modified_ms;
                 tail.add(Located { entry, key, uploaded_ms, process, may_end_in_batch: false });
             }
         }

@@ -75,7 +75,10 @@ impl Uploader<'_> {
         // The other half of the memory stays free for the objects that followers wait for.
         let max_catch_ups = buffer_bytes / 2 / FULL_OBJECT_BYTES;
         let mut catch_up = |ranges| self.catch_up(backlog_numbers.next().unwrap_or_default(), ranges);
-        let (mut uploads, mut catch_ups, mut pause) = (FuturesUnordered::new(), FuturesUnordered::new(), None);
+
+        let mut uploads = FuturesUnordered::new();
+        let mut catch_ups = FuturesUnordered::new();
+        let mut pause = None;
 
         while !shutdown.is_requested() {
             if pause.is_none() && self.is_paused() {
