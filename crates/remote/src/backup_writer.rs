@@ -38,8 +38,10 @@ const MAX_SCHEMAS_AGE_MS: i64 = 24 * 3600 * 1000;
 const CHECKED_BYTES_PER_SECOND: u64 = 100_000;
 /// The topics with intact claims that each backup checks.
 const CLAIMS_PER_BACKUP: usize = 8;
-/// The consecutive backups whose flaws are not reported. Every election and every start can cause one.
-const TOLERATED_FLAWS: u32 = 2;
+/// The intervals for which backups may have flaws before that is reported. Every election and every start can cause one.
+const TOLERATED_INTERVALS: u32 = 2;
+/// The interval during that time, which tells one lasting cause from several short ones.
+const FLAW_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Limit on all requests for offsets to one broker. A cluster whose backups are late looks stopped to a restore.
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(20);
 /// Limits on the backup that a stop waits for, and on its requests for offsets.
@@ -68,8 +70,8 @@ pub(crate) struct BackupWriter {
     /// The newest backup, and when this broker first saw it.
     newest: Option<(BackupId, Instant)>,
     status: Arc<BackupStatus>,
-    /// The consecutive backups that were written with a flaw.
-    flawed_count: u32,
+    /// Since when each backup has had a flaw.
+    flawed_since: Option<Instant>,
     checked_claims: usize,
     next_schemas_check: Instant,
     /// Frequent purges cause one more backup in each interval.
@@ -96,7 +98,7 @@ impl BackupWriter {
             interval,
             newest: None,
             status: Arc::clone(&remote.backups),
-            flawed_count: 0,
+            flawed_since: None,
             checked_claims: 0,
             next_schemas_check: Instant::now(),
             next_purge_backup: Instant::now(),
@@ -125,12 +127,14 @@ impl BackupWriter {
 
             let schemas_end = self.schemas_end().await;
             let result = self.back_up(cause, cluster, &image, schemas_end).await;
+            let is_retry = result.is_ok() && self.flawed_since.is_some();
+            let interval = if is_retry { self.interval.min(FLAW_RETRY_DELAY) } else { self.interval };
             self.status.record(result.err().map(|error| error.to_string()));
 
             // Constant changes keep a large cluster's writer busy for a fifth of the time.
             let pause = (started.elapsed() * 4).max(CHECK_INTERVAL).min(self.interval);
             sleep(pause).await;
-            while started.elapsed() < self.interval
+            while started.elapsed() < interval
                 && !has_changed(&image, &self.metadata.image())
                 && !self.is_purge_due()
                 && (!self.schemas.is_compacted() || self.schemas_end().await == schemas_end)
@@ -178,6 +182,7 @@ impl BackupWriter {
         self.restoring.clear();
         let listed = backups.list(cluster).await?;
         if listed.last().is_some_and(|newest| !self.is_writer(image, *newest)) && cause == Cause::Routine {
+            self.flawed_since = None;
             return Ok(());
         }
 
@@ -225,9 +230,17 @@ impl BackupWriter {
             claims.err().map(|error| format!("a claim cannot be checked or written again: {error}")),
             offsets.err().map(|error| format!("backups keep earlier offsets of some groups or partitions: {error}")),
         ];
-        let flaw = flaws.into_iter().flatten().next();
-        self.flawed_count = if flaw.is_some() { self.flawed_count.saturating_add(1) } else { 0 };
-        flaw.filter(|_| self.flawed_count > TOLERATED_FLAWS).map_or(Ok(()), |flaw| Err(io::Error::other(flaw)))
+        self.tolerate(flaws.into_iter().flatten().next())
+    }
+
+    /// Fails once backups have had flaws for some time. Their number says nothing, because each change causes one.
+    fn tolerate(&mut self, flaw: Option<String>) -> io::Result<()> {
+        let Some(flaw) = flaw else {
+            self.flawed_since = None;
+            return Ok(());
+        };
+        let lasted = self.flawed_since.get_or_insert_with(Instant::now).elapsed();
+        if lasted < self.interval.saturating_mul(TOLERATED_INTERVALS) { Ok(()) } else { Err(io::Error::other(flaw)) }
     }
 
     async fn add_claims(&mut self, backup: &mut Backup) -> io::Result<()> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use milena_client::{CommittedOffset, TopicPartition};
 use milena_objects::MemoryStore;
+use milena_operations::recovery::Reports;
 use milena_remote::backup::{Backup, Backups};
 use milena_remote::ownership::{Claim, Ownership};
 
@@ -81,10 +82,35 @@ fn a_stopped_cluster_has_backed_up_its_last_offsets() {
 }
 
 #[test]
+fn stale_offsets_are_reported_for_their_duration_and_not_for_their_number() {
+    with_backups(|zones| {
+        let problem = |zones: &mut Zones<'_>| {
+            zones.admin(async |admin| Reports::read(&admin, &[2, 3]).await).remote.backup_problem()
+        };
+        let alone = NewTopic { assignments: vec![vec![1]], ..NewTopic::named("alone") };
+        let configs = [("remote.storage.enable", "true"), ("min.insync.replicas", "1")];
+        let alone = NewTopic { configs: configs.map(|(key, value)| (key.into(), value.into())).into(), ..alone };
+        zones.admin(async |admin| admin.create_topics(vec![alone], false).await).unwrap().remove(0).1.unwrap();
+        zones.sim.stop_node(node(1));
+
+        for is_on in [false, true].repeat(3) {
+            zones.admin(async move |admin| switch(&admin, TOPIC, is_on).await).unwrap();
+            zones.sim.run_for(3 * SECOND);
+        }
+        assert!(newest(zones.sim).has_stale_offsets);
+        assert_eq!(problem(zones), None);
+
+        zones.sim.run_for(120 * SECOND);
+        assert!(problem(zones).is_some_and(|problem| problem.contains("keep earlier offsets")));
+    });
+}
+
+#[test]
 fn a_backup_follows_the_end_of_a_restore() {
     with_backups(|zones| {
         let backup = newest(zones.sim);
-        let (topic_id, owner) = (backup.topics[TOPIC].id, backup.incarnation);
+        let topic_id = backup.topics[TOPIC].id;
+        let owner = backup.incarnation;
         let claim = |sim: &mut Simulation, number, is_complete| {
             let ownership = Ownership::new(bucket(sim), "");
             let claim = Claim { number, owner, is_complete, ..Claim::default() };
