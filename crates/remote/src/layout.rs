@@ -146,6 +146,11 @@ pub fn is_lasting(error: &io::Error) -> bool {
         || milena_objects::is_unreadable(error)
 }
 
+/// Whether the operator may still get an object that the store does not serve.
+pub fn is_withheld(error: &io::Error) -> bool {
+    !matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound)
+}
+
 /// The error for an object whose content is wrong.
 pub(crate) fn corrupt(key: &str, fault: impl fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{key}: {fault}"))

@@ -105,6 +105,13 @@ pub struct Failure {
     pub message: String,
 }
 
+/// Limits the text of a failure. It can quote a store's response, and a report repeats it for each partition.
+pub(crate) fn shorten(mut text: String) -> String {
+    const MAX_BYTES: usize = 600;
+    text.truncate(text.floor_char_boundary(MAX_BYTES));
+    text
+}
+
 /// A tiered partition, as its leader last saw it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Status {

@@ -31,8 +31,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::catalog::Catalog;
 use crate::document;
 use crate::layout::SegmentStore;
+use crate::metrics::shorten;
 use crate::ownership::incarnation;
-use crate::report::shorten;
 use backoff::Backoff;
 
 /// The time after which an upload's or a download's records go directly. It includes the wait for memory.

@@ -14,13 +14,12 @@ use tokio::time::timeout;
 
 use crate::lineage::Lineage;
 use crate::manager::RemoteLogManager;
+use crate::metrics::shorten;
 use crate::segment::{SegmentState, TopicIdPartition};
 use crate::verify::{Cursor, gaps, is_defect};
 
 /// A verification returns its position after this time, well within a client's timeout.
 const VERIFY_TIME: Duration = Duration::from_secs(2);
-/// An error can quote a store's response, and is repeated for each partition.
-const MAX_TEXT_BYTES: usize = 600;
 
 /// A report.
 pub type Report = RemoteReport<'static>;
@@ -160,9 +159,4 @@ async fn verify_segment(
 /// A report of only a problem.
 pub fn with_problem(problem: String) -> Report {
     Report { problem: shorten(problem).into(), ..Default::default() }
-}
-
-pub(crate) fn shorten(mut text: String) -> String {
-    text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
-    text
 }

@@ -14,46 +14,84 @@ mod tail;
 mod target;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use milena_cli::commands::restore::Arguments;
 use milena_cli::connect;
 use milena_cli::failure::usage;
 use milena_cli::output::{Format, Output};
+use milena_client::Admin;
+use milena_remote::layout::SegmentStore;
 use milena_remote::settings::Settings;
+use milena_runtime::Env;
+use serde_json::Value;
 
 use self::bucket::Bucket;
-use self::plan::Planner;
+use self::plan::{Plan, Planner};
 use self::target::Target;
 
 /// Prints the plan, and applies it on request. The exit code is then 1 if a part of it has failed.
 pub fn run(arguments: &Arguments, at: &connect::Arguments) -> Result<ExitCode> {
     let output = if arguments.json { Output::new(Format::Json) } else { at.output() };
-    let overrides = arguments.overrides()?;
-    if overrides.iter().any(|(key, _)| key == configs::REMOTE_STORAGE_ENABLE) {
-        return Err(usage!("--set: a restored topic needs {}=true", configs::REMOTE_STORAGE_ENABLE));
-    }
-    let store = store_settings(arguments)?;
-    let timeout = at.timeout()?;
-    at.with_admin(async |admin| {
-        let target = Target::read(admin, timeout).await?;
-        let bucket = Bucket::read(&store, target.incarnation, timeout).await?;
-        let mut plan = match reclaim::plan(arguments, &bucket, &target).await? {
-            Some(plan) => plan,
-            None => {
-                let source = bucket.source(arguments.source.as_deref(), &arguments.topics)?;
-                Planner { arguments, overrides: &overrides, bucket: &bucket, source, target: &target }.plan().await?
-            }
-        };
-        report::print_plan(&plan, output);
-        let executes = arguments.execute && plan.refusals.is_empty();
-        if executes && plan.reclaims() {
-            reclaim::execute(&mut plan, &bucket, output).await;
-        } else if executes {
-            execute::run(&mut plan, &bucket, &target, output).await;
+    let restore = Restore::new(arguments, Env::real(), at.timeout()?, output)?;
+    at.with_admin(async |admin| report::finish(&restore.run(admin).await?, arguments.execute, output))
+}
+
+/// The same with the clock and the store of a simulation. Returns what `--json` prints.
+pub async fn run_in(env: Env, arguments: &Arguments, admin: &Admin, timeout: Duration) -> Result<Value> {
+    let restore = Restore::new(arguments, env, timeout, Output::new(Format::Json))?;
+    Ok(report::value(&restore.run(admin).await?))
+}
+
+/// One run of the command.
+struct Restore<'a> {
+    arguments: &'a Arguments,
+    overrides: Vec<(String, String)>,
+    settings: Settings,
+    env: Env,
+    timeout: Duration,
+    output: Output,
+}
+
+impl<'a> Restore<'a> {
+    fn new(arguments: &'a Arguments, env: Env, timeout: Duration, output: Output) -> Result<Self> {
+        let overrides = arguments.overrides()?;
+        if overrides.iter().any(|(key, _)| key == configs::REMOTE_STORAGE_ENABLE) {
+            return Err(usage!("--set: a restored topic needs {}=true", configs::REMOTE_STORAGE_ENABLE));
         }
-        report::finish(&plan, arguments.execute, executes, output)
-    })
+        Ok(Self { arguments, overrides, settings: store_settings(arguments)?, env, timeout, output })
+    }
+
+    fn open_store(&self) -> Result<SegmentStore> {
+        let objects = self.env.object_store().cloned().map_or_else(|| self.settings.open(), Ok)?;
+        Ok(SegmentStore::new(&self.env, objects, self.settings.layout.clone()))
+    }
+
+    async fn run(&self, admin: &Admin) -> Result<Plan> {
+        let target = Target::read(admin, self.timeout).await?;
+        let bucket = Bucket::read(self.env.clone(), self.open_store()?, target.incarnation, self.timeout).await?;
+        let mut plan = self.plan(&bucket, &target).await?;
+        report::print_plan(&plan, self.output);
+
+        plan.is_executed = self.arguments.execute && plan.refusals.is_empty();
+        if plan.is_executed && plan.reclaims() {
+            reclaim::execute(&mut plan, &bucket, self.output).await;
+        } else if plan.is_executed {
+            execute::run(&mut plan, &bucket, &target, self.output).await;
+        }
+        Ok(plan)
+    }
+
+    async fn plan(&self, bucket: &Bucket, target: &Target<'_>) -> Result<Plan> {
+        let arguments = self.arguments;
+        if let Some(plan) = reclaim::plan(arguments, bucket, target).await? {
+            return Ok(plan);
+        }
+
+        let source = bucket.source(arguments.source.as_deref(), &arguments.topics)?;
+        Planner { arguments, overrides: &self.overrides, bucket, source, target }.plan().await
+    }
 }
 
 fn store_settings(arguments: &Arguments) -> Result<Settings> {

@@ -12,7 +12,7 @@ use crate::connect;
 pub type Run = fn(&Arguments, &connect::Arguments) -> Result<ExitCode>;
 
 /// Arguments of `milena cluster restore`.
-#[derive(clap::Args)]
+#[derive(Default, clap::Args)]
 #[group(skip)]
 pub struct Arguments {
     /// The store of the old and the new cluster, such as s3://bucket/prefix.
@@ -29,7 +29,7 @@ pub struct Arguments {
     pub source: Option<String>,
     /// Overrides a config of the restored tiered topics, such as retention.ms=-1; can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
-    set: Vec<String>,
+    pub set: Vec<String>,
     /// Takes the topics from a cluster that may still be running, or back from one that has restored them.
     #[arg(long)]
     pub force: bool,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::TryStreamExt;
@@ -15,8 +15,8 @@ use milena_remote::backup::{Backup, Backups, TopicBackup};
 use milena_remote::layout::{Layout, SegmentStore, is_lasting};
 use milena_remote::ownership::{Claim, Ownership};
 use milena_remote::retry::retry;
-use milena_remote::settings::Settings;
 use milena_runtime::Env;
+use tokio::time::Instant;
 
 use super::target::POLL_INTERVAL;
 
@@ -27,6 +27,7 @@ const MIN_SILENCE_MS: i64 = 10_000;
 const REHEARSAL: &str = "rehearsal";
 
 pub(crate) struct Bucket {
+    pub env: Env,
     pub store: SegmentStore,
     pub backups: Backups,
     pub ownership: Ownership,
@@ -48,10 +49,8 @@ pub(crate) struct Bucket {
 
 impl Bucket {
     /// Waits for a backup of `target`, which shows that it uses this store.
-    pub(crate) async fn read(settings: &Settings, target: Uuid, timeout: Duration) -> Result<Self> {
-        let env = Env::real();
-        let objects = settings.open()?;
-        let store = SegmentStore::new(&env, Arc::clone(&objects), settings.layout.clone());
+    pub(crate) async fn read(env: Env, store: SegmentStore, target: Uuid, timeout: Duration) -> Result<Self> {
+        let objects = Arc::clone(store.objects());
         let backups = Backups::new(Arc::clone(&objects), store.prefix());
         let started = Instant::now();
         while backups.list(target).await.with_context(|| store.to_string())?.is_empty() && started.elapsed() < timeout {
@@ -97,7 +96,19 @@ impl Bucket {
         } else {
             store
         };
-        Ok(Self { store, backups, ownership, patience: timeout, now_ms, own, others, rehearsals, claims, unreadable })
+        Ok(Self {
+            env,
+            store,
+            backups,
+            ownership,
+            patience: timeout,
+            now_ms,
+            own,
+            others,
+            rehearsals,
+            claims,
+            unreadable,
+        })
     }
 
     /// Keeps a later restore from taking this cluster for the original, until it gets a real one.

@@ -3,10 +3,9 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use jiff::Timestamp;
 use milena_cli::failure;
 use milena_cli::output::{Output, Progress};
 use milena_client::admin::{ConfigChange, ConfigResource, OffsetSpec};
@@ -16,6 +15,7 @@ use milena_protocol::ErrorCode;
 use milena_remote::backup::GroupKind;
 use milena_remote::ownership::Claim;
 use milena_remote::retry::retry;
+use tokio::time::Instant;
 
 use super::bucket::Bucket;
 use super::plan::{Action, Plan, TopicPlan};
@@ -31,7 +31,7 @@ const LASTING_ERRORS: [ErrorCode; 3] =
     [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::UNSUPPORTED_VERSION, ErrorCode::OFFSET_METADATA_TOO_LARGE];
 
 /// Records failures in the plan. One topic's failure does not stop the others.
-pub(crate) async fn run(plan: &mut Plan<'_>, bucket: &Bucket, target: &Target<'_>, output: Output) {
+pub(crate) async fn run(plan: &mut Plan, bucket: &Bucket, target: &Target<'_>, output: Output) {
     if plan.is_rehearsal
         && let Err(error) = bucket.mark_rehearsal().await
     {
@@ -50,7 +50,7 @@ pub(crate) async fn run(plan: &mut Plan<'_>, bucket: &Bucket, target: &Target<'_
     }
     let mut progress = Progress::new(plan.topics.len() as u64, "topics created");
     for topic in plan.topics.iter_mut().filter(|topic| topic.error.is_none()) {
-        create(topic, plan.overrides, target).await.unwrap_or_else(|error| topic.fail(&error));
+        create(topic, &plan.overrides, target).await.unwrap_or_else(|error| topic.fail(&error));
         progress.add(1);
     }
     progress.end();
@@ -73,7 +73,7 @@ pub(crate) async fn run(plan: &mut Plan<'_>, bucket: &Bucket, target: &Target<'_
     let mut errors = plan.settings.apply(target.admin).await;
     let has_empty_topics = plan.topics.iter().all(|it| it.topic.is_tiered || it.error.is_none());
     // A later restore on the cluster of a rehearsal must bring what has been added since.
-    if let Some(source) = plan.source.filter(|_| errors.is_empty() && has_empty_topics && !plan.is_rehearsal) {
+    if let Some(source) = plan.source.as_ref().filter(|_| errors.is_empty() && has_empty_topics && !plan.is_rehearsal) {
         errors.extend(plan.settings.mark_restored(bucket, source.incarnation).await.err());
     }
     plan.errors = errors.iter().map(failure::message).collect();
@@ -110,7 +110,7 @@ pub(crate) async fn claim(plan: &mut TopicPlan, bucket: &Bucket, is_complete: bo
         cluster_id: bucket.own.cluster_id.clone(),
         source: plan.source,
         is_complete,
-        time_ms: Timestamp::now().as_millisecond(),
+        time_ms: bucket.env.now_ms(),
         ..plan.claim.clone()
     };
     match retry(bucket.patience, async |_| bucket.ownership.add(plan.topic.id, &claim).await).await {

@@ -10,7 +10,7 @@ use milena_log::{RemoteState, counted};
 use milena_operations::enumerate;
 use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
-use milena_remote::layout::{SegmentStore, is_lasting};
+use milena_remote::layout::{SegmentStore, is_lasting, is_withheld};
 use milena_remote::lineage::{Lineage, newest};
 use milena_remote::rebuild::{self, Found, Search, Unreadable};
 use milena_remote::relay::tail::Tail;
@@ -216,11 +216,6 @@ pub(crate) fn aborts(state: &RemoteState) -> Option<String> {
     let open = state.producers().iter().filter(|producer| producer.current_txn_first_offset.is_some()).count();
     (open > 0)
         .then(|| format!("aborts {} whose outcome was not copied", counted(open as u64, "transaction", "transactions")))
-}
-
-/// Whether the operator may still get an object that the store does not serve.
-pub(crate) fn is_withheld(error: &io::Error) -> bool {
-    !matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound)
 }
 
 /// Fails if a topic's losses suggest a missing right, a missing key, an archive or an outage, which the operator can still correct.

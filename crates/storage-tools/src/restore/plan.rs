@@ -107,13 +107,14 @@ impl TopicPlan {
 }
 
 #[derive(Default)]
-pub(crate) struct Plan<'a> {
-    pub source: Option<&'a Backup>,
+pub(crate) struct Plan {
+    pub source: Option<Backup>,
     pub is_rehearsal: bool,
+    pub is_executed: bool,
     pub skips_unreadable: bool,
     pub topics: Vec<TopicPlan>,
     /// The configs of `--set`, which may differ from those of an interrupted run.
-    pub overrides: &'a [(String, String)],
+    pub overrides: Vec<(String, String)>,
     pub settings: Missing,
     pub schemas: Schemas,
     /// The topics with objects that are in no backup and were not chosen.
@@ -125,7 +126,7 @@ pub(crate) struct Plan<'a> {
     pub errors: Vec<String>,
 }
 
-impl Plan<'_> {
+impl Plan {
     /// Such a plan does nothing else.
     pub(crate) fn reclaims(&self) -> bool {
         self.topics.iter().any(|topic| topic.action == Action::Reclaim)
@@ -140,8 +141,8 @@ pub(crate) struct Planner<'a> {
     pub target: &'a Target<'a>,
 }
 
-impl<'a> Planner<'a> {
-    pub(crate) async fn plan(&self) -> Result<Plan<'a>> {
+impl Planner<'_> {
+    pub(crate) async fn plan(&self) -> Result<Plan> {
         let mut plan = self.choose_topics().await?;
         if let Some(source) = self.source.filter(|_| self.arguments.topics.is_empty()) {
             plan.settings = Missing::all(source, self.bucket, self.target.admin).await?;
@@ -177,11 +178,11 @@ impl<'a> Planner<'a> {
         Ok(plan)
     }
 
-    async fn choose_topics(&self) -> Result<Plan<'a>> {
+    async fn choose_topics(&self) -> Result<Plan> {
         let warnings = self.bucket.unreadable.iter().map(ToString::to_string).collect();
         let mut plan = Plan {
-            source: self.source,
-            overrides: self.overrides,
+            source: self.source.cloned(),
+            overrides: self.overrides.to_vec(),
             is_rehearsal: self.arguments.rehearse,
             skips_unreadable: self.arguments.skip_unreadable,
             warnings,

@@ -15,7 +15,7 @@ use super::plan::{Action, Plan, TopicPlan};
 use super::target::Target;
 
 /// `None` unless the arguments choose such a topic.
-pub(crate) async fn plan(arguments: &Arguments, bucket: &Bucket, target: &Target<'_>) -> Result<Option<Plan<'static>>> {
+pub(crate) async fn plan(arguments: &Arguments, bucket: &Bucket, target: &Target<'_>) -> Result<Option<Plan>> {
     let lost = target.topics.iter().filter_map(|(name, &id)| {
         let claim = Claim::clone(bucket.claims.get(&id).filter(|claim| claim.owner != target.incarnation)?);
         let topic = TopicBackup { id, is_tiered: true, ..TopicBackup::default() };
@@ -40,7 +40,7 @@ pub(crate) async fn plan(arguments: &Arguments, bucket: &Bucket, target: &Target
     Ok(Some(plan))
 }
 
-pub(crate) async fn execute(plan: &mut Plan<'_>, bucket: &Bucket, output: Output) {
+pub(crate) async fn execute(plan: &mut Plan, bucket: &Bucket, output: Output) {
     for topic in plan.topics.iter_mut().filter(|topic| topic.error.is_none()) {
         match claim(topic, bucket, true).await {
             Ok(()) => output.note(&format!("topic {} taken back", topic.name)),

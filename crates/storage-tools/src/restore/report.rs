@@ -5,22 +5,23 @@ use std::process::ExitCode;
 use anyhow::Result;
 use milena_cli::commands::DRY_RUN;
 use milena_cli::failure::Multiple;
-use milena_cli::output::{Output, Table};
+use milena_cli::output::{Format, Output, Table};
 use milena_log::counted;
 use milena_metadata::SCHEMAS_TOPIC;
 use milena_operations::{abbreviate, enumerate};
-use serde_json::json;
+use milena_remote::backup::Backup;
+use serde_json::{Value, json};
 
 use super::bucket::describe;
 use super::extent::Extent;
 use super::plan::{Action, Plan, TopicPlan};
 use super::tail;
 
-pub(crate) fn print_plan(plan: &Plan<'_>, output: Output) {
+pub(crate) fn print_plan(plan: &Plan, output: Output) {
     if !output.is_table() {
         return;
     }
-    if let Some(source) = plan.source {
+    if let Some(source) = &plan.source {
         output.note(&describe(source));
     }
     if plan.is_rehearsal {
@@ -49,29 +50,38 @@ pub(crate) fn print_plan(plan: &Plan<'_>, output: Output) {
     warnings(plan).iter().for_each(|line| output.note(&format!("warning: {line}")));
 }
 
-/// Prints the result. Errors fail the command only with `--execute`.
-pub(crate) fn finish(plan: &Plan<'_>, is_requested: bool, is_executed: bool, output: Output) -> Result<ExitCode> {
+/// The plan and its result, as `--json` prints them.
+pub(crate) fn value(plan: &Plan) -> Value {
+    let source =
+        |it: &Backup| json!({ "id": it.incarnation.to_string(), "cluster_id": it.cluster_id, "time_ms": it.time_ms });
+    json!({
+        "executed": plan.is_executed,
+        "rehearsal": plan.is_rehearsal,
+        "source": plan.source.as_ref().map(source),
+        "topics": topics(plan).value(),
+        "acls": plan.settings.acls.len(),
+        "quotas": plan.settings.quotas.len(),
+        "group_configs": plan.settings.group_configs.len(),
+        "schema_versions": plan.schemas.versions(),
+        "relayed_offsets": relayed_offsets(plan),
+        "not_restored": not_restored(plan, Output::new(Format::Json)),
+        "warnings": warnings(plan),
+        "errors": errors(plan),
+    })
+}
+
+fn errors(plan: &Plan) -> Vec<String> {
     let of_topics = plan.topics.iter().filter_map(|it| Some(format!("topic {}: {}", it.name, it.error.as_ref()?)));
-    let mut errors: Vec<_> = of_topics.chain(plan.errors.iter().chain(&plan.refusals).cloned()).collect();
+    of_topics.chain(plan.errors.iter().chain(&plan.refusals).cloned()).collect()
+}
+
+/// Prints the result. Errors fail the command only with `--execute`.
+pub(crate) fn finish(plan: &Plan, is_requested: bool, output: Output) -> Result<ExitCode> {
     if !output.is_table() {
-        let source = plan
-            .source
-            .map(|it| json!({ "id": it.incarnation.to_string(), "cluster_id": it.cluster_id, "time_ms": it.time_ms }));
-        output.value(&json!({
-            "executed": is_executed,
-            "rehearsal": plan.is_rehearsal,
-            "source": source,
-            "topics": topics(plan).value(),
-            "acls": plan.settings.acls.len(),
-            "quotas": plan.settings.quotas.len(),
-            "group_configs": plan.settings.group_configs.len(),
-            "schema_versions": plan.schemas.versions(),
-            "relayed_offsets": relayed_offsets(plan),
-            "not_restored": not_restored(plan, output),
-            "warnings": warnings(plan),
-            "errors": errors,
-        }));
+        output.value(&value(plan));
     }
+
+    let mut errors = errors(plan);
     if !is_requested {
         errors.iter().for_each(|error| output.note(&format!("blocked: {error}")));
         output.note(DRY_RUN);
@@ -81,18 +91,18 @@ pub(crate) fn finish(plan: &Plan<'_>, is_requested: bool, is_executed: bool, out
         output.note("the restore is complete");
     } else {
         errors.push(
-            if is_executed { "  Run the command again to continue." } else { "  Nothing was changed." }.to_owned(),
+            if plan.is_executed { "  Run the command again to continue." } else { "  Nothing was changed." }.to_owned(),
         );
         return Err(Multiple(errors).into());
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn relayed_offsets(plan: &Plan<'_>) -> u64 {
+fn relayed_offsets(plan: &Plan) -> u64 {
     plan.topics.iter().map(tail::offsets).fold(0, u64::saturating_add)
 }
 
-fn topics(plan: &Plan<'_>) -> Table {
+fn topics(plan: &Plan) -> Table {
     let columns = ["topic", "action", "partitions", "offsets", "segments", "bytes", "groups"];
     let mut table = Table::new(columns).with_byte_columns(&["bytes"]).with_hidden_columns(&["id", "ranges", "error"]);
     for topic in &plan.topics {
@@ -129,7 +139,7 @@ fn action(topic: &TopicPlan) -> &'static str {
     }
 }
 
-fn not_restored(plan: &Plan<'_>, output: Output) -> Vec<String> {
+fn not_restored(plan: &Plan, output: Output) -> Vec<String> {
     if plan.reclaims() {
         return vec![
             "what clients wrote to the other cluster; a run that takes topics back changes only their claims"
@@ -143,7 +153,7 @@ fn not_restored(plan: &Plan<'_>, output: Output) -> Vec<String> {
             .enumerate()
             .map(|(index, it)| format!("{}-{index} from offset {}", topic.name, it.offsets.end))
     });
-    let has_schemas = plan.source.is_some_and(|source| source.registry.is_some());
+    let has_schemas = plan.source.as_ref().is_some_and(|source| source.registry.is_some());
     let has_records = |it: &TopicPlan| it.topic.is_tiered || (has_schemas && it.takes_schemas());
     let untiered = plan.topics.iter().filter(|it| !has_records(it)).map(|it| it.name.clone());
     let users = plan.source.iter().flat_map(|source| source.users.clone());
@@ -166,9 +176,9 @@ fn not_restored(plan: &Plan<'_>, output: Output) -> Vec<String> {
     lines
 }
 
-fn warnings(plan: &Plan<'_>) -> Vec<String> {
+fn warnings(plan: &Plan) -> Vec<String> {
     let mut lines = [&*plan.warnings, &plan.settings.warnings].concat();
-    if plan.source.is_some_and(|source| source.has_stale_offsets) {
+    if plan.source.as_ref().is_some_and(|source| source.has_stale_offsets) {
         lines.push("a broker did not report its offsets for this backup, so some may be older than it".to_owned());
     }
     for topic in plan.topics.iter().filter(|topic| topic.action != Action::Skip) {

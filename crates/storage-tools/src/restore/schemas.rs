@@ -1,6 +1,6 @@
 //! Restores the records of `_schemas`. Writing them again changes nothing, so a later run repeats an interrupted one.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use milena_client::admin::OffsetSpec;
@@ -12,6 +12,7 @@ use milena_remote::backup::{Backup, SchemaRecord};
 use milena_remote::layout::is_lasting;
 use milena_remote::retry::retry;
 use serde_json::Value;
+use tokio::time::Instant;
 
 use super::bucket::Bucket;
 use super::target::{POLL_INTERVAL, Target};

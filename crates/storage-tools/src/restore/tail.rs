@@ -4,11 +4,11 @@ use anyhow::{Context, Result, bail};
 use futures_util::{StreamExt, stream};
 use milena_cli::output::Progress;
 use milena_log::counted;
+use milena_remote::layout::is_withheld;
 use milena_remote::relay::tail::{self, Exported};
-use milena_runtime::Env;
 
 use super::bucket::Bucket;
-use super::extent::{Extent, aborts, is_withheld};
+use super::extent::{Extent, aborts};
 use super::plan::{Action, Plan, TopicPlan, reused_ids};
 
 /// The partitions that are exported at a time.
@@ -17,13 +17,13 @@ const WITHHELD: &str = "an object of the relay cannot be read; correct the cause
 
 /// Finds the tails of all topics in one pass over the source's objects. A rehearsal only counts them, because it must
 /// write no segments.
-pub(crate) async fn find(plan: &mut Plan<'_>, bucket: &Bucket) -> Result<()> {
+pub(crate) async fn find(plan: &mut Plan, bucket: &Bucket) -> Result<()> {
     let is_restored = |topic: &&mut TopicPlan| topic.error.is_none() && topic.action == Action::Restore;
     let tails = Vec::from_iter(plan.topics.iter_mut().filter(is_restored).flat_map(|topic| {
         let id = topic.topic.id;
         (0..).zip(&mut topic.extents).map(move |(index, extent)| ((id, index), &mut extent.tail))
     }));
-    let Some(source) = plan.source.filter(|_| !tails.is_empty()) else { return Ok(()) };
+    let Some(source) = plan.source.as_ref().filter(|_| !tails.is_empty()) else { return Ok(()) };
     let objects = tail::list(&bucket.store, source.incarnation, bucket.patience).await;
     let objects = objects.context("listing the relay's objects")?;
     if objects.is_empty() {
@@ -84,11 +84,10 @@ async fn export_all(plan: &TopicPlan, bucket: &Bucket) -> Result<Vec<(usize, Exp
     let indexes =
         Vec::from_iter((0..plan.extents.len()).filter(|index| !plan.extents[*index].tail.offsets().is_empty()));
     let mut progress = Progress::new(indexes.len() as u64, "tails stored");
-    let env = Env::real();
     let export = async |index: usize| -> Result<_> {
         let partition = plan.partition(index as i32);
         let tail = &plan.extents[index].tail;
-        Ok((index, tail.export(&env, &bucket.store, &partition, bucket.patience).await?))
+        Ok((index, tail.export(&bucket.env, &bucket.store, &partition, bucket.patience).await?))
     };
     let mut exports = stream::iter(indexes).map(export).buffered(CONCURRENCY);
     let mut exported = Vec::new();

@@ -1,7 +1,7 @@
 //! The cluster that is restored to.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use milena_client::{Admin, check};
@@ -15,6 +15,7 @@ use milena_protocol::extended::{CreatePartitionsRequest, CreateTopicsRequest, De
 use milena_protocol::{ErrorCode, Uuid};
 use milena_remote::backup::TopicBackup;
 use milena_remote::catalog;
+use tokio::time::Instant;
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A controller writes up to 10,000 records at once, the configs among them.
