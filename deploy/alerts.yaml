@@ -163,6 +163,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has seen no backup for three intervals and 15 minutes. Run milena doctor.'
+      - alert: MilenaRecoveryPointBehind
+        expr: milena_remote_rpo_seconds{relay="true"} > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A restore would lack the last {{ $value | humanizeDuration }} of {{ $labels.topic }} on {{ $labels.instance }}. Run milena doctor.'
       - alert: MilenaRemoteCopyLag
         expr: kafka_server_brokertopicmetrics_remotecopylagsegments{topic!=""} > 10
         for: 30m

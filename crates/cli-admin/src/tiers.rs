@@ -6,12 +6,13 @@ use milena_client::admin::{ConfigEntry, OffsetSpec, TopicDescription};
 use milena_client::{Admin, TopicPartition};
 use milena_operations::offsets;
 use milena_operations::recovery::Reports;
-use milena_operations::tiers::{self, Bounds, RemoteReports};
+use milena_operations::tiers::{self, Bounds, RemoteReports, RemoteStatus};
 use serde_json::{Value, json};
 
 /// The names of [`Tiers::values`]. Only JSON and YAML have the hidden ones.
-pub(crate) const COLUMNS: [&str; 6] = ["start", "local_start", "remote_end", "end", "remote_size", "copy_lag"];
-pub(crate) const HIDDEN_COLUMNS: [&str; 3] = ["remote_segments", "copy_lag_segments", "remote_error"];
+pub(crate) const COLUMNS: [&str; 8] =
+    ["rpo_records", "rpo_seconds", "start", "local_start", "remote_end", "end", "remote_size", "copy_lag"];
+pub(crate) const HIDDEN_COLUMNS: [&str; 4] = ["recovery_point", "remote_segments", "copy_lag_segments", "remote_error"];
 
 /// The figures of tiered partitions. Those that a leader does not report are missing.
 #[derive(Default)]
@@ -36,16 +37,19 @@ impl Tiers {
     }
 
     /// The values of [`COLUMNS`] and of [`HIDDEN_COLUMNS`].
-    pub(crate) fn values(&self, partition: &TopicPartition) -> [Value; 9] {
+    pub(crate) fn values(&self, partition: &TopicPartition) -> [Value; 12] {
         let bounds = self.bounds.get(partition);
         let status = self.reports.partitions.get(partition);
         [
+            json!(status.and_then(RemoteStatus::rpo_records)),
+            json!(status.and_then(RemoteStatus::rpo_ms).map(|ms| ms / 1000)),
             json!(bounds.map(|it| it.start)),
             json!(bounds.map(|it| it.local_start)),
             json!(bounds.map(|it| it.remote_end)),
             json!(self.ends.get(partition)),
             json!(status.map(|it| it.bytes)),
             json!(status.map(|it| it.lag_bytes)),
+            json!(status.and_then(|it| it.recovery_point.as_ref()).map(|point| point.offset)),
             json!(status.map(|it| it.segments)),
             json!(status.map(|it| it.lag_segments)),
             json!(status.map(|it| &it.error)),

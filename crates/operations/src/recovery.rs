@@ -118,7 +118,7 @@ pub struct Traffic {
 }
 
 /// The reports of several brokers. Kafka and older Milena brokers report nothing.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Reports {
     /// Sorted by impact, and then by kind.
     pub conditions: Vec<ReplicaCondition>,

@@ -10,7 +10,7 @@ use milena_ordered::CollectOrdered;
 use milena_protocol::extended::DescribeLogDirsRequest;
 use milena_protocol::extended::describe_log_dirs_request::RemoteQuery;
 use milena_protocol::extended::describe_log_dirs_response::{BackupReport, RemoteReport};
-pub use milena_protocol::extended::describe_log_dirs_response::{RemoteGap, RemoteSegment};
+pub use milena_protocol::extended::describe_log_dirs_response::{RecoveryPoint, RemoteGap, RemoteSegment};
 
 use crate::{abbreviate, offsets};
 
@@ -55,7 +55,7 @@ pub async fn bounds(admin: &Admin, partitions: &[TopicPartition]) -> BTreeMap<To
 }
 
 /// A tiered partition, according to its leader.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct RemoteStatus {
     /// The size of the remote segments, before any compression by the layout.
     pub bytes: i64,
@@ -69,6 +69,20 @@ pub struct RemoteStatus {
     pub error: Option<String>,
     /// Whether the leader serves no request until it has compared its log with the store.
     pub is_offline: bool,
+    /// How far a restore would bring it back. Earlier releases do not report it.
+    pub recovery_point: Option<RecoveryPoint>,
+}
+
+impl RemoteStatus {
+    /// The committed records that the store lacks.
+    pub fn rpo_records(&self) -> Option<i64> {
+        self.recovery_point.as_ref().map(|point| point.high_watermark.saturating_sub(point.offset))
+    }
+
+    /// The age of the oldest of them.
+    pub fn rpo_ms(&self) -> Option<i64> {
+        self.recovery_point.as_ref().map(|point| point.age_ms)
+    }
 }
 
 /// The cluster's backups, according to one broker.
@@ -83,7 +97,7 @@ pub struct BackupStatus {
 }
 
 /// The reports of the Milena brokers that have tiered storage.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct RemoteReports {
     /// The URL of each broker's store.
     pub stores: BTreeMap<i32, String>,
@@ -110,6 +124,7 @@ impl RemoteReports {
                 lag_segments: it.lag_segments,
                 error: unless_empty(&it.error),
                 is_offline: it.is_offline,
+                recovery_point: it.recovery_point.clone(),
             };
             self.partitions.insert(TopicPartition::new(&*it.topic, it.partition), status);
         }

@@ -13,6 +13,7 @@ pub mod ownership;
 pub mod quota;
 pub mod read;
 pub mod rebuild;
+mod recovery_points;
 pub mod rehearsal;
 pub mod relay;
 pub mod report;

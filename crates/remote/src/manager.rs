@@ -16,6 +16,7 @@ use crate::lifecycle::{Lifecycle, Quorum};
 use crate::metrics::RemoteMetrics;
 use crate::ownership::Ownership;
 use crate::read::Reader;
+use crate::recovery_points::RecoveryPoints;
 use crate::settings::{Settings, SettingsError};
 use crate::verify::Verifier;
 
@@ -38,6 +39,7 @@ pub struct RemoteLogManager {
     host: Host,
     metrics: Arc<RemoteMetrics>,
     pub(crate) backups: Arc<BackupStatus>,
+    pub(crate) recovery_points: Arc<RecoveryPoints>,
     catalog: Catalog,
     store: SegmentStore,
     verifier: Verifier,
@@ -56,9 +58,10 @@ impl RemoteLogManager {
         let metrics = env.metrics().register(Arc::<RemoteMetrics>::default());
         let backups =
             env.metrics().register(Arc::new(BackupStatus::new(Arc::clone(env.clock()), settings.backup_interval)));
+        let recovery_points = env.metrics().register(Arc::<RecoveryPoints>::default());
         let reader = Reader::new(env, Arc::clone(&host.config), catalog.clone(), store.clone(), Arc::clone(&metrics));
         let verifier = Verifier::new(env, store.clone());
-        Ok(Self { settings, host, metrics, backups, catalog, store, verifier, reader })
+        Ok(Self { settings, host, metrics, backups, recovery_points, catalog, store, verifier, reader })
     }
 
     /// The static settings.

@@ -33,6 +33,7 @@ use crate::document;
 use crate::layout::SegmentStore;
 use crate::metrics::shorten;
 use crate::ownership::incarnation;
+use crate::recovery_points::RecoveryPoints;
 use backoff::Backoff;
 
 /// The time after which an upload's or a download's records go directly. It includes the wait for memory.
@@ -46,6 +47,7 @@ pub struct Relay {
     replicas: Arc<Replicas>,
     store: SegmentStore,
     catalog: Catalog,
+    recovery_points: Arc<RecoveryPoints>,
     uploads: Direction,
     downloads: Direction,
 }
@@ -105,6 +107,7 @@ impl Relay {
         replicas: &Arc<Replicas>,
         store: &SegmentStore,
         catalog: &Catalog,
+        recovery_points: &Arc<RecoveryPoints>,
     ) -> Arc<Self> {
         let buffer_bytes = metadata.config().milena_relay_buffer_bytes().unsigned_abs();
         storage.env().metrics().register(Arc::new(Self {
@@ -114,6 +117,7 @@ impl Relay {
             replicas: Arc::clone(replicas),
             store: store.clone(),
             catalog: catalog.clone(),
+            recovery_points: Arc::clone(recovery_points),
             uploads: Direction::new("upload", buffer_bytes),
             downloads: Direction::new("download", buffer_bytes),
         }))

@@ -45,6 +45,7 @@ pub fn status(remote: &RemoteLogManager) -> Report {
             lag_bytes: status.copy_lag.bytes.cast_signed(),
             lag_segments: status.copy_lag.segments.cast_signed(),
             is_offline: status.is_gated,
+            recovery_point: remote.recovery_points.get((at.topic_id, at.partition)),
             error: status.failure.map(|it| shorten(format!("{effect}{}", it.message))).unwrap_or_default().into(),
         }
     });

@@ -64,7 +64,14 @@ impl Tiering {
         };
         let manager = Arc::new(RemoteLogManager::new(settings, host, catalog)?);
         Ok(Some(Self {
-            relay: Relay::new(metadata, storage, replicas, manager.store(), manager.catalog()),
+            relay: Relay::new(
+                metadata,
+                storage,
+                replicas,
+                manager.store(),
+                manager.catalog(),
+                &manager.recovery_points,
+            ),
             manager,
             client,
             channel: Arc::clone(channel),
@@ -81,6 +88,7 @@ impl Tiering {
         self.tasks.push(self.manager.reader().start()?);
         self.tasks.push(self.start_catalog()?);
         self.tasks.push(self.start_lifecycle()?);
+        self.tasks.push(self.start_recovery_points()?);
         self.tasks.extend(self.relay.start()?);
         if let Some(interval) = self.manager.settings().backup_interval {
             let MetadataTopic { env, metadata, .. } = &*self.client;
@@ -113,6 +121,14 @@ impl Tiering {
         let quorum = QuorumClient { channel: Arc::clone(&self.channel), metadata: Arc::clone(&self.client.metadata) };
         let lifecycle = self.manager.lifecycle(Box::new(quorum));
         self.client.env.spawn("remote-copy", |shutdown| lifecycle.run(shutdown))
+    }
+
+    fn start_recovery_points(&self) -> io::Result<Task> {
+        let manager = Arc::clone(&self.manager);
+        self.client.env.spawn("remote-rpo", |shutdown| async move {
+            let Host { storage, replicas, .. } = manager.host();
+            shutdown.unless_requested(manager.recovery_points.run(storage.env(), replicas)).await;
+        })
     }
 
     fn start_catalog(&self) -> io::Result<Task> {

@@ -53,6 +53,12 @@ fn the_commands_show_both_tiers_and_a_failing_copy() {
     topic(&server, "plain", 1, "v\n");
     let words = |line| Vec::from_iter(run(&server, line).split_whitespace()).join(" ");
     assert!(words("topic describe t").ends_with(" 0 3 4 5 2.29 MiB 0 B"));
+    let rpo = wait_for("the recovery point", || {
+        let it = &run_json(&server, "topic describe t")[0]["partitions"][0];
+        ensure!(it["recovery_point"] == 4 && it["rpo_records"] == 1 && it["rpo_seconds"].as_i64() > Some(0), "{it}");
+        Ok(())
+    });
+    rpo.unwrap();
     assert!(words("offsets plain t").ends_with("LOCAL-START REMOTE-END plain 0 0 1 1 0 - t 0 0 5 5 3 4"));
     assert!(words("offsets t --by-topic").ends_with(" 2.29 MiB"));
     assert!(!words("topic describe plain").contains("REMOTE") && !words("offsets plain").contains("REMOTE"));

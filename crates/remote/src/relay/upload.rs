@@ -180,10 +180,16 @@ impl Uploader<'_> {
     async fn put(&self, number: i64, ranges: Arc<[AppendedRange]>) -> io::Result<Vec<StoredRange>> {
         let memory = self.relay.uploads.reserve(ranges.iter().map(|range| range.bytes).sum()).await?;
         let buffers = self.buffers.clone();
+        let read = Arc::clone(&ranges);
         // The job keeps the memory for as long as a disk hangs.
-        let assembled = self.readers.call(move || (assemble(&ranges, &buffers), memory)).await;
+        let assembled = self.readers.call(move || (assemble(&read, &buffers), memory)).await;
         let ((pieces, stored), _memory) = assembled.ok_or(io::ErrorKind::Interrupted)?;
-        self.send(number, pieces).await.map(|()| stored)
+        self.send(number, pieces).await?;
+
+        for (range, _) in ranges.iter().zip(&stored).filter(|(range, place)| range.is_restorable && place.length > 0) {
+            self.relay.recovery_points.on_upload(range.partition.id(), range.epoch, range.offsets.clone());
+        }
+        Ok(stored)
     }
 
     async fn send(&self, number: i64, pieces: Vec<Bytes>) -> io::Result<()> {

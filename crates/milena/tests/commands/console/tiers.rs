@@ -18,6 +18,8 @@ fn the_timeline_shows_both_tiers_and_a_failing_store_as_text() {
     assert_eq!(page.between("<a class=\"segment ", "\""), ["remote"; 4]);
     site.expect("/messages?topic=__remote_log_metadata&field=startOffset%3D1", r#""name" : "t""#);
 
+    site.expect(timeline, "Records a restore would lack 1 RPO");
+
     fail_a_copy(&server, store.path());
     site.expect("/topics", "Tiered storage fails for t-0.");
     site.expect("/partitions?topic=t", "Copy lag 586 KiB");

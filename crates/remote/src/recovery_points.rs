@@ -1,0 +1,246 @@
+//! The recovery point of each tiered partition that this broker leads: the offset up to which the store has its log.
+//!
+//! It counts the finished segments and this leader's own uploads of the relay, so it is a lower bound. After an election a
+//! restore may also find the objects of the previous leader.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use milena_io::FileExt;
+use milena_metadata::PartitionId;
+use milena_metrics::{Collector, Exposition, Labels};
+use milena_protocol::extended::describe_log_dirs_response::RecoveryPoint;
+use milena_records::AnyBatch;
+use milena_replica::partition::{Isolation, Partition};
+use milena_replica::replicas::Replicas;
+use milena_runtime::Env;
+use milena_types::{LeaderEpoch, Offset};
+use parking_lot::Mutex;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A hung write keeps its log locked. Its partition then keeps its last recovery point.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(20);
+/// Up to this age, a bound is precise enough, and no record is read for its timestamp.
+const MAX_ESTIMATE_MS: i64 = 3000;
+
+#[derive(Default)]
+pub(crate) struct RecoveryPoints {
+    uploads: Mutex<BTreeMap<PartitionId, Uploads>>,
+    readings: Mutex<BTreeMap<PartitionId, Reading>>,
+}
+
+/// The offsets that the relay has uploaded in one leader epoch.
+#[derive(Default)]
+struct Uploads {
+    epoch: LeaderEpoch,
+    ranges: Vec<Range<Offset>>,
+}
+
+#[derive(Clone)]
+struct Reading {
+    topic: String,
+    has_relay: bool,
+    point: RecoveryPoint,
+    age: Age,
+}
+
+/// Tells when the oldest record was written that the store lacks. Its timestamp is the producer's, so it counts only
+/// within what this leader has seen.
+#[derive(Clone, Default)]
+struct Age {
+    /// The store has all records that were committed at this time.
+    complete_ms: Option<i64>,
+    /// An earlier high watermark that the recovery point has not reached, and its time.
+    awaited: Option<(Offset, i64)>,
+    /// The last timestamp that was read, by its offset.
+    timestamp: Option<(Offset, i64)>,
+}
+
+impl RecoveryPoints {
+    /// Notes that an object of the relay has these records.
+    pub(crate) fn on_upload(&self, partition: PartitionId, epoch: LeaderEpoch, offsets: Range<Offset>) {
+        self.uploads.lock().entry(partition).or_default().add(epoch, offsets);
+    }
+
+    /// At most a second old.
+    pub(crate) fn get(&self, partition: PartitionId) -> Option<RecoveryPoint> {
+        self.readings.lock().get(&partition).map(|reading| reading.point.clone())
+    }
+
+    /// Runs until it is dropped. It blocks on the logs.
+    pub(crate) async fn run(&self, env: &Env, replicas: &Replicas) {
+        loop {
+            // A tiered partition is never idle.
+            let active = replicas.active();
+            let mut readings = BTreeMap::new();
+            for partition in active.iter().filter(|it| it.is_leader() && it.settings().log.tiering.is_some()) {
+                readings.extend(self.read(partition, env.now_ms()).map(|reading| (partition.id(), reading)));
+            }
+            drop(active);
+            *self.readings.lock() = readings;
+
+            // A partition may have begun to lead since it was visited.
+            let topics = replicas.topics();
+            self.uploads.lock().retain(|(topic_id, index), _| {
+                let partition = topics.by_id(*topic_id).and_then(|topic| topic.partition(*index));
+                partition.is_some_and(|it| it.is_leader() && keeps_objects(it))
+            });
+            drop(topics);
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    fn read(&self, partition: &Partition, now_ms: i64) -> Option<Reading> {
+        let epoch = partition.leader_epoch();
+        let last = self.readings.lock().get(&partition.id()).cloned();
+        // Only copied segments leave the disk, which a leader knows before it has read the catalog.
+        let copied_to =
+            partition.try_log_for(LOCK_TIMEOUT).map(|log| log.copied_to().max(log.local_log_start_offset()));
+        let copied_to = copied_to.or(last.as_ref().map(|last| Offset(last.point.offset)))?;
+
+        let stored_to = match self.uploads.lock().get_mut(&partition.id()) {
+            Some(uploads) if uploads.epoch == epoch => uploads.continuation(copied_to),
+            _ => copied_to,
+        };
+        // The relay uploads before the commit.
+        let high_watermark = partition.high_watermark();
+        let offset = stored_to.min(high_watermark);
+
+        let mut age = last.filter(|last| last.point.leader_epoch == epoch.0).map(|last| last.age).unwrap_or_default();
+        let age_ms = age.update(offset..high_watermark, now_ms, || timestamp_at(partition, offset));
+        let point = RecoveryPoint { offset: offset.0, high_watermark: high_watermark.0, leader_epoch: epoch.0, age_ms };
+        Some(Reading { topic: partition.topic.name.clone(), has_relay: partition.has_relay(), point, age })
+    }
+}
+
+/// Whether the sweep keeps the relay's objects of a partition until segments have their records.
+fn keeps_objects(partition: &Partition) -> bool {
+    partition.settings().log.tiering.is_some_and(|tiering| !tiering.copy_disabled)
+}
+
+/// The largest timestamp of the batch with this offset.
+fn timestamp_at(partition: &Partition, offset: Offset) -> Option<i64> {
+    let slice = partition.read(offset, 1, true, Isolation::Uncommitted).ok()??.slice;
+    let mut bytes = vec![0; slice.len];
+    slice.file.read_exact_at(&mut bytes, slice.position).ok()?;
+    Some(AnyBatch::first(&bytes).ok()?.max_timestamp())
+}
+
+impl Uploads {
+    /// Uploads end in any order, also after an election.
+    fn add(&mut self, epoch: LeaderEpoch, offsets: Range<Offset>) {
+        if epoch > self.epoch {
+            *self = Self { epoch, ranges: Vec::new() };
+        }
+        if epoch == self.epoch {
+            self.ranges.push(offsets);
+        }
+    }
+
+    /// How far the uploads continue a log that ends at `end`. Joins the ranges, and forgets those below it.
+    fn continuation(&mut self, end: Offset) -> Offset {
+        self.ranges.retain(|range| range.end > end);
+        self.ranges.sort_unstable_by_key(|range| range.start);
+        self.ranges.dedup_by(|next, joined| {
+            let touches = next.start <= joined.end;
+            if touches {
+                joined.end = joined.end.max(next.end);
+            }
+            touches
+        });
+        self.ranges.first().filter(|first| first.start <= end).map_or(end, |first| first.end)
+    }
+}
+
+impl Age {
+    /// The age of the first of the `unstored` records.
+    fn update(&mut self, unstored: Range<Offset>, now_ms: i64, read_timestamp: impl FnOnce() -> Option<i64>) -> i64 {
+        if unstored.is_empty() {
+            *self = Self { complete_ms: Some(now_ms), ..Self::default() };
+            return 0;
+        }
+
+        if let Some((_, time_ms)) = self.awaited.take_if(|(offset, _)| *offset <= unstored.start) {
+            self.complete_ms = Some(time_ms);
+        }
+        let (_, latest_ms) = *self.awaited.get_or_insert((unstored.end, now_ms));
+
+        self.timestamp.take_if(|(offset, _)| *offset != unstored.start);
+        if self.timestamp.is_none() && self.complete_ms.is_none_or(|time_ms| now_ms - time_ms > MAX_ESTIMATE_MS) {
+            self.timestamp = Some((unstored.start, read_timestamp().unwrap_or(-1)));
+        }
+
+        let timestamp = self.timestamp.map(|(_, timestamp)| timestamp).filter(|timestamp| *timestamp >= 0);
+        let written_ms = timestamp.max(self.complete_ms).map_or(latest_ms, |time_ms| time_ms.min(latest_ms));
+        (now_ms - written_ms).max(0)
+    }
+}
+
+impl Collector for RecoveryPoints {
+    fn collect(&self, out: &mut Exposition) {
+        #[derive(Default)]
+        struct Exposure {
+            records: i64,
+            age_ms: i64,
+        }
+
+        let mut topics = BTreeMap::<_, Exposure>::new();
+        for Reading { topic, has_relay, point, .. } in self.readings.lock().values() {
+            let exposure = topics.entry((topic.clone(), *has_relay)).or_default();
+            exposure.records += point.high_watermark - point.offset;
+            exposure.age_ms = exposure.age_ms.max(point.age_ms);
+        }
+
+        for ((topic, has_relay), Exposure { records, age_ms }) in topics {
+            let labels = Labels::new("topic", &topic).with("relay", has_relay);
+            out.gauge("milena_remote_rpo_records", "Committed records of the led partitions that the store lacks.")
+                .sample(&labels, records);
+            out.gauge("milena_remote_rpo_seconds", "Age of the oldest committed record that the store lacks.")
+                .sample(&labels, age_ms as f64 / 1e3);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_epochs_uploads_continue_the_segments_up_to_their_first_gap() {
+        for (case, uploaded, expected) in [
+            ("none", &[][..], 10),
+            ("in any order", &[(1, 20..30), (1, 10..20)], 30),
+            ("across the segments' end", &[(1, 0..5), (1, 5..15)], 15),
+            ("a failed one", &[(1, 10..20), (1, 21..30)], 20),
+            ("that is repeated", &[(1, 10..20), (1, 21..30), (1, 15..25)], 30),
+            ("a gap at the start", &[(1, 11..20)], 10),
+            ("an election", &[(1, 10..90), (2, 20..30)], 10),
+            ("a late one of the previous epoch", &[(2, 10..20), (1, 20..90)], 20),
+        ] {
+            let mut uploads = Uploads::default();
+            for (epoch, offsets) in uploaded {
+                uploads.add(LeaderEpoch(*epoch), Offset(offsets.start)..Offset(offsets.end));
+            }
+            assert_eq!(uploads.continuation(Offset(10)), Offset(expected), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_timestamp_counts_within_what_the_leader_has_seen() {
+        let mut age = Age::default();
+        for (case, second, unstored, timestamp, expected) in [
+            ("a record from before the election", 100, 0..5, 40, 60),
+            ("its segment is copied", 200, 5..9, 190, 10),
+            ("nothing is missing", 300, 9..9, 0, 0),
+            ("a backfill", 310, 9..12, 1, 10),
+            ("nothing is missing again", 400, 12..12, 0, 0),
+            ("a clock that is ahead", 410, 12..13, 900, 0),
+            ("it does not stop the age", 450, 12..20, 900, 40),
+            ("no timestamp", 500, 13..20, -1, 90),
+        ] {
+            let unstored = Offset(unstored.start)..Offset(unstored.end);
+            assert_eq!(age.update(unstored, second * 1000, || Some(timestamp * 1000)), expected * 1000, "{case}");
+        }
+    }
+}
