@@ -14,7 +14,9 @@ pub use milena_peers::producer_ids::PRODUCER_ID_STEP;
 use milena_protocol::Uuid;
 use milena_types::BrokerId;
 
-pub use self::manifest::{AclBackup, Backup, GroupKind, GroupOffsets, RegistryBackup, SchemaRecord, TopicBackup};
+pub use self::manifest::{
+    AclBackup, Backup, GroupKind, GroupOffsets, RecoveryPointBackup, RegistryBackup, SchemaRecord, TopicBackup,
+};
 pub(crate) use self::status::BackupStatus;
 use crate::document;
 use crate::layout::is_lasting;

@@ -177,6 +177,24 @@ fn the_plan_names_every_user_and_topic_and_its_json_every_partition() {
 }
 
 #[test]
+fn the_plan_names_the_committed_offsets_that_the_store_lacks_or_has_lost() {
+    let store = Store::new();
+    let old = store.options().start().unwrap();
+    tiered_topic(&old, "t", "abcd");
+    let point = || store.await_backup(false)["topics"]["t"]["recovery_points"]["0"].take();
+    wait_until("the recovery point", || point() == json!({ "offset": 3, "high_watermark": 4, "leader_epoch": 0 }));
+    drop(old);
+
+    let new = store.options().start().unwrap();
+    let plan = run_json(&new, &store.restore("--force"));
+    assert_has(&plan["not_restored"], &["committed at the backup: t-0 offsets 3 to 3"]);
+    assert_eq!(plan["warnings"], json!([]));
+
+    store.files("/00000000000000000002-").intersection(&store.files("/t-")).for_each(|it| fs::remove_file(it).unwrap());
+    assert_output(&new, &store.restore("--force"), 0, "lacks offsets 2 to 2, which the store had at the backup");
+}
+
+#[test]
 fn a_cluster_whose_disks_are_destroyed_is_restored_and_its_groups_resume() {
     let store = Store::new();
     let old = store.options().set("log.retention.ms", "-1").start().unwrap();

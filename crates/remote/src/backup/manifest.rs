@@ -81,11 +81,24 @@ pub struct TopicBackup {
     pub configs: ConfigMap,
     /// One for each partition.
     pub log_start_offsets: Vec<i64>,
+    /// By partition. A Kafka leader reports none.
+    pub recovery_points: BTreeMap<i32, RecoveryPointBackup>,
     /// By kind and group id.
     pub groups: BTreeMap<GroupKind, BTreeMap<String, GroupOffsets>>,
     /// Its last claim, in case the store loses that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claim: Option<Claim>,
+}
+
+/// How far a partition reached at a backup, in the store and in its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecoveryPointBackup {
+    /// The store had the log up to this offset.
+    pub offset: i64,
+    /// The end of the committed records.
+    pub high_watermark: i64,
+    /// That of the leader which has reported these.
+    pub leader_epoch: i32,
 }
 
 /// How a group stores its offsets.

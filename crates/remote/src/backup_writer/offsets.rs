@@ -14,6 +14,7 @@ use milena_peers::controller_channel::check;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, Route, TopicClient};
 use milena_protocol::ErrorCode;
+use milena_protocol::extended::DescribeLogDirsRequest;
 use milena_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use milena_protocol::messages::{DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest};
@@ -22,7 +23,7 @@ use milena_runtime::Env;
 use milena_types::BrokerId;
 use tokio::time::timeout;
 
-use crate::backup::{Backup, GroupKind, GroupOffsets};
+use crate::backup::{Backup, GroupKind, GroupOffsets, RecoveryPointBackup};
 
 /// The last version of OffsetFetch with topic names.
 const OFFSET_FETCH_VERSION: i16 = 9;
@@ -39,6 +40,7 @@ struct Query {
 #[derive(Default)]
 struct Report {
     log_starts: Vec<(String, i32, i64)>,
+    recovery_points: Vec<(String, i32, RecoveryPointBackup)>,
     /// By kind, group id and topic.
     groups: BTreeMap<GroupKind, BTreeMap<String, BTreeMap<String, GroupOffsets>>>,
     error: Option<RpcError>,
@@ -61,7 +63,11 @@ pub(super) async fn update(
         let read = async {
             let leader = leader.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
             report.read_groups(&client, leader, query.groups).await?;
-            report.read_log_starts(&client, leader, query.partitions).await
+            if query.partitions.is_empty() {
+                return Ok(());
+            }
+            report.read_log_starts(&client, leader, query.partitions).await?;
+            report.read_recovery_points(&client, leader).await
         };
         if let Err(error) = timeout(limit, read).await.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT.into())) {
             report.error = Some(error);
@@ -110,6 +116,22 @@ impl Report {
                 Ok(offset) => self.log_starts.push((partition.topic.to_string(), partition.index, offset.0)),
                 Err(code) => self.error = Some(code.into()),
             }
+        }
+        Ok(())
+    }
+
+    /// A response without them is no flaw: it is that of Kafka or an earlier release, or the brokers may not describe the cluster.
+    async fn read_recovery_points(&mut self, client: &TopicClient, broker: BrokerId) -> Result<(), RpcError> {
+        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true, ..Default::default() };
+        let response = client.call(broker, &request, 4).await?;
+        for partition in response.decode()?.remote.into_iter().flat_map(|report| report.partitions) {
+            let Some(it) = partition.recovery_point else { continue };
+            let point = RecoveryPointBackup {
+                offset: it.offset,
+                high_watermark: it.high_watermark,
+                leader_epoch: it.leader_epoch,
+            };
+            self.recovery_points.push((partition.topic.into_owned(), partition.partition, point));
         }
         Ok(())
     }
@@ -207,6 +229,15 @@ impl Report {
                 *start = offset;
             }
         }
+
+        for (name, index, point) in self.recovery_points {
+            let Some(topic) = backup.topics.get_mut(&name).filter(|it| it.is_tiered) else { continue };
+            // A deposed leader may report a partition too.
+            if topic.recovery_points.get(&index).is_none_or(|known| known.leader_epoch <= point.leader_epoch) {
+                topic.recovery_points.insert(index, point);
+            }
+        }
+
         for (kind, groups) in self.groups {
             for stored in backup.topics.values_mut().filter_map(|topic| topic.groups.get_mut(&kind)) {
                 stored.retain(|id, _| !groups.contains_key(id));

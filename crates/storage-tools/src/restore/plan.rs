@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -79,6 +80,14 @@ impl TopicPlan {
 
     pub(crate) fn partition(&self, partition: i32) -> TopicIdPartition {
         TopicIdPartition { topic_id: self.topic.id, partition, topic: (*self.name).into() }
+    }
+
+    /// The committed offsets that each partition had at the backup and will lack.
+    pub(crate) fn known_losses(&self) -> impl Iterator<Item = (i32, Range<i64>)> {
+        (0..).zip(&self.extents).filter_map(|(index, extent)| {
+            let lost = extent.offsets.end..self.topic.recovery_points.get(&index)?.high_watermark;
+            (!lost.is_empty()).then_some((index, lost))
+        })
     }
 
     pub(crate) async fn read_extents(&self, bucket: &Bucket, max_epoch: i32) -> io::Result<Vec<Extent>> {
@@ -453,6 +462,14 @@ fn rewind_groups(TopicPlan { topic, claim, extents, warnings, .. }: &mut TopicPl
 fn warn_of_losses(TopicPlan { topic, extents, warnings, .. }: &mut TopicPlan) {
     for (index, extent) in (0..).zip(&*extents) {
         warnings.extend(extent.losses().iter().map(|loss| format!("partition {index} {loss}")));
+
+        // A rehearsal's extent is without its tail.
+        let end = extent.offsets.end.max(extent.tail.offsets().end.0);
+        if let Some(point) = topic.recovery_points.get(&index).filter(|point| point.offset > end) {
+            let last = point.offset - 1;
+            warnings
+                .push(format!("partition {index} lacks offsets {end} to {last}, which the store had at the backup"));
+        }
     }
     let ahead = topic.group_offsets().filter(|(_, _, offsets)| {
         (0..).zip(&*extents).any(|(index, it)| offsets.get(&index).is_some_and(|(offset, _)| *offset > it.offsets.end))

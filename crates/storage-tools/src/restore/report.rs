@@ -44,7 +44,8 @@ pub(crate) fn print_plan(plan: &Plan, output: Output) {
     }
     if let offsets @ 1.. = relayed_offsets(plan) {
         let effect = if plan.is_rehearsal { "only a real restore takes" } else { "to take" };
-        output.note(&format!("{effect} from the relay's objects: {}", counted(offsets, "offset", "offsets")));
+        let offsets = counted(offsets, "offset", "offsets");
+        output.note(&format!("{effect} from the relay's objects: {offsets}, of which the last may be unacknowledged"));
     }
     not_restored(plan, output).iter().for_each(|line| output.note(&format!("not restored: {line}")));
     warnings(plan).iter().for_each(|line| output.note(&format!("warning: {line}")));
@@ -153,6 +154,11 @@ fn not_restored(plan: &Plan, output: Output) -> Vec<String> {
             .enumerate()
             .map(|(index, it)| format!("{}-{index} from offset {}", topic.name, it.offsets.end))
     });
+    let losses = plan.topics.iter().flat_map(|topic| {
+        topic
+            .known_losses()
+            .map(|(index, lost)| format!("{}-{index} offsets {} to {}", topic.name, lost.start, lost.end - 1))
+    });
     let has_schemas = plan.source.as_ref().is_some_and(|source| source.registry.is_some());
     let has_records = |it: &TopicPlan| it.topic.is_tiered || (has_schemas && it.takes_schemas());
     let untiered = plan.topics.iter().filter(|it| !has_records(it)).map(|it| it.name.clone());
@@ -161,6 +167,7 @@ fn not_restored(plan: &Plan, output: Output) -> Vec<String> {
     let tails = if output.is_table() { abbreviate(tails) } else { enumerate(tails) };
     let lists = [
         ("the uncopied tail of each partition", tails),
+        ("the records in these tails that were committed at the backup", enumerate(losses)),
         ("the records and group offsets of compacted and other untiered topics", enumerate(untiered)),
         ("topics with segments that are in no backup, unless --topic names them", enumerate(&plan.unlisted)),
         ("SCRAM users", enumerate(users)),
