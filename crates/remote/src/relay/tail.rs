@@ -1,6 +1,7 @@
 //! The records after a partition's last remote segment, which a restore takes from the relay's objects.
 
 mod chain;
+mod download;
 mod export;
 
 use std::io;
@@ -19,7 +20,7 @@ use super::object::{self, Entry};
 use crate::layout::{SegmentStore, is_lasting};
 use crate::rehearsal;
 use crate::retry::retry;
-pub use export::Exported;
+pub use export::{Export, Exported, Mode};
 
 /// The indexes that are read at a time.
 const CONCURRENCY: usize = 64;

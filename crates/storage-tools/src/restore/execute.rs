@@ -15,12 +15,13 @@ use milena_protocol::ErrorCode;
 use milena_remote::backup::GroupKind;
 use milena_remote::ownership::Claim;
 use milena_remote::retry::retry;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::bucket::Bucket;
 use super::plan::{Action, Plan, TopicPlan};
 use super::settings::alter;
-use super::tail;
+use super::tail::{self, Outcomes, Tails};
 use super::target::{POLL_INTERVAL, Target};
 
 /// Limit on the wait for the next leader, which first reads the metadata of all its segments.
@@ -38,37 +39,20 @@ pub(crate) async fn run(plan: &mut Plan, bucket: &Bucket, target: &Target<'_>, o
         return plan.errors.push(format!("marking the rehearsal: {error}"));
     }
     for topic in plan.topics.iter_mut().filter(|topic| topic.error.is_none() && topic.action == Action::Restore) {
-        let claimed = async {
-            claim(topic, bucket, false).await?;
-            // A later run takes the offsets from the last claim.
-            if !plan.is_rehearsal && tail::export(topic, bucket, plan.skips_unreadable).await? {
-                claim(topic, bucket, false).await?;
-            }
-            Ok(())
-        };
-        claimed.await.unwrap_or_else(|error| topic.fail(&error));
-    }
-    let mut progress = Progress::new(plan.topics.len() as u64, "topics created");
-    for topic in plan.topics.iter_mut().filter(|topic| topic.error.is_none()) {
-        create(topic, &plan.overrides, target).await.unwrap_or_else(|error| topic.fail(&error));
-        progress.add(1);
-    }
-    progress.end();
-    if let Some(topic) = plan.topics.iter_mut().find(|topic| topic.takes_schemas()) {
-        plan.schemas.apply(bucket, target.admin, plan.is_rehearsal).await.unwrap_or_else(|error| topic.fail(&error));
+        claim(topic, bucket, false).await.unwrap_or_else(|error| topic.fail(&error));
     }
 
-    let restoring: Vec<_> = plan.topics.iter_mut().filter(|topic| topic.is_restoring()).collect();
-    let mut progress = Progress::new(restoring.iter().map(|it| it.extents.len() as u64).sum(), "partitions online");
-    let mut last_progress = Instant::now();
-    for topic in restoring {
-        let restored = async {
-            await_leaders(topic, target.admin, &mut progress, &mut last_progress).await?;
-            restore_offsets(topic, target.admin).await
-        };
-        restored.await.unwrap_or_else(|error| topic.fail(&error));
-    }
-    progress.end();
+    // No topic waits for the tails of the others.
+    let tails = Tails::take(plan);
+    let (sender, mut receiver) = mpsc::unbounded_channel();
+    let store = tails.store(bucket, move |position, outcomes| drop(sender.send((position, outcomes))));
+    let create = async {
+        let mut stored = Vec::new();
+        while receiver.recv_many(&mut stored, usize::MAX).await > 0 {
+            bring_online(plan, std::mem::take(&mut stored), bucket, target, output).await;
+        }
+    };
+    tokio::join!(biased; store, create);
 
     let mut errors = plan.settings.apply(target.admin).await;
     let has_empty_topics = plan.topics.iter().all(|it| it.topic.is_tiered || it.error.is_none());
@@ -83,6 +67,63 @@ pub(crate) async fn run(plan: &mut Plan, bucket: &Bucket, target: &Target<'_>, o
             Err(error) => topic.fail(&error),
         }
     }
+}
+
+/// Creates the topics at these positions, whose tails have ended, and gives them their schemas and offsets.
+async fn bring_online(
+    plan: &mut Plan,
+    stored: Vec<(usize, Outcomes)>,
+    bucket: &Bucket,
+    target: &Target<'_>,
+    output: Output,
+) {
+    let mut progress = Progress::new(stored.len() as u64, "topics created");
+    let mut restoring = Vec::new();
+    for (position, outcomes) in stored {
+        progress.add(1);
+        let topic = &mut plan.topics[position];
+        if topic.error.is_some() {
+            continue;
+        }
+
+        let created = async {
+            settle(topic, outcomes, bucket, plan.skips_unreadable).await?;
+            create(topic, &plan.overrides, target).await?;
+            if topic.takes_schemas() {
+                plan.schemas.apply(bucket, target.admin, plan.is_rehearsal).await?;
+            }
+            Ok(())
+        };
+        created.await.unwrap_or_else(|error| topic.fail(&error));
+        restoring.extend(topic.is_restoring().then_some(position));
+    }
+    progress.end();
+
+    let partitions = restoring.iter().map(|position| plan.topics[*position].extents.len() as u64).sum();
+    let mut progress = Progress::new(partitions, "partitions online");
+    let mut last_progress = Instant::now();
+    for position in restoring {
+        let topic = &mut plan.topics[position];
+        let restored = async {
+            await_leaders(topic, target.admin, &mut progress, &mut last_progress).await?;
+            restore_offsets(topic, target.admin).await
+        };
+        match restored.await {
+            Ok(()) => output.note(&format!("topic {} online", topic.name)),
+            Err(error) => topic.fail(&error),
+        }
+    }
+    progress.end();
+}
+
+async fn settle(plan: &mut TopicPlan, outcomes: Outcomes, bucket: &Bucket, skips_unreadable: bool) -> Result<()> {
+    let claimed = plan.claim.offsets.clone();
+    for warning in tail::settle(plan, outcomes, bucket, skips_unreadable)? {
+        plan.warn(warning);
+    }
+
+    // A later run takes the offsets from the last claim.
+    if plan.claim.offsets == claimed { Ok(()) } else { claim(plan, bucket, false).await }
 }
 
 async fn create(plan: &TopicPlan, overrides: &[(String, String)], target: &Target<'_>) -> Result<()> {

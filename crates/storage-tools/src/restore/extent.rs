@@ -213,9 +213,12 @@ impl Extent {
 
 /// The loss of the transactions that are open at the end of a partition, as the rest of a sentence.
 pub(crate) fn aborts(state: &RemoteState) -> Option<String> {
-    let open = state.producers().iter().filter(|producer| producer.current_txn_first_offset.is_some()).count();
-    (open > 0)
-        .then(|| format!("aborts {} whose outcome was not copied", counted(open as u64, "transaction", "transactions")))
+    let open = state.producers().iter().filter_map(|it| Some((it.producer_id, it.current_txn_first_offset?)));
+    let open = Vec::from_iter(open.map(|(producer_id, offset)| format!("producer {producer_id} from offset {offset}")));
+    let count = counted(open.len() as u64, "transaction", "transactions");
+    (!open.is_empty()).then(|| {
+        format!("aborts {count} whose outcome was not copied, and may be a commit elsewhere: {}", enumerate(&open))
+    })
 }
 
 /// Fails if a topic's losses suggest a missing right, a missing key, an archive or an outage, which the operator can still correct.

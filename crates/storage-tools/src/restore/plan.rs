@@ -124,6 +124,8 @@ pub(crate) struct Plan {
     pub topics: Vec<TopicPlan>,
     /// The configs of `--set`, which may differ from those of an interrupted run.
     pub overrides: Vec<(String, String)>,
+    /// The number of offsets in the tails.
+    pub relayed_offsets: u64,
     pub settings: Missing,
     pub schemas: Schemas,
     /// The topics with objects that are in no backup and were not chosen.
@@ -171,6 +173,10 @@ impl Planner<'_> {
                 let owner = self.bucket.claims.get(&topic.topic.id).map_or(topic.source, |claim| claim.owner);
                 plan.refusals.extend(self.bucket.refusal(owner));
             }
+        }
+        // An execution reads the tails anyway, and gives the same warnings.
+        if !self.arguments.execute {
+            tail::preview(&mut plan, self.bucket).await;
         }
         if let Some((source, topic)) = self.source.zip(plan.topics.iter_mut().find(|it| it.takes_schemas())) {
             match Schemas::plan(source, self.bucket, self.target, &mut plan.warnings).await {

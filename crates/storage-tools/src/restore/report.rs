@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 use super::bucket::describe;
 use super::extent::Extent;
 use super::plan::{Action, Plan, TopicPlan};
-use super::tail;
 
 pub(crate) fn print_plan(plan: &Plan, output: Output) {
     if !output.is_table() {
@@ -42,7 +41,7 @@ pub(crate) fn print_plan(plan: &Plan, output: Output) {
             counted(versions as u64, "schema version", "schema versions")
         ));
     }
-    if let offsets @ 1.. = relayed_offsets(plan) {
+    if let offsets @ 1.. = plan.relayed_offsets {
         let effect = if plan.is_rehearsal { "only a real restore takes" } else { "to take" };
         let offsets = counted(offsets, "offset", "offsets");
         output.note(&format!("{effect} from the relay's objects: {offsets}, of which the last may be unacknowledged"));
@@ -64,7 +63,7 @@ pub(crate) fn value(plan: &Plan) -> Value {
         "quotas": plan.settings.quotas.len(),
         "group_configs": plan.settings.group_configs.len(),
         "schema_versions": plan.schemas.versions(),
-        "relayed_offsets": relayed_offsets(plan),
+        "relayed_offsets": plan.relayed_offsets,
         "not_restored": not_restored(plan, Output::new(Format::Json)),
         "warnings": warnings(plan),
         "errors": errors(plan),
@@ -97,10 +96,6 @@ pub(crate) fn finish(plan: &Plan, is_requested: bool, output: Output) -> Result<
         return Err(Multiple(errors).into());
     }
     Ok(ExitCode::SUCCESS)
-}
-
-fn relayed_offsets(plan: &Plan) -> u64 {
-    plan.topics.iter().map(tail::offsets).fold(0, u64::saturating_add)
 }
 
 fn topics(plan: &Plan) -> Table {

@@ -1,19 +1,25 @@
 //! The newest records of relayed topics, which no segment has yet.
 
-use anyhow::{Context, Result, bail};
-use futures_util::{StreamExt, stream};
+use std::collections::BTreeMap;
+use std::io;
+
+use anyhow::{Context, Result, ensure};
 use milena_cli::output::Progress;
 use milena_log::counted;
 use milena_remote::layout::is_withheld;
-use milena_remote::relay::tail::{self, Exported};
+use milena_remote::relay::tail::{self, Export, Exported, Mode, Tail};
+use milena_remote::segment::TopicIdPartition;
 
 use super::bucket::Bucket;
 use super::extent::{Extent, aborts};
 use super::plan::{Action, Plan, TopicPlan, reused_ids};
 
-/// The partitions that are exported at a time.
-const CONCURRENCY: usize = 4;
+/// The records that wait in memory for their segments.
+const BUFFER_BYTES: usize = 512 << 20;
 const WITHHELD: &str = "an object of the relay cannot be read; correct the cause, or pass --skip-unreadable";
+
+/// The outcomes of a topic's tails, by partition.
+pub(crate) type Outcomes = BTreeMap<usize, io::Result<Exported>>;
 
 /// Finds the tails of all topics in one pass over the source's objects. A rehearsal only counts them, because it must
 /// write no segments.
@@ -39,62 +45,105 @@ pub(crate) async fn find(plan: &mut Plan, bucket: &Bucket) -> Result<()> {
         let count = counted(faults.len() as u64, "unreadable object", "unreadable objects");
         plan.warnings.push(format!("the relay has {count}: {first}"));
     }
+
+    let extents = plan.topics.iter().flat_map(|topic| &topic.extents);
+    let lengths = extents.map(|it| it.tail.offsets()).map(|it| it.end.0.abs_diff(it.start.0));
+    plan.relayed_offsets = lengths.fold(0, u64::saturating_add);
     if !plan.is_rehearsal {
         plan.topics.iter_mut().filter(is_restored).flat_map(|it| &mut it.extents).for_each(Extent::include_tail);
     }
     Ok(())
 }
 
-/// The number of offsets in a topic's tails.
-pub(crate) fn offsets(topic: &TopicPlan) -> u64 {
-    topic
-        .extents
-        .iter()
-        .map(|it| it.tail.offsets())
-        .map(|it| it.end.0.abs_diff(it.start.0))
-        .fold(0, u64::saturating_add)
+/// The tails that a run exports.
+pub(crate) struct Tails {
+    /// Each with the position of its topic in the plan.
+    tails: Vec<(usize, TopicIdPartition, Tail)>,
+    topic_count: usize,
 }
 
-/// Stores the tails of a claimed topic as segments. Returns whether one is shorter than planned.
-pub(crate) async fn export(plan: &mut TopicPlan, bucket: &Bucket, skips_unreadable: bool) -> Result<bool> {
-    let mut is_shorter = false;
-    for (index, Exported { state, fault }) in export_all(plan, bucket).await.context("storing its newest records")? {
-        if let Some(error) = fault {
-            if is_withheld(&error) && !skips_unreadable {
-                bail!("{WITHHELD}: {error}");
+impl Tails {
+    /// Takes them out of a plan, which can then change while they are exported.
+    pub(crate) fn take(plan: &mut Plan) -> Self {
+        let mut tails = Vec::new();
+        for (position, topic) in plan.topics.iter_mut().enumerate() {
+            for index in 0..topic.extents.len() {
+                let tail = std::mem::take(&mut topic.extents[index].tail);
+                if !tail.offsets().is_empty() && topic.error.is_none() && !plan.is_rehearsal {
+                    tails.push((position, topic.partition(index as i32), tail));
+                }
             }
+        }
+        Self { tails, topic_count: plan.topics.len() }
+    }
+
+    /// Stores them as segments, and passes each topic's position to `on_topic` once all its tails have ended.
+    pub(crate) async fn store(&self, bucket: &Bucket, on_topic: impl FnMut(usize, Outcomes)) {
+        self.export(bucket, Mode::Store { buffer_bytes: BUFFER_BYTES }, on_topic).await;
+    }
+
+    async fn export(&self, bucket: &Bucket, mode: Mode, mut on_topic: impl FnMut(usize, Outcomes)) {
+        let mut counts = vec![0; self.topic_count];
+        for (position, ..) in &self.tails {
+            counts[*position] += 1;
+        }
+        for position in (0..self.topic_count).filter(|position| counts[*position] == 0) {
+            on_topic(position, Outcomes::new());
+        }
+
+        let tails = self.tails.iter().map(|(_, partition, tail)| (partition, tail)).collect();
+        let mut export = Export::new(&bucket.env, &bucket.store, tails, mode, bucket.patience);
+        let mut progress = Progress::new(self.tails.len() as u64, "tails read");
+        let mut outcomes = BTreeMap::<usize, Outcomes>::new();
+        while let Some((ended, outcome)) = export.next_ended().await {
+            progress.add(1);
+            let (position, partition, _) = &self.tails[ended];
+            let of_topic = outcomes.entry(*position).or_default();
+            of_topic.insert(partition.partition as usize, outcome);
+            if of_topic.len() == counts[*position] {
+                on_topic(*position, std::mem::take(of_topic));
+            }
+        }
+        progress.end();
+    }
+}
+
+/// Reads the tails of a plan that is not executed, because only their records show which transactions stay open.
+pub(crate) async fn preview(plan: &mut Plan, bucket: &Bucket) {
+    let tails = Tails::take(plan);
+    let on_topic = |position: usize, outcomes| {
+        let topic = &mut plan.topics[position];
+        match settle(topic, outcomes, bucket, plan.skips_unreadable) {
+            Ok(warnings) => topic.warnings.extend(warnings),
+            Err(error) => topic.fail(&error),
+        }
+    };
+    tails.export(bucket, Mode::DryRun, on_topic).await;
+}
+
+/// Ends a topic's partitions where their tails have ended. Returns the warnings that the plan lacks.
+pub(crate) fn settle(
+    plan: &mut TopicPlan,
+    outcomes: Outcomes,
+    bucket: &Bucket,
+    skips_unreadable: bool,
+) -> Result<Vec<String>> {
+    let mut warnings = Vec::new();
+    let mut producer_ids = Vec::new();
+    for (index, outcome) in outcomes {
+        let Exported { state, fault } = outcome.context("taking its newest records from the relay's objects")?;
+        if let Some(error) = fault {
+            ensure!(skips_unreadable || !is_withheld(&error), "{WITHHELD}: {error}");
             let end = state.as_ref().map_or(plan.extents[index].offsets.start, |state| state.next_offset().0);
             plan.extents[index].offsets.end = end;
             plan.claim.offsets[index].end = end;
-            plan.warn(format!("partition {index} lacks the offsets from {end} on: {error}"));
-            is_shorter = true;
+            warnings.push(format!("partition {index} lacks the offsets from {end} on: {error}"));
         }
-        let producer_ids = state.iter().flat_map(|state| state.producers()).map(|producer| producer.producer_id);
-        if let Some(warning) = reused_ids(bucket, producer_ids).filter(|warning| !plan.warnings.contains(warning)) {
-            plan.warn(warning);
-        }
-        if let Some(loss) = state.as_ref().and_then(aborts) {
-            plan.warn(format!("partition {index} {loss}"));
-        }
-    }
-    Ok(is_shorter)
-}
 
-async fn export_all(plan: &TopicPlan, bucket: &Bucket) -> Result<Vec<(usize, Exported)>> {
-    let indexes =
-        Vec::from_iter((0..plan.extents.len()).filter(|index| !plan.extents[*index].tail.offsets().is_empty()));
-    let mut progress = Progress::new(indexes.len() as u64, "tails stored");
-    let export = async |index: usize| -> Result<_> {
-        let partition = plan.partition(index as i32);
-        let tail = &plan.extents[index].tail;
-        Ok((index, tail.export(&bucket.env, &bucket.store, &partition, bucket.patience).await?))
-    };
-    let mut exports = stream::iter(indexes).map(export).buffered(CONCURRENCY);
-    let mut exported = Vec::new();
-    while let Some(outcome) = exports.next().await {
-        exported.push(outcome?);
-        progress.add(1);
+        producer_ids.extend(state.iter().flat_map(|state| state.producers()).map(|producer| producer.producer_id));
+        warnings.extend(state.as_ref().and_then(aborts).map(|loss| format!("partition {index} {loss}")));
     }
-    progress.end();
-    Ok(exported)
+
+    warnings.extend(reused_ids(bucket, producer_ids.into_iter()).filter(|warning| !plan.warnings.contains(warning)));
+    Ok(warnings)
 }

@@ -58,6 +58,29 @@ fn a_tail_is_restored_with_its_transactions_and_a_rehearsal_only_counts_it() {
 }
 
 #[test]
+fn the_plan_names_a_transaction_whose_marker_no_object_has() {
+    let store = Store::new();
+    let old = store.options().start().unwrap();
+    run(&old, "topic create t -p 1 -c remote.storage.enable=true -c milena.relay.enable=true");
+    store.await_backup(false);
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let client = Client::builder().bootstrap_servers(&old.addr().to_string()).build().unwrap();
+        let producer = client.producer().transactional_id("open").build().unwrap();
+        let transaction = producer.begin().await.unwrap();
+        transaction.send(&Record::to("t").value(&format!("{:600}", 'a'))).await.unwrap();
+        producer.flush().await;
+        wait_until("the upload", || !objects_with(&store, 'a').is_empty());
+        drop(old);
+    });
+
+    let new = store.options().start().unwrap();
+    let plan = run_json(&new, &store.restore("--force"));
+    assert_has(&plan["warnings"], &["partition 0 aborts 1 transaction", "producer 0 from offset 0"]);
+    assert!(store.files(".log").is_empty());
+    assert_eq!(run_json(&new, &store.restore("--force --execute"))["warnings"], plan["warnings"]);
+}
+
+#[test]
 fn a_deletion_before_the_upload_costs_no_later_record() {
     let store = Store::new();
     let mut old = store.options().start().unwrap();

@@ -7,7 +7,7 @@ use milena_objects::MemoryStore;
 use milena_remote::layout::{Layout, SegmentStore};
 use milena_remote::lineage::{Lineage, newest};
 use milena_remote::rebuild::{Search, state_after};
-use milena_remote::relay::tail::{self, Tail};
+use milena_remote::relay::tail::{self, Export, Mode, Tail};
 use milena_remote::segment::TopicIdPartition;
 use milena_runtime::Env;
 use milena_sim::{Crash, LinkFault};
@@ -83,7 +83,10 @@ async fn restore(bucket: MemoryStore, partition: &TopicIdPartition, cluster: mil
     let objects = tail::list(&store, cluster, SECOND).await.unwrap();
     let tails = vec![((partition.topic_id, 0), &mut tail)];
     assert!(tail::find(&store, objects, tails, SECOND, || {}).await.unwrap().is_empty());
-    assert!(tail.export(&env, &store, partition, SECOND).await.unwrap().fault.is_none());
+    if !tail.offsets().is_empty() {
+        let mut export = Export::new(&env, &store, vec![(partition, &tail)], Mode::Store { buffer_bytes: 0 }, SECOND);
+        assert!(export.next_ended().await.unwrap().1.unwrap().fault.is_none());
+    }
     let Some((segments, state)) = search().await else { return (Batches::new(), tail.offsets().end.0) };
     assert_eq!(state.next_offset(), tail.offsets().end);
     let mut batches = Batches::new();
