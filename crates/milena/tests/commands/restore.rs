@@ -2,6 +2,7 @@
 
 mod drills;
 mod faults;
+mod lost_disk;
 mod mirrored;
 mod relayed;
 

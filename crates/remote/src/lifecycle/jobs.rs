@@ -5,6 +5,7 @@ mod delete;
 mod history;
 mod store_check;
 mod sweep;
+mod tails;
 
 use std::cell::Cell;
 use std::io;
@@ -73,6 +74,7 @@ pub(super) struct Resources {
     copies: Slots,
     deletions: Slots,
     searches: Slots,
+    tails: tails::Tails,
     /// Its lock queues the waiting partitions in order.
     quota: tokio::sync::Mutex<Quota>,
     exporters: ThreadPool,
@@ -89,6 +91,7 @@ impl Resources {
             copies: Slots::new(1),
             deletions: Slots::new(1),
             searches: Slots::new(MAX_SEARCHES),
+            tails: tails::Tails::default(),
             quota: Quota::new(window, config.remote_log_manager_copy_quota_window_num()).into(),
             exporters: parts.storage.env().pool("remote-export", POOL_THREADS),
             checkpointers: parts.storage.env().pool("remote-sync", POOL_THREADS),

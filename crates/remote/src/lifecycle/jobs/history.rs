@@ -1,4 +1,5 @@
-//! Restores from the store what a log or the catalog has lost. These jobs change no object.
+//! Restores from the store what a log or the catalog has lost. These jobs change no object, and add only
+//! the [segments of a tail](super::tails).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +10,14 @@ use milena_replica::partition::{RemoteCheck, TieredLog};
 use milena_types::{LeaderEpoch, Offset};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Context, Result};
+use super::tails::Emptied;
+use super::{Context, JobError, Result};
 use crate::catalog::{self, Segments};
 use crate::layout::is_lasting;
+use crate::lifecycle::engine::Role;
 use crate::lifecycle::survey::Survey;
 use crate::lineage::{self, Lineage};
-use crate::ownership::{Claim, may_be_restored};
+use crate::ownership::{Claim, incarnation, may_be_restored};
 use crate::rebuild::{self, Found, Unreadable};
 use crate::segment::{RemoteSegment, SegmentState};
 
@@ -26,6 +29,10 @@ impl Context<'_> {
         let known = self.catch_up().await?;
         let survey = Survey::new(&self.log, &known);
         let has_records = survey.lineage().last_epoch().is_some();
+        if !has_records {
+            self.recover_tail().await?;
+        }
+
         let agrees = self.losses == 0 && survey.gaps.is_empty() && successor(&self.log, &known).is_none();
         let ask_store = async {
             self.recover().await?;
@@ -45,6 +52,30 @@ impl Context<'_> {
         let replicas = Arc::clone(&self.parts.replicas);
         let pool = &self.resources.checkpointers;
         self.on_pool(pool, move |replica, log| storage.finish_remote_check(&replicas, replica, log, check)).await
+    }
+
+    /// Stores and registers the records of an empty log that only the relay's objects have.
+    async fn recover_tail(&self) -> Result {
+        let replica = self.unchanged_replica()?;
+        let is_copied = matches!(self.role, Role::Replica(policy) if !policy.tiering.copy_disabled);
+        // A mirror gets them from its source again.
+        let is_relayed = replica.has_relay() && is_copied && !replica.awaits_promotion();
+        let Some(cluster) = incarnation(&self.parts.images.borrow()).filter(|_| is_relayed) else { return Ok(()) };
+        match self.check_ownership().await {
+            // A restore has stored the tail, and this cluster must add no segment.
+            Err(JobError::Ownership(_)) => return Ok(()),
+            checked => checked?,
+        }
+
+        self.recover().await?;
+        let known = self.segments()?;
+        let state = match successor(&self.log, &known) {
+            Some(newest) => Some(rebuild::state_after(&self.parts.store, newest).await?),
+            None => None,
+        };
+        let emptied = Emptied { id: self.id.clone(), log: Arc::clone(&self.log), state };
+        self.resources.tails.store(self.parts, cluster, emptied).await?;
+        self.recover().await
     }
 
     /// Whether the store lists an object of the partition in time. An empty log would disown them all.

@@ -1,0 +1,123 @@
+//! Gives a leader that has lost its log the records back that only the relay's objects have. They become ordinary remote
+//! segments, as in a restore, and the log then continues after those.
+
+use std::cell::RefCell;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_log::RemoteState;
+use milena_protocol::Uuid;
+use milena_replica::partition::TieredLog;
+use milena_types::Offset;
+use tokio::sync::{Mutex, oneshot};
+use tokio::time::sleep;
+
+use crate::backup::{Backup, Backups};
+use crate::layout::is_withheld;
+use crate::lifecycle::Lifecycle;
+use crate::relay::tail::{self, Export, Exported, Mode, Tail};
+use crate::retry::retry;
+use crate::segment::TopicIdPartition;
+
+/// A lost disk empties many logs at once. They wait for each other, because a search reads the index of every object.
+const GATHERING_TIME: Duration = Duration::from_millis(500);
+/// Limit on the retries of one request. After that, the job fails and is repeated.
+const PATIENCE: Duration = Duration::from_secs(10);
+const BUFFER_BYTES: usize = 128 << 20;
+
+/// A partition whose leader has no records.
+pub(super) struct Emptied {
+    pub id: TopicIdPartition,
+    pub log: Arc<TieredLog>,
+    /// The state after its newest remote segment.
+    pub state: Option<RemoteState>,
+}
+
+/// Runs one search at a time, for all partitions that wait.
+#[derive(Default)]
+pub(super) struct Tails {
+    waiting: RefCell<Vec<(Emptied, oneshot::Sender<io::Result<()>>)>>,
+    turn: Mutex<()>,
+}
+
+impl Tails {
+    /// Stores a partition's tail as segments, from the objects of the cluster with this incarnation.
+    pub(super) async fn store(&self, parts: &Lifecycle, cluster: Uuid, partition: Emptied) -> io::Result<()> {
+        let (sender, mut outcome) = oneshot::channel();
+        self.waiting.borrow_mut().push((partition, sender));
+        let _turn = tokio::select! {
+            biased;
+            Ok(result) = &mut outcome => return result,
+            turn = self.turn.lock() => turn,
+        };
+
+        sleep(GATHERING_TIME).await;
+        let (partitions, senders): (Vec<_>, Vec<_>) = self.waiting.take().into_iter().unzip();
+        let results = store_all(parts, cluster, &partitions).await.unwrap_or_else(|error| {
+            partitions.iter().map(|_| Err(io::Error::new(error.kind(), error.to_string()))).collect()
+        });
+        for (sender, result) in senders.into_iter().zip(results) {
+            _ = sender.send(result);
+        }
+        outcome.await.map_err(io::Error::other)?
+    }
+}
+
+/// Returns the result of each partition.
+async fn store_all(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> io::Result<Vec<io::Result<()>>> {
+    let tails = find(parts, cluster, partitions).await?;
+    // A rejoin of a mirror has given up the records that its objects still have.
+    let is_wanted = |position: &usize| {
+        let offsets = tails[*position].offsets();
+        !offsets.is_empty() && !partitions[*position].log.has_given_up(tails[*position].epoch(), offsets.end - 1)
+    };
+    let positions = Vec::from_iter((0..partitions.len()).filter(is_wanted));
+
+    let wanted = positions.iter().map(|position| (&partitions[*position].id, &tails[*position])).collect();
+    let mode = Mode::Store { buffer_bytes: BUFFER_BYTES };
+    let mut export = Export::new(parts.storage.env(), &parts.store, wanted, mode, PATIENCE);
+    let mut results = Vec::from_iter(partitions.iter().map(|_| Ok(())));
+    while let Some((ended, exported)) = export.next_ended().await {
+        let position = positions[ended];
+        results[position] = exported.and_then(|Exported { state, fault }| {
+            fault.map_or(Ok(()), go_without)?;
+            let from = tails[position].offsets().start.0;
+            let to = state.map_or(from, |state| state.next_offset().0);
+            tracing::warn!(partition = %partitions[position].id, from, to, "records of a lost log are taken from the relay's objects");
+            Ok(())
+        });
+    }
+    Ok(results)
+}
+
+async fn find(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> io::Result<Vec<Tail>> {
+    let backups = Backups::new(Arc::clone(parts.store.objects()), parts.store.prefix());
+    let newest = retry(PATIENCE, async |_| backups.read(cluster, &backups.list(cluster).await?).await).await?;
+    let tail = |it: &Emptied| Tail::after(log_start(newest.backup.as_ref(), it), it.state.clone());
+    let mut tails = Vec::from_iter(partitions.iter().map(tail));
+
+    let objects = tail::list(&parts.store, cluster, PATIENCE).await?;
+    let wanted = partitions.iter().map(|it| (it.id.topic_id, it.id.partition)).zip(&mut tails).collect();
+    for fault in tail::find(&parts.store, objects, wanted, PATIENCE, || {}).await? {
+        go_without(fault)?;
+    }
+    Ok(tails)
+}
+
+/// The log start offset went with the disk, and the objects below it may be gone too.
+fn log_start(backup: Option<&Backup>, Emptied { id, log, .. }: &Emptied) -> Offset {
+    let topic = backup.and_then(|backup| backup.topics.get(&*id.topic)).filter(|topic| topic.id == id.topic_id);
+    let backed_up = topic.and_then(|topic| topic.log_start_offsets.get(usize::try_from(id.partition).ok()?));
+    backed_up.map_or(log.log_start, |start| log.log_start.max(Offset(*start)))
+}
+
+/// Fails for an object that the operator may still get, because new records would take its offsets.
+fn go_without(fault: io::Error) -> io::Result<()> {
+    if is_withheld(&fault) {
+        let remedy = "correct that, or set milena.relay.enable=false for the topic to go without the relay's objects";
+        return Err(io::Error::new(fault.kind(), format!("{fault}; {remedy}")));
+    }
+    tracing::warn!(error = %fault, "a lost log goes without an object of the relay");
+    Ok(())
+}
