@@ -2,6 +2,7 @@
 //! deletes only below its own [incarnation](crate::ownership::incarnation).
 
 mod manifest;
+mod retention;
 mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +10,8 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::TryStreamExt;
-use milena_io::objects::{Body, ObjectStore};
+use milena_io::objects::{Body, ObjectInfo, ObjectStore};
+use milena_ordered::CollectOrdered;
 pub use milena_peers::producer_ids::PRODUCER_ID_STEP;
 use milena_protocol::Uuid;
 use milena_types::BrokerId;
@@ -21,15 +23,15 @@ pub(crate) use self::status::BackupStatus;
 use crate::document;
 use crate::layout::is_lasting;
 
-/// The backups that a cluster keeps, in case the newest is damaged.
-const KEPT: usize = 5;
-
 /// Names one backup of a cluster. The greatest is the newest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BackupId {
-    number: u64,
+    /// Counts from 1. Two brokers that write at the same time give theirs the same one.
+    pub number: u64,
     /// The broker that wrote it.
     pub writer: BrokerId,
+    /// The time of its object in the store's listing.
+    modified_ms: i64,
 }
 
 /// The newest backup of a cluster that can be read.
@@ -73,7 +75,9 @@ impl Backups {
             let is_newest = listed.len() > 1 && listed.last() == Some(id);
             match document::read(&*self.objects, &self.key(cluster, *id)).await {
                 Ok(None) => {}
-                Ok(backup) => return Ok(Newest { backup, damaged }),
+                Ok(Some(backup)) => {
+                    return Ok(Newest { backup: Some(Backup { number: id.number, ..backup }), damaged });
+                }
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => return Err(error),
                 // If the store is the cause, the next request fails too.
                 Err(error) if is_lasting(&error) || is_newest => damaged.push(error),
@@ -83,12 +87,12 @@ impl Backups {
         Ok(Newest { backup: None, damaged })
     }
 
-    /// Writes the backup that follows `listed`, and then deletes the oldest.
+    /// Writes the backup that follows `listed`, and then thins those out.
     pub async fn write(&self, backup: &Backup, writer: BrokerId, listed: &[BackupId]) -> io::Result<()> {
-        let id = BackupId { number: next_number(listed), writer };
+        let id = BackupId { number: next_number(listed), writer, modified_ms: backup.time_ms };
         self.objects.put(&self.key(backup.incarnation, id), Body::Bytes(document::encode(backup)?)).await?;
-        for old in listed.iter().rev().skip(KEPT - 1) {
-            self.objects.delete(&self.key(backup.incarnation, *old)).await?;
+        for old in retention::expired(listed) {
+            self.objects.delete(&self.key(backup.incarnation, old)).await?;
         }
         Ok(())
     }
@@ -105,7 +109,10 @@ impl Backups {
         let keys = self.list_schemas(cluster).await?;
         let name = format!("{:020}-{writer}.json", next_number(listed));
         self.objects.put(&self.schemas_key(cluster, &name), Body::Bytes(document::encode(&records)?)).await?;
-        for old in keys.iter().rev().skip(KEPT) {
+
+        let number = |key: &str| key.rsplit_once('/')?.1.split_once('-')?.0.parse().ok();
+        let named = retention::named_schemas(&keys.iter().filter_map(|key| number(key)).collect_set(), listed);
+        for old in keys.iter().filter(|key| number(key).is_some_and(|number| !named.contains(&number))) {
             self.objects.delete(old).await?;
         }
         Ok(name)
@@ -151,7 +158,7 @@ impl Backups {
         let mut all = BTreeMap::<_, Vec<_>>::new();
         let mut listing = self.objects.list(directory);
         while let Some(object) = listing.try_next().await? {
-            if let Some((cluster, id)) = self.parse_key(&object.key) {
+            if let Some((cluster, id)) = self.identify(&object) {
                 all.entry(cluster).or_default().push(id);
             }
         }
@@ -159,14 +166,19 @@ impl Backups {
         Ok(all)
     }
 
-    fn key(&self, cluster: Uuid, BackupId { number, writer }: BackupId) -> String {
+    fn key(&self, cluster: Uuid, BackupId { number, writer, .. }: BackupId) -> String {
         format!("{}{cluster}/{number:020}-{writer}.json", self.directory)
     }
 
-    fn parse_key(&self, key: &str) -> Option<(Uuid, BackupId)> {
+    fn identify(&self, ObjectInfo { key, modified_ms, .. }: &ObjectInfo) -> Option<(Uuid, BackupId)> {
         let (cluster, name) = key.strip_prefix(&self.directory)?.strip_suffix(".json")?.split_once('/')?;
         let (number, writer) = name.split_once('-')?;
-        Some((cluster.parse().ok()?, BackupId { number: number.parse().ok()?, writer: BrokerId(writer.parse().ok()?) }))
+        let id = BackupId {
+            number: number.parse().ok()?,
+            writer: BrokerId(writer.parse().ok()?),
+            modified_ms: *modified_ms,
+        };
+        Some((cluster.parse().ok()?, id))
     }
 
     fn schemas_key(&self, cluster: Uuid, name: &str) -> String {

@@ -16,6 +16,9 @@ use crate::{catalog, document};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Backup {
+    /// From its key, once it is read.
+    #[serde(skip)]
+    pub number: u64,
     /// The cluster's [incarnation](crate::ownership::incarnation).
     #[serde(with = "document::uuid")]
     pub incarnation: Uuid,

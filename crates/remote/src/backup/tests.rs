@@ -2,6 +2,7 @@ use milena_metadata::Image;
 use milena_objects::{Faults, MemoryStore, Operation};
 use milena_protocol::messages::{ConfigRecord, TopicRecord};
 
+use super::retention::NEWEST;
 use super::*;
 use crate::ownership::{Claim, Ownership, OwnershipError};
 
@@ -17,13 +18,13 @@ async fn write(backups: &Backups, incarnation: Uuid, count: i64) {
 }
 
 #[tokio::test]
-async fn a_cluster_keeps_five_backups_and_leaves_those_of_others_alone() {
+async fn a_cluster_keeps_five_backups_of_one_moment_and_leaves_those_of_others_alone() {
     let backups = Backups::new(Arc::new(MemoryStore::default()), "p");
     write(&backups, OLD, 2).await;
     write(&backups, NEW, 12).await;
     backups.mark_restored(NEW, OLD, "acls").await.unwrap();
     let all = backups.list_all().await.unwrap();
-    assert_eq!([all[&OLD].len(), all[&NEW].len()], [2, KEPT]);
+    assert_eq!([all[&OLD].len(), all[&NEW].len()], [2, NEWEST]);
     assert_eq!(backups.read(NEW, &all[&NEW]).await.unwrap().backup.unwrap().time_ms, 12);
 }
 
@@ -39,7 +40,7 @@ async fn a_copy_of_the_schemas_stays_while_a_backup_names_it() {
         backups.write(&backup, BrokerId(1), &listed).await.unwrap();
         written.push(backup);
     }
-    for backup in written.iter().rev().take(KEPT) {
+    for backup in written.iter().rev().take(NEWEST) {
         assert_eq!(backups.read_schemas(backup).await.unwrap()[0].2, backup.time_ms);
     }
     assert!(backups.read_schemas(&written[0]).await.is_err());
