@@ -94,6 +94,8 @@ pub struct BackupStatus {
     pub age_ms: i64,
     /// Why its last attempt has failed or is incomplete. It can be any text.
     pub problem: Option<String>,
+    /// The number of a backup with offsets or schemas that the cluster has lost since.
+    pub before_loss: Option<i64>,
 }
 
 /// The reports of the Milena brokers that have tiered storage.
@@ -113,8 +115,10 @@ impl RemoteReports {
     pub(crate) fn add(&mut self, broker: i32, report: &RemoteReport<'_>) {
         self.stores.insert(broker, report.store.to_string());
         self.metadata_problems.extend(unless_empty(&report.problem).map(|problem| (broker, problem)));
-        if let Some(BackupReport { interval_ms, age_ms, ref problem }) = report.backups {
-            self.backups.insert(broker, BackupStatus { interval_ms, age_ms, problem: unless_empty(problem) });
+        if let Some(BackupReport { interval_ms, age_ms, ref problem, before_loss }) = report.backups {
+            let before_loss = (before_loss > 0).then_some(before_loss);
+            self.backups
+                .insert(broker, BackupStatus { interval_ms, age_ms, problem: unless_empty(problem), before_loss });
         }
         for it in &report.partitions {
             let status = RemoteStatus {

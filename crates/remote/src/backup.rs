@@ -1,6 +1,7 @@
 //! The backups of cluster metadata in a bucket: `+milena/backups/INCARNATION/NUMBER-BROKER.json`. A cluster writes and
 //! deletes only below its own [incarnation](crate::ownership::incarnation).
 
+mod loss;
 mod manifest;
 mod retention;
 mod status;
@@ -16,6 +17,8 @@ pub use milena_peers::producer_ids::PRODUCER_ID_STEP;
 use milena_protocol::Uuid;
 use milena_types::BrokerId;
 
+pub use self::loss::{CoordinatorEpochs, Loss};
+pub(crate) use self::loss::{lacks_offsets, lacks_schemas};
 pub use self::manifest::{
     AclBackup, Backup, GroupKind, GroupOffsets, RecoveryPointBackup, RegistryBackup, SchemaRecord, TopicBackup,
 };
@@ -91,7 +94,9 @@ impl Backups {
     pub async fn write(&self, backup: &Backup, writer: BrokerId, listed: &[BackupId]) -> io::Result<()> {
         let id = BackupId { number: next_number(listed), writer, modified_ms: backup.time_ms };
         self.objects.put(&self.key(backup.incarnation, id), Body::Bytes(document::encode(backup)?)).await?;
-        for old in retention::expired(listed) {
+
+        let before_loss = backup.loss.map(|loss| loss.backup);
+        for old in retention::expired(listed).into_iter().filter(|old| Some(old.number) != before_loss) {
             self.objects.delete(&self.key(backup.incarnation, old)).await?;
         }
         Ok(())

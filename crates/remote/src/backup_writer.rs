@@ -22,9 +22,12 @@ use milena_runtime::{Env, Task};
 use milena_types::Offset;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::backup::{Backup, BackupId, BackupStatus, Backups, Newest, RegistryBackup};
+use crate::backup::{
+    Backup, BackupId, BackupStatus, Backups, CoordinatorEpochs, Loss, Newest, RegistryBackup, lacks_offsets,
+    lacks_schemas,
+};
 use crate::catalog::EndOffset;
-use crate::layout::{Layout, SegmentStore};
+use crate::layout::{Layout, SegmentStore, is_lasting};
 use crate::manager::RemoteLogManager;
 use crate::ownership::{Claim, Ownership, incarnation};
 
@@ -183,6 +186,7 @@ impl BackupWriter {
         let listed = backups.list(cluster).await?;
         if listed.last().is_some_and(|newest| !self.is_writer(image, *newest)) && cause == Cause::Routine {
             self.flawed_since = None;
+            self.status.set_loss(None);
             return Ok(());
         }
 
@@ -197,6 +201,10 @@ impl BackupWriter {
             return Ok(());
         }
 
+        let previous = previous.unwrap_or_default();
+        let epochs = CoordinatorEpochs::of(image);
+        let before_election = epochs.may_have_lost_records(&previous.coordinator_epochs).then(|| previous.clone());
+        let loss = Loss { backup: previous.number, time_ms };
         let mut backup = Backup {
             metadata_offset,
             incarnation: cluster,
@@ -204,9 +212,10 @@ impl BackupWriter {
             time_ms,
             interval_ms: i64::try_from(self.interval.as_millis()).unwrap_or(i64::MAX),
             is_local_tiered_storage: *self.store.layout() == Layout::LocalTieredStorage,
-            ..Backup::new(image, &self.metadata.config(), previous.unwrap_or_default())
+            ..Backup::new(image, &self.metadata.config(), previous)
         };
         self.add_claims(&mut backup).await?;
+        forget_settled_loss(&mut backup, &backups).await;
 
         let limit = if cause == Cause::Stop { STOP_OFFSETS_TIMEOUT } else { OFFSETS_TIMEOUT };
         let offsets = offsets::update(&self.env, &self.metadata, image, &mut backup, limit).await;
@@ -216,9 +225,17 @@ impl BackupWriter {
             return Err(io::Error::new(io::ErrorKind::Interrupted, "another broker has written one meanwhile"));
         }
 
-        let schemas = self.copy_schemas(schemas_end, &mut backup, &backups, &listed).await;
+        if offsets.is_ok() {
+            backup.coordinator_epochs = epochs;
+        }
+        if before_election.is_some_and(|earlier| lacks_offsets(&backup, &earlier)) {
+            backup.loss.get_or_insert(loss);
+        }
+
+        let schemas = self.copy_schemas(schemas_end, &mut backup, &backups, &listed, loss).await;
         backups.write(&backup, self.metadata.node.id, &listed).await?;
         self.status.set_newest(time_ms);
+        self.status.set_loss(backup.loss);
         if cause == Cause::Stop {
             return Ok(());
         }
@@ -285,12 +302,14 @@ impl BackupWriter {
         timeout(CHECK_INTERVAL * 2, self.schemas.leader_end(&topic)).await.ok()?.ok()
     }
 
+    /// Records `loss` if the topic lacks schemas that the previous copy has.
     async fn copy_schemas(
         &mut self,
         end: Option<EndOffset>,
         backup: &mut Backup,
         backups: &Backups,
         listed: &[BackupId],
+        loss: Loss,
     ) -> io::Result<()> {
         if !backup.topics.contains_key(SCHEMAS_TOPIC) {
             backup.registry = None;
@@ -304,6 +323,12 @@ impl BackupWriter {
         if checked.is_err() || !backup.registry.as_ref().is_some_and(is_current) {
             let records =
                 timeout(SCHEMAS_TIMEOUT, schemas::read(&self.schemas, end)).await?.map_err(io::Error::other)?;
+            match backups.read_schemas(backup).await {
+                Ok(earlier) if lacks_schemas(&records, &earlier) => _ = backup.loss.get_or_insert(loss),
+                Err(error) if !is_lasting(&error) => return Err(error),
+                _ => {}
+            }
+
             let object = backups.write_schemas(backup.incarnation, &records, self.metadata.node.id, listed).await?;
             backup.registry = Some(RegistryBackup { object, log_end, time_ms: backup.time_ms });
         }
@@ -331,7 +356,17 @@ impl BackupWriter {
     }
 }
 
-/// Whether a backup is due before its time. That includes a change of the brokers, which may need another writer.
+/// A loss is settled once it is restored or a week old.
+async fn forget_settled_loss(backup: &mut Backup, backups: &Backups) {
+    let Some(loss) = backup.loss else { return };
+    let is_restored = backups.is_restored(backup.incarnation, backup.incarnation, &Loss::marker(loss.backup)).await;
+    if is_restored.unwrap_or(false) || loss.has_expired(backup.time_ms) {
+        backup.loss = None;
+    }
+}
+
+/// Whether a backup is due before its time. That includes a change of the brokers, which may need another writer, and an
+/// election that may have lost offsets.
 fn has_changed(old: &Image, new: &Image) -> bool {
     let shape = |topic: &Arc<Topic>| (topic.id, topic.partitions.len());
     old.provenance() != new.provenance()
@@ -340,5 +375,6 @@ fn has_changed(old: &Image, new: &Image) -> bool {
             || old.acls() != new.acls()
             || old.client_quotas() != new.client_quotas()
             || old.scram() != new.scram()
-            || old.cluster() != new.cluster())
+            || old.cluster() != new.cluster()
+            || CoordinatorEpochs::of(new).may_have_lost_records(&CoordinatorEpochs::of(old)))
 }

@@ -5,6 +5,9 @@ mod bucket;
 mod configs;
 mod execute;
 mod extent;
+mod list;
+mod offsets;
+mod own;
 mod plan;
 mod reclaim;
 mod report;
@@ -19,7 +22,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use milena_cli::commands::restore::Arguments;
 use milena_cli::connect;
-use milena_cli::failure::usage;
+use milena_cli::failure::{NotFound, usage};
 use milena_cli::output::{Format, Output};
 use milena_client::Admin;
 use milena_remote::layout::SegmentStore;
@@ -35,6 +38,11 @@ use self::target::Target;
 pub fn run(arguments: &Arguments, at: &connect::Arguments) -> Result<ExitCode> {
     let output = if arguments.json { Output::new(Format::Json) } else { at.output() };
     let restore = Restore::new(arguments, Env::real(), at.timeout()?, output)?;
+    if arguments.list {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(async { list::print(&restore.open_store()?, restore.timeout, output).await })?;
+        return Ok(ExitCode::SUCCESS);
+    }
     at.with_admin(async |admin| report::finish(&restore.run(admin).await?, arguments.execute, output))
 }
 
@@ -77,6 +85,8 @@ impl<'a> Restore<'a> {
         plan.is_executed = self.arguments.execute && plan.refusals.is_empty();
         if plan.is_executed && plan.reclaims() {
             reclaim::execute(&mut plan, &bucket, self.output).await;
+        } else if plan.is_executed && plan.is_own {
+            own::execute(&mut plan, self.arguments, &bucket, &target).await;
         } else if plan.is_executed {
             execute::run(&mut plan, &bucket, &target, self.output).await;
         }
@@ -89,8 +99,32 @@ impl<'a> Restore<'a> {
             return Ok(plan);
         }
 
-        let source = bucket.source(arguments.source.as_deref(), &arguments.topics)?;
-        Planner { arguments, overrides: &self.overrides, bucket, source, target }.plan().await
+        if arguments.source.as_deref().is_some_and(|id| own::is_named_as_source(id, bucket)) {
+            return own::plan(arguments, bucket, target).await;
+        }
+
+        let newest = bucket.source(arguments.source.as_deref(), &arguments.topics)?;
+        let older = match (newest, arguments.backup) {
+            (Some(newest), Some(number)) => Some(bucket.older(newest, number).await?),
+            (None, Some(_)) => return own::plan(arguments, bucket, target).await,
+            (_, None) => None,
+        };
+        let source = older.as_ref().or(newest);
+        let plan = Planner { arguments, overrides: &self.overrides, bucket, source, target }.plan().await;
+
+        // If no other cluster has anything to give, this one's own backup may. Its newest can still be from before a loss.
+        let is_lacking = bucket.own.loss.is_some();
+        let has_nothing = plan
+            .as_ref()
+            .map_or_else(|error| source.is_none() && error.is::<NotFound>(), |it| is_lacking && it.is_idle());
+        if has_nothing
+            && arguments.source.is_none()
+            && let Ok(own) = own::plan(arguments, bucket, target).await
+            && (is_lacking || !own.is_idle())
+        {
+            return Ok(own);
+        }
+        plan
     }
 }
 

@@ -24,9 +24,15 @@ pub struct Arguments {
     /// Only this topic, by name or id; can be repeated.
     #[arg(long = "topic", short, value_name = "TOPIC", value_delimiter = ',')]
     pub topics: Vec<String>,
-    /// The id of the old cluster or of its backup, if the store has several.
+    /// The id of the old cluster or of its backups, if the store has several; `own` adds the offsets and schemas that this cluster has lost.
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     pub source: Option<String>,
+    /// The number of an older backup, instead of the newest.
+    #[arg(long, value_name = "NUMBER")]
+    pub backup: Option<u64>,
+    /// Lists the backups in the store, and needs no cluster.
+    #[arg(long, conflicts_with_all = ["topics", "source", "backup", "set", "rehearse", "execute"])]
+    pub list: bool,
     /// Overrides a config of the restored tiered topics, such as retention.ms=-1; can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<String>,

@@ -57,6 +57,13 @@ pub(super) fn check(reports: &RemoteReports, findings: &mut Findings) {
 }
 
 fn check_backups(reports: &RemoteReports, findings: &mut Findings) {
+    if let Some(number) = reports.backups.values().find_map(|it| it.before_loss) {
+        let message = format!("the cluster has lost group offsets or schemas that backup {number} has");
+        let advice = "Stop the groups' members, and run `milena cluster restore --remote-storage URL --source own`. It \
+                      adds only what is missing. That backup stays for a week.";
+        findings.add(Level::Warning, BACKUP_CHECK, message, advice);
+    }
+
     if let Some(problem) = reports.backup_problem() {
         let advice = "A restore would lack the latest topics, offsets or schemas. The brokers retry; check the store, and \
                       their rights below +milena/.";
@@ -186,7 +193,9 @@ mod tests {
             (30_000, 0, Some("403".to_owned()), Level::Error, "broker 1 cannot back up the cluster to its store: 403"),
             (0, 136_000, None, Level::Note, "off"),
         ] {
-            let backups = [(1, BackupStatus { interval_ms, age_ms, problem }), (2, BackupStatus::default())].into();
+            let backups =
+                [(1, BackupStatus { interval_ms, age_ms, problem, before_loss: None }), (2, BackupStatus::default())]
+                    .into();
             let mut findings = Findings::default();
             check(&RemoteReports { backups, ..Default::default() }, &mut findings);
             assert_eq!(Vec::from_iter(findings.all.iter().map(|it| (it.level, &*it.message))), [(level, message)]);

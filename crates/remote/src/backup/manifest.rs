@@ -8,6 +8,7 @@ use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use serde::{Deserialize, Serialize};
 
+use super::{CoordinatorEpochs, Loss};
 use crate::ownership::Claim;
 use crate::rehearsal::is_rehearsed;
 use crate::{catalog, document};
@@ -50,6 +51,11 @@ pub struct Backup {
     pub users: BTreeSet<String>,
     /// The copy of `_schemas`, if that topic exists.
     pub registry: Option<RegistryBackup>,
+    /// As of the last backup that had the offsets of all coordinators.
+    pub coordinator_epochs: CoordinatorEpochs,
+    /// Set while an earlier backup has offsets or schemas that the cluster has lost.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loss: Option<Loss>,
 }
 
 /// Names the object with the records of `_schemas`. Backups share it until the topic changes.
@@ -157,6 +163,8 @@ impl Backup {
             quotas: image.client_quotas().iter().map(|(entity, it)| (entity.clone(), QuotaValues::clone(it))).collect(),
             users: image.scram().iter().map(|(_, user, _)| user.to_owned()).collect_set(),
             registry: previous.registry,
+            coordinator_epochs: previous.coordinator_epochs,
+            loss: previous.loss,
             ..Self::default()
         }
     }

@@ -9,6 +9,8 @@ use milena_metrics::{Collector, Exposition};
 use milena_protocol::extended::describe_log_dirs_response::BackupReport;
 use parking_lot::Mutex;
 
+use super::Loss;
+
 pub(crate) struct BackupStatus {
     clock: Arc<dyn Clock>,
     /// Zero if backups are off.
@@ -25,17 +27,29 @@ struct State {
     newest_ms: i64,
     failures: u64,
     problem: Option<String>,
+    /// That of the newest backup, if this broker has written it.
+    loss: Option<Loss>,
 }
 
 impl BackupStatus {
     pub(crate) fn new(clock: Arc<dyn Clock>, interval: Option<Duration>) -> Self {
-        let state = State { newest_ms: clock.now_ms(), failures: 0, problem: None };
+        let state = State { newest_ms: clock.now_ms(), failures: 0, problem: None, loss: None };
         let (has_purged, wants_last) = Default::default();
         Self { clock, interval: interval.unwrap_or_default(), state: state.into(), has_purged, wants_last }
     }
 
     pub(crate) fn set_newest(&self, time_ms: i64) {
         self.state.lock().newest_ms = time_ms;
+    }
+
+    pub(crate) fn set_loss(&self, loss: Option<Loss>) {
+        let previous = std::mem::replace(&mut self.state.lock().loss, loss);
+        if let Some(Loss { backup, .. }) = loss.filter(|_| previous != loss) {
+            tracing::warn!(
+                backup,
+                "the cluster has lost group offsets or schemas; `milena cluster restore --source own` adds them"
+            );
+        }
     }
 
     /// Counts an attempt, and logs when failures begin or end.
@@ -56,6 +70,7 @@ impl BackupStatus {
             interval_ms: self.interval.as_millis().try_into().unwrap_or(i64::MAX),
             age_ms: self.clock.now_ms().saturating_sub(state.newest_ms).max(0),
             problem: state.problem.clone().unwrap_or_default().into(),
+            before_loss: state.loss.map_or(0, |loss| loss.backup.cast_signed()),
         }
     }
 }

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use milena_cli::failure::{Multiple, NotFound};
 use milena_operations::abbreviate;
 use milena_protocol::Uuid;
-use milena_remote::backup::{Backup, Backups, TopicBackup};
+use milena_remote::backup::{Backup, Backups, Newest, TopicBackup};
 use milena_remote::layout::{Layout, SegmentStore, is_lasting};
 use milena_remote::ownership::{Claim, Ownership};
 use milena_remote::retry::retry;
@@ -23,6 +23,7 @@ use super::target::POLL_INTERVAL;
 /// A cluster counts as stopped once it has missed this many backups, and has written none for [`MIN_SILENCE_MS`].
 const MISSED_BACKUPS: i64 = 3;
 const MIN_SILENCE_MS: i64 = 10_000;
+const FIRST_PATIENCE: Duration = Duration::from_secs(3);
 /// The marker of a cluster whose untiered topics are copies.
 const REHEARSAL: &str = "rehearsal";
 
@@ -53,7 +54,12 @@ impl Bucket {
         let objects = Arc::clone(store.objects());
         let backups = Backups::new(Arc::clone(&objects), store.prefix());
         let started = Instant::now();
-        while backups.list(target).await.with_context(|| store.to_string())?.is_empty() && started.elapsed() < timeout {
+        let is_missing = async || {
+            // A wrong store fails at once, but one lost request must not end the command.
+            let listed = retry(FIRST_PATIENCE, async |_| backups.list(target).await).await;
+            listed.map(|listed| listed.is_empty()).with_context(|| store.to_string())
+        };
+        while is_missing().await? && started.elapsed() < timeout {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let now_ms = env.now_ms();
@@ -160,6 +166,36 @@ impl Bucket {
         }
     }
 
+    /// One of a cluster's backups.
+    pub(crate) async fn numbered(&self, cluster: Uuid, number: u64) -> Result<Backup> {
+        let read = async |_| {
+            let mut listed = self.backups.list(cluster).await?;
+            listed.retain(|id| id.number == number);
+            self.backups.read(cluster, &listed).await
+        };
+        let Newest { backup, damaged } = retry(self.patience, read).await?;
+        match (backup, damaged.into_iter().next()) {
+            (Some(backup), _) => Ok(backup),
+            (None, Some(error)) => Err(error.into()),
+            (None, None) => {
+                Err(NotFound(format!("source {cluster} has no backup {number}; --list shows its backups")).into())
+            }
+        }
+    }
+
+    /// An older backup of another cluster. The records are the newest in any case, so the facts about them come from `newest`.
+    pub(crate) async fn older(&self, newest: &Backup, number: u64) -> Result<Backup> {
+        let mut backup = self.numbered(newest.incarnation, number).await?;
+        backup.next_producer_id = newest.next_producer_id;
+        for (name, topic) in &mut backup.topics {
+            let Some(later) = newest.topics.get(name).filter(|it| it.id == topic.id && it.is_tiered) else { continue };
+            topic.leader_epoch = later.leader_epoch;
+            topic.log_start_offsets.clone_from(&later.log_start_offsets);
+            topic.recovery_points.clone_from(&later.recovery_points);
+        }
+        Ok(backup)
+    }
+
     /// Whether a backup has some of the chosen topics, and not all of the tiered ones have moved on to other clusters.
     fn is_current(&self, backup: &Backup, topics: &[String]) -> bool {
         let chosen = backup
@@ -226,5 +262,8 @@ pub(crate) fn is_named(name: &str, topic: &TopicBackup, wanted: &str) -> bool {
 
 pub(crate) fn describe(backup: &Backup) -> String {
     let time = Timestamp::from_millisecond(backup.time_ms).unwrap_or_default();
-    format!("backup {} of cluster {}, written at {time:.0}", backup.incarnation, backup.cluster_id)
+    format!(
+        "backup {} of cluster {}, number {}, written at {time:.0}",
+        backup.incarnation, backup.cluster_id, backup.number
+    )
 }

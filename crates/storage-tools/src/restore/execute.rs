@@ -1,7 +1,6 @@
 //! Applies a plan. A topic's claim comes first and is completed last, so a later run continues an interrupted one, and no
 //! cluster deletes a segment in between.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
@@ -9,16 +8,15 @@ use anyhow::{Context, Result, bail, ensure};
 use milena_cli::failure;
 use milena_cli::output::{Output, Progress};
 use milena_client::admin::{ConfigChange, ConfigResource, OffsetSpec};
-use milena_client::{Admin, CommittedOffset, Error, TopicPartition};
+use milena_client::{Admin, TopicPartition};
 use milena_ordered::CollectOrdered;
-use milena_protocol::ErrorCode;
-use milena_remote::backup::GroupKind;
 use milena_remote::ownership::Claim;
 use milena_remote::retry::retry;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::bucket::Bucket;
+use super::offsets;
 use super::plan::{Action, Plan, TopicPlan};
 use super::settings::alter;
 use super::tail::{self, Outcomes, Tails};
@@ -26,10 +24,6 @@ use super::target::{POLL_INTERVAL, Target};
 
 /// Limit on the wait for the next leader, which first reads the metadata of all its segments.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(300);
-const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(30);
-/// Another run would fail too: the group has another type here, its type is disabled, or a limit is lower.
-const LASTING_ERRORS: [ErrorCode; 3] =
-    [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::UNSUPPORTED_VERSION, ErrorCode::OFFSET_METADATA_TOO_LARGE];
 
 /// Records failures in the plan. One topic's failure does not stop the others.
 pub(crate) async fn run(plan: &mut Plan, bucket: &Bucket, target: &Target<'_>, output: Output) {
@@ -106,7 +100,7 @@ async fn bring_online(
         let topic = &mut plan.topics[position];
         let restored = async {
             await_leaders(topic, target.admin, &mut progress, &mut last_progress).await?;
-            restore_offsets(topic, target.admin).await
+            offsets::restore(topic, target.admin).await
         };
         match restored.await {
             Ok(()) => output.note(&format!("topic {} online", topic.name)),
@@ -129,7 +123,7 @@ async fn settle(plan: &mut TopicPlan, outcomes: Outcomes, bucket: &Bucket, skips
 async fn create(plan: &TopicPlan, overrides: &[(String, String)], target: &Target<'_>) -> Result<()> {
     let TopicPlan { name, topic, .. } = plan;
     match plan.action {
-        Action::Skip | Action::Reclaim => return Ok(()),
+        Action::Skip | Action::Reclaim | Action::Add => return Ok(()),
         Action::Resume if overrides.is_empty() => {}
         Action::Resume => set_configs(name, overrides, target.admin).await?,
         Action::Restore | Action::CreateEmpty => {
@@ -191,60 +185,4 @@ async fn await_leaders(
         );
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-}
-
-/// An offset outside the log would reset the group, or skip the records that take the place of the lost ones.
-async fn restore_offsets(plan: &mut TopicPlan, admin: &Admin) -> Result<()> {
-    for (kind, group, offsets) in plan.topic.clone().group_offsets() {
-        let offsets = (0..).zip(&plan.extents).filter_map(|(index, extent)| {
-            let (offset, metadata) = offsets.get(&index)?.clone();
-            let offset = offset.min(extent.offsets.end).max(extent.offsets.start);
-            Some((TopicPartition::new(&*plan.name, index), CommittedOffset { offset, leader_epoch: None, metadata }))
-        });
-        let started = Instant::now();
-        let result = loop {
-            let result = set_missing_offsets(admin, kind, group, offsets.clone().collect()).await;
-            // The coordinator may not know the topic yet.
-            if !result.as_ref().is_err_and(Error::is_retriable) || started.elapsed() > COORDINATOR_TIMEOUT {
-                break result;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        };
-        match result {
-            Err(error) if error.code().is_some_and(|code| LASTING_ERRORS.contains(&code)) => {
-                plan.warn(format!("the offsets of group {group} cannot be restored: {error}"));
-            }
-            result => {
-                result.with_context(|| format!("setting the offsets of group {group}, which must have no members"))?
-            }
-        }
-    }
-    Ok(())
-}
-
-async fn set_missing_offsets(
-    admin: &Admin,
-    kind: GroupKind,
-    group: &str,
-    mut offsets: Vec<(TopicPartition, CommittedOffset)>,
-) -> Result<(), Error> {
-    let existing: BTreeSet<_> = match kind {
-        GroupKind::Consumer => {
-            admin.committed_offsets(group).await?.into_iter().map(|(partition, _)| partition).collect_set()
-        }
-        GroupKind::Share => {
-            let starts = admin.share_offsets(group).await?.into_iter();
-            starts.filter_map(|(partition, it)| it.start_offset.and(Some(partition))).collect_set()
-        }
-    };
-    offsets.retain(|(partition, _)| !existing.contains(partition));
-    let outcomes = match kind {
-        _ if offsets.is_empty() => return Ok(()),
-        GroupKind::Consumer => admin.alter_offsets(group, &offsets).await?,
-        GroupKind::Share => {
-            let starts: Vec<_> = offsets.into_iter().map(|(partition, it)| (partition, it.offset)).collect();
-            admin.alter_share_offsets(group, &starts).await?
-        }
-    };
-    outcomes.into_iter().try_for_each(|(_, outcome)| outcome)
 }

@@ -14,7 +14,7 @@ use milena_metadata::{ConfigMap, SCHEMAS_TOPIC};
 use milena_operations::enumerate;
 use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
-use milena_remote::backup::{Backup, PRODUCER_ID_STEP, TopicBackup};
+use milena_remote::backup::{Backup, GroupOffsets, PRODUCER_ID_STEP, TopicBackup};
 use milena_remote::ownership::{Claim, RESTORED_EPOCH_MARGIN};
 use milena_remote::rehearsal;
 use milena_remote::segment::TopicIdPartition;
@@ -43,6 +43,8 @@ pub(crate) enum Action {
     Resume,
     /// Take back the claim to a topic that this cluster has.
     Reclaim,
+    /// Add the offsets or the schemas that a topic of this cluster has lost.
+    Add,
     /// Create a topic that was not tiered.
     CreateEmpty,
     /// An earlier run has done it, or a topic without records exists.
@@ -104,6 +106,20 @@ impl TopicPlan {
         starts.resize((highest.unsigned_abs() as usize + 1).min(MAX_PARTITIONS).max(starts.len()), 0);
     }
 
+    pub(crate) fn warn_of_groups_ahead(&mut self) {
+        let is_ahead = |offsets: &GroupOffsets| {
+            (0..)
+                .zip(&self.extents)
+                .any(|(index, it)| offsets.get(&index).is_some_and(|(offset, _)| *offset > it.offsets.end))
+        };
+        let ahead =
+            enumerate(self.topic.group_offsets().filter(|(.., offsets)| is_ahead(offsets)).map(|(_, id, _)| id));
+        if !ahead.is_empty() {
+            self.warnings
+                .push(format!("these groups had read uncopied records, and resume at the restored end: {ahead}"));
+        }
+    }
+
     /// Adds a warning after the plan was printed.
     pub(crate) fn warn(&mut self, warning: String) {
         warn(&format!("topic {}: {warning}", self.name));
@@ -119,6 +135,8 @@ impl TopicPlan {
 pub(crate) struct Plan {
     pub source: Option<Backup>,
     pub is_rehearsal: bool,
+    /// Whether the source is a backup of the cluster itself.
+    pub is_own: bool,
     pub is_executed: bool,
     pub skips_unreadable: bool,
     pub topics: Vec<TopicPlan>,
@@ -138,6 +156,11 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// Whether it neither changes a topic nor fails to.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.topics.iter().all(|topic| topic.action == Action::Skip && topic.error.is_none())
+    }
+
     /// Such a plan does nothing else.
     pub(crate) fn reclaims(&self) -> bool {
         self.topics.iter().any(|topic| topic.action == Action::Reclaim)
@@ -194,7 +217,8 @@ impl Planner<'_> {
     }
 
     async fn choose_topics(&self) -> Result<Plan> {
-        let warnings = self.bucket.unreadable.iter().map(ToString::to_string).collect();
+        let mut warnings = Vec::from_iter(self.bucket.unreadable.iter().map(ToString::to_string));
+        warnings.extend(self.source.into_iter().flat_map(|source| self.warnings_of_choice(source)));
         let mut plan = Plan {
             source: self.source.cloned(),
             overrides: self.overrides.to_vec(),
@@ -236,6 +260,24 @@ impl Planner<'_> {
         Ok(plan)
     }
 
+    /// What another backup of the same cluster has, and this one lacks.
+    fn warnings_of_choice(&self, source: &Backup) -> Vec<String> {
+        let mut warnings =
+            Vec::from_iter(source.loss.map(|loss| {
+                format!("the cluster had lost group offsets or schemas; --backup {} has them", loss.backup)
+            }));
+
+        let newest = &self.bucket.others[&source.incarnation];
+        let ids = source.topics.values().map(|topic| topic.id).collect_set();
+        let later = enumerate(newest.topics.iter().filter(|(_, topic)| !ids.contains(&topic.id)).map(|(name, _)| name));
+        if !later.is_empty() {
+            warnings.push(format!(
+                "only later backups have these topics; restore them with --topic and without --backup: {later}"
+            ));
+        }
+        warnings
+    }
+
     /// The topics of the backup, and those that have objects and are in no cluster's backup.
     async fn known_topics(&self) -> Result<Vec<TopicPlan>> {
         let mut known = BTreeMap::new();
@@ -268,7 +310,7 @@ impl Planner<'_> {
             self.action(plan, is_repeated)?
         };
         match plan.action {
-            Action::Skip | Action::Reclaim => {}
+            Action::Skip | Action::Reclaim | Action::Add => {}
             Action::Resume => {
                 let offsets = plan.claim.offsets.iter().cloned();
                 plan.extents = offsets.map(|offsets| Extent { offsets, ..Extent::default() }).collect();
@@ -292,11 +334,12 @@ impl Planner<'_> {
     /// Decides how a topic is created, once its records are known.
     async fn complete(&self, plan: &mut TopicPlan) -> Result<()> {
         match plan.action {
-            Action::Skip | Action::Reclaim | Action::Resume => return Ok(()),
+            Action::Skip | Action::Reclaim | Action::Add | Action::Resume => return Ok(()),
             Action::CreateEmpty => {}
             Action::Restore => {
                 self.continue_after_records(plan);
                 warn_of_losses(plan);
+                plan.warn_of_groups_ahead();
                 self.warn_of_retention(plan);
             }
         }
@@ -476,15 +519,5 @@ fn warn_of_losses(TopicPlan { topic, extents, warnings, .. }: &mut TopicPlan) {
             warnings
                 .push(format!("partition {index} lacks offsets {end} to {last}, which the store had at the backup"));
         }
-    }
-    let ahead = topic.group_offsets().filter(|(_, _, offsets)| {
-        (0..).zip(&*extents).any(|(index, it)| offsets.get(&index).is_some_and(|(offset, _)| *offset > it.offsets.end))
-    });
-    let ahead: Vec<_> = ahead.map(|(_, id, _)| id).collect();
-    if !ahead.is_empty() {
-        warnings.push(format!(
-            "these groups had read uncopied records, and resume at the restored end: {}",
-            enumerate(ahead)
-        ));
     }
 }

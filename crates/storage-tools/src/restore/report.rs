@@ -9,6 +9,7 @@ use milena_cli::output::{Format, Output, Table};
 use milena_log::counted;
 use milena_metadata::SCHEMAS_TOPIC;
 use milena_operations::{abbreviate, enumerate};
+use milena_ordered::CollectOrdered;
 use milena_remote::backup::Backup;
 use serde_json::{Value, json};
 
@@ -27,7 +28,14 @@ pub(crate) fn print_plan(plan: &Plan, output: Output) {
         output.note("a rehearsal: the topics stay with the cluster that has them");
     }
     output.table(&topics(plan));
-    if !plan.reclaims() {
+    if plan.is_own {
+        let groups = plan.topics.iter().flat_map(|it| it.topic.group_offsets()).map(|(_, id, _)| id).collect_set();
+        if !groups.is_empty() {
+            output.note(&format!("to add: the missing offsets of {}", enumerate(groups)));
+        } else if plan.topics.is_empty() {
+            output.note("the cluster lacks no offset and no schema of this backup; --list shows older ones");
+        }
+    } else if !plan.reclaims() {
         output.note(&format!(
             "to add: {}, {}, the configs of {}",
             counted(plan.settings.acls.len() as u64, "ACL", "ACLs"),
@@ -52,8 +60,7 @@ pub(crate) fn print_plan(plan: &Plan, output: Output) {
 
 /// The plan and its result, as `--json` prints them.
 pub(crate) fn value(plan: &Plan) -> Value {
-    let source =
-        |it: &Backup| json!({ "id": it.incarnation.to_string(), "cluster_id": it.cluster_id, "time_ms": it.time_ms });
+    let source = |it: &Backup| json!({ "id": it.incarnation.to_string(), "cluster_id": it.cluster_id, "time_ms": it.time_ms, "backup": it.number });
     json!({
         "executed": plan.is_executed,
         "rehearsal": plan.is_rehearsal,
@@ -130,6 +137,7 @@ fn action(topic: &TopicPlan) -> &'static str {
         Action::Restore => "restore",
         Action::Resume => "resume",
         Action::Reclaim => "reclaim",
+        Action::Add => "add",
         Action::CreateEmpty => "create-empty",
         Action::Skip => "skip",
     }
@@ -142,6 +150,14 @@ fn not_restored(plan: &Plan, output: Output) -> Vec<String> {
                 .to_owned(),
         ];
     }
+    if plan.is_own {
+        return vec![
+            "records, topics and settings, and the offsets in untiered topics; a cluster's own backup adds only \
+                     missing offsets and schemas"
+                .to_owned(),
+        ];
+    }
+
     let tails = plan.topics.iter().flat_map(|topic| {
         topic
             .extents

@@ -49,3 +49,71 @@ fn an_emptied_leader_takes_its_relayed_records_before_it_takes_writes() {
         assert_eq!(read(&node.server, &format!("{name} --from beginning -e")), expected);
     }
 }
+
+fn register(server: &Server, subject: &str, id: i32) {
+    let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": 1 });
+    produce(
+        server,
+        "_schemas -k |",
+        &format!("{key}|{}\n", json!({ "subject": subject, "id": id, "schema": subject })),
+    );
+}
+
+#[test]
+fn a_backup_outlives_the_loss_and_adds_only_what_is_missing() {
+    let store = Store::new();
+    let mut node = Node::start(&store);
+    let server = &node.server;
+    tiered_topic(server, "t", "abcd");
+    run(server, "topic create _schemas -p 1 -c cleanup.policy=compact");
+    register(server, "taken", 1);
+    register(server, "lost", 2);
+    for (name, offset) in [("behind", 1), ("ahead", 4), ("moved", 1)] {
+        run(server, &format!("group reset {name} --topic t --to {offset} --execute"));
+    }
+    store.await_backup(false);
+
+    node.lose_disk();
+    let server = &node.server;
+    write(server, "t", "xy");
+    register(server, "newer", 1);
+    run(server, "group reset moved --topic t --to 2 --execute");
+    (0..6).for_each(|_| drop(store.await_backup(false)));
+    assert_output(server, "doctor", 0, "has lost group offsets or schemas");
+    let listed = run_json(server, &store.restore("--list"));
+    let kept = listed.as_array().unwrap().iter().find(|it| it["before_loss"] == true).unwrap();
+    assert_eq!(kept["groups"], 3);
+
+    let restored = run_json(server, &store.restore("--execute"));
+    assert_eq!(restored["source"]["backup"], kept["backup"]);
+    assert_has(&restored["warnings"], &["taken", "restored end: ahead"]);
+    // Offset 3 has another record than the one that `ahead` had read.
+    assert_eq!(["behind", "ahead", "moved"].map(|name| group(server, name).0), [1, 3, 2]);
+    let schemas = run(server, "consume _schemas --from beginning -e");
+    assert!(schemas.contains("newer") && schemas.contains("lost") && !schemas.contains("taken"), "{schemas}");
+    wait_until("the end of the advice", || !run(server, "doctor").contains("has lost group offsets"));
+}
+
+#[test]
+fn a_deleted_group_is_no_loss_and_an_older_backup_has_it() {
+    let store = Store::new();
+    // Only changes of the metadata and the stop cause backups, so the one with the group stays among the newest.
+    let mut old = store.options().set("milena.remote.backup.interval.ms", "3600000").start().unwrap();
+    tiered_topic(&old, "t", "abc");
+    run(&old, "group reset g --topic t --to 1 --execute");
+    old.stop().unwrap();
+    let number = run_json(&old, &store.restore("--list"))[0]["backup"].take();
+    old.start().unwrap();
+    run(&old, "group delete g");
+    run(&old, "topic create later");
+    assert_output(&old, &store.restore("--source own --backup 999"), 4, "no backup 999");
+    assert_output(&old, &store.restore(&format!("--backup {number}")), 0, "the missing offsets of g");
+    old.stop().unwrap();
+    let newest = &run_json(&old, &store.restore("--list"));
+    assert!(newest[0]["groups"] == 0 && !newest.to_string().contains(r#""before_loss":true"#), "{newest}");
+
+    let new = store.options().start().unwrap();
+    let restored = run_json(&new, &store.restore(&format!("--backup {number} --force --execute")));
+    assert_has(&restored["warnings"], &["without --backup: later"]);
+    assert_eq!(group(&new, "g").0, 1);
+}

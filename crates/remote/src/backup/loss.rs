@@ -1,0 +1,101 @@
+//! Tells when a cluster has lost offsets or schemas that its previous backup has. That backup then stays until it is
+//! restored, or for a week.
+//!
+//! Offsets also expire and are deleted, so a missing one counts only after an unclean election in a topic of the
+//! coordinators. A deleted schema leaves a tombstone, so any missing one counts.
+
+use std::collections::BTreeMap;
+
+use milena_metadata::{Image, OFFSETS_TOPIC, may_span_step};
+use milena_ordered::CollectOrdered;
+use milena_types::LeaderEpoch;
+use serde::{Deserialize, Serialize};
+
+use super::{Backup, SchemaRecord};
+
+const COORDINATOR_TOPICS: [&str; 2] = [OFFSETS_TOPIC, "__share_group_state"];
+const KEPT_MS: i64 = 7 * 24 * 3600 * 1000;
+
+/// A loss that no restore has followed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Loss {
+    /// The number of the last backup before it.
+    pub backup: u64,
+    /// When it was found, in milliseconds since the Unix epoch.
+    pub time_ms: i64,
+}
+
+impl Loss {
+    /// The name with which a cluster marks one of its own backups as restored.
+    pub fn marker(backup: u64) -> String {
+        format!("backup-{backup}")
+    }
+
+    pub(crate) fn has_expired(&self, now_ms: i64) -> bool {
+        now_ms.saturating_sub(self.time_ms) > KEPT_MS
+    }
+}
+
+/// The leader epochs of the partitions of the coordinators' topics, by topic id.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CoordinatorEpochs(BTreeMap<String, Vec<i32>>);
+
+impl CoordinatorEpochs {
+    pub(crate) fn of(image: &Image) -> Self {
+        let topics = COORDINATOR_TOPICS.into_iter().filter_map(|name| image.topics().get(name));
+        let epochs = topics.map(|it| (it.id.to_string(), it.partitions.iter().map(|it| it.leader_epoch.0).collect()));
+        Self(epochs.collect_map())
+    }
+
+    /// Whether one of the topics has had an unclean election since `earlier`, or was deleted.
+    pub(crate) fn may_have_lost_records(&self, earlier: &Self) -> bool {
+        earlier.0.iter().any(|(id, earlier)| {
+            let Some(epochs) = self.0.get(id) else { return true };
+            earlier.iter().zip(epochs).any(|(from, to)| may_span_step(LeaderEpoch(*from), LeaderEpoch(*to)))
+        })
+    }
+}
+
+/// Whether `earlier` has an offset that `later` lacks, in a topic that is still tiered.
+pub(crate) fn lacks_offsets(later: &Backup, earlier: &Backup) -> bool {
+    earlier.topics.iter().any(|(name, before)| {
+        let Some(topic) = later.topics.get(name).filter(|it| it.id == before.id && it.is_tiered) else { return false };
+        before.group_offsets().any(|(kind, group, offsets)| {
+            let known = topic.groups.get(&kind).and_then(|groups| groups.get(group));
+            offsets.keys().any(|partition| known.is_none_or(|known| !known.contains_key(partition)))
+        })
+    })
+}
+
+/// Whether `earlier` has a record that `later` has neither kept nor replaced nor deleted.
+pub(crate) fn lacks_schemas(later: &[SchemaRecord], earlier: &[SchemaRecord]) -> bool {
+    let keys = later.iter().map(|(key, ..)| key).collect_set();
+    earlier.iter().any(|(key, value, ..)| value.is_some() && !keys.contains(key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unclean_election_or_a_deletion_may_lose_offsets() {
+        let epochs = |id: &str, epochs: &[i32]| CoordinatorEpochs([(id.to_owned(), epochs.to_vec())].into());
+        for (later, expected) in
+            [(epochs("a", &[9, 40]), false), (epochs("a", &[3, 1004]), true), (epochs("b", &[0]), true)]
+        {
+            assert_eq!(later.may_have_lost_records(&epochs("a", &[3, 4])), expected, "{later:?}");
+            assert!(!later.may_have_lost_records(&CoordinatorEpochs::default()));
+        }
+    }
+
+    #[test]
+    fn a_schema_is_lost_only_without_a_tombstone() {
+        let record = |key: &str, value: Option<&str>| (key.to_owned(), value.map(str::to_owned), 0, 0);
+        let earlier = [record("live", Some("1")), record("deleted", None)];
+        for (later, expected) in
+            [(record("live", Some("2")), false), (record("live", None), false), (record("new", Some("1")), true)]
+        {
+            assert_eq!(lacks_schemas(std::slice::from_ref(&later), &earlier), expected, "{later:?}");
+        }
+    }
+}
