@@ -4,8 +4,9 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use milena_client::{Client, ClientBuilder, Environment};
-use milena_io::{Clock, Rng, SimRng};
+use milena_io::{Clock, Rng, SimDisk, SimRng};
 use milena_rpc::Connector;
+use milena_runtime::Env;
 
 use crate::clock::HostClock;
 use crate::domain::domain;
@@ -57,6 +58,11 @@ impl ClientFactory {
     /// Opens connections without a client, for requests to one particular node.
     pub fn connector(&self) -> Arc<dyn Connector> {
         Arc::new(self.interface.clone())
+    }
+
+    /// The environment of a command on this host, with an empty disk.
+    pub fn env(&self) -> Env {
+        Env::simulated(self.clock.clone(), Arc::new(SimDisk::new(0)), self.fork_rng().next_u64())
     }
 
     /// A new generator derived from the simulation's seed.

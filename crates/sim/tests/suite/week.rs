@@ -1,13 +1,15 @@
 //! An ordinary week: the shipped defaults, no damage, and only events that Apache Kafka survives without harm.
 //!
 //! The seed switches [features](features::ALL) on, and chooses one [event](events::ALL) for each day. Each evening the
-//! cluster must be as it was in the morning, and report nothing. A day lasts until then, which is some seconds.
+//! cluster must be as it was in the morning, and report nothing. A day lasts until then, which is some seconds. A week
+//! with an object store ends with [restores].
 
 mod admin;
 mod checks;
 mod events;
 mod features;
 mod journal;
+mod restores;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -35,6 +37,8 @@ const LAYOUTS: [(usize, usize, usize); 6] = [(3, 3, 3), (3, 3, 3), (3, 3, 3), (4
 struct Week<'a> {
     sim: &'a mut Simulation,
     topology: Topology,
+    /// Of all nodes.
+    properties: String,
     watcher: Watcher,
     journal: Rc<Journal>,
     features: Vec<Box<dyn Feature>>,
@@ -60,12 +64,14 @@ impl<'a> Week<'a> {
         let topology = Topology::new(nodes, brokers, controllers, sim.pick(&[Quorum::Static, Quorum::Dynamic]));
         sim.record(format_args!("features: {:?}", Vec::from_iter(switches.iter().map(|switch| switch.name))));
         let properties = Vec::from_iter(switches.iter().flat_map(|switch| switch.properties).copied());
-        topology.start(sim, &format!("log.dirs=/data\n{}", properties.join("\n")));
+        let properties = format!("log.dirs=/data\n{}", properties.join("\n"));
+        topology.start(sim, &properties);
 
         let mut week = Self {
             watcher: Watcher::start(sim, topology.brokers),
             sim,
             topology,
+            properties,
             journal: Rc::default(),
             features: Vec::new(),
             logs: Vec::new(),
@@ -100,10 +106,10 @@ impl<'a> Week<'a> {
         self.check_reports();
     }
 
-    fn finish(mut self) -> Rc<Journal> {
+    fn finish(&mut self) -> &Journal {
         self.journal.is_over.set(true);
         while let Some(feature) = self.features.pop() {
-            feature.finish(&mut self);
+            feature.finish(self);
         }
 
         self.await_full_isr();
@@ -112,7 +118,7 @@ impl<'a> Week<'a> {
         }
         self.check_reports();
         self.check_files();
-        self.journal
+        &self.journal
     }
 
     fn each_feature(&mut self, call: impl Fn(&mut dyn Feature, &mut Self)) {
@@ -158,6 +164,9 @@ fn run_week(sim: &mut Simulation, days: usize) {
     // A start examines the files that the week has left.
     week.pass_day(&events::ROLLING_RESTART);
     week.finish().harms.expect_none("the week was worse than on Kafka");
+    if week.properties.contains(features::STORE) {
+        week.end_with_restores();
+    }
 }
 
 #[test]

@@ -55,7 +55,7 @@ const FREQUENT_MAINTENANCE: &[&str] = &[
     "remote.log.manager.task.interval.ms=4000",
 ];
 /// The simulated store stands in for the URL.
-const STORE: &str = "milena.remote.storage.url=file:///bucket";
+pub(super) const STORE: &str = "milena.remote.storage.url=file:///bucket";
 
 /// They start in this order, so the later ones apply to the topics of the earlier ones. Most weeks have neither acks=0 nor
 /// acks=1, because those keep their brokers from being replaced early.
