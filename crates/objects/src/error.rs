@@ -51,7 +51,14 @@ impl Failure {
     }
 
     pub(crate) fn is_retriable(&self) -> bool {
-        const CODES: [&str; 4] = ["ConditionalRequestConflict", "InternalError", "OperationAborted", "RequestTimeout"];
+        const CODES: [&str; 6] = [
+            "ConditionalRequestConflict",
+            "IDPCommunicationError",
+            "InternalError",
+            "OperationAborted",
+            "RequestTimeout",
+            "XMinioBackendDown",
+        ];
         matches!(self.kind, io::ErrorKind::NotConnected | io::ErrorKind::ResourceBusy)
             || matches!(self.status, Some(408 | 500 | 502..=504))
             || CODES.contains(&&*self.code)

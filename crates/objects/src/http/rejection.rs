@@ -40,6 +40,10 @@ pub(super) fn explain(origin: &str, method: &Method, head: &Parts, body: &[u8]) 
     let advice = match header("x-amz-bucket-region").or_else(|| xml::text(&body, "Region")) {
         Some(region) if is_wrong_region(status, &code) => format!("the region is wrong: set it to {region}"),
         _ if kind == ErrorKind::NotFound => "check the prefix, and that no lifecycle rule deletes objects".to_owned(),
+        // MinIO sends these when too few of its drives are online.
+        _ if matches!(&*code, "SlowDownRead" | "SlowDownWrite") => {
+            "check the store's drives and nodes, or lower the load on the store".to_owned()
+        }
         _ if kind == ErrorKind::ResourceBusy => {
             "lower the load on the store, or raise its limit on requests".to_owned()
         }
@@ -71,12 +75,17 @@ fn kind(status: u16, code: &str, has_retry_after: bool) -> ErrorKind {
         (429, _) | (_, "ServerBusy" | "RequestLimitExceeded" | "TooManyRequests") => ErrorKind::ResourceBusy,
         // With MinIO's SlowDownRead and SlowDownWrite, and the ThrottlingException of KMS, which has the status 400.
         _ if code.starts_with("SlowDown") || code.contains("Throttl") => ErrorKind::ResourceBusy,
-        (503, _) if has_retry_after && code != "XMinioServerNotInitialized" => ErrorKind::ResourceBusy,
+        (503, _) if has_retry_after && !code.ends_with("NotInitialized") => ErrorKind::ResourceBusy,
         (400, "XMinioInvalidObjectName" | "KeyTooLongError") => ErrorKind::InvalidFilename,
-        (401 | 403, _) | (400, "ExpiredToken" | "InvalidToken") => ErrorKind::PermissionDenied,
+        (401 | 403, _) | (400, "InvalidAuthenticationInfo") => ErrorKind::PermissionDenied,
+        (400, _) if is_token_rejected(code) => ErrorKind::PermissionDenied,
         (400..500, _) if is_archived(code) || is_key_unusable(code) => ErrorKind::PermissionDenied,
         _ => ErrorKind::Other,
     }
+}
+
+fn is_token_rejected(code: &str) -> bool {
+    ["ExpiredToken", "ExpiredTokenException", "InvalidToken", "InvalidTokenId", "TokenRefreshRequired"].contains(&code)
 }
 
 fn is_archived(code: &str) -> bool {
@@ -103,7 +112,7 @@ fn advice(status: u16, code: &str, method: &Method) -> &'static str {
     match (status, code) {
         (_, "InvalidAccessKeyId") => "the access key id is wrong, or belongs to another store",
         (_, "SignatureDoesNotMatch") => "the secret access key is wrong",
-        (_, "ExpiredToken" | "InvalidToken" | "InvalidTokenId") => "the session token is wrong or has expired",
+        _ if is_token_rejected(code) => "the session token is wrong or has expired",
         (_, "RequestTimeTooSkewed") => "correct the clock of this machine",
         (_, "NoSuchBucket" | "InvalidBucketName") => "create the bucket, or correct its name",
         (_, "ContainerNotFound") => "create the container, or correct its name",
@@ -113,7 +122,9 @@ fn advice(status: u16, code: &str, method: &Method) -> &'static str {
         (_, "AuthenticationFailed" | "AuthorizationFailure") => {
             "check the account, its key or SAS token, and its firewall"
         }
-        (401, _) | (_, "InvalidIdentityToken" | "invalid_grant") => "the credentials are wrong or have expired",
+        (401, _) | (_, "InvalidAuthenticationInfo" | "InvalidIdentityToken" | "invalid_grant") => {
+            "the credentials are wrong or have expired"
+        }
         (403, _) if method == Method::DELETE => "grant permission to delete objects and to abort uploads",
         (403, _) if method.is_safe() => "grant permission to read objects, and to list objects and uploads",
         (403, _) => {
@@ -132,6 +143,19 @@ fn advice(status: u16, code: &str, method: &Method) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rejected_token_and_a_store_that_is_starting_are_recognized() {
+        for (status, code, expected) in [
+            (400, "TokenRefreshRequired", ErrorKind::PermissionDenied),
+            (400, "ExpiredTokenException", ErrorKind::PermissionDenied),
+            (400, "InvalidAuthenticationInfo", ErrorKind::PermissionDenied),
+            (503, "XMinioIAMNotInitialized", ErrorKind::Other),
+            (503, "SlowDownRead", ErrorKind::ResourceBusy),
+        ] {
+            assert_eq!(kind(status, code, true), expected, "{code}");
+        }
+    }
 
     #[test]
     fn retry_after_has_seconds_or_a_date() {
