@@ -44,6 +44,10 @@ enum JobError {
     Catalog(#[from] CatalogError),
     #[error(transparent)]
     Store(#[from] io::Error),
+    #[error(
+        "{0}; correct that, or set milena.relay.enable=false for the topic to go without the records in the relay's objects"
+    )]
+    Tail(io::Error),
     #[error(transparent)]
     Ownership(OwnershipError),
     #[error("the controller has not confirmed that this broker's metadata is current: {0}")]

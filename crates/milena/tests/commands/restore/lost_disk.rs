@@ -34,7 +34,7 @@ fn an_emptied_leader_takes_its_relayed_records_before_it_takes_writes() {
     run(server, "config set topic segmented milena.relay.enable=true internal.segment.bytes=100000");
     write(server, "segmented", "de");
     run(server, "topic create t -p 1 -c remote.storage.enable=true -c milena.relay.enable=true");
-    write(server, "t", "xa");
+    produce(server, "t", "in one batch\na\n");
     transact(server, "X", false);
     transact(server, "b", true);
     run(server, "topic delete-records t:0:1");

@@ -29,10 +29,6 @@ impl Context<'_> {
         let known = self.catch_up().await?;
         let survey = Survey::new(&self.log, &known);
         let has_records = survey.lineage().last_epoch().is_some();
-        if !has_records {
-            self.recover_tail().await?;
-        }
-
         let agrees = self.losses == 0 && survey.gaps.is_empty() && successor(&self.log, &known).is_none();
         let ask_store = async {
             self.recover().await?;
@@ -42,28 +38,53 @@ impl Context<'_> {
             })
         };
         let deadline = Instant::now() + SEARCH_TIMEOUT;
+
+        let may_be_new = agrees && self.has_witness() && self.shows_no_loss();
+        let mut backed_up_start = None;
+        if !has_records && self.may_have_tail() && (!may_be_new || self.store_responds(deadline).await) {
+            backed_up_start = self.recover_tail().await.map_err(|error| match error {
+                JobError::Store(error) => JobError::Tail(error),
+                error => error,
+            })?;
+        }
+
         let restored = if agrees && self.has_witness() && (has_records || !self.shows_objects(deadline).await) {
             timeout_at(deadline, ask_store).await.ok().and_then(Result::ok).flatten()
         } else {
             ask_store.await?
         };
-        let check = self.compare(restored).await?;
+        let check = self.compare(restored, backed_up_start).await?;
         let storage = Arc::clone(&self.parts.storage);
         let replicas = Arc::clone(&self.parts.replicas);
         let pool = &self.resources.checkpointers;
         self.on_pool(pool, move |replica, log| storage.finish_remote_check(&replicas, replica, log, check)).await
     }
 
-    /// Stores and registers the records of an empty log that only the relay's objects have.
-    async fn recover_tail(&self) -> Result {
-        let replica = self.unchanged_replica()?;
+    /// Whether an empty log has most likely never had a record. The election of a sole replica leaves no step in the epochs.
+    fn shows_no_loss(&self) -> bool {
+        let image = self.parts.images.borrow();
+        let partition = image.topics().get_by_id(self.id.topic_id).and_then(|it| it.partition(self.id.partition));
+        let is_replicated = partition.is_some_and(|it| it.replicas.len() > 1);
+        !self.log.epochs.is_empty() || (is_replicated && !may_span_step(LeaderEpoch(0), self.log.leader_epoch))
+    }
+
+    /// A mirror gets its records from its source again.
+    fn may_have_tail(&self) -> bool {
         let is_copied = matches!(self.role, Role::Replica(policy) if !policy.tiering.copy_disabled);
-        // A mirror gets them from its source again.
-        let is_relayed = replica.has_relay() && is_copied && !replica.awaits_promotion();
-        let Some(cluster) = incarnation(&self.parts.images.borrow()).filter(|_| is_relayed) else { return Ok(()) };
+        is_copied && self.replica.as_ref().is_some_and(|it| it.has_relay() && !it.awaits_promotion())
+    }
+
+    async fn store_responds(&self, deadline: Instant) -> bool {
+        matches!(timeout_at(deadline, self.claim()).await, Ok(Ok(_)))
+    }
+
+    /// Stores and registers the records of an empty log that only the relay's objects have. Returns the log start offset of
+    /// the newest backup.
+    async fn recover_tail(&self) -> Result<Option<Offset>> {
+        let Some(cluster) = incarnation(&self.parts.images.borrow()) else { return Ok(None) };
         match self.check_ownership().await {
             // A restore has stored the tail, and this cluster must add no segment.
-            Err(JobError::Ownership(_)) => return Ok(()),
+            Err(JobError::Ownership(_)) => return Ok(None),
             checked => checked?,
         }
 
@@ -74,8 +95,9 @@ impl Context<'_> {
             None => None,
         };
         let emptied = Emptied { id: self.id.clone(), log: Arc::clone(&self.log), state };
-        self.resources.tails.store(self.parts, cluster, emptied).await?;
-        self.recover().await
+        let log_start = self.resources.tails.store(self.parts, cluster, emptied).await?;
+        self.recover().await?;
+        Ok(Some(log_start))
     }
 
     /// Whether the store lists an object of the partition in time. An empty log would disown them all.
@@ -98,15 +120,16 @@ impl Context<'_> {
             || (is_replicated && (log.log_end > Offset::ZERO || !may_be_restored(log.leader_epoch)))
     }
 
-    /// `restored` is the log start offset that a restore has given the partition.
-    async fn compare(&self, restored: Option<Offset>) -> Result<RemoteCheck> {
+    /// `restored` is the log start offset that a restore has given the partition, and `backed_up` that of a backup.
+    async fn compare(&self, restored: Option<Offset>, backed_up: Option<Offset>) -> Result<RemoteCheck> {
+        let known_start = restored.max(backed_up);
         let known = self.segments()?;
         if let Some(newest) = successor(&self.log, &known) {
             let state = rebuild::state_after(&self.parts.store, newest).await?;
             // The epochs begin at the log start as of that copy, which excludes the segments that awaited deletion.
             let lineage = Lineage::new(state.epochs(), state.next_offset());
             let first = finished(&known).find(|segment| lineage.shared(segment).is_some()).unwrap_or(newest);
-            let log_start = first.start_offset.max(restored.unwrap_or_default());
+            let log_start = first.start_offset.max(known_start.unwrap_or_default());
             let state = if restored.is_some() { state.without_idle_producers() } else { state };
             return Ok(RemoteCheck::Adopt { log_start, state });
         }
@@ -114,7 +137,7 @@ impl Context<'_> {
         if survey.lineage().last_epoch().is_none() {
             // The offsets of expired segments are not used again.
             let highest = known.highest_offset_up_to(self.log.leader_epoch);
-            let start = restored.max(highest.map(|highest| highest.saturating_add(1)));
+            let start = known_start.max(highest.map(|highest| highest.saturating_add(1)));
             if let Some(start) = start.filter(|start| *start > self.log.log_end) {
                 return Ok(RemoteCheck::StartAt(start));
             }

@@ -37,18 +37,19 @@ pub(super) struct Emptied {
 /// Runs one search at a time, for all partitions that wait.
 #[derive(Default)]
 pub(super) struct Tails {
-    waiting: RefCell<Vec<(Emptied, oneshot::Sender<io::Result<()>>)>>,
+    waiting: RefCell<Vec<(Emptied, oneshot::Sender<io::Result<Offset>>)>>,
     turn: Mutex<()>,
 }
 
 impl Tails {
-    /// Stores a partition's tail as segments, from the objects of the cluster with this incarnation.
-    pub(super) async fn store(&self, parts: &Lifecycle, cluster: Uuid, partition: Emptied) -> io::Result<()> {
+    /// Stores a partition's tail as segments, from the objects of the cluster with this incarnation. Returns the
+    /// offset below which its records are known to be deleted.
+    pub(super) async fn store(&self, parts: &Lifecycle, cluster: Uuid, partition: Emptied) -> io::Result<Offset> {
         let (sender, mut outcome) = oneshot::channel();
         self.waiting.borrow_mut().push((partition, sender));
         let _turn = tokio::select! {
             biased;
-            Ok(result) = &mut outcome => return result,
+            result = &mut outcome => return result.map_err(io::Error::other)?,
             turn = self.turn.lock() => turn,
         };
 
@@ -65,8 +66,12 @@ impl Tails {
 }
 
 /// Returns the result of each partition.
-async fn store_all(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> io::Result<Vec<io::Result<()>>> {
-    let tails = find(parts, cluster, partitions).await?;
+async fn store_all(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> io::Result<Vec<io::Result<Offset>>> {
+    let backups = Backups::new(Arc::clone(parts.store.objects()), parts.store.prefix());
+    let newest = retry(PATIENCE, async |_| backups.read(cluster, &backups.list(cluster).await?).await).await?;
+    let log_starts = Vec::from_iter(partitions.iter().map(|it| log_start(newest.backup.as_ref(), it)));
+    let tails = find(parts, cluster, partitions, &log_starts).await?;
+
     // A rejoin of a mirror has given up the records that its objects still have.
     let is_wanted = |position: &usize| {
         let offsets = tails[*position].offsets();
@@ -77,7 +82,7 @@ async fn store_all(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> 
     let wanted = positions.iter().map(|position| (&partitions[*position].id, &tails[*position])).collect();
     let mode = Mode::Store { buffer_bytes: BUFFER_BYTES };
     let mut export = Export::new(parts.storage.env(), &parts.store, wanted, mode, PATIENCE);
-    let mut results = Vec::from_iter(partitions.iter().map(|_| Ok(())));
+    let mut results = Vec::from_iter(log_starts.iter().copied().map(Ok));
     while let Some((ended, exported)) = export.next_ended().await {
         let position = positions[ended];
         results[position] = exported.and_then(|Exported { state, fault }| {
@@ -85,17 +90,20 @@ async fn store_all(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> 
             let from = tails[position].offsets().start.0;
             let to = state.map_or(from, |state| state.next_offset().0);
             tracing::warn!(partition = %partitions[position].id, from, to, "records of a lost log are taken from the relay's objects");
-            Ok(())
+            Ok(log_starts[position])
         });
     }
     Ok(results)
 }
 
-async fn find(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> io::Result<Vec<Tail>> {
-    let backups = Backups::new(Arc::clone(parts.store.objects()), parts.store.prefix());
-    let newest = retry(PATIENCE, async |_| backups.read(cluster, &backups.list(cluster).await?).await).await?;
-    let tail = |it: &Emptied| Tail::after(log_start(newest.backup.as_ref(), it), it.state.clone());
-    let mut tails = Vec::from_iter(partitions.iter().map(tail));
+async fn find(
+    parts: &Lifecycle,
+    cluster: Uuid,
+    partitions: &[Emptied],
+    log_starts: &[Offset],
+) -> io::Result<Vec<Tail>> {
+    let tail = |(it, log_start): (&Emptied, &Offset)| Tail::after(*log_start, it.state.clone());
+    let mut tails = Vec::from_iter(partitions.iter().zip(log_starts).map(tail));
 
     let objects = tail::list(&parts.store, cluster, PATIENCE).await?;
     let wanted = partitions.iter().map(|it| (it.id.topic_id, it.id.partition)).zip(&mut tails).collect();
@@ -115,8 +123,7 @@ fn log_start(backup: Option<&Backup>, Emptied { id, log, .. }: &Emptied) -> Offs
 /// Fails for an object that the operator may still get, because new records would take its offsets.
 fn go_without(fault: io::Error) -> io::Result<()> {
     if is_withheld(&fault) {
-        let remedy = "correct that, or set milena.relay.enable=false for the topic to go without the relay's objects";
-        return Err(io::Error::new(fault.kind(), format!("{fault}; {remedy}")));
+        return Err(fault);
     }
     tracing::warn!(error = %fault, "a lost log goes without an object of the relay");
     Ok(())
