@@ -186,6 +186,10 @@ impl Uploader<'_> {
         let ((pieces, stored), _memory) = assembled.ok_or(io::ErrorKind::Interrupted)?;
         self.send(number, pieces).await?;
 
+        // A restore finds the objects only through a backup.
+        if self.relay.metadata.config().milena_remote_backup_interval().is_zero() {
+            return Ok(stored);
+        }
         for (range, _) in ranges.iter().zip(&stored).filter(|(range, place)| range.is_restorable && place.length > 0) {
             self.relay.recovery_points.on_upload(range.partition.id(), range.epoch, range.offsets.clone());
         }
