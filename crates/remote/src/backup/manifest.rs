@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_config::{BrokerConfig, TopicConfig, mirror};
-use milena_metadata::{ConfigMap, ConfigResourceType, Image, QuotaEntity, QuotaValues, Topic, is_internal};
+use milena_metadata::{
+    ConfigMap, ConfigResourceType, Image, QuotaEntity, QuotaValues, Topic, is_internal, may_span_step,
+};
 use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
+use milena_types::LeaderEpoch;
 use serde::{Deserialize, Serialize};
 
 use super::{CoordinatorEpochs, Loss};
@@ -92,6 +95,9 @@ pub struct TopicBackup {
     pub log_start_offsets: Vec<i64>,
     /// By partition. A Kafka leader reports none.
     pub recovery_points: BTreeMap<i32, RecoveryPointBackup>,
+    /// For each partition, the leader epoch at the time of the groups' offsets. After a later unclean election, other records
+    /// may have these offsets.
+    pub offset_epochs: Vec<i32>,
     /// By kind and group id.
     pub groups: BTreeMap<GroupKind, BTreeMap<String, GroupOffsets>>,
     /// Its last claim, in case the store loses that.
@@ -189,6 +195,16 @@ impl TopicBackup {
             configs,
             ..previous
         }
+    }
+
+    /// Call it after the offsets are read. Stale ones keep the epoch from before an unclean election.
+    pub(crate) fn update_offset_epochs(&mut self, topic: &Topic, has_stale_offsets: bool) {
+        let epochs = topic.partitions.iter().enumerate().map(|(index, partition)| {
+            let earlier = self.offset_epochs.get(index).copied().filter(|_| has_stale_offsets);
+            let is_before_step = |earlier: &i32| may_span_step(LeaderEpoch(*earlier), partition.leader_epoch);
+            earlier.filter(is_before_step).unwrap_or(partition.leader_epoch.0)
+        });
+        self.offset_epochs = epochs.collect();
     }
 
     /// The offsets of each group.

@@ -78,6 +78,12 @@ pub(super) async fn update(
     for report in join_all(reports).await {
         result = report.apply(backup).and(result);
     }
+
+    for topic in image.topics().iter() {
+        if let Some(backed_up) = backup.topics.get_mut(&*topic.name).filter(|it| it.is_tiered) {
+            backed_up.update_offset_epochs(topic, result.is_err());
+        }
+    }
     result
 }
 

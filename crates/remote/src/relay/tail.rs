@@ -75,6 +75,12 @@ impl Tail {
         self.ranges.last().map(|last| last.entry.epoch)
     }
 
+    /// The leader epochs of the whole log with it, each with an offset that it has. The first of an epoch is where it begins.
+    pub fn epochs(&self) -> impl Iterator<Item = (LeaderEpoch, Offset)> {
+        let before = self.state.iter().flat_map(RemoteState::epochs).map(|entry| (entry.epoch, entry.start_offset));
+        before.chain(self.ranges.iter().map(|range| (range.entry.epoch, range.entry.offsets.start)))
+    }
+
     /// About the size of each of its segments, and the time of that one's last upload.
     pub fn segments(&self) -> Vec<(u32, i64)> {
         let mut segments = Vec::<(u32, i64)>::new();

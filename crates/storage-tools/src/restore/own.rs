@@ -110,11 +110,12 @@ async fn surviving(name: &str, topic: &TopicBackup, admin: &Admin) -> Result<Vec
 
     let mut extents = Vec::new();
     for partition in &partitions {
-        let point = topic.recovery_points.get(&partition.partition);
-        let epoch = point.map_or(topic.leader_epoch, |point| point.leader_epoch);
-        let epoch_end = end_of_epoch(admin, partition, epoch).await.context(partition.clone())?;
+        let mut end = ends[partition];
+        if let Some(epoch) = topic.offset_epochs.get(partition.partition as usize) {
+            end = end.min(end_of_epoch(admin, partition, *epoch).await.context(partition.clone())?.unwrap_or(end));
+        }
         let start = starts[partition];
-        extents.push(Extent { offsets: start..epoch_end.min(ends[partition]).max(start), ..Extent::default() });
+        extents.push(Extent { offsets: start..end.max(start), ..Extent::default() });
     }
     Ok(extents)
 }
@@ -130,8 +131,8 @@ async fn list(admin: &Admin, partitions: &[TopicPartition], spec: OffsetSpec) ->
     Ok(offsets)
 }
 
-/// Where the records end that were written up to a leader epoch, or -1.
-async fn end_of_epoch(admin: &Admin, at: &TopicPartition, leader_epoch: i32) -> Result<i64> {
+/// Where the records end that were written up to a leader epoch, if the leader knows it.
+async fn end_of_epoch(admin: &Admin, at: &TopicPartition, leader_epoch: i32) -> Result<Option<i64>> {
     let partitions = vec![OffsetForLeaderPartition { partition: at.partition, current_leader_epoch: -1, leader_epoch }];
     let topics = vec![OffsetForLeaderTopic { topic: at.topic.to_string().into(), partitions }];
     let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
@@ -140,7 +141,7 @@ async fn end_of_epoch(admin: &Admin, at: &TopicPartition, leader_epoch: i32) -> 
         let found = response.topics.iter().flat_map(|topic| &topic.partitions).next();
         found.map_or(Ok(-1), |it| check(it.error_code, None).map(|()| it.end_offset))
     });
-    Ok(end.await?)
+    Ok(Some(end.await?).filter(|end| *end >= 0))
 }
 
 /// Records failures in the plan. A run for all topics that has none ends the advice of `doctor`.

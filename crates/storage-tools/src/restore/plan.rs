@@ -10,7 +10,7 @@ use milena_cli::commands::restore::Arguments;
 use milena_cli::failure::{self, NotFound};
 use milena_cli::output::{Progress, warn};
 use milena_log::counted;
-use milena_metadata::{ConfigMap, SCHEMAS_TOPIC};
+use milena_metadata::{ConfigMap, SCHEMAS_TOPIC, may_span_step};
 use milena_operations::enumerate;
 use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
@@ -18,6 +18,7 @@ use milena_remote::backup::{Backup, GroupOffsets, PRODUCER_ID_STEP, TopicBackup}
 use milena_remote::ownership::{Claim, RESTORED_EPOCH_MARGIN};
 use milena_remote::rehearsal;
 use milena_remote::segment::TopicIdPartition;
+use milena_types::{LeaderEpoch, Offset};
 
 use super::bucket::{Bucket, is_named};
 use super::configs::{self, REMOTE_STORAGE_ENABLE};
@@ -338,6 +339,7 @@ impl Planner<'_> {
             Action::CreateEmpty => {}
             Action::Restore => {
                 self.continue_after_records(plan);
+                rewind_to_elections(plan);
                 warn_of_losses(plan);
                 plan.warn_of_groups_ahead();
                 self.warn_of_retention(plan);
@@ -503,6 +505,28 @@ fn rewind_groups(TopicPlan { topic, claim, extents, warnings, .. }: &mut TopicPl
                 "partition {index} gets back the records from offset {} on that the previous restore could not read; \
                  they replace the uncopied ones, and no group skips them",
                 earlier.end
+            ));
+        }
+    }
+}
+
+/// An unclean election after the backup may have given other records the offsets that its groups had read.
+fn rewind_to_elections(TopicPlan { topic, extents, warnings, .. }: &mut TopicPlan) {
+    for (index, (extent, &then)) in (0..).zip(extents.iter().zip(&topic.offset_epochs)) {
+        let is_after_step = |epoch: LeaderEpoch| epoch.0 > then && may_span_step(LeaderEpoch(then), epoch);
+        let Some((_, Offset(fork))) = extent.tail.epochs().find(|(epoch, _)| is_after_step(*epoch)) else { continue };
+
+        let mut rewound = Vec::new();
+        for (group, offsets) in topic.groups.values_mut().flatten() {
+            if let Some((offset, _)) = offsets.get_mut(&index).filter(|(offset, _)| *offset > fork) {
+                *offset = fork;
+                rewound.push(group.clone());
+            }
+        }
+        if !rewound.is_empty() {
+            let groups = enumerate(rewound);
+            warnings.push(format!(
+                "partition {index} has new records from offset {fork} on, where these groups resume: {groups}"
             ));
         }
     }

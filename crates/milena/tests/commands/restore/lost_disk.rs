@@ -15,12 +15,16 @@ impl Node {
         Self { server, _metadata: metadata }
     }
 
-    /// Starts again with an empty disk, and elects its replicas.
-    fn lose_disk(&mut self) {
+    /// Starts again with an empty disk, and elects its replicas: those of the coordinators some backups after that of `t`.
+    fn lose_disk(&mut self, store: &Store) {
         self.server.kill().unwrap();
         self.server.replace_disks(&["--ignore-formatted"]).unwrap();
         self.server.start().unwrap();
         await_output(&self.server, "cluster recover", 0, "__remote_log_metadata");
+        run(&self.server, "cluster recover --topic __remote_log_metadata --execute");
+        run(&self.server, "cluster recover --topic t --execute");
+        let point = || store.await_backup(true)["topics"]["t"]["recovery_points"]["0"]["leader_epoch"].as_i64();
+        wait_until("a backup of the new leader", || point() >= Some(1000));
         run(&self.server, "cluster recover --execute");
     }
 }
@@ -43,7 +47,7 @@ fn an_emptied_leader_takes_its_relayed_records_before_it_takes_writes() {
         wait_until("the recovery point", || point() == end);
     }
 
-    node.lose_disk();
+    node.lose_disk(&store);
     for (name, expected) in [("segmented", "abcdez"), ("t", "abz")] {
         write(&node.server, name, "z");
         assert_eq!(read(&node.server, &format!("{name} --from beginning -e")), expected);
@@ -73,9 +77,9 @@ fn a_backup_outlives_the_loss_and_adds_only_what_is_missing() {
     }
     store.await_backup(false);
 
-    node.lose_disk();
+    node.lose_disk(&store);
     let server = &node.server;
-    write(server, "t", "xy");
+    write(server, "t", "xyz");
     register(server, "newer", 1);
     run(server, "group reset moved --topic t --to 2 --execute");
     (0..6).for_each(|_| drop(store.await_backup(false)));
@@ -84,7 +88,13 @@ fn a_backup_outlives_the_loss_and_adds_only_what_is_missing() {
     let kept = listed.as_array().unwrap().iter().find(|it| it["before_loss"] == true).unwrap();
     assert_eq!(kept["groups"], 3);
 
-    let restored = run_json(server, &store.restore("--execute"));
+    await_tiered(server, "t", 4);
+    let rehearsal = store.options().start().unwrap();
+    assert_output(&rehearsal, &store.restore("--rehearse"), 0, &format!("--backup {} has them", kept["backup"]));
+    run(&rehearsal, &store.restore(&format!("--rehearse --backup {} --execute", kept["backup"])));
+    assert_eq!(group(&rehearsal, "ahead").0, 3);
+
+    let restored = run_json(server, &store.restore("--source own --execute"));
     assert_eq!(restored["source"]["backup"], kept["backup"]);
     assert_has(&restored["warnings"], &["taken", "restored end: ahead"]);
     // Offset 3 has another record than the one that `ahead` had read.
