@@ -95,8 +95,8 @@ impl Backups {
         let id = BackupId { number: next_number(listed), writer, modified_ms: backup.time_ms };
         self.objects.put(&self.key(backup.incarnation, id), Body::Bytes(document::encode(backup)?)).await?;
 
-        let before_loss = backup.loss.map(|loss| loss.backup);
-        for old in retention::expired(listed).into_iter().filter(|old| Some(old.number) != before_loss) {
+        let precedes_loss = |id: &BackupId| backup.losses.iter().any(|loss| loss.backup == id.number);
+        for old in retention::expired(listed).into_iter().filter(|id| !precedes_loss(id)) {
             self.objects.delete(&self.key(backup.incarnation, old)).await?;
         }
         Ok(())

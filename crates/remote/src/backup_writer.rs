@@ -215,7 +215,7 @@ impl BackupWriter {
             ..Backup::new(image, &self.metadata.config(), previous)
         };
         self.add_claims(&mut backup).await?;
-        forget_settled_loss(&mut backup, &backups).await;
+        forget_settled_losses(&mut backup, &backups).await;
 
         let limit = if cause == Cause::Stop { STOP_OFFSETS_TIMEOUT } else { OFFSETS_TIMEOUT };
         let offsets = offsets::update(&self.env, &self.metadata, image, &mut backup, limit).await;
@@ -229,13 +229,13 @@ impl BackupWriter {
             backup.coordinator_epochs = epochs;
         }
         if before_election.is_some_and(|earlier| lacks_offsets(&backup, &earlier)) {
-            backup.loss.get_or_insert(loss);
+            backup.add_loss(loss);
         }
 
         let schemas = self.copy_schemas(schemas_end, &mut backup, &backups, &listed, loss).await;
         backups.write(&backup, self.metadata.node.id, &listed).await?;
         self.status.set_newest(time_ms);
-        self.status.set_loss(backup.loss);
+        self.status.set_loss(backup.latest_loss());
         if cause == Cause::Stop {
             return Ok(());
         }
@@ -324,7 +324,7 @@ impl BackupWriter {
             let records =
                 timeout(SCHEMAS_TIMEOUT, schemas::read(&self.schemas, end)).await?.map_err(io::Error::other)?;
             match backups.read_schemas(backup).await {
-                Ok(earlier) if lacks_schemas(&records, &earlier) => _ = backup.loss.get_or_insert(loss),
+                Ok(earlier) if lacks_schemas(&records, &earlier) => backup.add_loss(loss),
                 Err(error) if !is_lasting(&error) => return Err(error),
                 _ => {}
             }
@@ -357,11 +357,12 @@ impl BackupWriter {
 }
 
 /// A loss is settled once it is restored or a week old.
-async fn forget_settled_loss(backup: &mut Backup, backups: &Backups) {
-    let Some(loss) = backup.loss else { return };
-    let is_restored = backups.is_restored(backup.incarnation, backup.incarnation, &Loss::marker(loss.backup)).await;
-    if is_restored.unwrap_or(false) || loss.has_expired(backup.time_ms) {
-        backup.loss = None;
+async fn forget_settled_losses(backup: &mut Backup, backups: &Backups) {
+    for loss in std::mem::take(&mut backup.losses) {
+        let is_restored = backups.is_restored(backup.incarnation, backup.incarnation, &Loss::marker(loss.backup)).await;
+        if !is_restored.unwrap_or(false) && !loss.has_expired(backup.time_ms) {
+            backup.losses.push(loss);
+        }
     }
 }
 

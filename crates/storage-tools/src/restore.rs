@@ -112,13 +112,15 @@ impl<'a> Restore<'a> {
         let source = older.as_ref().or(newest);
         let plan = Planner { arguments, overrides: &self.overrides, bucket, source, target }.plan().await;
 
-        // If no other cluster has anything to give, this one's own backup may. Its newest can still be from before a loss.
-        let is_lacking = bucket.own.loss.is_some();
+        // If no other cluster has anything to give, this one's own backup may. With stale offsets, its newest can be from
+        // a loss that is not recorded yet.
+        let is_lacking = !bucket.own.losses.is_empty();
         let has_nothing = plan
             .as_ref()
             .map_or_else(|error| source.is_none() && error.is::<NotFound>(), |it| is_lacking && it.is_idle());
         if has_nothing
             && arguments.source.is_none()
+            && (is_lacking || bucket.own.has_stale_offsets)
             && let Ok(own) = own::plan(arguments, bucket, target).await
             && (is_lacking || !own.is_idle())
         {

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::{Backup, SchemaRecord};
 
 const COORDINATOR_TOPICS: [&str; 2] = [OFFSETS_TOPIC, "__share_group_state"];
+/// The partitions of one lost disk may be elected one after the other. The backup before the first has all that they lose.
+const SAME_LOSS_MS: i64 = 3600 * 1000;
 const KEPT_MS: i64 = 7 * 24 * 3600 * 1000;
 
 /// A loss that no restore has followed.
@@ -33,6 +35,19 @@ impl Loss {
 
     pub(crate) fn has_expired(&self, now_ms: i64) -> bool {
         now_ms.saturating_sub(self.time_ms) > KEPT_MS
+    }
+}
+
+impl Backup {
+    pub(crate) fn add_loss(&mut self, loss: Loss) {
+        if self.losses.last().is_none_or(|last| loss.time_ms.saturating_sub(last.time_ms) > SAME_LOSS_MS) {
+            self.losses.push(loss);
+        }
+    }
+
+    /// The one to restore first, because an offset that a restore has added is not replaced.
+    pub fn latest_loss(&self) -> Option<Loss> {
+        self.losses.last().copied()
     }
 }
 
@@ -86,6 +101,15 @@ mod tests {
             assert_eq!(later.may_have_lost_records(&epochs("a", &[3, 4])), expected, "{later:?}");
             assert!(!later.may_have_lost_records(&CoordinatorEpochs::default()));
         }
+    }
+
+    #[test]
+    fn a_later_loss_keeps_a_backup_of_its_own() {
+        let mut backup = Backup::default();
+        for (number, time_ms) in [(1, 0), (2, SAME_LOSS_MS), (3, 2 * SAME_LOSS_MS)] {
+            backup.add_loss(Loss { backup: number, time_ms });
+        }
+        assert_eq!(Vec::from_iter(backup.losses.iter().map(|loss| loss.backup)), [1, 3]);
     }
 
     #[test]

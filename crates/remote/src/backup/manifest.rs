@@ -56,9 +56,8 @@ pub struct Backup {
     pub registry: Option<RegistryBackup>,
     /// As of the last backup that had the offsets of all coordinators.
     pub coordinator_epochs: CoordinatorEpochs,
-    /// Set while an earlier backup has offsets or schemas that the cluster has lost.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub loss: Option<Loss>,
+    /// The times at which the cluster has lost offsets or schemas that earlier backups have, oldest first.
+    pub losses: Vec<Loss>,
 }
 
 /// Names the object with the records of `_schemas`. Backups share it until the topic changes.
@@ -170,7 +169,7 @@ impl Backup {
             users: image.scram().iter().map(|(_, user, _)| user.to_owned()).collect_set(),
             registry: previous.registry,
             coordinator_epochs: previous.coordinator_epochs,
-            loss: previous.loss,
+            losses: previous.losses,
             ..Self::default()
         }
     }

@@ -1,5 +1,6 @@
 //! Lists the backups of all clusters in a store.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,12 +21,12 @@ pub(crate) async fn print(store: &SegmentStore, patience: Duration, output: Outp
     let mut table =
         Table::new(["cluster_id", "source", "backup", "time", "topics", "groups", "schemas", "before_loss"]);
     for (cluster, listed) in all {
-        let mut before_loss = None;
+        let mut before_losses = BTreeSet::new();
         for same_number in listed.chunk_by(|one, other| one.number == other.number).rev() {
             match retry(patience, async |_| backups.read(cluster, same_number).await).await {
                 Ok(Newest { backup: Some(backup), .. }) => {
-                    table.row(row(&backup, before_loss == Some(backup.number)));
-                    before_loss = backup.loss.map(|loss| loss.backup).or(before_loss);
+                    table.row(row(&backup, before_losses.contains(&backup.number)));
+                    before_losses.extend(backup.losses.iter().map(|loss| loss.backup));
                 }
                 Ok(Newest { damaged, .. }) => damaged.iter().for_each(|error| warn(&error.to_string())),
                 Err(error) => warn(&error.to_string()),

@@ -32,7 +32,7 @@ pub(crate) async fn plan(arguments: &Arguments, bucket: &Bucket, target: &Target
     if arguments.rehearse || !arguments.set.is_empty() {
         return Err(usage!("--rehearse and --set need the backup of another cluster"));
     }
-    let source = match arguments.backup.or(bucket.own.loss.map(|loss| loss.backup)) {
+    let source = match arguments.backup.or(bucket.own.latest_loss().map(|loss| loss.backup)) {
         Some(number) => bucket.numbered(bucket.own.incarnation, number).await?,
         None => bucket.own.clone(),
     };
