@@ -17,10 +17,11 @@ pub use milena_peers::producer_ids::PRODUCER_ID_STEP;
 use milena_protocol::Uuid;
 use milena_types::BrokerId;
 
-pub use self::loss::{CoordinatorEpochs, Loss};
+pub use self::loss::Loss;
 pub(crate) use self::loss::{lacks_offsets, lacks_schemas};
 pub use self::manifest::{
-    AclBackup, Backup, GroupKind, GroupOffsets, RecoveryPointBackup, RegistryBackup, SchemaRecord, TopicBackup,
+    AclBackup, Backup, CommittedEnd, GroupKind, GroupOffsets, RecoveryPointBackup, RegistryBackup, SchemaRecord,
+    TopicBackup,
 };
 pub(crate) use self::status::BackupStatus;
 use crate::document;

@@ -5,6 +5,7 @@
 //! another takes over when that broker is fenced or stops writing. A broker that has deleted records or stops writes one
 //! itself. Two writers are harmless: their keys differ.
 
+mod coordinators;
 mod offsets;
 mod schemas;
 
@@ -22,10 +23,7 @@ use milena_runtime::{Env, Task};
 use milena_types::Offset;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::backup::{
-    Backup, BackupId, BackupStatus, Backups, CoordinatorEpochs, Loss, Newest, RegistryBackup, lacks_offsets,
-    lacks_schemas,
-};
+use crate::backup::{Backup, BackupId, BackupStatus, Backups, Loss, Newest, RegistryBackup, lacks_schemas};
 use crate::catalog::EndOffset;
 use crate::layout::{Layout, SegmentStore, is_lasting};
 use crate::manager::RemoteLogManager;
@@ -202,8 +200,6 @@ impl BackupWriter {
         }
 
         let previous = previous.unwrap_or_default();
-        let epochs = CoordinatorEpochs::of(image);
-        let before_election = epochs.may_have_lost_records(&previous.coordinator_epochs).then(|| previous.clone());
         let loss = Loss { backup: previous.number, time_ms };
         let mut backup = Backup {
             metadata_offset,
@@ -218,18 +214,11 @@ impl BackupWriter {
         forget_settled_losses(&mut backup, &backups).await;
 
         let limit = if cause == Cause::Stop { STOP_OFFSETS_TIMEOUT } else { OFFSETS_TIMEOUT };
-        let offsets = offsets::update(&self.env, &self.metadata, image, &mut backup, limit).await;
+        let offsets = offsets::update(&self.env, &self.metadata, image, &mut backup, limit, loss).await;
         backup.has_stale_offsets = offsets.is_err();
         // Another broker that stops takes its coordinators away, but only after its own backup, which must not be hidden.
         if cause == Cause::Stop && offsets.is_err() && backups.list(cluster).await? != listed {
             return Err(io::Error::new(io::ErrorKind::Interrupted, "another broker has written one meanwhile"));
-        }
-
-        if offsets.is_ok() {
-            backup.coordinator_epochs = epochs;
-        }
-        if before_election.is_some_and(|earlier| lacks_offsets(&backup, &earlier)) {
-            backup.add_loss(loss);
         }
 
         let schemas = self.copy_schemas(schemas_end, &mut backup, &backups, &listed, loss).await;
@@ -366,8 +355,7 @@ async fn forget_settled_losses(backup: &mut Backup, backups: &Backups) {
     }
 }
 
-/// Whether a backup is due before its time. That includes a change of the brokers, which may need another writer, and an
-/// election that may have lost offsets.
+/// Whether a backup is due before its time. That includes a change of the brokers, which may need another writer.
 fn has_changed(old: &Image, new: &Image) -> bool {
     let shape = |topic: &Arc<Topic>| (topic.id, topic.partitions.len());
     old.provenance() != new.provenance()
@@ -376,6 +364,5 @@ fn has_changed(old: &Image, new: &Image) -> bool {
             || old.acls() != new.acls()
             || old.client_quotas() != new.client_quotas()
             || old.scram() != new.scram()
-            || old.cluster() != new.cluster()
-            || CoordinatorEpochs::of(new).may_have_lost_records(&CoordinatorEpochs::of(old)))
+            || old.cluster() != new.cluster())
 }

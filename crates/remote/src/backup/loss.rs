@@ -1,19 +1,14 @@
 //! Tells when a cluster has lost offsets or schemas that its previous backup has. That backup then stays until it is
 //! restored, or for a week.
 //!
-//! Offsets also expire and are deleted, so a missing one counts only after an unclean election in a topic of the
-//! coordinators. A deleted schema leaves a tombstone, so any missing one counts.
+//! Offsets also expire and are deleted, so a missing one counts only if a log of the coordinators has lost committed
+//! records. A deleted schema leaves a tombstone, so any missing one counts.
 
-use std::collections::BTreeMap;
-
-use milena_metadata::{Image, OFFSETS_TOPIC, may_span_step};
 use milena_ordered::CollectOrdered;
-use milena_types::LeaderEpoch;
 use serde::{Deserialize, Serialize};
 
 use super::{Backup, SchemaRecord};
 
-const COORDINATOR_TOPICS: [&str; 2] = [OFFSETS_TOPIC, "__share_group_state"];
 /// The partitions of one lost disk may be elected one after the other. The backup before the first has all that they lose.
 const SAME_LOSS_MS: i64 = 3600 * 1000;
 const KEPT_MS: i64 = 7 * 24 * 3600 * 1000;
@@ -51,26 +46,6 @@ impl Backup {
     }
 }
 
-/// The leader epochs of the partitions of the coordinators' topics, by topic id.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CoordinatorEpochs(BTreeMap<String, Vec<i32>>);
-
-impl CoordinatorEpochs {
-    pub(crate) fn of(image: &Image) -> Self {
-        let topics = COORDINATOR_TOPICS.into_iter().filter_map(|name| image.topics().get(name));
-        let epochs = topics.map(|it| (it.id.to_string(), it.partitions.iter().map(|it| it.leader_epoch.0).collect()));
-        Self(epochs.collect_map())
-    }
-
-    /// Whether one of the topics has had an unclean election since `earlier`, or was deleted.
-    pub(crate) fn may_have_lost_records(&self, earlier: &Self) -> bool {
-        earlier.0.iter().any(|(id, earlier)| {
-            let Some(epochs) = self.0.get(id) else { return true };
-            earlier.iter().zip(epochs).any(|(from, to)| may_span_step(LeaderEpoch(*from), LeaderEpoch(*to)))
-        })
-    }
-}
-
 /// Whether `earlier` has an offset that `later` lacks, in a topic that is still tiered.
 pub(crate) fn lacks_offsets(later: &Backup, earlier: &Backup) -> bool {
     earlier.topics.iter().any(|(name, before)| {
@@ -91,17 +66,6 @@ pub(crate) fn lacks_schemas(later: &[SchemaRecord], earlier: &[SchemaRecord]) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_an_unclean_election_or_a_deletion_may_lose_offsets() {
-        let epochs = |id: &str, epochs: &[i32]| CoordinatorEpochs([(id.to_owned(), epochs.to_vec())].into());
-        for (later, expected) in
-            [(epochs("a", &[9, 40]), false), (epochs("a", &[3, 1004]), true), (epochs("b", &[0]), true)]
-        {
-            assert_eq!(later.may_have_lost_records(&epochs("a", &[3, 4])), expected, "{later:?}");
-            assert!(!later.may_have_lost_records(&CoordinatorEpochs::default()));
-        }
-    }
 
     #[test]
     fn a_later_loss_keeps_a_backup_of_its_own() {

@@ -3,15 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_config::{BrokerConfig, TopicConfig, mirror};
-use milena_metadata::{
-    ConfigMap, ConfigResourceType, Image, QuotaEntity, QuotaValues, Topic, is_internal, may_span_step,
-};
+use milena_metadata::{ConfigMap, ConfigResourceType, Image, QuotaEntity, QuotaValues, Topic, is_internal};
 use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
-use milena_types::LeaderEpoch;
 use serde::{Deserialize, Serialize};
 
-use super::{CoordinatorEpochs, Loss};
+use super::Loss;
 use crate::ownership::Claim;
 use crate::rehearsal::is_rehearsed;
 use crate::{catalog, document};
@@ -54,10 +51,22 @@ pub struct Backup {
     pub users: BTreeSet<String>,
     /// The copy of `_schemas`, if that topic exists.
     pub registry: Option<RegistryBackup>,
-    /// As of the last backup that had the offsets of all coordinators.
-    pub coordinator_epochs: CoordinatorEpochs,
+    /// How far the logs of the coordinators reached when all offsets were last read, by topic and partition.
+    pub coordinator_ends: BTreeMap<String, BTreeMap<i32, CommittedEnd>>,
     /// The times at which the cluster has lost offsets or schemas that earlier backups have, oldest first.
     pub losses: Vec<Loss>,
+}
+
+/// The high watermark of a partition, and whose it was.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CommittedEnd {
+    /// The topic id.
+    #[serde(with = "document::uuid")]
+    pub topic_id: Uuid,
+    /// That of the leader.
+    pub leader_epoch: i32,
+    /// The high watermark.
+    pub offset: i64,
 }
 
 /// Names the object with the records of `_schemas`. Backups share it until the topic changes.
@@ -94,9 +103,10 @@ pub struct TopicBackup {
     pub log_start_offsets: Vec<i64>,
     /// By partition. A Kafka leader reports none.
     pub recovery_points: BTreeMap<i32, RecoveryPointBackup>,
-    /// For each partition, the leader epoch at the time of the groups' offsets. After a later unclean election, other records
-    /// may have these offsets.
+    /// The leader epoch of each partition when the groups' offsets were read.
     pub offset_epochs: Vec<i32>,
+    /// The same for each group whose offsets are those of an earlier backup.
+    pub stale_offset_epochs: BTreeMap<String, Vec<i32>>,
     /// By kind and group id.
     pub groups: BTreeMap<GroupKind, BTreeMap<String, GroupOffsets>>,
     /// Its last claim, in case the store loses that.
@@ -168,7 +178,7 @@ impl Backup {
             quotas: image.client_quotas().iter().map(|(entity, it)| (entity.clone(), QuotaValues::clone(it))).collect(),
             users: image.scram().iter().map(|(_, user, _)| user.to_owned()).collect_set(),
             registry: previous.registry,
-            coordinator_epochs: previous.coordinator_epochs,
+            coordinator_ends: previous.coordinator_ends,
             losses: previous.losses,
             ..Self::default()
         }
@@ -196,17 +206,20 @@ impl TopicBackup {
         }
     }
 
-    /// Call it after the offsets are read. Stale ones keep the epoch from before an unclean election.
-    pub(crate) fn update_offset_epochs(&mut self, topic: &Topic, has_stale_offsets: bool) {
-        let epochs = topic.partitions.iter().enumerate().map(|(index, partition)| {
-            let earlier = self.offset_epochs.get(index).copied().filter(|_| has_stale_offsets);
-            let is_before_step = |earlier: &i32| may_span_step(LeaderEpoch(*earlier), partition.leader_epoch);
-            earlier.filter(is_before_step).unwrap_or(partition.leader_epoch.0)
-        });
-        self.offset_epochs = epochs.collect();
+    /// Call it after the offsets of the groups in `fresh` were read.
+    pub(crate) fn update_offset_epochs(&mut self, topic: &Topic, fresh: &BTreeSet<String>) {
+        let stale = self.group_offsets().map(|(_, id, _)| id).filter(|id| !fresh.contains(*id));
+        self.stale_offset_epochs = stale.map(|id| (id.clone(), self.offset_epochs_of(id).to_vec())).collect_map();
+        self.offset_epochs = topic.partitions.iter().map(|partition| partition.leader_epoch.0).collect();
     }
 
-    /// The offsets of each group.
+    /// The leader epoch of each partition when a group's offsets were read. The group had read no record of a later epoch,
+    /// although such records may have lower offsets after a loss. Empty in the backup of an earlier release.
+    pub fn offset_epochs_of(&self, group: &str) -> &[i32] {
+        self.stale_offset_epochs.get(group).unwrap_or(&self.offset_epochs)
+    }
+
+    /// The offsets of each group.    /// The offsets of each group.
     pub fn group_offsets(&self) -> impl Iterator<Item = (GroupKind, &String, &GroupOffsets)> {
         self.groups.iter().flat_map(|(kind, groups)| groups.iter().map(|(id, offsets)| (*kind, id, offsets)))
     }

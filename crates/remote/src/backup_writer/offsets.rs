@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use milena_coordinator::partition_for;
 use milena_metadata::{Image, OFFSETS_TOPIC};
+use milena_ordered::CollectOrdered;
 use milena_peers::controller_channel::check;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, Route, TopicClient};
@@ -23,7 +24,8 @@ use milena_runtime::Env;
 use milena_types::BrokerId;
 use tokio::time::timeout;
 
-use crate::backup::{Backup, GroupKind, GroupOffsets, RecoveryPointBackup};
+use super::coordinators;
+use crate::backup::{Backup, GroupKind, GroupOffsets, Loss, RecoveryPointBackup, lacks_offsets};
 
 /// The last version of OffsetFetch with topic names.
 const OFFSET_FETCH_VERSION: i16 = 9;
@@ -33,6 +35,7 @@ const GROUPS_PER_REQUEST: usize = 100;
 #[derive(Default)]
 struct Query {
     partitions: Vec<PartitionRef>,
+    coordinator_logs: Vec<coordinators::Log>,
     groups: BTreeMap<GroupKind, BTreeSet<String>>,
 }
 
@@ -43,10 +46,13 @@ struct Report {
     recovery_points: Vec<(String, i32, RecoveryPointBackup)>,
     /// By kind, group id and topic.
     groups: BTreeMap<GroupKind, BTreeMap<String, BTreeMap<String, GroupOffsets>>>,
+    coordinator_ends: Vec<coordinators::End>,
+    /// Whether an offset that it lacks may have been lost, and not deleted.
+    may_have_lost: bool,
     error: Option<RpcError>,
 }
 
-/// `limit` applies to all requests to one broker.
+/// `limit` applies to all requests to one broker. Records `loss` if offsets were lost since the previous backup.
 ///
 /// # Errors
 /// One of the causes if some offsets were not updated.
@@ -56,13 +62,16 @@ pub(super) async fn update(
     image: &Image,
     backup: &mut Backup,
     limit: Duration,
+    loss: Loss,
 ) -> Result<(), RpcError> {
     let client = TopicClient::new(env, metadata, "backup", Route::Listener);
     let reports = queries(image, backup).into_iter().map(async |(leader, query)| {
         let mut report = Report::default();
         let read = async {
             let leader = leader.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
+            report.may_have_lost = coordinators::may_have_lost(&client, leader, &query.coordinator_logs).await?;
             report.read_groups(&client, leader, query.groups).await?;
+            report.coordinator_ends = coordinators::ends(&client, leader, &query.coordinator_logs).await?;
             if query.partitions.is_empty() {
                 return Ok(());
             }
@@ -74,14 +83,29 @@ pub(super) async fn update(
         }
         report
     });
+    let mut reports = join_all(reports).await;
+    let earlier = reports.iter().any(|report| report.may_have_lost).then(|| backup.clone());
+    let fresh = reports.iter().flat_map(|it| it.groups.values()).flat_map(BTreeMap::keys).cloned().collect_set();
+    let ends = Vec::from_iter(reports.iter_mut().flat_map(|report| std::mem::take(&mut report.coordinator_ends)));
+
     let mut result = Ok(());
-    for report in join_all(reports).await {
+    for report in reports {
         result = report.apply(backup).and(result);
+    }
+    if earlier.is_some_and(|earlier| lacks_offsets(backup, &earlier)) {
+        backup.add_loss(loss);
     }
 
     for topic in image.topics().iter() {
         if let Some(backed_up) = backup.topics.get_mut(&*topic.name).filter(|it| it.is_tiered) {
-            backed_up.update_offset_epochs(topic, result.is_err());
+            backed_up.update_offset_epochs(topic, &fresh);
+        }
+    }
+    // A coordinator that is still loading shows its loss only to a later backup, which must compare with the same ends.
+    for (topic, index, end) in ends {
+        let known = backup.coordinator_ends.entry(topic).or_default().entry(index).or_insert(end);
+        if result.is_ok() || known.offset == 0 {
+            *known = end;
         }
     }
     result
@@ -96,8 +120,8 @@ fn queries(image: &Image, backup: &Backup) -> BTreeMap<Option<BrokerId>, Query> 
         }
     }
     let Some(offsets_topic) = image.topics().get(OFFSETS_TOPIC).filter(|_| !queries.is_empty()) else { return queries };
-    for partition in &offsets_topic.partitions {
-        queries.entry(partition.leader).or_default();
+    for log in coordinators::logs(image, backup) {
+        queries.entry(log.leader).or_default().coordinator_logs.push(log);
     }
     let count = i32::try_from(offsets_topic.partitions.len()).unwrap_or(i32::MAX).max(1);
     for (kind, id, _) in backup.topics.values().flat_map(|topic| topic.group_offsets()) {

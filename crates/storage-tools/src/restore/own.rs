@@ -12,7 +12,7 @@ use milena_metadata::SCHEMAS_TOPIC;
 use milena_operations::enumerate;
 use milena_protocol::messages::OffsetForLeaderEpochRequest;
 use milena_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
-use milena_remote::backup::{Backup, Loss, TopicBackup};
+use milena_remote::backup::{Backup, Loss};
 
 use super::bucket::{Bucket, is_named};
 use super::extent::Extent;
@@ -95,29 +95,25 @@ async fn plan_offsets(plan: &mut TopicPlan, existing: &mut offsets::Existing, ta
         "stop the members of these groups, so that their offsets can be set: {}",
         enumerate(active)
     );
-    plan.extents = surviving(&plan.name, &plan.topic, target.admin).await?;
-    plan.warn_of_groups_ahead();
+    plan.extents = extents(plan, target.admin).await?;
+    let mut epoch_ends = BTreeMap::new();
+    for (index, epoch) in plan.offset_epochs() {
+        let partition = TopicPartition::new(&*plan.name, index);
+        let end = end_of_epoch(target.admin, &partition, epoch).await.context(partition)?;
+        epoch_ends.extend(end.map(|end| ((index, epoch), end)));
+    }
+    plan.rewind_groups_to(&epoch_ends);
     plan.action = Action::Add;
     Ok(())
 }
 
-/// The offsets of each partition that still have the records of the backup's time. New records may have taken those of
-/// lost ones, and a group must not skip them.
-async fn surviving(name: &str, topic: &TopicBackup, admin: &Admin) -> Result<Vec<Extent>> {
-    let partitions = Vec::from_iter((0..topic.log_start_offsets.len() as i32).map(|it| TopicPartition::new(name, it)));
+/// The offsets that each partition has now.
+async fn extents(plan: &TopicPlan, admin: &Admin) -> Result<Vec<Extent>> {
+    let indexes = 0..plan.topic.log_start_offsets.len() as i32;
+    let partitions = Vec::from_iter(indexes.map(|index| TopicPartition::new(&*plan.name, index)));
     let starts = list(admin, &partitions, OffsetSpec::Earliest).await?;
     let ends = list(admin, &partitions, OffsetSpec::Latest).await?;
-
-    let mut extents = Vec::new();
-    for partition in &partitions {
-        let mut end = ends[partition];
-        if let Some(epoch) = topic.offset_epochs.get(partition.partition as usize) {
-            end = end.min(end_of_epoch(admin, partition, *epoch).await.context(partition.clone())?.unwrap_or(end));
-        }
-        let start = starts[partition];
-        extents.push(Extent { offsets: start..end.max(start), ..Extent::default() });
-    }
-    Ok(extents)
+    Ok(partitions.iter().map(|it| Extent { offsets: starts[it]..ends[it], ..Extent::default() }).collect())
 }
 
 async fn list(admin: &Admin, partitions: &[TopicPartition], spec: OffsetSpec) -> Result<BTreeMap<TopicPartition, i64>> {

@@ -10,7 +10,7 @@ use milena_cli::commands::restore::Arguments;
 use milena_cli::failure::{self, NotFound};
 use milena_cli::output::{Progress, warn};
 use milena_log::counted;
-use milena_metadata::{ConfigMap, SCHEMAS_TOPIC, may_span_step};
+use milena_metadata::{ConfigMap, SCHEMAS_TOPIC};
 use milena_operations::enumerate;
 use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
@@ -18,7 +18,6 @@ use milena_remote::backup::{Backup, GroupOffsets, PRODUCER_ID_STEP, TopicBackup}
 use milena_remote::ownership::{Claim, RESTORED_EPOCH_MARGIN};
 use milena_remote::rehearsal;
 use milena_remote::segment::TopicIdPartition;
-use milena_types::{LeaderEpoch, Offset};
 
 use super::bucket::{Bucket, is_named};
 use super::configs::{self, REMOTE_STORAGE_ENABLE};
@@ -107,7 +106,41 @@ impl TopicPlan {
         starts.resize((highest.unsigned_abs() as usize + 1).min(MAX_PARTITIONS).max(starts.len()), 0);
     }
 
-    pub(crate) fn warn_of_groups_ahead(&mut self) {
+    /// Each partition with each leader epoch in which one of its groups' offsets was read.
+    pub(crate) fn offset_epochs(&self) -> BTreeSet<(i32, i32)> {
+        let epochs = self.topic.group_offsets().flat_map(|(_, group, offsets)| {
+            (0..)
+                .zip(self.topic.offset_epochs_of(group).iter().copied())
+                .filter(|(index, _)| offsets.contains_key(index))
+        });
+        epochs.collect_set()
+    }
+
+    /// Lowers each offset to the end of [its epoch](Self::offset_epochs), so that no group skips the records that have
+    /// replaced lost ones.
+    pub(crate) fn rewind_groups_to(&mut self, epoch_ends: &BTreeMap<(i32, i32), i64>) {
+        let mut groups = std::mem::take(&mut self.topic.groups);
+        let mut rewound = BTreeMap::<_, Vec<_>>::new();
+        for (group, offsets) in groups.values_mut().flatten() {
+            for (index, &epoch) in (0..).zip(self.topic.offset_epochs_of(group)) {
+                let Some(((offset, _), &end)) = offsets.get_mut(&index).zip(epoch_ends.get(&(index, epoch))) else {
+                    continue;
+                };
+                if *offset > end {
+                    *offset = end;
+                    rewound.entry((index, end)).or_default().push(group.clone());
+                }
+            }
+        }
+        self.topic.groups = groups;
+
+        for ((index, end), groups) in rewound {
+            let groups = enumerate(groups);
+            self.warnings.push(format!("partition {index} has lost records that these groups had read, so they resume at offset {end}: {groups}"));
+        }
+    }
+
+    fn warn_of_groups_ahead(&mut self) {
         let is_ahead = |offsets: &GroupOffsets| {
             (0..)
                 .zip(&self.extents)
@@ -510,26 +543,13 @@ fn rewind_groups(TopicPlan { topic, claim, extents, warnings, .. }: &mut TopicPl
     }
 }
 
-/// An unclean election after the backup may have given other records the offsets that its groups had read.
-fn rewind_to_elections(TopicPlan { topic, extents, warnings, .. }: &mut TopicPlan) {
-    for (index, (extent, &then)) in (0..).zip(extents.iter().zip(&topic.offset_epochs)) {
-        let is_after_step = |epoch: LeaderEpoch| epoch.0 > then && may_span_step(LeaderEpoch(then), epoch);
-        let Some((_, Offset(fork))) = extent.tail.epochs().find(|(epoch, _)| is_after_step(*epoch)) else { continue };
-
-        let mut rewound = Vec::new();
-        for (group, offsets) in topic.groups.values_mut().flatten() {
-            if let Some((offset, _)) = offsets.get_mut(&index).filter(|(offset, _)| *offset > fork) {
-                *offset = fork;
-                rewound.push(group.clone());
-            }
-        }
-        if !rewound.is_empty() {
-            let groups = enumerate(rewound);
-            warnings.push(format!(
-                "partition {index} has new records from offset {fork} on, where these groups resume: {groups}"
-            ));
-        }
-    }
+/// A loss after the backup may have given other records the offsets that its groups had read.
+fn rewind_to_elections(plan: &mut TopicPlan) {
+    let epoch_ends = plan.offset_epochs().into_iter().filter_map(|(index, epoch)| {
+        let (_, end) = plan.extents.get(index as usize)?.tail.epochs().find(|(later, _)| later.0 > epoch)?;
+        Some(((index, epoch), end.0))
+    });
+    plan.rewind_groups_to(&epoch_ends.collect_map());
 }
 
 fn warn_of_losses(TopicPlan { topic, extents, warnings, .. }: &mut TopicPlan) {

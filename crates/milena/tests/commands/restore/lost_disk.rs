@@ -24,7 +24,7 @@ impl Node {
         run(&self.server, "cluster recover --topic __remote_log_metadata --execute");
         run(&self.server, "cluster recover --topic t --execute");
         let point = || store.await_backup(true)["topics"]["t"]["recovery_points"]["0"]["leader_epoch"].as_i64();
-        wait_until("a backup of the new leader", || point() >= Some(1000));
+        wait_until("a backup of the new leader", || point() > Some(0));
         run(&self.server, "cluster recover --execute");
     }
 }
@@ -96,7 +96,7 @@ fn a_backup_outlives_the_loss_and_adds_only_what_is_missing() {
 
     let restored = run_json(server, &store.restore("--source own --execute"));
     assert_eq!(restored["source"]["backup"], kept["backup"]);
-    assert_has(&restored["warnings"], &["taken", "restored end: ahead"]);
+    assert_has(&restored["warnings"], &["taken", "resume at offset 3: ahead"]);
     // Offset 3 has another record than the one that `ahead` had read.
     assert_eq!(["behind", "ahead", "moved"].map(|name| group(server, name).0), [1, 3, 2]);
     let schemas = run(server, "consume _schemas --from beginning -e");
