@@ -234,7 +234,7 @@ impl MemoryStore {
         let delay_ms = faults.min_delay.as_millis() as u64 + self.below(spread_ms + 1);
         sleep_ms(delay_ms / 2).await;
         let outcome = match self.below(100) < faults.failure_percent {
-            true => Err(io::Error::new(io::ErrorKind::ConnectionRefused, "the simulated store has failed")),
+            true => Err(io::Error::new(io::ErrorKind::NotConnected, "the simulated store has failed")),
             false => effect(&mut self.bucket.lock()),
         };
         sleep_ms(delay_ms.div_ceil(2)).await;
