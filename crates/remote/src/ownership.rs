@@ -223,6 +223,8 @@ impl Ownership {
         // The response to a successful attempt may have been lost.
         match document::read::<Claim>(&*self.objects, key).await {
             Ok(Some(stored)) if stored == *claim => Ok(()),
+            // The caller retries that, but takes an existing object for a rival's.
+            Err(unread) if !is_lasting(&unread) => Err(unread),
             _ => Err(error),
         }
     }
