@@ -21,7 +21,7 @@ struct Branch {
 /// The ranges of the latest leader's log from `start` up to the first gap, with their offsets cut to what it had.
 /// `last_epoch` is that of the record before `start`, unless the log begins there.
 pub(super) fn follow(start: Offset, last_epoch: Option<LeaderEpoch>, mut ranges: Vec<Located>) -> Vec<Located> {
-    ranges.sort_by_key(|range| (range.entry.epoch, range.entry.offsets.start));
+    ranges.sort_by_key(|range| (range.entry.epoch, range.entry.offsets.start, range.entry.offsets.end));
     let lineage = lineage(&ranges);
     let root = || Branch { offsets: start..start, ..Branch::default() };
     let mut branches = BTreeMap::from_iter(last_epoch.map(|epoch| (epoch, root())));
