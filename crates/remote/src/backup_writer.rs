@@ -200,7 +200,7 @@ impl BackupWriter {
         }
 
         let previous = previous.unwrap_or_default();
-        let loss = Loss { backup: previous.number, time_ms };
+        let loss = Loss { backup: previous.number, time_ms, is_restored: false };
         let mut backup = Backup {
             metadata_offset,
             incarnation: cluster,
@@ -211,7 +211,7 @@ impl BackupWriter {
             ..Backup::new(image, &self.metadata.config(), previous)
         };
         self.add_claims(&mut backup).await?;
-        forget_settled_losses(&mut backup, &backups).await;
+        update_losses(&mut backup, &backups).await;
 
         let limit = if cause == Cause::Stop { STOP_OFFSETS_TIMEOUT } else { OFFSETS_TIMEOUT };
         let offsets = offsets::update(&self.env, &self.metadata, image, &mut backup, limit, loss).await;
@@ -345,13 +345,12 @@ impl BackupWriter {
     }
 }
 
-/// A loss is settled once it is restored or a week old.
-async fn forget_settled_losses(backup: &mut Backup, backups: &Backups) {
-    for loss in std::mem::take(&mut backup.losses) {
-        let is_restored = backups.is_restored(backup.incarnation, backup.incarnation, &Loss::marker(loss.backup)).await;
-        if !is_restored.unwrap_or(false) && !loss.has_expired(backup.time_ms) {
-            backup.losses.push(loss);
-        }
+/// Forgets the losses that are a week old, and notes which others are restored.
+async fn update_losses(backup: &mut Backup, backups: &Backups) {
+    backup.losses.retain(|loss| !loss.has_expired(backup.time_ms));
+    for loss in backup.losses.iter_mut().filter(|loss| !loss.is_restored) {
+        let marked = backups.is_restored(backup.incarnation, backup.incarnation, &Loss::marker(loss.backup)).await;
+        loss.is_restored = marked.unwrap_or(false);
     }
 }
 

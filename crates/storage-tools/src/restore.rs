@@ -114,7 +114,7 @@ impl<'a> Restore<'a> {
 
         // If no other cluster has anything to give, this one's own backup may. With stale offsets, its newest can be from
         // a loss that is not recorded yet.
-        let is_lacking = !bucket.own.losses.is_empty();
+        let is_lacking = bucket.own.latest_loss().is_some();
         let has_nothing = plan
             .as_ref()
             .map_or_else(|error| source.is_none() && error.is::<NotFound>(), |it| is_lacking && it.is_idle());

@@ -1,5 +1,4 @@
-//! Tells when a cluster has lost offsets or schemas that its previous backup has. That backup then stays until it is
-//! restored, or for a week.
+//! Tells when a cluster has lost offsets or schemas that its previous backup has. That backup then stays for a week.
 //!
 //! Offsets also expire and are deleted, so a missing one counts only if a log of the coordinators has lost committed
 //! records. A deleted schema leaves a tombstone, so any missing one counts.
@@ -13,13 +12,15 @@ use super::{Backup, SchemaRecord};
 const SAME_LOSS_MS: i64 = 3600 * 1000;
 const KEPT_MS: i64 = 7 * 24 * 3600 * 1000;
 
-/// A loss that no restore has followed.
+/// A loss of the last week.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
     /// The number of the last backup before it.
     pub backup: u64,
     /// When it was found, in milliseconds since the Unix epoch.
     pub time_ms: i64,
+    /// Whether the cluster has restored that backup since.
+    pub is_restored: bool,
 }
 
 impl Loss {
@@ -35,14 +36,19 @@ impl Loss {
 
 impl Backup {
     pub(crate) fn add_loss(&mut self, loss: Loss) {
-        if self.losses.last().is_none_or(|last| loss.time_ms.saturating_sub(last.time_ms) > SAME_LOSS_MS) {
+        if self.latest_loss().is_none_or(|last| loss.time_ms.saturating_sub(last.time_ms) > SAME_LOSS_MS) {
             self.losses.push(loss);
         }
     }
 
+    /// Those that no restore has followed, oldest first.
+    pub fn pending_losses(&self) -> impl DoubleEndedIterator<Item = Loss> {
+        self.losses.iter().copied().filter(|loss| !loss.is_restored)
+    }
+
     /// The one to restore first, because an offset that a restore has added is not replaced.
     pub fn latest_loss(&self) -> Option<Loss> {
-        self.losses.last().copied()
+        self.pending_losses().next_back()
     }
 }
 
@@ -71,7 +77,7 @@ mod tests {
     fn a_later_loss_keeps_a_backup_of_its_own() {
         let mut backup = Backup::default();
         for (number, time_ms) in [(1, 0), (2, SAME_LOSS_MS), (3, 2 * SAME_LOSS_MS)] {
-            backup.add_loss(Loss { backup: number, time_ms });
+            backup.add_loss(Loss { backup: number, time_ms, is_restored: false });
         }
         assert_eq!(Vec::from_iter(backup.losses.iter().map(|loss| loss.backup)), [1, 3]);
     }

@@ -297,7 +297,7 @@ impl Planner<'_> {
     /// What another backup of the same cluster has, and this one lacks.
     fn warnings_of_choice(&self, source: &Backup) -> Vec<String> {
         let mut warnings =
-            Vec::from_iter(source.losses.iter().map(|loss| {
+            Vec::from_iter(source.pending_losses().map(|loss| {
                 format!("the cluster had lost group offsets or schemas; --backup {} has them", loss.backup)
             }));
 

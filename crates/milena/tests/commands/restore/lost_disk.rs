@@ -102,6 +102,9 @@ fn a_backup_outlives_the_loss_and_adds_only_what_is_missing() {
     let schemas = run(server, "consume _schemas --from beginning -e");
     assert!(schemas.contains("newer") && schemas.contains("lost") && !schemas.contains("taken"), "{schemas}");
     wait_until("the end of the advice", || !run(server, "doctor").contains("has lost group offsets"));
+
+    (0..6).for_each(|_| drop(store.await_backup(false)));
+    run(server, &store.restore(&format!("--source own --backup {}", kept["backup"])));
 }
 
 #[test]
