@@ -23,7 +23,8 @@ use super::target::POLL_INTERVAL;
 /// A cluster counts as stopped once it has missed this many backups, and has written none for [`MIN_SILENCE_MS`].
 const MISSED_BACKUPS: i64 = 3;
 const MIN_SILENCE_MS: i64 = 10_000;
-const FIRST_PATIENCE: Duration = Duration::from_secs(3);
+/// Limit on the retries of the first request. A wrong store should fail soon, but one lost request must not end a command.
+pub(crate) const FIRST_PATIENCE: Duration = Duration::from_secs(3);
 /// The marker of a cluster whose untiered topics are copies.
 const REHEARSAL: &str = "rehearsal";
 
@@ -55,7 +56,6 @@ impl Bucket {
         let backups = Backups::new(Arc::clone(&objects), store.prefix());
         let started = Instant::now();
         let is_missing = async || {
-            // A wrong store fails at once, but one lost request must not end the command.
             let listed = retry(FIRST_PATIENCE, async |_| backups.list(target).await).await;
             listed.map(|listed| listed.is_empty()).with_context(|| store.to_string())
         };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use jiff::Timestamp;
+use milena_cli::failure::NotFound;
 use milena_cli::output::{Output, Table, warn};
 use milena_ordered::CollectOrdered;
 use milena_remote::backup::{Backup, Backups, Newest};
@@ -13,13 +14,18 @@ use milena_remote::layout::SegmentStore;
 use milena_remote::retry::retry;
 use serde_json::{Value, json};
 
+use super::bucket::FIRST_PATIENCE;
+
 /// Prints each cluster's backups, the newest first. One that cannot be read gets a warning.
 pub(crate) async fn print(store: &SegmentStore, patience: Duration, output: Output) -> Result<()> {
     let backups = Backups::new(Arc::clone(store.objects()), store.prefix());
-    let all = retry(patience, async |_| backups.list_all().await).await.with_context(|| store.to_string())?;
+    let all = retry(FIRST_PATIENCE, async |_| backups.list_all().await).await.with_context(|| store.to_string())?;
+    if all.is_empty() {
+        return Err(NotFound(format!("{store} has no backups; check the bucket and the prefix")).into());
+    }
 
     let mut table =
-        Table::new(["cluster_id", "source", "backup", "time", "topics", "groups", "schemas", "before_loss"]);
+        Table::new(["cluster_id", "source", "backup", "time", "topics", "groups", "has_schemas", "before_loss"]);
     for (cluster, listed) in all {
         let mut before_losses = BTreeSet::new();
         for same_number in listed.chunk_by(|one, other| one.number == other.number).rev() {

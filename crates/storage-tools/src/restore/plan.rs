@@ -302,6 +302,13 @@ impl Planner<'_> {
             }));
 
         let newest = &self.bucket.others[&source.incarnation];
+        if source.number != newest.number {
+            warnings.push(format!(
+                "backup {} is newer, and no later run adds its group offsets to the topics that this one restores",
+                newest.number
+            ));
+        }
+
         let ids = source.topics.values().map(|topic| topic.id).collect_set();
         let later = enumerate(newest.topics.iter().filter(|(_, topic)| !ids.contains(&topic.id)).map(|(name, _)| name));
         if !later.is_empty() {

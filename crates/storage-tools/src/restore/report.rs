@@ -33,7 +33,7 @@ pub(crate) fn print_plan(plan: &Plan, output: Output) {
         if !groups.is_empty() {
             output.note(&format!("to add: the missing offsets of {}", enumerate(groups)));
         } else if plan.topics.is_empty() {
-            output.note("the cluster lacks no offset and no schema of this backup; --list shows older ones");
+            output.note("the cluster lacks no offset and no schema of this backup; --list shows older ones, and those of other clusters");
         }
     } else if !plan.reclaims() {
         output.note(&format!(
@@ -109,7 +109,8 @@ fn topics(plan: &Plan) -> Table {
     let columns = ["topic", "action", "partitions", "offsets", "segments", "bytes", "groups"];
     let mut table = Table::new(columns).with_byte_columns(&["bytes"]).with_hidden_columns(&["id", "ranges", "error"]);
     for topic in &plan.topics {
-        let extents = topic.extents.iter();
+        // An own backup adds no records.
+        let extents = topic.extents.iter().filter(|_| !plan.is_own);
         let is_examined = topic.action == Action::Restore;
         let ranges = extents
             .clone()

@@ -127,6 +127,6 @@ fn a_deleted_group_is_no_loss_and_an_older_backup_has_it() {
 
     let new = store.options().start().unwrap();
     let restored = run_json(&new, &store.restore(&format!("--backup {number} --force --execute")));
-    assert_has(&restored["warnings"], &["without --backup: later"]);
+    assert_has(&restored["warnings"], &["without --backup: later", "no later run adds its group offsets"]);
     assert_eq!(group(&new, "g").0, 1);
 }
