@@ -49,7 +49,7 @@ fn run(options: Options) -> Result<()> {
     let prometheus = Prometheus::start(server.dir(), &address, &deploy.join("alerts.yaml"))?;
     for line in [
         &format!("mirror create m --from {} --execute", source.addr()),
-        "topic create t -c remote.storage.enable=true",
+        "topic create t -c remote.storage.enable=true -c milena.relay.enable=true",
         "quota set --default-client-id producer_byte_rate=1e9",
         "perf produce t -n 10001",
         "consume t --last 1 -e",
