@@ -125,6 +125,8 @@ impl Partition {
             self.expire_copied_producers(log);
             if has_led && transition == Transition::Follower {
                 self.on_leadership_ended();
+            } else if !has_led && transition == Transition::Leader {
+                self.on_leadership_begun();
             }
         }
         self.publish_isr(state.leading().as_deref());

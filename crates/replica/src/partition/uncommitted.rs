@@ -1,6 +1,6 @@
 //! A leader's records that wait for followers: which partitions have some, and which of them acks=1 has acknowledged.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -59,6 +59,8 @@ pub(super) struct UncommittedTail {
     acknowledged_to: AtomicI64,
     /// The same for the leaderships that a fencing has ended, until the log is truncated.
     keep_to: AtomicOffset,
+    /// When the last leadership began, in ms of the monotonic clock.
+    led_since_ms: AtomicU64,
 }
 
 impl UncommittedTail {
@@ -67,6 +69,7 @@ impl UncommittedTail {
             is_listed: AtomicBool::new(false),
             acknowledged_to: AtomicI64::new(0),
             keep_to: AtomicOffset::new(Offset::MIN),
+            led_since_ms: AtomicU64::new(0),
         }
     }
 
@@ -101,11 +104,19 @@ impl Partition {
         self.write_status(ticket)
     }
 
+    /// Call it under the log's lock.
+    pub(super) fn on_leadership_begun(&self) {
+        self.tail.led_since_ms.store(self.flusher.monotonic().as_millis() as u64, Ordering::Relaxed);
+    }
+
     /// Call it under the log's lock, once the new leader epoch is published.
     pub(super) fn on_leadership_ended(&self) {
         std::sync::atomic::fence(Ordering::SeqCst);
         let has_acknowledged = self.tail.acknowledged_to.load(Ordering::SeqCst) > self.high_watermark().0;
-        let fenced_at = *self.flusher.uncommitted.fenced_at.lock();
+
+        // A fencing cannot end a leadership that began after it.
+        let led_since = Duration::from_millis(self.tail.led_since_ms.load(Ordering::Relaxed));
+        let fenced_at = self.flusher.uncommitted.fenced_at.lock().filter(|at| led_since <= *at);
         if has_acknowledged && fenced_at.is_some_and(|at| self.flusher.monotonic() < at + FENCING_WINDOW) {
             self.tail.keep_to.store(self.log_end_offset(), Ordering::Relaxed);
         }
@@ -137,5 +148,33 @@ impl Partition {
                 && (!leader.is_in_sync(id) || leader.proposal().is_some())
                 && can_spare(leader.isr())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::partitions::{append, led_by, partition_of};
+
+    #[test]
+    fn a_fencing_keeps_the_acknowledged_records_only_of_the_leaderships_before_it() {
+        for (is_fenced_first, keep_to) in [(false, Offset(1)), (true, Offset::MIN)] {
+            let partition = partition_of("t", 1, 0);
+            let fence = || partition.flusher.uncommitted.on_fenced(partition.flusher.monotonic());
+            partition.apply_leadership(&led_by(2, 100, &[1, 2])).unwrap();
+            if is_fenced_first {
+                fence();
+                // The clock must advance by its resolution.
+                std::thread::sleep(Duration::from_millis(2));
+            }
+
+            partition.apply_leadership(&led_by(1, 101, &[1, 2])).unwrap();
+            partition.acknowledge(append(&partition, &[0]));
+            if !is_fenced_first {
+                fence();
+            }
+            partition.apply_leadership(&led_by(2, 102, &[1, 2])).unwrap();
+            assert_eq!(partition.tail.keep_to(), keep_to);
+        }
     }
 }
