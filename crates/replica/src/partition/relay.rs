@@ -125,6 +125,33 @@ impl Partition {
         is_held && leader.relay_use().all(|(_, is_relayed)| is_relayed)
     }
 
+    /// Adds the markers from `first` on to the open object. A replica has appended them before it leads, so no follower
+    /// waits for them, but a restore would end at the gap.
+    pub(super) fn relay_markers(self: &Arc<Self>, log: &Log, first: Offset) {
+        const MAX_MARKER_BYTES: usize = 128;
+        let offsets = first..log.log_end_offset();
+        let queue = &self.flusher.relay;
+        let mut objects = queue.objects.lock();
+        let is_needed = self.has_relay() && is_copied(log) && !offsets.is_empty();
+        let Some(open) = objects.back_mut().filter(|_| is_needed) else { return };
+
+        let bytes = offsets.end.0.abs_diff(first.0) as usize * MAX_MARKER_BYTES;
+        open.ranges.push(AppendedRange {
+            partition: Arc::clone(self),
+            epoch: self.leader_epoch(),
+            previous_epoch: log.epoch_for_offset(first - 1),
+            offsets,
+            bytes,
+            followers: Vec::new(),
+            is_restorable: true,
+        });
+        if open.bytes == 0 {
+            open.opened_at = self.flusher.monotonic();
+            queue.changed.notify_one();
+        }
+        open.bytes += bytes;
+    }
+
     /// The first offset that a relayed follower at `offset` cannot have yet.
     pub fn released_offset(&self, offset: Offset) -> Offset {
         self.log_end_offset().min(self.relay.spans.lock().released(offset))

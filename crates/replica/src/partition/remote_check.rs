@@ -77,7 +77,7 @@ impl Partition {
     /// Continues the log after the remote tier, and begins to lead. `checkpoint` writes the stale checkpoints. The log
     /// keeps its mark until the last step, so a crash repeats the check.
     pub(crate) fn finish_remote_check(
-        &self,
+        self: &Arc<Self>,
         seen: &TieredLog,
         check: RemoteCheck,
         checkpoint: impl FnOnce() -> Result<(), LogError>,
@@ -134,7 +134,7 @@ impl Partition {
         Ok((is_in_lineage || remote_end <= log.local_log_start_offset()).then_some(remote_end))
     }
 
-    fn abort_lost_transactions(&self, log: &mut Log, remote_end: Offset) -> Result<(), LogError> {
+    fn abort_lost_transactions(self: &Arc<Self>, log: &mut Log, remote_end: Offset) -> Result<(), LogError> {
         // A mirror copies the markers again.
         if self.is_copied() || log.first_unstable_offset().is_none_or(|first| first > remote_end) {
             return Ok(());
@@ -143,8 +143,10 @@ impl Partition {
         if log.awaits_repair() {
             return Err(LogError::Damaged { offset: remote_end });
         }
+        let first_marker = log.log_end_offset();
         let aborted = log.abort_transactions_below(remote_end, self.leader_epoch(), self.flusher.now_ms());
         self.publish_offsets(log, self.high_watermark());
+        self.relay_markers(log, first_marker);
         let transactions = aborted?;
         if transactions > 0 {
             tracing::warn!(partition = %self, transactions, "transactions whose markers are lost are aborted");
