@@ -217,7 +217,8 @@ impl BackupWriter {
         let offsets = offsets::update(&self.env, &self.metadata, image, &mut backup, limit, loss).await;
         backup.has_stale_offsets = offsets.is_err();
         // Another broker that stops takes its coordinators away, but only after its own backup, which must not be hidden.
-        if cause == Cause::Stop && offsets.is_err() && backups.list(cluster).await? != listed {
+        // A group that only that backup has is missing here without any error.
+        if cause == Cause::Stop && backups.list(cluster).await? != listed {
             return Err(io::Error::new(io::ErrorKind::Interrupted, "another broker has written one meanwhile"));
         }
 
