@@ -1,8 +1,10 @@
 //! Reads the records of an object from their logs. It blocks.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use milena_io::FileExt;
-use milena_log::{FetchedBatches, Slice};
+use milena_log::FetchedBatches;
 use milena_objects::Buffers;
 use milena_records::crc32c;
 use milena_replica::partition::{AppendedRange, Isolation, StoredRange};
@@ -11,7 +13,7 @@ use milena_types::Offset;
 use super::object::{self, Entry};
 
 /// The pieces of the object, and the place of each range. Records that their log no longer has, or that a remote segment
-/// has by now, are left out.
+/// has by now, are left out. A range whose last records are left out has no place.
 pub(super) fn assemble(ranges: &[AppendedRange], buffers: &Buffers) -> (Vec<Bytes>, Vec<StoredRange>) {
     let mut buffer = buffers.take(ranges.iter().map(|range| range.bytes).sum());
     let mut entries = Vec::with_capacity(ranges.len());
@@ -24,16 +26,19 @@ pub(super) fn assemble(ranges: &[AppendedRange], buffers: &Buffers) -> (Vec<Byte
             continue;
         }
 
-        let Some((start, records)) = read(range, start, &mut buffer.as_mut()[position..position + range.bytes]) else {
+        let found = read(range, start, &mut buffer.as_mut()[position..position + range.bytes]);
+        let reaches_end = found.as_ref().is_some_and(|(offsets, _)| offsets.end == range.offsets.end);
+        if !reaches_end {
             range.partition.note_relay_gap(range.offsets.end);
-            continue;
-        };
-        let is_whole = start == range.offsets.start;
+        }
+        let Some((offsets, records)) = found else { continue };
+
+        let is_whole = offsets == range.offsets;
         let entry = Entry {
             partition: range.partition.id(),
             epoch: range.epoch,
-            previous_epoch: if is_whole { range.previous_epoch } else { Some(range.epoch) },
-            offsets: start..range.offsets.end,
+            previous_epoch: if offsets.start == range.offsets.start { range.previous_epoch } else { Some(range.epoch) },
+            offsets,
             position: position as u64,
             length: records.len() as u32,
             checksum: crc32c(records),
@@ -41,45 +46,55 @@ pub(super) fn assemble(ranges: &[AppendedRange], buffers: &Buffers) -> (Vec<Byte
 
         // A follower's pointer stands for the whole range.
         entries.push((entry, if is_whole { &*range.followers } else { &[] }));
-        indexes.push(index);
+        indexes.push(reaches_end.then_some(index));
         position += records.len();
     }
+
     let (pieces, places) = object::encode(&buffer.freeze(), &entries);
     let mut stored = vec![StoredRange::default(); ranges.len()];
-    indexes.into_iter().zip(places).for_each(|(index, place)| stored[index] = place);
+    for (index, place) in indexes.into_iter().zip(places) {
+        if let Some(index) = index {
+            stored[index] = place;
+        }
+    }
     (pieces, stored)
 }
 
-/// The batches of a range that have its records from `start` on, and their first offset. The log may have been truncated
-/// and written again, but an offset has only one record in each leader epoch.
-fn read<'b>(range: &AppendedRange, start: Offset, buffer: &'b mut [u8]) -> Option<(Offset, &'b [u8])> {
+/// The batches of a range from `start` on, as far as its log still has them, and their offsets. A leader that has been
+/// replaced truncates its uncommitted records, and no other broker uploads those before them.
+fn read<'b>(range: &AppendedRange, start: Offset, buffer: &'b mut [u8]) -> Option<(Range<Offset>, &'b [u8])> {
     let mut first = None;
     let mut offset = start;
     let mut filled = 0;
-    while offset < range.offsets.end {
-        let slice = locate(range, offset)?;
-        let bytes = buffer.get_mut(filled..filled + slice.len)?;
-        slice.file.read_exact_at(bytes, slice.position).ok()?;
-
-        let batches = FetchedBatches::verify(bytes, range.epoch).ok()?;
-        let offsets = batches.offsets()?;
+    while offset < range.offsets.end
+        && let Some((offsets, length)) = read_once(range, offset, &mut buffer[filled..])
+    {
         // Only the log start can be inside of a batch.
         let earliest = if first.is_none() { range.offsets.start } else { offset };
-        let is_intact = !batches.has_gap(offsets.start, false) && !batches.has_descending_epoch(Some(range.epoch));
-        if !is_intact || !(earliest..=offset).contains(&offsets.start) {
-            return None;
+        if !(earliest..=offset).contains(&offsets.start) || offsets.end > range.offsets.end {
+            break;
         }
 
         first.get_or_insert(offsets.start);
         offset = offsets.end;
-        filled += batches.bytes().len();
+        filled += length;
     }
-    first.filter(|_| offset == range.offsets.end).map(|first| (first, &buffer[..filled]))
+    Some((first?..offset, &buffer[..filled]))
 }
 
-fn locate(AppendedRange { partition, offsets, bytes, .. }: &AppendedRange, from: Offset) -> Option<Slice> {
-    if partition.is_retired() {
+/// Reads from one segment, and returns the offsets and the size of the batches of the range's epoch. The log may have been
+/// written again, but an offset has only one record in each leader epoch.
+fn read_once(range: &AppendedRange, from: Offset, buffer: &mut [u8]) -> Option<(Range<Offset>, usize)> {
+    if range.partition.is_retired() {
         return None;
     }
-    Some(partition.read_range(from..offsets.end, *bytes, false, Isolation::LogEnd).ok()??.slice)
+    let slice =
+        range.partition.read_range(from..range.offsets.end, buffer.len(), false, Isolation::LogEnd).ok()??.slice;
+    let bytes = buffer.get_mut(..slice.len)?;
+    slice.file.read_exact_at(bytes, slice.position).ok()?;
+
+    let batches = FetchedBatches::verify(bytes, range.epoch).ok()?;
+    let offsets = batches.offsets()?;
+    let is_intact = !batches.has_gap(offsets.start, false) && !batches.has_descending_epoch(Some(range.epoch));
+    is_intact.then(|| (offsets, batches.bytes().len()))
 }
