@@ -3,6 +3,7 @@
 mod copy;
 mod delete;
 mod history;
+mod log_starts;
 mod store_check;
 mod sweep;
 mod tails;
@@ -79,6 +80,7 @@ pub(super) struct Resources {
     deletions: Slots,
     searches: Slots,
     tails: tails::Tails,
+    log_starts: log_starts::LogStarts,
     /// Its lock queues the waiting partitions in order.
     quota: tokio::sync::Mutex<Quota>,
     exporters: ThreadPool,
@@ -96,6 +98,7 @@ impl Resources {
             deletions: Slots::new(1),
             searches: Slots::new(MAX_SEARCHES),
             tails: tails::Tails::default(),
+            log_starts: log_starts::LogStarts::default(),
             quota: Quota::new(window, config.remote_log_manager_copy_quota_window_num()).into(),
             exporters: parts.storage.env().pool("remote-export", POOL_THREADS),
             checkpointers: parts.storage.env().pool("remote-sync", POOL_THREADS),

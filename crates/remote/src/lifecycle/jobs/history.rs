@@ -94,8 +94,10 @@ impl Context<'_> {
             Some(newest) => Some(rebuild::state_after(&self.parts.store, newest).await?),
             None => None,
         };
-        let emptied = Emptied { id: self.id.clone(), log: Arc::clone(&self.log), state };
-        let log_start = self.resources.tails.store(self.parts, cluster, emptied).await?;
+        let backed_up = self.resources.log_starts.get(self.parts, &self.id).await?;
+        let log_start = self.log.log_start.max(backed_up.unwrap_or_default());
+        let emptied = Emptied { id: self.id.clone(), log: Arc::clone(&self.log), log_start, state };
+        self.resources.tails.store(self.parts, cluster, emptied).await?;
         self.recover().await?;
         Ok(Some(log_start))
     }
@@ -129,6 +131,7 @@ impl Context<'_> {
             // The epochs begin at the log start as of that copy, which excludes the segments that awaited deletion.
             let lineage = Lineage::new(state.epochs(), state.next_offset());
             let first = finished(&known).find(|segment| lineage.shared(segment).is_some()).unwrap_or(newest);
+            let known_start = known_start.max(self.backed_up_start().await?);
             let log_start = first.start_offset.max(known_start.unwrap_or_default());
             let state = if restored.is_some() { state.without_idle_producers() } else { state };
             return Ok(RemoteCheck::Adopt { log_start, state });
@@ -143,6 +146,17 @@ impl Context<'_> {
             }
         }
         Ok(RemoteCheck::Covered { remote_end: survey.highest_remote_offset().map(|highest| highest + 1) })
+    }
+
+    /// The partition's log start offset in a current backup. A leader does not wait for one that it can never read.
+    async fn backed_up_start(&self) -> Result<Option<Offset>> {
+        if self.parts.config.load().milena_remote_backup_interval().is_zero() {
+            return Ok(None);
+        }
+        match self.resources.log_starts.get(self.parts, &self.id).await {
+            Err(error) if is_lasting(&error) => Ok(None),
+            start => Ok(start?),
+        }
     }
 
     pub(super) async fn complete_epochs(&self) -> Result {

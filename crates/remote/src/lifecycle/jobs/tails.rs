@@ -13,11 +13,9 @@ use milena_types::Offset;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::sleep;
 
-use crate::backup::{Backup, Backups};
 use crate::layout::is_withheld;
 use crate::lifecycle::Lifecycle;
 use crate::relay::tail::{self, Export, Exported, Mode, Tail};
-use crate::retry::retry;
 use crate::segment::TopicIdPartition;
 
 /// A lost disk empties many logs at once. They wait for each other, because a search reads the index of every object.
@@ -30,6 +28,8 @@ const BUFFER_BYTES: usize = 128 << 20;
 pub(super) struct Emptied {
     pub id: TopicIdPartition,
     pub log: Arc<TieredLog>,
+    /// Its earlier records are deleted, and their objects may be gone.
+    pub log_start: Offset,
     /// The state after its newest remote segment.
     pub state: Option<RemoteState>,
 }
@@ -37,14 +37,13 @@ pub(super) struct Emptied {
 /// Runs one search at a time, for all partitions that wait.
 #[derive(Default)]
 pub(super) struct Tails {
-    waiting: RefCell<Vec<(Emptied, oneshot::Sender<io::Result<Offset>>)>>,
+    waiting: RefCell<Vec<(Emptied, oneshot::Sender<io::Result<()>>)>>,
     turn: Mutex<()>,
 }
 
 impl Tails {
-    /// Stores a partition's tail as segments, from the objects of the cluster with this incarnation. Returns the
-    /// offset below which its records are known to be deleted.
-    pub(super) async fn store(&self, parts: &Lifecycle, cluster: Uuid, partition: Emptied) -> io::Result<Offset> {
+    /// Stores a partition's tail as segments, from the objects of the cluster with this incarnation.
+    pub(super) async fn store(&self, parts: &Lifecycle, cluster: Uuid, partition: Emptied) -> io::Result<()> {
         let (sender, mut outcome) = oneshot::channel();
         self.waiting.borrow_mut().push((partition, sender));
         let _turn = tokio::select! {
@@ -66,11 +65,8 @@ impl Tails {
 }
 
 /// Returns the result of each partition.
-async fn store_all(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> io::Result<Vec<io::Result<Offset>>> {
-    let backups = Backups::new(Arc::clone(parts.store.objects()), parts.store.prefix());
-    let newest = retry(PATIENCE, async |_| backups.read(cluster, &backups.list(cluster).await?).await).await?;
-    let log_starts = Vec::from_iter(partitions.iter().map(|it| log_start(newest.backup.as_ref(), it)));
-    let tails = find(parts, cluster, partitions, &log_starts).await?;
+async fn store_all(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> io::Result<Vec<io::Result<()>>> {
+    let tails = find(parts, cluster, partitions).await?;
 
     // A rejoin of a mirror has given up the records that its objects still have.
     let is_wanted = |position: &usize| {
@@ -82,7 +78,7 @@ async fn store_all(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> 
     let wanted = positions.iter().map(|position| (&partitions[*position].id, &tails[*position])).collect();
     let mode = Mode::Store { buffer_bytes: BUFFER_BYTES };
     let mut export = Export::new(parts.storage.env(), &parts.store, wanted, mode, PATIENCE);
-    let mut results = Vec::from_iter(log_starts.iter().copied().map(Ok));
+    let mut results = Vec::from_iter(partitions.iter().map(|_| Ok(())));
     while let Some((ended, exported)) = export.next_ended().await {
         let position = positions[ended];
         results[position] = exported.and_then(|Exported { state, fault }| {
@@ -90,20 +86,14 @@ async fn store_all(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> 
             let from = tails[position].offsets().start.0;
             let to = state.map_or(from, |state| state.next_offset().0);
             tracing::warn!(partition = %partitions[position].id, from, to, "records of a lost log are taken from the relay's objects");
-            Ok(log_starts[position])
+            Ok(())
         });
     }
     Ok(results)
 }
 
-async fn find(
-    parts: &Lifecycle,
-    cluster: Uuid,
-    partitions: &[Emptied],
-    log_starts: &[Offset],
-) -> io::Result<Vec<Tail>> {
-    let tail = |(it, log_start): (&Emptied, &Offset)| Tail::after(*log_start, it.state.clone());
-    let mut tails = Vec::from_iter(partitions.iter().zip(log_starts).map(tail));
+async fn find(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> io::Result<Vec<Tail>> {
+    let mut tails = Vec::from_iter(partitions.iter().map(|it| Tail::after(it.log_start, it.state.clone())));
 
     let objects = tail::list(&parts.store, cluster, PATIENCE).await?;
     let wanted = partitions.iter().map(|it| (it.id.topic_id, it.id.partition)).zip(&mut tails).collect();
@@ -111,13 +101,6 @@ async fn find(
         go_without(fault)?;
     }
     Ok(tails)
-}
-
-/// The log start offset went with the disk, and the objects below it may be gone too.
-fn log_start(backup: Option<&Backup>, Emptied { id, log, .. }: &Emptied) -> Offset {
-    let topic = backup.and_then(|backup| backup.topics.get(&*id.topic)).filter(|topic| topic.id == id.topic_id);
-    let backed_up = topic.and_then(|topic| topic.log_start_offsets.get(usize::try_from(id.partition).ok()?));
-    backed_up.map_or(log.log_start, |start| log.log_start.max(Offset(*start)))
 }
 
 /// Fails for an object that the operator may still get, because new records would take its offsets.

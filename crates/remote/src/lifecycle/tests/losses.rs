@@ -3,6 +3,7 @@
 use milena_io::Disk;
 
 use super::*;
+use crate::backup::{Backup, Backups, TopicBackup};
 use crate::lineage::tests::epochs;
 
 impl Node {
@@ -56,6 +57,22 @@ fn a_lost_disk_neither_brings_back_nor_reuses_deleted_offsets() {
             let node = node.lose_disk().await.start(1, &[]);
             pass(3).await;
             assert_eq!(node.offsets(), [before, 10, 10]);
+        });
+    }
+}
+
+#[test]
+fn a_lost_disk_brings_back_no_records_that_a_backup_shows_to_be_deleted() {
+    for (topic_id, start, expected) in [(id(1), 5, [5, 6, 6]), (id(1), 7, [7, 7, 7]), (id(2), 5, [0, 6, 6])] {
+        simulate(async {
+            let world = Node::offloaded().await.lose_disk().await;
+            let topic = TopicBackup { id: topic_id, log_start_offsets: vec![start, 0], ..TopicBackup::default() };
+            let backup = Backup { incarnation: id(9), topics: [("t".to_owned(), topic)].into(), ..Backup::default() };
+            Backups::new(Arc::new(world.objects.clone()), "").write(&backup, NODE, &[]).await.unwrap();
+
+            let node = world.start(1, &[]);
+            pass(3).await;
+            assert_eq!(node.offsets(), expected);
         });
     }
 }
