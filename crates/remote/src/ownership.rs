@@ -190,8 +190,12 @@ impl Ownership {
 
     /// Writes `last` in the place of each claim up to it that is missing or damaged. Returns whether there was one.
     pub(crate) async fn repair(&self, topic_id: Uuid, last: &Claim) -> io::Result<bool> {
+        self.repair_up_to(last.number, topic_id, last).await
+    }
+
+    async fn repair_up_to(&self, highest: u32, topic_id: Uuid, last: &Claim) -> io::Result<bool> {
         let mut has_written = false;
-        for number in (1..=last.number).rev() {
+        for number in (1..=highest).rev() {
             let key = self.key(topic_id, number);
             match self.read(topic_id, number).await {
                 Ok(Some(_)) => continue,
@@ -215,7 +219,7 @@ impl Ownership {
             return self.objects.put(&key, Body::Bytes(document::encode(claim)?)).await;
         }
         self.create(&self.key(topic_id, claim.number), claim).await?;
-        self.repair(topic_id, claim).await.map(drop)
+        self.repair_up_to(claim.number.saturating_sub(1), topic_id, claim).await.map(drop)
     }
 
     async fn create(&self, key: &str, claim: &Claim) -> io::Result<()> {

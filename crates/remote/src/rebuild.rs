@@ -247,8 +247,7 @@ async fn last_offset(store: &SegmentStore, manifest: &Manifest) -> io::Result<Op
 /// The store's, or `InvalidData`.
 pub async fn state_after(store: &SegmentStore, segment: &RemoteSegment) -> io::Result<RemoteState> {
     let manifest = store.manifest(segment).await?;
-    let epochs = store.read_index(&manifest, IndexKind::LeaderEpoch).await?;
-    let producers = store.read_index(&manifest, IndexKind::ProducerSnapshot).await?;
+    let [producers, epochs] = store.read_producers_and_epochs(&manifest).await?;
     RemoteState::parse(segment.last_offset + 1, &epochs, &producers)
         .map_err(|error| corrupt(&format!("segment {} of {}", segment.id, segment.partition), error))
 }

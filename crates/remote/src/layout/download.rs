@@ -72,7 +72,7 @@ impl SegmentStore {
     pub async fn read_index(&self, manifest: &Manifest, kind: IndexKind) -> io::Result<Bytes> {
         let key = manifest.index_key(kind);
         let index = match &manifest.indexes {
-            Some(ranges) => self.get_part(&key, ranges, kind).await?,
+            Some(ranges) => self.get_part(&key, ranges, ranges[kind as usize].clone(), kind).await?,
             None if kind == IndexKind::Transaction => self.get_txn_index(&key, manifest).await?,
             None => self.get_whole(&key, MAX_INDEX_BYTES).await?,
         };
@@ -88,8 +88,28 @@ impl SegmentStore {
         Ok(index)
     }
 
-    async fn get_part(&self, key: &str, ranges: &[Range<u64>], kind: IndexKind) -> io::Result<Bytes> {
-        let range = ranges[kind as usize].clone();
+    /// Reads the producer snapshot and the leader epochs, with one request where they are adjacent.
+    pub(crate) async fn read_producers_and_epochs(&self, manifest: &Manifest) -> io::Result<[Bytes; 2]> {
+        let [first, second] = [IndexKind::ProducerSnapshot, IndexKind::LeaderEpoch];
+        if let Some(ranges) = &manifest.indexes {
+            let producers = &ranges[first as usize];
+            let epochs = &ranges[second as usize];
+            if producers.end == epochs.start && epochs.end - producers.start <= MAX_INDEX_BYTES {
+                let mut both =
+                    self.get_part(&manifest.index_key(first), ranges, producers.start..epochs.end, first).await?;
+                return Ok([both.split_to((producers.end - producers.start) as usize), both]);
+            }
+        }
+        Ok([self.read_index(manifest, first).await?, self.read_index(manifest, second).await?])
+    }
+
+    async fn get_part(
+        &self,
+        key: &str,
+        ranges: &[Range<u64>],
+        range: Range<u64>,
+        kind: IndexKind,
+    ) -> io::Result<Bytes> {
         let object_size = ranges.iter().map(|range| range.end).max().unwrap_or(0);
         match range.end - range.start {
             0 => Ok(Bytes::new()),
