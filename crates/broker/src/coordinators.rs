@@ -35,7 +35,9 @@ mod topic_changes;
 mod transactions;
 mod verify;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use milena_coordinator::DeletedTopic;
@@ -49,9 +51,11 @@ use milena_peers::producer_ids::ProducerIds;
 use milena_peers::sender::BrokerQueues;
 use milena_peers::topic_client::{OffsetSpec, PartitionRef, Route, TopicClient};
 use milena_protocol::ErrorCode;
+use milena_remote::backup::shutdown::LastState;
 use milena_replica::replicas::{Replicas, Topics};
 use milena_runtime::{Env, Shutdown, Task};
 use milena_types::Offset;
+use parking_lot::Mutex;
 
 use crate::failover::Failover;
 use alarm::Alarm;
@@ -97,11 +101,22 @@ pub(crate) struct Shared {
     env: Env,
     alarm: Alarm,
     topic_changes: Arc<TopicChanges>,
+    /// Of the engines that have ended, by topic and partition.
+    last_states: Mutex<BTreeMap<(&'static str, i32), LastState>>,
+    keeps_commits: AtomicBool,
 }
 
 impl Shared {
     fn new(metadata: Arc<MetadataCache>, failover: Arc<Failover>, env: Env) -> Arc<Self> {
-        Arc::new(Self { metadata, failover, env, alarm: Alarm::default(), topic_changes: Arc::default() })
+        Arc::new(Self {
+            metadata,
+            failover,
+            env,
+            alarm: Alarm::default(),
+            topic_changes: Arc::default(),
+            last_states: Mutex::default(),
+            keeps_commits: false.into(),
+        })
     }
 
     /// The monotonic clock that timers use, in ms.
@@ -321,6 +336,16 @@ impl Coordinators {
                 }
             }
         }
+    }
+
+    /// From now on, the [last state](Self::take_last_states) of an engine includes its commits.
+    pub(crate) fn keep_commits(&self) {
+        self.shared.keeps_commits.store(true, Ordering::Relaxed);
+    }
+
+    /// How the last engine of each partition has ended.
+    pub(crate) fn take_last_states(&self) -> Vec<LastState> {
+        std::mem::take(&mut *self.shared.last_states.lock()).into_values().collect()
     }
 
     /// Stops all engines for good. Pending requests get NOT_COORDINATOR.

@@ -322,6 +322,7 @@ impl Broker {
         components.monitor.set_state(BrokerState::PendingControlledShutdown);
         components.storage.flusher().relay.begin_shutdown(components.replicas.topics().partitions());
         if let Some(tiering) = &mut components.tiering {
+            components.coordinators.keep_commits();
             tiering.finish_backups().await;
         }
         if components.has_active_peer() {
@@ -518,11 +519,12 @@ impl Components {
     async fn stop_log_work(&mut self) {
         self.mirrors.stop().await;
         self.fetchers.stop().await;
-        if let Some(tiering) = self.tiering.take() {
-            tiering.stop().await;
-        }
+        // No marker may follow the relay's last uploads.
         self.workers.stop();
         self.coordinators.stop();
+        if let Some(tiering) = self.tiering.take() {
+            tiering.stop(self.coordinators.take_last_states()).await;
+        }
         self.readers.stop();
         if let Some(cleaner) = self.cleaner.take() {
             cleaner.stop().await;

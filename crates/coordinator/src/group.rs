@@ -64,7 +64,7 @@ use share::ShareGroup;
 pub use share::{PartitionChange, ShareHeartbeat, StateChange};
 use streams::StreamsGroup;
 pub use streams::{DescriptionUpdate, StreamsHeartbeat, StreamsReply};
-pub use summary::GroupSummary;
+pub use summary::{GroupSummary, TopicOffsets};
 
 pub(crate) type GroupCx<'c, 'i> = Cx<'c, 'i, Groups>;
 

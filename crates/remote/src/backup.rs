@@ -4,6 +4,7 @@
 mod loss;
 mod manifest;
 mod retention;
+pub mod shutdown;
 mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,10 +20,12 @@ use milena_types::BrokerId;
 
 pub use self::loss::Loss;
 pub(crate) use self::loss::{lacks_offsets, lacks_schemas};
+pub(crate) use self::manifest::is_tiered;
 pub use self::manifest::{
     AclBackup, Backup, CommittedEnd, GroupKind, GroupOffsets, RecoveryPointBackup, RegistryBackup, SchemaRecord,
     TopicBackup,
 };
+use self::shutdown::Snapshot;
 pub(crate) use self::status::BackupStatus;
 use crate::document;
 use crate::layout::is_lasting;
@@ -150,6 +153,26 @@ impl Backups {
         self.objects.list(&self.schemas_key(cluster, "")).map_ok(|object| object.key).try_collect().await
     }
 
+    /// Replaces that of the broker's previous stop.
+    pub(crate) async fn write_snapshot(&self, cluster: Uuid, snapshot: &Snapshot) -> io::Result<()> {
+        let key = format!("{}{}.json", self.snapshots_directory(cluster), snapshot.broker);
+        self.objects.put(&key, Body::Bytes(document::encode(snapshot)?)).await
+    }
+
+    /// The intact shutdown snapshots of a cluster, and the faults of the others.
+    pub async fn read_snapshots(&self, cluster: Uuid) -> io::Result<(Vec<Snapshot>, Vec<io::Error>)> {
+        let listed: Vec<_> = self.objects.list(&self.snapshots_directory(cluster)).try_collect().await?;
+        let mut snapshots = Vec::new();
+        let mut damaged = Vec::new();
+        for object in listed {
+            match document::read::<Snapshot>(&*self.objects, &object.key).await {
+                Err(error) if is_lasting(&error) => damaged.push(error),
+                snapshot => snapshots.extend(snapshot?),
+            }
+        }
+        Ok((snapshots, damaged))
+    }
+
     /// Whether [`mark_restored`](Self::mark_restored) was called with these arguments.
     pub async fn is_restored(&self, cluster: Uuid, source: Uuid, part: &str) -> io::Result<bool> {
         Ok(document::read::<bool>(&*self.objects, &self.marker(cluster, source, part)).await?.is_some())
@@ -189,6 +212,10 @@ impl Backups {
 
     fn schemas_key(&self, cluster: Uuid, name: &str) -> String {
         format!("{}{cluster}/schemas/{name}", self.directory)
+    }
+
+    fn snapshots_directory(&self, cluster: Uuid) -> String {
+        format!("{}{cluster}/shutdowns/", self.directory)
     }
 
     fn marker(&self, cluster: Uuid, source: Uuid, part: &str) -> String {

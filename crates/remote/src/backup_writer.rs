@@ -8,6 +8,7 @@
 mod coordinators;
 mod offsets;
 mod schemas;
+mod shutdown;
 
 use std::collections::VecDeque;
 use std::io;
@@ -23,6 +24,7 @@ use milena_runtime::{Env, Task};
 use milena_types::Offset;
 use tokio::time::{Instant, sleep, timeout};
 
+pub(crate) use self::shutdown::write_snapshot;
 use crate::backup::{Backup, BackupId, BackupStatus, Backups, Loss, Newest, RegistryBackup, lacks_schemas};
 use crate::catalog::EndOffset;
 use crate::layout::{Layout, SegmentStore, is_lasting};

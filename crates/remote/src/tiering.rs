@@ -20,7 +20,8 @@ use milena_replica::storage::Storage;
 use milena_runtime::Task;
 use tokio::sync::{SetOnce, watch};
 
-use crate::backup_writer::BackupWriter;
+use crate::backup::shutdown::LastState;
+use crate::backup_writer::{BackupWriter, write_snapshot};
 use crate::catalog::Catalog;
 use crate::manager::{Host, RemoteLogManager};
 use crate::relay::Relay;
@@ -104,17 +105,26 @@ impl Tiering {
 
     /// Writes a last backup within a few seconds. Call it while the broker still serves its groups' offsets.
     pub async fn finish_backups(&mut self) {
-        self.manager.backups.wants_last.store(true, Ordering::Relaxed);
         if let Some(task) = self.backups.take() {
+            self.manager.backups.wants_last.store(true, Ordering::Relaxed);
             task.stop().await;
         }
     }
 
-    /// Cancels all requests to the store, and writes the catalog's snapshot.
-    pub async fn stop(self) {
-        for task in self.tasks.into_iter().chain(self.backups).rev() {
-            task.stop().await;
-        }
+    /// Cancels all requests to the store, and writes the catalog's snapshot. After a last backup, it also stores
+    /// what the coordinators have committed since.
+    pub async fn stop(self, coordinators: Vec<LastState>) {
+        let stop_tasks = async {
+            for task in self.tasks.into_iter().chain(self.backups).rev() {
+                task.stop().await;
+            }
+        };
+        let store_commits = async {
+            if self.manager.backups.wants_last.load(Ordering::Relaxed) {
+                write_snapshot(&self.manager, &self.client.metadata, coordinators).await;
+            }
+        };
+        tokio::join!(biased; stop_tasks, store_commits);
     }
 
     fn start_lifecycle(&self) -> io::Result<Task> {

@@ -30,7 +30,7 @@ use milena_remote::settings::Settings;
 use milena_runtime::Env;
 use serde_json::Value;
 
-use self::bucket::Bucket;
+use self::bucket::{Bucket, LastCommits};
 use self::plan::{Plan, Planner};
 use self::target::Target;
 
@@ -104,13 +104,19 @@ impl<'a> Restore<'a> {
         }
 
         let newest = bucket.source(arguments.source.as_deref(), &arguments.topics)?;
-        let older = match (newest, arguments.backup) {
-            (Some(newest), Some(number)) => Some(bucket.older(newest, number).await?),
-            (None, Some(_)) => return own::plan(arguments, bucket, target).await,
-            (_, None) => None,
-        };
-        let source = older.as_ref().or(newest);
-        let plan = Planner { arguments, overrides: &self.overrides, bucket, source, target }.plan().await;
+        let mut source = newest.cloned();
+        let mut last_commits = LastCommits::default();
+        if let Some(source) = &mut source {
+            // The records are always the newest, so the decisions also hold with the offsets of an older backup.
+            last_commits = bucket.add_last_commits(source).await?;
+            if let Some(number) = arguments.backup.filter(|number| *number != source.number) {
+                *source = bucket.older(source, number).await?;
+            }
+        } else if arguments.backup.is_some() {
+            return own::plan(arguments, bucket, target).await;
+        }
+        let source = source.as_ref();
+        let plan = Planner { arguments, overrides: &self.overrides, bucket, source, target }.plan(last_commits).await;
 
         // If no other cluster has anything to give, this one's own backup may. With stale offsets, its newest can be from
         // a loss that is not recorded yet.

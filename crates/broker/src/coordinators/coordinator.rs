@@ -10,6 +10,7 @@ use milena_log::VerificationGuard;
 use milena_metadata::Image;
 use milena_protocol::ErrorCode;
 use milena_records::Compression;
+use milena_remote::backup::shutdown::Commits;
 use milena_runtime::ThreadPool;
 use milena_types::BrokerId;
 use parking_lot::Mutex;
@@ -55,6 +56,9 @@ pub(crate) trait CoordinatorEngine:
 
     /// A summary of the loaded state, for logging.
     fn summary(&self) -> String;
+
+    /// The part of its state that a restore needs.
+    fn commits(&self, shared: &Shared) -> Commits;
 
     /// The request that notifies the engine of deleted topics, if it needs one.
     fn topics_deleted(topics: &[DeletedTopic]) -> Option<Self::Request<'_>>;

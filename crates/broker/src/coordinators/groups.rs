@@ -7,12 +7,14 @@ use milena_config::BrokerConfig;
 use milena_config::effect::IN_MEMORY_DESCRIPTIONS;
 use milena_config::group_key::GroupKey;
 use milena_coordinator::DeletedTopic;
-use milena_coordinator::group::{GroupSettings, Groups, Metadata, Migration, Request, TopicInfo};
+use milena_coordinator::group::{GroupSettings, Groups, Metadata, Migration, Request, TopicInfo, TopicOffsets};
 use milena_coordinator::share::ShareKey;
 use milena_metadata::{ConfigResource, Image, Partition, Topic};
 use milena_peers::metadata_cache::Published;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_records::Compression;
+use milena_remote::backup::GroupKind;
+use milena_remote::backup::shutdown::{Commit, Commits};
 use milena_types::BrokerId;
 
 use super::coordinator::{CommitTimeout, CoordinatorEngine, Perform};
@@ -63,6 +65,16 @@ impl CoordinatorEngine for Groups {
             _ => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         };
         CommitTimeout { ms: config.offsets_commit_timeout_ms(), error }
+    }
+
+    fn commits(&self, shared: &Shared) -> Commits {
+        let image = shared.metadata.image();
+        let metadata = Self::settings(shared).metadata;
+        let offsets = self.all_offsets(&*metadata).filter_map(|TopicOffsets { group, topic, producer_id, offsets }| {
+            let topic_id = image.topics().get(topic)?.id;
+            Some(Commit { kind: GroupKind::Consumer, group: group.to_owned(), topic_id, producer_id, offsets })
+        });
+        Commits { offsets: offsets.collect(), ..Commits::default() }
     }
 
     fn summary(&self) -> String {

@@ -2,12 +2,15 @@
 //! without holding it.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use milena_coordinator::{DeletedTopic, Input, Loader, Now, Runtime, Ticket};
 use milena_io::Rng;
 use milena_log::{LogError, TxnMarker, VerificationGuard};
 use milena_protocol::ErrorCode;
+use milena_remote::backup::CommittedEnd;
+use milena_remote::backup::shutdown::LastState;
 use milena_replica::partition::{AppendError, CommitListener, CommitTicket, Partition};
 use milena_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
@@ -158,7 +161,7 @@ impl<E: CoordinatorEngine> Shard<E> {
             State::Loading(_) | State::Ended => return,
         };
         let effects = match (self.commit_status(end), &mut *state) {
-            (Some(Err(_)), _) => return *state = State::Ended,
+            (Some(Err(_)), _) => return self.retire(&mut state),
             (_, State::Active(active)) if active.runtime.next_commit().is_none_or(|at| at > self.high_watermark()) => {
                 return;
             }
@@ -198,7 +201,22 @@ impl<E: CoordinatorEngine> Shard<E> {
 
     /// Stops the engine. Pending requests get NOT_COORDINATOR.
     pub(super) fn end(&self) {
-        *self.state.lock() = State::Ended;
+        self.retire(&mut self.state.lock());
+    }
+
+    /// Drops the engine, and leaves its last state for the broker's shutdown snapshot.
+    #[cold]
+    fn retire(&self, state: &mut State<E>) {
+        let State::Active(active) = std::mem::replace(state, State::Ended) else { return };
+        let Partition { topic, index, .. } = &*self.partition;
+
+        let offset = active.runtime.end_offset().0;
+        let end = CommittedEnd { topic_id: topic.id, leader_epoch: self.leader_epoch.0, offset };
+        let keeps_commits = self.shared.keeps_commits.load(Ordering::Relaxed);
+        let commits = keeps_commits.then(|| active.runtime.engine().commits(&self.shared));
+
+        let last = LastState { topic: E::TOPIC.to_owned(), partition: *index, end, commits };
+        self.shared.last_states.lock().insert((E::TOPIC, *index), last);
     }
 
     /// The size of each read while loading the partition, in bytes.

@@ -5,6 +5,8 @@ use milena_coordinator::DeletedTopic;
 use milena_coordinator::share::{ShareStates, StateRequest, StateSettings};
 use milena_protocol::ErrorCode;
 use milena_records::Compression;
+use milena_remote::backup::GroupKind;
+use milena_remote::backup::shutdown::{Commit, Commits};
 use milena_replica::partition::Deletion;
 use milena_types::Offset;
 
@@ -42,6 +44,17 @@ impl CoordinatorEngine for ShareStates {
 
     fn commit_timeout(&self, _: &StateRequest<'_>, config: &BrokerConfig) -> CommitTimeout {
         CommitTimeout { ms: config.share_coordinator_write_timeout_ms(), error: ErrorCode::COORDINATOR_NOT_AVAILABLE }
+    }
+
+    fn commits(&self, _: &Shared) -> Commits {
+        let offsets = self.start_offsets().map(|(key, offset)| Commit {
+            kind: GroupKind::Share,
+            group: key.group.to_string(),
+            topic_id: key.topic,
+            producer_id: None,
+            offsets: [(key.partition, (offset, String::new()))].into(),
+        });
+        Commits { offsets: offsets.collect(), ..Commits::default() }
     }
 
     fn summary(&self) -> String {

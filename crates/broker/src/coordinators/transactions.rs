@@ -9,6 +9,7 @@ use milena_coordinator::DeletedTopic;
 use milena_coordinator::transaction::{Effect, Request, TransactionSettings, Transactions};
 use milena_protocol::ErrorCode;
 use milena_records::Compression;
+use milena_remote::backup::shutdown::Commits;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -49,6 +50,10 @@ impl CoordinatorEngine for Transactions {
     fn commit_timeout(&self, request: &Request<'_>, _: &BrokerConfig) -> CommitTimeout {
         let ms = self.write_timeout_ms(request).unwrap_or(READ_TIMEOUT_MS);
         CommitTimeout { ms, error: ErrorCode::COORDINATOR_NOT_AVAILABLE }
+    }
+
+    fn commits(&self, _: &Shared) -> Commits {
+        Commits { producer_ids: self.committing_producers().collect(), ..Commits::default() }
     }
 
     fn summary(&self) -> String {

@@ -215,6 +215,13 @@ impl Offsets {
         }
     }
 
+    /// The committed offsets of each group, and then the pending ones with their producer id.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Option<i64>, &str, &GroupOffsets)> {
+        let pending = self.pending.iter().map(|(producer, offsets)| (Some(*producer), offsets));
+        let all = [(None, &self.committed)].into_iter().chain(pending);
+        all.flat_map(|(producer, groups)| groups.0.iter().map(move |(group, topics)| (producer, &**group, topics)))
+    }
+
     /// Whether an open transaction has offsets of a group.
     pub(super) fn has_open_transaction(&self, group: &str) -> bool {
         self.open.contains_key(group)

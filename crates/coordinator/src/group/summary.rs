@@ -1,8 +1,11 @@
-//! A read-only view of the groups, for metrics.
+//! A read-only view of the groups, for metrics and backups.
 
+use std::collections::BTreeMap;
+
+use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 
-use super::{Groups, ShareGroup};
+use super::{Groups, Metadata, ShareGroup};
 
 /// One group.
 pub struct GroupSummary<'g> {
@@ -16,7 +19,33 @@ pub struct GroupSummary<'g> {
     pub members: usize,
 }
 
+/// The offsets of one group in one topic.
+pub struct TopicOffsets<'g> {
+    /// The group id.
+    pub group: &'g str,
+    /// The topic's name.
+    pub topic: &'g str,
+    /// The producer whose open transaction they belong to, unless they are committed.
+    pub producer_id: Option<i64>,
+    /// Each offset with its metadata, by partition.
+    pub offsets: BTreeMap<i32, (i64, String)>,
+}
+
 impl Groups {
+    /// All committed offsets, and then the pending ones that a commit would put in their place.
+    pub fn all_offsets<'g>(&'g self, metadata: &'g dyn Metadata) -> impl Iterator<Item = TopicOffsets<'g>> {
+        self.offsets.iter().flat_map(move |(producer_id, group, topics)| {
+            topics.iter().map(move |(topic, partitions)| {
+                let current = partitions.iter().filter(|(index, it)| {
+                    let committed = self.offsets.get(group, topic, **index);
+                    !it.is_orphan(metadata) && committed.is_none_or(|other| other.record_offset <= it.record_offset)
+                });
+                let offsets = current.map(|(index, it)| (*index, (it.offset, it.metadata.to_string()))).collect_map();
+                TopicOffsets { group, topic, producer_id, offsets }
+            })
+        })
+    }
+
     /// All groups.
     pub fn summaries(&self) -> impl Iterator<Item = GroupSummary<'_>> {
         self.groups.iter().map(|(id, it)| GroupSummary {

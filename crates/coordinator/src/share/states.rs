@@ -144,6 +144,11 @@ impl ShareStates {
         self.all.len()
     }
 
+    /// The start offset of each share partition, or -1 if it has none yet.
+    pub fn start_offsets(&self) -> impl Iterator<Item = (&ShareKey, i64)> {
+        self.all.iter().map(|(key, state)| (key, state.value.start_offset))
+    }
+
     /// Validates an operation in Kafka's order, and returns the current state.
     fn check(
         &self,

@@ -29,6 +29,14 @@ pub(super) struct MarkerRetries {
 }
 
 impl Transactions {
+    /// The producers whose commit is decided, but may lack markers.
+    pub fn committing_producers(&self) -> impl Iterator<Item = i64> {
+        self.all
+            .values()
+            .filter(|known| known.awaits_markers() && known.state.is_commit())
+            .map(|known| known.producer.id)
+    }
+
     /// Requests the markers that are due, or completes the transaction if none is missing.
     pub(super) fn write_markers(&mut self, id: &Arc<str>, cx: &mut TransactionCx<'_, '_>) {
         let Some(known) = self.all.get(id).filter(|known| known.awaits_markers()) else { return };

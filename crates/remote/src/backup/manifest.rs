@@ -53,6 +53,8 @@ pub struct Backup {
     pub registry: Option<RegistryBackup>,
     /// How far the logs of the coordinators reached when all offsets were last read, by topic and partition.
     pub coordinator_ends: BTreeMap<String, BTreeMap<i32, CommittedEnd>>,
+    /// The same for the last read of each coordinator, also if others failed. `None` in the backup of an earlier release.
+    pub coordinator_reads: Option<BTreeMap<String, BTreeMap<i32, CommittedEnd>>>,
     /// The times at which the cluster has lost offsets or schemas that earlier backups have, oldest first.
     pub losses: Vec<Loss>,
 }
@@ -105,7 +107,7 @@ pub struct TopicBackup {
     pub recovery_points: BTreeMap<i32, RecoveryPointBackup>,
     /// The leader epoch of each partition when the groups' offsets were read.
     pub offset_epochs: Vec<i32>,
-    /// The same for each group whose offsets are those of an earlier backup.
+    /// The same for each group whose offsets are those of an earlier backup, or of a shutdown snapshot.
     pub stale_offset_epochs: BTreeMap<String, Vec<i32>>,
     /// By kind and group id.
     pub groups: BTreeMap<GroupKind, BTreeMap<String, GroupOffsets>>,
@@ -179,6 +181,7 @@ impl Backup {
             users: image.scram().iter().map(|(_, user, _)| user.to_owned()).collect_set(),
             registry: previous.registry,
             coordinator_ends: previous.coordinator_ends,
+            coordinator_reads: Some(previous.coordinator_reads.unwrap_or_default()),
             losses: previous.losses,
             ..Self::default()
         }
@@ -193,7 +196,7 @@ impl Backup {
 impl TopicBackup {
     fn new(image: &Image, topic: &Topic, previous: Option<Self>) -> Self {
         let configs = image.configs().topic(&topic.name).map(|it| mirror::without_keys(it)).unwrap_or_default();
-        let is_tiered = configs.get("remote.storage.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+        let is_tiered = is_tiered(image, &topic.name);
         let mut previous = previous.filter(|previous| is_tiered && previous.id == topic.id).unwrap_or_default();
         previous.log_start_offsets.resize(topic.partitions.len(), 0);
         Self {
@@ -219,10 +222,15 @@ impl TopicBackup {
         self.stale_offset_epochs.get(group).unwrap_or(&self.offset_epochs)
     }
 
-    /// The offsets of each group.    /// The offsets of each group.
+    /// The offsets of each group.
     pub fn group_offsets(&self) -> impl Iterator<Item = (GroupKind, &String, &GroupOffsets)> {
         self.groups.iter().flat_map(|(kind, groups)| groups.iter().map(|(id, offsets)| (*kind, id, offsets)))
     }
+}
+
+pub(crate) fn is_tiered(image: &Image, topic: &str) -> bool {
+    let value = image.configs().topic(topic).and_then(|configs| configs.get("remote.storage.enable"));
+    value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
 }
 
 fn topic_defaults(config: &BrokerConfig) -> ConfigMap {

@@ -1,6 +1,10 @@
 //! Finds out whether the logs of the coordinators still have what was committed at an earlier backup. It asks where the
 //! leader epoch of that time ends, as a follower does, so new records cannot hide a loss.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use milena_coordinator::partition_for;
+use milena_coordinator::share::ShareKey;
 use milena_metadata::{Image, OFFSETS_TOPIC};
 use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, TopicClient};
 use milena_protocol::Uuid;
@@ -9,9 +13,10 @@ use milena_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeader
 use milena_rpc::RpcError;
 use milena_types::{BrokerId, LeaderEpoch};
 
-use crate::backup::{Backup, CommittedEnd};
+use crate::backup::{Backup, CommittedEnd, GroupKind};
 
-const TOPICS: [&str; 2] = [OFFSETS_TOPIC, "__share_group_state"];
+const SHARE_TOPIC: &str = "__share_group_state";
+const TOPICS: [&str; 2] = [OFFSETS_TOPIC, SHARE_TOPIC];
 
 /// A partition of one of the coordinators' topics.
 pub(super) struct Log {
@@ -88,4 +93,34 @@ pub(super) async fn ends(client: &TopicClient, broker: BrokerId, logs: &[Log]) -
         Some((log.partition.topic.to_string(), log.partition.index, end))
     });
     Ok(ends.collect())
+}
+
+/// Notes how far each coordinator was when the offsets of the groups in `fresh` were read. One that has reported the end of
+/// its log but none of its groups is still loading, so the last state of its predecessor is newer than the backup.
+pub(super) fn record_reads(image: &Image, backup: &mut Backup, ends: &[End], fresh: &BTreeSet<String>) {
+    let mut has_responded = BTreeMap::<_, bool>::new();
+    let mut note = |log: &'static str, key: &str, group: &String| {
+        let Some(count) = image.topics().get(log).map(|topic| topic.partitions.len() as i32) else { return };
+        *has_responded.entry((log, partition_for(key, count))).or_default() |= fresh.contains(group);
+    };
+    for topic in backup.topics.values() {
+        for (kind, group, offsets) in topic.group_offsets() {
+            match kind {
+                GroupKind::Consumer => note(OFFSETS_TOPIC, group, group),
+                GroupKind::Share => {
+                    for &partition in offsets.keys() {
+                        let key = ShareKey { topic: topic.id, group: group.as_str().into(), partition };
+                        note(SHARE_TOPIC, &key.to_string(), group);
+                    }
+                }
+            }
+        }
+    }
+
+    let reads = backup.coordinator_reads.get_or_insert_default();
+    for (log, index, end) in ends {
+        if has_responded.get(&(log.as_str(), *index)) != Some(&false) {
+            reads.entry(log.clone()).or_default().insert(*index, *end);
+        }
+    }
 }

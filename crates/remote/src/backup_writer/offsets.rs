@@ -101,6 +101,8 @@ pub(super) async fn update(
             backed_up.update_offset_epochs(topic, &fresh);
         }
     }
+    coordinators::record_reads(image, backup, &ends, &fresh);
+
     // A coordinator that is still loading shows its loss only to a later backup, which must compare with the same ends.
     for (topic, index, end) in ends {
         let known = backup.coordinator_ends.entry(topic).or_default().entry(index).or_insert(end);

@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use milena_cli::failure::{Multiple, NotFound};
 use milena_operations::abbreviate;
 use milena_protocol::Uuid;
+use milena_remote::backup::shutdown::Decisions;
 use milena_remote::backup::{Backup, Backups, Newest, TopicBackup};
 use milena_remote::layout::{Layout, SegmentStore, is_lasting};
 use milena_remote::ownership::{Claim, Ownership};
@@ -47,6 +48,13 @@ pub(crate) struct Bucket {
     pub claims: BTreeMap<Uuid, Arc<Claim>>,
     /// The faults of the backups that were skipped.
     pub unreadable: Vec<io::Error>,
+}
+
+/// What the shutdown snapshots give a plan, beside offsets.
+#[derive(Default)]
+pub(crate) struct LastCommits {
+    pub decisions: Decisions,
+    pub warnings: Vec<String>,
 }
 
 impl Bucket {
@@ -181,6 +189,14 @@ impl Bucket {
                 Err(NotFound(format!("source {cluster} has no backup {number}; --list shows its backups")).into())
             }
         }
+    }
+
+    /// Adds what the cluster has committed while its brokers stopped.
+    pub(crate) async fn add_last_commits(&self, backup: &mut Backup) -> Result<LastCommits> {
+        let read = retry(self.patience, async |_| self.backups.read_snapshots(backup.incarnation).await).await;
+        let (snapshots, damaged) = read.context("reading the shutdown snapshots")?;
+        let warnings = damaged.iter().map(|error| format!("groups may lack their commits during a stop: {error}"));
+        Ok(LastCommits { decisions: backup.add_snapshots(&snapshots), warnings: warnings.collect() })
     }
 
     /// An older backup of another cluster. The records are the newest in any case, so the facts about them come from `newest`.

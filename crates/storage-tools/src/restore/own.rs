@@ -32,7 +32,7 @@ pub(crate) async fn plan(arguments: &Arguments, bucket: &Bucket, target: &Target
     if arguments.rehearse || !arguments.set.is_empty() {
         return Err(usage!("--rehearse and --set need the backup of another cluster"));
     }
-    let source = match arguments.backup.or(bucket.own.latest_loss().map(|loss| loss.backup)) {
+    let mut source = match arguments.backup.or(bucket.own.latest_loss().map(|loss| loss.backup)) {
         Some(number) => bucket.numbered(bucket.own.incarnation, number).await?,
         None => bucket.own.clone(),
     };
@@ -42,6 +42,10 @@ pub(crate) async fn plan(arguments: &Arguments, bucket: &Bucket, target: &Target
     }
 
     let mut plan = Plan { is_own: true, ..Plan::default() };
+    if arguments.backup.is_none() {
+        plan.warnings = bucket.add_last_commits(&mut source).await?.warnings;
+    }
+
     let mut existing = offsets::Existing::default();
     for (name, topic) in &source.topics {
         if !wanted.is_empty() && !wanted.iter().any(|it| is_named(name, topic, it)) {

@@ -14,12 +14,13 @@ use milena_metadata::{ConfigMap, SCHEMAS_TOPIC};
 use milena_operations::enumerate;
 use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
+use milena_remote::backup::shutdown::Decisions;
 use milena_remote::backup::{Backup, GroupOffsets, PRODUCER_ID_STEP, TopicBackup};
 use milena_remote::ownership::{Claim, RESTORED_EPOCH_MARGIN};
 use milena_remote::rehearsal;
 use milena_remote::segment::TopicIdPartition;
 
-use super::bucket::{Bucket, is_named};
+use super::bucket::{Bucket, LastCommits, is_named};
 use super::configs::{self, REMOTE_STORAGE_ENABLE};
 use super::extent::{self, Extent};
 use super::schemas::Schemas;
@@ -178,6 +179,7 @@ pub(crate) struct Plan {
     pub overrides: Vec<(String, String)>,
     /// The number of offsets in the tails.
     pub relayed_offsets: u64,
+    pub decisions: Decisions,
     pub settings: Missing,
     pub schemas: Schemas,
     /// The topics with objects that are in no backup and were not chosen.
@@ -210,8 +212,11 @@ pub(crate) struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    pub(crate) async fn plan(&self) -> Result<Plan> {
+    pub(crate) async fn plan(&self, last_commits: LastCommits) -> Result<Plan> {
         let mut plan = self.choose_topics().await?;
+        plan.decisions = last_commits.decisions;
+        plan.warnings.extend(last_commits.warnings);
+
         if let Some(source) = self.source.filter(|_| self.arguments.topics.is_empty()) {
             plan.settings = Missing::all(source, self.bucket, self.target.admin).await?;
         }

@@ -6,6 +6,7 @@ use std::io;
 use anyhow::{Context, Result, ensure};
 use milena_cli::output::Progress;
 use milena_log::counted;
+use milena_remote::backup::shutdown::Decisions;
 use milena_remote::layout::is_withheld;
 use milena_remote::relay::tail::{self, Export, Exported, Mode, Tail};
 use milena_remote::segment::TopicIdPartition;
@@ -60,6 +61,7 @@ pub(crate) struct Tails {
     /// Each with the position of its topic in the plan.
     tails: Vec<(usize, TopicIdPartition, Tail)>,
     topic_count: usize,
+    decisions: Decisions,
 }
 
 impl Tails {
@@ -74,7 +76,7 @@ impl Tails {
                 }
             }
         }
-        Self { tails, topic_count: plan.topics.len() }
+        Self { tails, topic_count: plan.topics.len(), decisions: std::mem::take(&mut plan.decisions) }
     }
 
     /// Stores them as segments, and passes each topic's position to `on_topic` once all its tails have ended.
@@ -92,7 +94,8 @@ impl Tails {
         }
 
         let tails = self.tails.iter().map(|(_, partition, tail)| (partition, tail)).collect();
-        let mut export = Export::new(&bucket.env, &bucket.store, tails, mode, bucket.patience);
+        let mut export =
+            Export::new(&bucket.env, &bucket.store, tails, mode, bucket.patience).completing(&self.decisions);
         let mut progress = Progress::new(self.tails.len() as u64, "tails read");
         let mut outcomes = BTreeMap::<usize, Outcomes>::new();
         while let Some((ended, outcome)) = export.next_ended().await {

@@ -11,7 +11,7 @@ use super::{RemoteState, SegmentExport};
 use crate::config::LogConfig;
 use crate::epochs::EpochCache;
 use crate::index::{IndexEntry, IndexFiles};
-use crate::producers::{ProducerBatch, Producers, snapshot};
+use crate::producers::{ProducerBatch, ProducerState, Producers, snapshot};
 use crate::scan::Header;
 
 /// Consecutive segments of one partition, with the files that a broker would have copied. The default begins a log.
@@ -52,6 +52,11 @@ impl SegmentBuilder {
         self.producers.replicated_to(Offset::MAX);
         self.bytes.extend_from_slice(batch.bytes());
         Ok(())
+    }
+
+    /// The producers after the last batch.
+    pub fn producers(&self) -> impl Iterator<Item = ProducerState> {
+        self.producers.states()
     }
 
     /// Ends the segment, unless it is empty. Also returns the state after it.

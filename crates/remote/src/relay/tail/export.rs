@@ -12,11 +12,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use milena_log::{RemoteState, SegmentBuilder};
+use milena_records::EndTransaction;
 use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
 
 use super::download::download;
 use super::{Located, SEGMENT_BYTES, Tail};
+use crate::backup::shutdown::Decisions;
 use crate::layout::{SegmentData, SegmentStore, corrupt, is_lasting};
 use crate::read::buffer::Buffer;
 use crate::retry::retry;
@@ -64,6 +66,7 @@ struct Sink<'a> {
     store: &'a SegmentStore,
     patience: Duration,
     mode: Mode,
+    decisions: Option<&'a Decisions>,
 }
 
 /// The progress of one tail.
@@ -90,7 +93,14 @@ impl<'a> Export<'a> {
     ) -> Self {
         let queue = order(tails.iter().map(|(_, tail)| *tail), mode);
         let writers = tails.into_iter().map(|(partition, tail)| Writer::new(partition, tail)).enumerate().collect();
-        Self { sink: Sink { env, store, patience, mode }, writers, queue, ended: VecDeque::new() }
+        Self { sink: Sink { env, store, patience, mode, decisions: None }, writers, queue, ended: VecDeque::new() }
+    }
+
+    /// Ends each tail with the markers that it lacks for these transactions.
+    #[must_use]
+    pub fn completing(mut self, decisions: &'a Decisions) -> Self {
+        self.sink.decisions = Some(decisions);
+        self
     }
 
     /// Works until one more tail has ended, and returns its position. An error is the store's, and concerns only that tail.
@@ -217,10 +227,36 @@ impl<'a> Writer<'a> {
             self.done += 1;
         }
 
+        if self.done == self.tail.ranges.len() {
+            // Never in a segment of their own: a second run would find no tail to add them to.
+            for marker in milena_records::batches(&self.missing_markers(sink)).flatten() {
+                self.builder.push(&marker)?;
+            }
+        }
         if self.must_finish_segment || self.has_ended() {
             self.finish_segment(sink).await?;
         }
         Ok(())
+    }
+
+    /// The commit markers that follow the tail's last record.
+    fn missing_markers(&self, sink: &Sink<'_>) -> Vec<u8> {
+        let Some((decisions, epoch)) = sink.decisions.zip(self.tail.epoch()) else { return Vec::new() };
+        let partition = (self.partition.topic_id, self.partition.partition);
+        let end = self.tail.offsets().end;
+        let committed = self.builder.producers().filter(|it| {
+            it.current_txn_first_offset
+                .is_some_and(|first| decisions.is_committed(partition, it.producer_id, first..end))
+        });
+
+        let mut markers = Vec::new();
+        for (offset, producer) in (end.0..).zip(committed) {
+            let commit = EndTransaction { committed: true, coordinator_epoch: producer.coordinator_epoch.max(0) };
+            let marker = commit.marker(producer.producer_id, producer.epoch, producer.timestamp);
+            let batch = marker.base_offset(offset).leader_epoch(epoch.0).build();
+            markers.extend(batch.expect("a short batch without compression can be built"));
+        }
+        markers
     }
 
     async fn append(&mut self, sink: &Sink<'_>, records: &[u8]) -> io::Result<()> {
@@ -235,7 +271,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    async fn finish_segment(&mut self, Sink { env, store, patience, mode }: &Sink<'_>) -> io::Result<()> {
+    async fn finish_segment(&mut self, Sink { env, store, patience, mode, .. }: &Sink<'_>) -> io::Result<()> {
         let in_memory = |bytes: Vec<u8>| Buffer(vec![bytes.into()]).into_file(&Arc::default());
         let Some((export, state)) = self.builder.finish(env.now_ms(), in_memory) else { return Ok(()) };
         self.exported.state = Some(state);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use milena_client::{CommittedOffset, TopicPartition};
 use milena_objects::MemoryStore;
 use milena_operations::recovery::Reports;
-use milena_remote::backup::{Backup, Backups};
+use milena_remote::backup::{Backup, Backups, GroupKind};
 use milena_remote::ownership::{Claim, Ownership};
 
 use super::*;
@@ -77,6 +77,45 @@ fn a_stopped_cluster_has_backed_up_its_last_offsets() {
             zones.sim.run_for(6 * SECOND);
             let backup = newest(zones.sim);
             assert_eq!(Vec::from_iter(backup.topics[TOPIC].group_offsets().map(|(.., it)| it[&0].0)), [5; 3]);
+        });
+    }
+}
+
+#[test]
+fn the_shutdown_snapshots_have_the_offsets_that_were_set_during_the_last_backups() {
+    for kind in [GroupKind::Consumer, GroupKind::Share] {
+        with_backups(|zones| {
+            let acknowledged = Rc::new(Cell::new(0));
+            let last = Rc::clone(&acknowledged);
+            zones.sim.spawn("group", async move |clients| {
+                let admin = clients.build(Client::builder()).admin();
+                for offset in 1.. {
+                    let at = TopicPartition::new(TOPIC, 0);
+                    let outcomes = match kind {
+                        GroupKind::Consumer => admin.alter_offsets("g", &[(at, CommittedOffset::at(offset))]).await,
+                        GroupKind::Share => admin.alter_share_offsets("g", &[(at, offset)]).await,
+                    };
+                    if outcomes.is_ok_and(|outcomes| outcomes[0].1.is_ok()) {
+                        last.set(offset);
+                    }
+                    sleep(SECOND / 20).await;
+                }
+            });
+            zones.sim.run_until("the group has an offset", |_| acknowledged.get() > 0);
+
+            zones.disturb_store(zones.brokers, &Faults::delay(SECOND / 4));
+            zones.brokers.iter().for_each(|broker| zones.sim.request_stop(broker));
+            zones.sim.run_until("all are down", |sim| zones.brokers.iter().all(|broker| sim.is_down(broker)));
+
+            let mut backup = newest(zones.sim);
+            let offset = |backup: &Backup| backup.topics[TOPIC].groups[&kind]["g"][&0].0;
+            assert!(offset(&backup) < acknowledged.get(), "the group has waited for the backups");
+
+            let backups = Backups::new(bucket(zones.sim), "");
+            let cluster = backup.incarnation;
+            let (snapshots, _) = zones.sim.block_on(async move |_| backups.read_snapshots(cluster).await).unwrap();
+            backup.add_snapshots(&snapshots);
+            assert!(offset(&backup) >= acknowledged.get(), "{kind:?}");
         });
     }
 }

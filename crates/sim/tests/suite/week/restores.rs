@@ -4,6 +4,8 @@
 //! Consumers must read what they could read before, up to the end that the plan has printed. That end is at least the
 //! recovery point which the leaders had reported.
 
+mod counters;
+
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -18,6 +20,7 @@ use milena_remote::backup::Backups;
 use milena_sim::{ClientFactory, Crash, Simulation};
 use serde_json::Value;
 
+use self::counters::Counters;
 use super::{SECOND, Week, admin};
 use crate::history::{Logs, RecordId};
 use crate::load::pause;
@@ -51,6 +54,8 @@ struct Estate {
     offset: Option<i64>,
     /// Whether the store must have all of the ledger.
     is_whole: bool,
+    /// The jobs that ran through the stop, if the store must have all their work.
+    counters: Option<Counters>,
 }
 
 impl Week<'_> {
@@ -67,11 +72,7 @@ impl Week<'_> {
         let count = self.sim.pick(&[1, 1, 2]);
         for (domain, nodes) in SUCCESSORS.into_iter().take(count) {
             let estate = site.end(self.sim, &partitions, self.journal.has_relay.get());
-            site = Site { domain, topology: Topology::of(nodes, 3, 3, Quorum::Static) };
-            site.topology.start(self.sim, &self.properties);
-            let watcher = Watcher::start(self.sim, nodes);
-            watcher.await_full_isr(self.sim);
-            watcher.set_resting(true);
+            site = Site::start(self.sim, domain, nodes, &self.properties);
 
             let plan = site.restore(self.sim);
             site.check(self.sim, &partitions, &estate, &plan);
@@ -80,6 +81,16 @@ impl Week<'_> {
 }
 
 impl Site {
+    fn start(sim: &mut Simulation, domain: &'static str, nodes: &'static [Node], properties: &str) -> Self {
+        let topology = Topology::of(nodes, nodes.len(), nodes.len(), Quorum::Static);
+        topology.start(sim, properties);
+
+        let watcher = Watcher::start(sim, nodes);
+        watcher.await_full_isr(sim);
+        watcher.set_resting(true);
+        Self { domain, topology }
+    }
+
     fn run<T: 'static>(self, sim: &mut Simulation, run: impl AsyncFnOnce(Client) -> T + 'static) -> T {
         let name = format!("operator{}", self.domain);
         let host = sim.spawn(&name, async |clients| run(ClientKind::Milena.build(&clients)).await);
@@ -127,16 +138,18 @@ impl Site {
             let faults = if sim.random_below(2) == 0 { Faults::outage() } else { passable_faults(sim) };
             self.set_store_faults(sim, &faults);
         }
+        let is_orderly = is_stop && is_healthy;
+        let counters = (is_orderly && has_relay).then(|| Counters::start(sim, self));
         self.take_down(sim, is_stop);
         is_over.set(true);
         sim.disconnect_client(&name);
 
-        let is_orderly = is_stop && is_healthy;
         Estate {
             logs,
             recovery_points: points.collect(),
             offset: offset.filter(|_| is_orderly),
             is_whole: is_orderly && has_relay,
+            counters,
         }
     }
 
@@ -159,8 +172,15 @@ impl Site {
     }
 
     fn take_down(self, sim: &mut Simulation, is_stop: bool) {
+        // The stops begin at once, overlap, or follow each other.
+        let max_pause_ms = sim.pick(&[1, 100, 3000]);
         for node in self.topology.nodes {
-            if is_stop { sim.request_stop(node) } else { sim.crash_node_now(node, Crash::PowerLoss) }
+            if is_stop {
+                sim.request_stop(node);
+                pause(sim, max_pause_ms);
+            } else {
+                sim.crash_node_now(node, Crash::PowerLoss);
+            }
         }
         sim.run_until("all nodes are down", |sim| self.topology.nodes.iter().all(|node| sim.is_down(node)));
     }
@@ -207,6 +227,10 @@ impl Site {
     }
 
     fn check(self, sim: &mut Simulation, partitions: &[TopicPartition], estate: &Estate, plan: &Value) {
+        if let Some(counters) = &estate.counters {
+            counters.check(sim, self);
+        }
+
         let restored = self.read(sim, partitions);
         for at in partitions {
             let topic = plan["topics"].as_array().unwrap().iter().find(|it| it["topic"] == *at.topic).unwrap();
