@@ -31,8 +31,9 @@ impl Grant {
         let mut has_logged_out = grant.has_logged_out.subscribe();
         tokio::task::spawn_local(async move {
             let user = tokens.user.clone();
+            let scope = tokens.scope.clone();
             let warn = |error: &PageError| (provider.warn)(&format!("cannot refresh the token of {user:?}: {error}"));
-            let refresh = async |token| Arc::clone(&provider).refresh(token).await.inspect_err(warn);
+            let refresh = async |token| Arc::clone(&provider).refresh(token, scope.clone()).await.inspect_err(warn);
             let last = keep_valid(&weak, &mut has_logged_out, tokens, refresh).await;
             // Not after a timeout, because some providers also revoke the tokens of the user's newer sessions.
             if let Some(token) = last.filter(|_| *has_logged_out.borrow())
@@ -104,7 +105,14 @@ mod tests {
 
     fn tokens(user: &str, access: &str, refresh: Option<&str>) -> Tokens {
         let expires = Instant::now() + Duration::from_secs(100);
-        Tokens { access: access.into(), refresh: refresh.map(Into::into), id: None, expires, user: user.into() }
+        Tokens {
+            access: access.into(),
+            refresh: refresh.map(Into::into),
+            id: None,
+            scope: None,
+            expires,
+            user: user.into(),
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -69,12 +69,7 @@ impl OidcProvider {
     /// Where the browser logs in.
     pub(crate) async fn authorization_url(self: &Arc<Self>, attempt: &Attempt) -> Result<Url> {
         let metadata = self.for_login(Self::metadata).await?;
-        let mut scopes = Vec::from_iter(self.settings.scopes.iter().flat_map(|entry| entry.split_whitespace()));
-        if scopes.is_empty() {
-            scopes.extend(DEFAULT_SCOPES.into_iter().filter(|scope| lists(&metadata["scopes_supported"], scope)));
-        }
-        scopes.retain(|scope| *scope != "openid");
-        scopes.insert(0, "openid");
+        let scopes = self.scopes(&metadata);
         // A provider may ignore the scope without this (OpenID Connect Core, section 11).
         let needs_consent =
             scopes.contains(&OFFLINE_ACCESS) && self.settings.parameters().all(|(name, _)| name != "prompt");
@@ -91,6 +86,18 @@ impl OidcProvider {
             .extend_pairs(needs_consent.then_some(("prompt", "consent")))
             .extend_pairs(self.settings.parameters().filter(|(_, value)| !value.is_empty()));
         Ok(url)
+    }
+
+    /// The scopes that a login requests.
+    fn scopes(&self, metadata: &Value) -> Vec<&str> {
+        let mut scopes = Vec::from_iter(self.settings.scopes.iter().flat_map(|entry| entry.split_whitespace()));
+        if scopes.is_empty() {
+            scopes.extend(DEFAULT_SCOPES.into_iter().filter(|scope| lists(&metadata["scopes_supported"], scope)));
+        }
+
+        scopes.retain(|scope| *scope != "openid");
+        scopes.insert(0, "openid");
+        scopes
     }
 
     /// The provider's own logout page, if it has one.
@@ -128,9 +135,29 @@ impl OidcProvider {
     }
 
     /// Fails with status 401 if the provider has ended the grant.
-    pub(super) async fn refresh(self: Arc<Self>, token: String) -> Result<Tokens> {
-        let request = move || self.tokens(&[("grant_type", "refresh_token"), ("refresh_token", &token)]);
-        spawn_blocking(request).await.map_err(PageError::internal)?
+    pub(super) async fn refresh(self: Arc<Self>, token: String, granted_scope: Option<String>) -> Result<Tokens> {
+        spawn_blocking(move || self.refresh_blocking(&token, granted_scope)).await.map_err(PageError::internal)?
+    }
+
+    /// RFC 6749, section 6, allows the granted scopes or none. Entra ID needs them, but a provider may also report them under
+    /// other names than it accepts, or grant fewer without reporting that.
+    fn refresh_blocking(&self, token: &str, granted_scope: Option<String>) -> Result<Tokens> {
+        let metadata = self.metadata()?;
+        let mut scopes = Vec::from_iter(granted_scope);
+        scopes.push(self.scopes(&metadata).join(" "));
+        scopes.dedup();
+
+        let grant_type = ("grant_type", "refresh_token");
+        let token = ("refresh_token", token);
+        for scope in &scopes {
+            match self.tokens(&[grant_type, token, ("scope", scope)]) {
+                Err(error) if error.status == StatusCode::BAD_REQUEST => {
+                    tracing::debug!(?scope, ?error, "console token not refreshed with this scope");
+                }
+                outcome => return outcome,
+            }
+        }
+        self.tokens(&[grant_type, token])
     }
 
     /// Revokes a refresh token (RFC 7009).
@@ -211,7 +238,7 @@ impl OidcProvider {
         Tokens::parse(&response, self.settings.user_claim.as_deref().unwrap_or("sub"), now_seconds())
     }
 
-    /// Sends a form with the client's credentials.
+    /// Sends a form with the client's credentials. Fails with status 400 if its scope may be the cause.
     fn post(&self, endpoint: &str, fields: Vec<(&str, &str)>) -> Result<Value> {
         let metadata = self.metadata()?;
         let url = self.endpoint(&metadata, endpoint)?;
@@ -240,8 +267,13 @@ impl OidcProvider {
         let sent = fields.iter().filter(|(name, _)| name.starts_with("code") || name.ends_with("token"));
         let secrets = sent.map(|(_, value)| *value).chain([&*secret, &basic]);
         let secrets = Vec::from_iter(secrets.flat_map(|text| [text.to_owned(), encode(text)]));
+
+        let has_scope = fields.iter().any(|(name, _)| *name == "scope");
         match response.success(&Vec::from_iter(secrets.iter().map(String::as_str))).map_err(failure) {
             Err(error) if json["error"] == "invalid_grant" => Err(PageError::new(StatusCode::UNAUTHORIZED, error)),
+            Err(error) if has_scope && matches!(json["error"].as_str(), Some("invalid_scope" | "invalid_request")) => {
+                Err(PageError::invalid(error))
+            }
             Err(error) if json["error"] == "invalid_client" && secret.is_empty() => {
                 Err(PageError::new(error.status, format!("{error}. No secret is set with --oidc-client-secret-file.")))
             }

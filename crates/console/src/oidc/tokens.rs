@@ -16,6 +16,8 @@ pub(crate) struct Tokens {
     pub(super) access: String,
     pub(super) refresh: Option<String>,
     pub(super) id: Option<String>,
+    /// The granted scopes. A provider may omit them if they are the requested ones.
+    pub(super) scope: Option<String>,
     pub(super) expires: Instant,
     /// The name that brokers take from the access token. Empty if that is not a JWT.
     pub(crate) user: String,
@@ -40,6 +42,7 @@ impl Tokens {
             access,
             refresh: token("refresh_token"),
             id: token("id_token"),
+            scope: token("scope"),
             expires: Instant::now() + Duration::from_secs_f64(seconds.min(u32::MAX.into())),
             user: user.unwrap_or_default().trim().to_owned(),
         })
