@@ -47,6 +47,11 @@ impl PageError {
         matches!(self.status, StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT)
     }
 
+    /// Whether the listener lacks the SASL mechanism, which the client reports as a failed authentication too.
+    pub(crate) fn lacks_mechanism(&self) -> bool {
+        self.message.contains("the listener has ")
+    }
+
     pub(crate) fn internal(message: impl Display) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }

@@ -2,12 +2,14 @@
 
 mod attempt;
 mod grant;
+mod key_rotation;
 mod provider;
 mod settings;
 mod tokens;
 
 pub(crate) use attempt::{Attempt, MAX_ATTEMPT_SECONDS};
 pub(crate) use grant::Grant;
+pub(crate) use key_rotation::KEY_FETCH_TIME;
 pub use provider::OidcProvider;
 pub(crate) use settings::CALLBACK;
 pub use settings::{ClientSecret, OidcError, OidcSettings};

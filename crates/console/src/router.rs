@@ -156,6 +156,10 @@ impl Router {
         };
         match timeout_at(deadline, self.run(&cx, request, route)).await.unwrap_or_else(|_| Err(PageError::timed_out()))
         {
+            Err(error) if error.status == StatusCode::UNAUTHORIZED && cx.session.has_valid_token() => {
+                let message = format!("A broker may not have the identity provider's new key yet. Try again. {error}");
+                cx.error_page(&PageError::new(StatusCode::BAD_GATEWAY, message))
+            }
             // The credentials have been changed or deleted.
             Err(error) if error.status == StatusCode::UNAUTHORIZED && cx.session.user.is_some() => {
                 self.sessions.remove(&cx.session);

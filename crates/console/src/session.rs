@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::error::{PageError, Result};
 use crate::guard::Token;
 use crate::history::History;
-use crate::oidc::{Grant, OidcProvider, Tokens};
+use crate::oidc::{Grant, KEY_FETCH_TIME, OidcProvider, Tokens};
 use crate::options::Options;
 
 /// At either limit, a login ends the least recently used session.
@@ -72,6 +72,11 @@ impl Session {
 
     fn has_expired(&self) -> bool {
         self.grant.as_ref().is_some_and(|grant| grant.has_ended())
+    }
+
+    /// Whether the user has a token, and the periodic check has not ended the session.
+    pub(crate) fn has_valid_token(&self) -> bool {
+        self.grant.is_some() && self.check_login().is_ok()
     }
 
     /// Fails unless the cluster has recently accepted the user's credentials.
@@ -161,7 +166,7 @@ impl Sessions {
             }
         }
         // No broker has seen the password, if the listener lacks every mechanism.
-        if rejections.iter().all(lacks_mechanism) {
+        if rejections.iter().all(PageError::lacks_mechanism) {
             let error = rejections
                 .pop()
                 .unwrap_or_else(|| PageError::new(StatusCode::UNAUTHORIZED, "This console takes no passwords."));
@@ -181,16 +186,19 @@ impl Sessions {
     ) -> Result<Arc<Session>> {
         let user = tokens.user.clone();
         let remedy = tokens.remedy();
-        let grant = Grant::start(Arc::clone(provider), tokens);
+        let stamp = options.stamp(request);
+        let client = options.client.clone().handshake_id(stamp.clone());
+        let grant = Grant::start(Arc::clone(provider), client.clone(), tokens).await;
+
         let registry = match &options.registry {
             Some(registry) if registry.inherits_login() => Some(Arc::new(registry.with_token(grant.token.clone()))),
             shared => shared.clone(),
         };
-        let stamp = options.stamp(request);
         let registry = registry.map(|registry| stamped(registry, stamp.as_deref()));
-        let client = options.client.clone().handshake_id(stamp).bearer_token(grant.token.clone());
+
+        let client = client.bearer_token(grant.token.clone());
         match self.admit(Session { grant: Some(grant), ..Session::new(client, Some(&user), registry)? }).await {
-            Err(error) if error.status == StatusCode::UNAUTHORIZED && !lacks_mechanism(&error) => {
+            Err(error) if error.status == StatusCode::UNAUTHORIZED && !error.lacks_mechanism() => {
                 Err(PageError::new(error.status, format!("The cluster has rejected your token: {error}. {remedy}")))
             }
             outcome => outcome,
@@ -238,6 +246,7 @@ async fn expire(open: Arc<OpenSessions>, session: Weak<Session>) {
 /// Ends the session once the cluster rejects its credentials. That takes a new connection, because a broker keeps the open ones
 /// of a changed or deleted user.
 async fn verify(open: Arc<OpenSessions>, session: Weak<Session>) {
+    let mut rejected_since = None;
     loop {
         tokio::time::sleep(VERIFY_INTERVAL).await;
         let Some(session) = session.upgrade() else { return };
@@ -246,8 +255,18 @@ async fn verify(open: Arc<OpenSessions>, session: Weak<Session>) {
         let login = tokio::time::timeout(VERIFY_INTERVAL, admin.client().connection(Target::Any)).await;
         admin.client().close(Duration::ZERO).await;
         match login {
-            Ok(Ok(_)) => session.verified.lock().iter_mut().for_each(|at| *at = started),
+            Ok(Ok(_)) => {
+                rejected_since = None;
+                if let Some(verified) = session.verified.lock().as_mut() {
+                    *verified = started;
+                }
+            }
             Ok(Err(error @ Error::Authentication { .. })) if !error.is_tls_failure() => {
+                // A broker that could not be reached at the last refresh fetches the token's key only now.
+                if session.grant.is_some() && started - *rejected_since.get_or_insert(started) < KEY_FETCH_TIME {
+                    continue;
+                }
+
                 tracing::info!(user = session.user.as_deref(), %error, "console session ended");
                 *session.verified.lock() = None;
                 return open.lock().retain(|(other, _)| !Arc::ptr_eq(other, &session));
@@ -262,11 +281,6 @@ async fn verify(open: Arc<OpenSessions>, session: Weak<Session>) {
 pub(crate) fn password_mechanisms(options: &Options) -> Vec<&'static str> {
     let known = [ScramMechanism::Sha512.name(), ScramMechanism::Sha256.name(), "PLAIN"];
     known.into_iter().filter(|name| options.login.iter().any(|it| it.eq_ignore_ascii_case(name))).collect()
-}
-
-/// The client reports this as a failed authentication too.
-fn lacks_mechanism(error: &PageError) -> bool {
-    error.to_string().contains("the listener has ")
 }
 
 fn jaas_config(mechanism: &str, user: &str, password: &str) -> String {

@@ -3,12 +3,14 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use milena_client::ClientBuilder;
 use milena_http::StatusCode;
 use milena_security::sasl::BearerToken;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use super::key_rotation::present_to_brokers;
 use super::provider::OidcProvider;
 use super::tokens::Tokens;
 use crate::error::{PageError, Result};
@@ -25,7 +27,12 @@ pub(crate) struct Grant {
 }
 
 impl Grant {
-    pub(crate) fn start(provider: Arc<OidcProvider>, tokens: Tokens) -> Arc<Self> {
+    /// `client` reaches the brokers, which get each token before it is used.
+    pub(crate) async fn start(provider: Arc<OidcProvider>, client: ClientBuilder, tokens: Tokens) -> Arc<Self> {
+        if tokens.is_jwt() {
+            present_to_brokers(&client, &tokens.access).await;
+        }
+
         let grant = Self::new(&tokens);
         let weak = Arc::downgrade(&grant);
         let mut has_logged_out = grant.has_logged_out.subscribe();
@@ -33,7 +40,15 @@ impl Grant {
             let user = tokens.user.clone();
             let scope = tokens.scope.clone();
             let warn = |error: &PageError| (provider.warn)(&format!("cannot refresh the token of {user:?}: {error}"));
-            let refresh = async |token| Arc::clone(&provider).refresh(token, scope.clone()).await.inspect_err(warn);
+            let refresh = async |token| {
+                let new = Arc::clone(&provider).refresh(token, scope.clone()).await.inspect_err(warn)?;
+
+                // Pages use the previous token meanwhile, so it must not expire.
+                let time_left = weak.upgrade().map(|grant| *grant.expires.lock() - Instant::now());
+                _ = timeout(time_left.unwrap_or_default() / 2, present_to_brokers(&client, &new.access)).await;
+                Ok(new)
+            };
+
             let last = keep_valid(&weak, &mut has_logged_out, tokens, refresh).await;
             // Not after a timeout, because some providers also revoke the tokens of the user's newer sessions.
             if let Some(token) = last.filter(|_| *has_logged_out.borrow())

@@ -54,6 +54,10 @@ impl Tokens {
         ["preferred_username", "email"].iter().find_map(|name| claims[name].as_str()).map(str::to_owned)
     }
 
+    pub(super) fn is_jwt(&self) -> bool {
+        !unverified_claims(&self.access).is_null()
+    }
+
     /// What to check if brokers reject the access token. They do not give their reason.
     pub(crate) fn remedy(&self) -> String {
         match unverified_claims(&self.access) {

@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::context::{html, redirect};
 use crate::error::{PageError, Result};
-use crate::oidc::CALLBACK;
+use crate::oidc::{CALLBACK, KEY_FETCH_TIME};
 use crate::options::Options;
 use crate::params::{Params, url};
 use crate::place::{ClusterLink, Place};
@@ -68,6 +68,9 @@ impl Login<'_> {
                 _ => self.form(next, None),
             }
         };
+
+        // First the bootstrap broker, and then the others, may have to fetch a new key.
+        let deadline = if self.place.path == CALLBACK { deadline + 2 * KEY_FETCH_TIME } else { deadline };
         let outcome = timeout_at(deadline, step).await.unwrap_or_else(|_| Err(PageError::timed_out()));
         outcome.or_else(|error| self.form(next, Some(error)))
     }
