@@ -13,6 +13,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const ALLOW_HOST: &str = "--allowed-host or milena.console.allowed.hosts";
 
 /// An unguessable session id or CSRF token.
+#[derive(Clone)]
 pub(crate) struct Token(String);
 
 impl Token {

@@ -195,7 +195,11 @@ impl Router {
     fn log_out(&self, cx: &Context) -> Result<Response> {
         self.sessions.remove(&cx.session);
         let Some(grant) = &cx.session.grant else { return redirect("/login", &[]) };
+
         grant.revoke_when_dropped();
+        if let Some(id_token) = grant.id_token() {
+            self.sessions.logouts.insert(cx.session.id.clone(), id_token);
+        }
         redirect("/login", &[("out", "1")])
     }
 }

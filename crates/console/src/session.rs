@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::error::{PageError, Result};
 use crate::guard::Token;
 use crate::history::History;
-use crate::oidc::{Grant, KEY_FETCH_TIME, OidcProvider, Tokens};
+use crate::oidc::{Grant, KEY_FETCH_TIME, Logouts, OidcProvider, Tokens};
 use crate::options::Options;
 
 /// At either limit, a login ends the least recently used session.
@@ -99,11 +99,17 @@ pub(crate) struct Sessions {
     logins: Semaphore,
     /// The CSRF token of the login form.
     pub(crate) login_token: Token,
+    pub(crate) logouts: Logouts,
 }
 
 impl Sessions {
     pub(crate) fn new() -> Self {
-        Self { open: Arc::default(), logins: Semaphore::new(MAX_CONCURRENT_LOGINS), login_token: Token::random() }
+        Self {
+            open: Arc::default(),
+            logins: Semaphore::new(MAX_CONCURRENT_LOGINS),
+            login_token: Token::random(),
+            logouts: Logouts::default(),
+        }
     }
 
     /// The only session of a console without login.

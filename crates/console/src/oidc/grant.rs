@@ -22,6 +22,7 @@ const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Grant {
     pub(crate) token: BearerToken,
     pub(crate) display_name: Option<String>,
+    id_token: Mutex<Option<String>>,
     expires: Mutex<Instant>,
     has_logged_out: watch::Sender<bool>,
 }
@@ -64,6 +65,7 @@ impl Grant {
         Arc::new(Self {
             token: BearerToken::new(tokens.access.clone()),
             display_name: tokens.display_name(),
+            id_token: Mutex::new(tokens.id.clone()),
             expires: Mutex::new(tokens.expires),
             has_logged_out: watch::Sender::new(false),
         })
@@ -71,6 +73,11 @@ impl Grant {
 
     pub(crate) fn has_ended(&self) -> bool {
         *self.expires.lock() <= Instant::now()
+    }
+
+    /// The latest one. A refresh need not return any.
+    pub(crate) fn id_token(&self) -> Option<String> {
+        self.id_token.lock().clone()
     }
 
     pub(crate) fn revoke_when_dropped(&self) {
@@ -101,6 +108,9 @@ async fn keep_valid(
                 token = tokens.refresh.take().unwrap_or(token);
                 grant.token.set(tokens.access.clone());
                 *grant.expires.lock() = tokens.expires;
+                if tokens.id.is_some() {
+                    *grant.id_token.lock() = tokens.id.take();
+                }
                 max_pause = Duration::MAX;
             }
             Err(error) if error.status != StatusCode::UNAUTHORIZED => max_pause = MAX_RETRY_INTERVAL,

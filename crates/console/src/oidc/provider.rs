@@ -21,6 +21,8 @@ use super::tokens::{Tokens, invalid_claim};
 use crate::error::{PageError, Result};
 
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
+/// Web servers commonly reject a URL of more than 8 KiB.
+const MAX_HINT_BYTES: usize = 7 << 10;
 const METADATA_MAX_AGE: Duration = Duration::from_secs(300);
 const OFFLINE_ACCESS: &str = "offline_access";
 const DEFAULT_SCOPES: [&str; 3] = ["profile", "email", OFFLINE_ACCESS];
@@ -100,11 +102,14 @@ impl OidcProvider {
         scopes
     }
 
-    /// The provider's own logout page, if it has one.
-    pub(crate) fn logout_url(&self) -> Option<Url> {
+    /// The provider's own logout page, if it has one. Okta requires the ID token there.
+    pub(crate) fn logout_url(&self, id_token: Option<&str>) -> Option<Url> {
         let (metadata, _) = self.metadata.lock().clone()?;
         let mut url = self.endpoint(&metadata, "end_session_endpoint").ok()?;
         url.query_pairs_mut().append_pair("client_id", &self.settings.client_id);
+        if let Some(id_token) = id_token.filter(|token| token.len() <= MAX_HINT_BYTES) {
+            url.query_pairs_mut().append_pair("id_token_hint", id_token);
+        }
         Some(url)
     }
 

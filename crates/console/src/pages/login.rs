@@ -32,7 +32,7 @@ struct LoginPage<'a> {
     token: &'a str,
     has_passwords: bool,
     provider_login: Option<String>,
-    offers_logout: bool,
+    provider_logout: Option<String>,
     has_ended: bool,
     error: Option<PageError>,
 }
@@ -62,8 +62,8 @@ impl Login<'_> {
                 (&Method::POST, ..) => self.check_password().await,
                 (&Method::GET, START, Some(provider)) => self.leave_for(provider).await,
                 (&Method::GET, CALLBACK, Some(provider)) => self.return_from(provider).await,
-                (&Method::GET, PROVIDER_LOGOUT, Some(provider)) => {
-                    redirect(provider.logout_url().as_ref().map_or("/login", |url| url.as_str()), &[])
+                (&Method::GET, PROVIDER_LOGOUT, Some(_)) => {
+                    redirect(self.logout_url().as_deref().unwrap_or("/login"), &[])
                 }
                 _ => self.form(next, None),
             }
@@ -87,7 +87,7 @@ impl Login<'_> {
             token: self.sessions.login_token.as_str(),
             has_passwords: !password_mechanisms(self.options).is_empty(),
             provider_login: provider.map(|_| url(START, &[("next", next)])),
-            offers_logout: self.params.has("out") && provider.is_some_and(|it| it.logout_url().is_some()),
+            provider_logout: self.logout_link().filter(|_| self.params.has("out")),
             has_ended: error.is_none() && !id.is_empty() && self.sessions.find(id).is_none(),
             error,
         };
