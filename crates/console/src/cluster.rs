@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
-use milena_client::admin::{GroupListing, OffsetSpec};
+use milena_client::admin::{AclFilter, GroupListing, OffsetSpec};
 use milena_client::{Admin, Topic, TopicPartition};
 use milena_operations::doctor::{self, Findings, Stores};
 use milena_operations::groups::{self, PartitionLag};
@@ -60,6 +60,7 @@ pub(crate) struct Cluster {
     mirrors: Cache<Report>,
     mirror_states: Cache<Report>,
     ends: Cache<(PerPartition, Instant)>,
+    has_acls: Cache<bool>,
     lag_notice: parking_lot::Mutex<String>,
 }
 
@@ -87,6 +88,7 @@ impl Cluster {
             mirrors: Cache::default(),
             mirror_states: Cache::default(),
             ends: Cache::default(),
+            has_acls: Cache::default(),
             lag_notice: String::new().into(),
         }
     }
@@ -160,6 +162,17 @@ impl ClusterView {
             Ok(Vec::from_iter(topics.into_iter().map(|(_, topic)| topic)))
         };
         self.cached(&self.shared.topics, Box::pin(load)).await
+    }
+
+    /// Whether ACLs may be the reason for an empty list. Brokers leave out what the user may not describe, without an error.
+    pub(crate) async fn acls_may_hide(&self) -> bool {
+        if self.status.is_denied() {
+            return true;
+        }
+
+        // A user who may describe a cluster without ACLs may describe everything. Without an authorizer, the request fails.
+        let load = async { Ok(!self.part().describe_acls(&AclFilter::default()).await?.is_empty()) };
+        self.cached(&self.shared.has_acls, Box::pin(load)).await.is_ok_and(|has_acls| *has_acls)
     }
 
     /// The bytes of each partition's largest replica. Empty without Describe on the cluster.

@@ -126,6 +126,11 @@ impl Context {
             && self.session.registry.as_ref().is_some_and(|it| self.session.user.is_none() || it.inherits_login())
     }
 
+    /// The user's name in ACLs, if it is certain. Only a node knows which claim of a token the brokers use.
+    pub(crate) fn acl_user(&self) -> Option<&str> {
+        self.session.user.as_deref().filter(|_| self.session.grant.is_none() || self.options.node.is_some())
+    }
+
     /// The topic that the request names.
     pub(crate) async fn topic(&self) -> Result<Arc<Topic>> {
         let name = self.params.required("topic")?;

@@ -46,6 +46,7 @@ struct OverviewPage<'a> {
     charts: Vec<Chart>,
     has_traffic: bool,
     rows: Vec<TopicRow>,
+    acls_may_hide: bool,
 }
 
 struct BrokerRow {
@@ -95,6 +96,7 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
         bytes,
         charts,
         has_traffic: !cx.status().reports.traffic.is_empty(),
+        acls_may_hide: public.is_empty() && cx.cluster().acls_may_hide().await,
         rows: topic_rows(cx, &public[..public.len().min(TOP_TOPICS)]).await,
     };
     cx.live_page("Overview", &page)
@@ -147,6 +149,7 @@ fn gauge(cx: &Context, name: &'static str, value: Option<f64>) -> [(&'static str
 #[derive(Template)]
 #[template(path = "doctor.html")]
 struct DoctorPage<'a> {
+    cx: &'a Context,
     /// The most severe first.
     problems: Vec<&'a Finding>,
     passed: Vec<&'a Finding>,
@@ -156,5 +159,5 @@ pub(crate) async fn doctor(cx: &Context) -> Result<Response> {
     let findings = cx.cluster().findings().await?;
     let of = |level| findings.all.iter().filter(move |finding| finding.level == level);
     let problems = [Level::Error, Level::Warning, Level::Note].into_iter().flat_map(of).collect();
-    cx.page("Doctor", &DoctorPage { problems, passed: of(Level::Ok).collect() })
+    cx.page("Doctor", &DoctorPage { cx, problems, passed: of(Level::Ok).collect() })
 }

@@ -25,6 +25,7 @@ struct SubjectsPage<'a> {
     cx: &'a Context,
     rows: Vec<SubjectRow>,
     pager: Pager,
+    acls_may_hide: bool,
 }
 
 struct SubjectRow {
@@ -97,7 +98,10 @@ fn page_error(error: SchemaError) -> PageError {
 
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
     if cx.session.registry.is_none() {
-        return cx.page("Schemas", &SubjectsPage { cx, rows: Vec::new(), pager: cx.paginate::<()>(&[]).1 });
+        return cx.page(
+            "Schemas",
+            &SubjectsPage { cx, rows: Vec::new(), pager: cx.paginate::<()>(&[]).1, acls_may_hide: false },
+        );
     }
     let subjects = |filter| with_registry(cx, move |registry| registry.subjects(filter));
     let live = subjects(SubjectFilter::Live).await?;
@@ -115,8 +119,11 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
         };
         Ok(names.into_iter().map(row).collect())
     });
-    let rows = rows.await?;
-    cx.page("Schemas", &SubjectsPage { cx, rows, pager })
+    let rows: Vec<_> = rows.await?;
+
+    let has_own_login = cx.session.registry.as_ref().is_some_and(|registry| registry.inherits_login());
+    let acls_may_hide = rows.is_empty() && has_own_login && cx.cluster().acls_may_hide().await;
+    cx.page("Schemas", &SubjectsPage { cx, rows, pager, acls_may_hide })
 }
 
 /// A version by its subject and number, or by the id or the GUID in a record.

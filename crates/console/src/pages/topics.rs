@@ -33,6 +33,7 @@ struct TopicsPage<'a> {
     cx: &'a Context,
     rows: Vec<TopicRow>,
     pager: Pager,
+    acls_may_hide: bool,
 }
 
 pub(super) struct TopicRow {
@@ -87,7 +88,8 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
         Some(all) => all,
         None => Arc::new(view.sizes_of(topics).await),
     };
-    cx.live_page("Topics", &TopicsPage { cx, rows: rows_with_sizes(cx, topics, &sizes).await, pager })
+    let acls_may_hide = topics.is_empty() && cx.cluster().acls_may_hide().await;
+    cx.live_page("Topics", &TopicsPage { cx, rows: rows_with_sizes(cx, topics, &sizes).await, pager, acls_may_hide })
 }
 
 /// `topics` must be sorted by name, as the sizes are, so that one pass over both finds the sums.

@@ -19,6 +19,7 @@ struct TransactionsPage<'a> {
     rows: Vec<(String, Result<TransactionDescription, milena_client::Error>)>,
     pager: Pager,
     notice: String,
+    acls_may_hide: bool,
 }
 
 /// How long a transaction has been open, in milliseconds.
@@ -36,9 +37,10 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
     let ids: Vec<_> = open.into_iter().chain(other).map(|it| it.id).filter(|id| matches(id)).collect();
     let (ids, pager) = cx.paginate(&ids);
     let notice = cx.cluster().coordinator_notice("__transaction_state", "Transactions").await;
+    let acls_may_hide = ids.is_empty() && cx.cluster().acls_may_hide().await;
     cx.live_page(
         "Transactions",
-        &TransactionsPage { cx, rows: cx.admin().describe_transactions(ids).await?, pager, notice },
+        &TransactionsPage { cx, rows: cx.admin().describe_transactions(ids).await?, pager, notice, acls_may_hide },
     )
 }
 

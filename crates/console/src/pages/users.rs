@@ -4,6 +4,7 @@ use askama::Template;
 use milena_client::admin::{ScramCredentialInfo, ScramMechanism};
 use milena_http::Response;
 use milena_operations::users::other_credential;
+use milena_protocol::ErrorCode;
 
 use crate::context::{Context, Pager, redirect};
 use crate::error::Result;
@@ -17,6 +18,11 @@ struct UsersPage<'a> {
 }
 
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
+    // Kafka 4.4 does not respond when it denies the request for all users.
+    if cx.status().is_denied() {
+        return Err(milena_client::Error::from(ErrorCode::CLUSTER_AUTHORIZATION_FAILED).into());
+    }
+
     let (mut users, matches) = (cx.admin().list_scram_credentials().await?, cx.search());
     users.retain(|credential| matches(&credential.user));
     let (rows, pager) = cx.paginate(&users);

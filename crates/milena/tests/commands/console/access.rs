@@ -67,6 +67,33 @@ fn a_visitor_has_the_rights_of_the_logged_in_user() {
 }
 
 #[test]
+fn a_user_without_acls_is_told_why_each_page_is_empty() {
+    let (_server, site) = Site::embedded(schemas::with_registry(with_sasl()));
+    let admin = site.log_in("admin", "secret");
+    admin.expect("/topics", "No topics yet");
+    admin.submit("/topics", "topic=private");
+    admin.expect(&admin.submit("/users", "user=bob&mechanism=SCRAM-SHA-256&password=b"), "bob");
+
+    let bob = site.log_in("bob", "b");
+    let note = "give User:bob the Describe permission";
+    for path in ["/", "/topics", "/topics?q=private", "/groups", "/schemas", "/transactions"] {
+        assert!(!bob.expect(path, note).text().contains("No topics yet"), "{path}");
+    }
+    for path in ["/reassignments", "/mirrors", "/users", "/acls", "/quotas"] {
+        bob.get(path).assert(403, "Not allowed");
+    }
+
+    bob.expect("/doctor", "that your ACLs let you see");
+    bob.expect("/rebalance", "AUTHORIZATION_FAILED");
+
+    // This permission lists all groups, but no topic.
+    let resource = "resource=cluster&pattern=literal&name=kafka-cluster";
+    admin.submit("/acls", &format!("principal=User:bob&host=*&permission=allow&{resource}&operation=describe"));
+    bob.expect("/", "Controller quorum epoch").assert(200, note);
+    assert!(!bob.expect("/groups", "No groups found").text().contains(note));
+}
+
+#[test]
 fn other_sites_can_neither_read_nor_post() {
     let server = server();
     nodes::assert_output(&server, "console --login", 2, "--login needs");
