@@ -11,6 +11,7 @@ mod nginx;
 mod outages;
 mod pages;
 mod profiles;
+mod providers;
 mod proxy;
 mod records;
 mod schemas;

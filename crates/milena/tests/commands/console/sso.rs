@@ -35,19 +35,24 @@ impl Provider {
 
     /// A broker with two SASL listeners, of which the second takes tokens.
     fn broker(&self, port: u16) -> Options {
-        let class = |name| format!("org.apache.kafka.common.security.oauthbearer.OAuthBearer{name}");
-        access::with_sasl()
-            .set("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT,SSO:SASL_PLAINTEXT")
-            .listener_on("SSO", port)
-            .set("listener.name.sso.sasl.enabled.mechanisms", "OAUTHBEARER")
-            .set("listener.name.sso.oauthbearer.sasl.jaas.config", &class("LoginModule required;"))
-            .set("listener.name.sso.oauthbearer.sasl.server.callback.handler.class", &class("ValidatorCallbackHandler"))
-            .set("sasl.oauthbearer.jwks.endpoint.url", &format!("{}/jwks", self.site.url))
-            .set("sasl.oauthbearer.expected.issuer", &self.site.url)
-            .set("sasl.oauthbearer.expected.audience", "urn:kafka")
-            .set("sasl.oauthbearer.clock.skew.seconds", "0")
-            .set("connections.max.reauth.ms", "3600000")
+        let protocols = "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT,SSO:SASL_PLAINTEXT";
+        with_tokens(access::with_sasl().set("listener.security.protocol.map", protocols), &self.site.url, port)
     }
+}
+
+/// Adds the listener `SSO`, which takes the issuer's tokens.
+pub(super) fn with_tokens(broker: Options, issuer: &str, port: u16) -> Options {
+    let class = |name| format!("org.apache.kafka.common.security.oauthbearer.OAuthBearer{name}");
+    broker
+        .listener_on("SSO", port)
+        .set("listener.name.sso.sasl.enabled.mechanisms", "OAUTHBEARER")
+        .set("listener.name.sso.oauthbearer.sasl.jaas.config", &class("LoginModule required;"))
+        .set("listener.name.sso.oauthbearer.sasl.server.callback.handler.class", &class("ValidatorCallbackHandler"))
+        .set("sasl.oauthbearer.jwks.endpoint.url", &format!("{issuer}/jwks"))
+        .set("sasl.oauthbearer.expected.issuer", issuer)
+        .set("sasl.oauthbearer.expected.audience", "urn:kafka")
+        .set("sasl.oauthbearer.clock.skew.seconds", "0")
+        .set("connections.max.reauth.ms", "3600000")
 }
 
 /// Logs in at the provider. Returns a visitor with the cookies so far, and the path that the provider returns to.
@@ -73,7 +78,7 @@ fn try_login(console: &Site, user: &str) -> Page {
     visitor.get(&callback)
 }
 
-fn log_in(console: &Site, user: &str) -> Site {
+pub(super) fn log_in(console: &Site, user: &str) -> Site {
     let (name, value) = try_login(console, user).assert(303, "").cookies().remove(0);
     let mut visitor = console.under("");
     visitor.cookie = format!("{name}={value}");
