@@ -10,7 +10,9 @@ RUN docker/build /out "$ARCHIVE"
 FROM debian:bookworm-slim
 LABEL org.opencontainers.image.title="milena" org.opencontainers.image.description="An independent implementation of Apache Kafka in Rust"
 # The authorities for outbound TLS without a trust store, such as to an identity provider, and OpenSSL for the Helm chart.
-RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates openssl && rm -rf /var/lib/apt/lists/*
+# Health checks of compose files call `nc -z localhost 9092`. Unlike the traditional netcat, OpenBSD's also has IPv6.
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates netcat-openbsd openssl \
+    && rm -rf /var/lib/apt/lists/*
 RUN useradd --create-home --uid 1000 --shell /bin/bash appuser \
     && mkdir -p /opt/kafka/bin /opt/kafka/config /etc/kafka/docker /etc/kafka/secrets /mnt/shared/config /var/lib/kafka/data
 COPY --from=build /out/milena /opt/kafka/bin/milena
