@@ -34,6 +34,8 @@ const ACCEPTED: &[(&str, &str)] = &[
     ("brokers.replicas=5", "INTERNAL:SSL,CONTROLLER:SSL,CLIENT:SASL_SSL"),
     (r"config.ssl\.allow\.san\.changes=false", "--override=ssl.allow.san.changes=false"),
     ("external.enabled=true,external.type=NodePort", "nodePort: 30096"),
+    ("tls.caSecret=mine", "{name: milena-ca, mountPath:"),
+    ("tls.signerResources.limits.memory=77Mi", "memory: 77Mi"),
     ("tls.secret=mine", "secretName: mine"),
     (
         "tls.certManager.issuerRef.name=a,external.enabled=true,external.hosts={b,c,192.0.2.1}",
@@ -130,6 +132,7 @@ fn render() -> Result<()> {
         let first = first?;
         ensure!(first == second?, "{file}.yaml renders differently each time");
         ensure!(!first.contains("# WARNING"), "{file}.yaml has a value without effect");
+        check_authority_mounts(&first)?;
         let renamed = helm(format!("template shop . -f {file}.yaml --set fullnameOverride=events"))?;
         let stale = renamed.lines().find(|line| line.contains("shop") && !line.contains("app.kubernetes.io/instance"));
         ensure!(stale.is_none(), "{file}.yaml ignores fullnameOverride in {stale:?}");
@@ -141,6 +144,15 @@ fn render() -> Result<()> {
         expect_failure(helm(format!("template shop . --set {values}")), cause)?;
     }
     released::check(&|line| helm(line.to_owned()))
+}
+
+/// Only the containers that sign certificates mount the authority's key.
+fn check_authority_mounts(output: &str) -> Result<()> {
+    for container in output.split(" command: ").skip(1).filter(|it| it.contains("{name: milena-ca, mountPath:")) {
+        let command = container.lines().next().unwrap_or_default();
+        ensure!(command.ends_with("/prepare.sh]") || command.ends_with("/signer.sh]"), "{command} can read the key");
+    }
+    Ok(())
 }
 
 fn lint_scripts() -> Result<()> {

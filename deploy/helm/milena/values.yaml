@@ -51,6 +51,7 @@ tls:
   certManager:
     issuerRef: {}         # name, kind and group of an issuer that fills ca.crt
   extraAuthorities: ""    # PEM certificates that are also trusted, while you replace the authority
+  signerResources: {}     # of the container that renews a pod's certificate; by default 20m and 32Mi, also as limits
 
 # SCRAM for clients, certificates between nodes, and ACLs.
 auth:

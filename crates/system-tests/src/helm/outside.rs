@@ -22,6 +22,7 @@ pub(super) fn outside(release: &Release<'_>) -> Result<()> {
     apply_secret(release, "generic keys --from-file=jwks.json")?;
     apply_secret(release, "generic apps-ca --from-file=ca.crt=apps.crt")?;
     release.helm("install shop chart -f chart/ci/outside-values.yaml")?;
+    release.exec(POD, "test ! -e ca -a ! -e trust/tls.key")?;
     let host = api.kubectl("get service shop-bootstrap -o jsonpath={..ingress[0].ip}")?;
 
     release.run(&format!("{NEW_CERTIFICATE} -subj /CN=renewed -keyout ca.key -out ca.crt"))?;

@@ -60,9 +60,11 @@ pub(super) struct Pod {
     object: Value,
     address: String,
     dir: PathBuf,
-    /// The init containers, and then the only other one.
+    /// The init containers, and then the main one.
     containers: Vec<Value>,
     pub(super) process: Option<Process>,
+    /// The further containers, which run as long as the main one.
+    sidecars: Vec<Process>,
     pub(super) is_stopping: bool,
 }
 
@@ -73,8 +75,9 @@ impl Pod {
             object: object.clone(),
             address: address.to_owned(),
             dir: api.path("pods").join(text(&object["metadata"]["uid"])),
-            containers: [items(&spec["initContainers"]), items(&spec["containers"])].concat(),
+            containers: [items(&spec["initContainers"]), &items(&spec["containers"])[..1]].concat(),
             process: None,
+            sidecars: Vec::new(),
             is_stopping: false,
         };
         pod.update_volumes(api)?;
@@ -123,6 +126,12 @@ impl Pod {
 
     /// Starts the container whose turn it is. Returns the exit status once the pod has ended.
     pub(super) fn advance(&mut self, api: &ApiServer) -> Result<Option<ExitStatus>> {
+        for sidecar in &mut self.sidecars {
+            if let Some(status) = sidecar.try_wait()? {
+                return Ok(Some(status));
+            }
+        }
+
         if let Some(process) = &mut self.process {
             match process.try_wait()? {
                 Some(status) if status.success() && self.containers.len() > 1 && !self.is_stopping => {}
@@ -131,7 +140,13 @@ impl Pod {
             self.containers.remove(0);
             self.process = None;
         }
+
         self.process = Some(self.spawn(api, &self.containers[0])?);
+        if self.containers.len() == 1 {
+            for container in &items(&self.object["spec"]["containers"])[1..] {
+                self.sidecars.push(self.spawn(api, container)?);
+            }
+        }
         Ok(None)
     }
 

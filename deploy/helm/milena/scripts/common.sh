@@ -5,6 +5,9 @@ set -o errexit -o nounset -o pipefail
 
 root=$(cd "$(dirname "$0")/.." && pwd)
 run=$root/run
+# Only the containers that sign have this volume, so no other chooses what they sign. Pods of earlier charts lack it.
+signer=$root/signer
+[[ -d $signer ]] || signer=$run
 
 # Takes a level and a message.
 log() {
@@ -38,20 +41,20 @@ replace() {
   if cmp -s "$new" "$1"; then rm "$new"; else mv "$new" "$1"; fi
 }
 
-# Issues this pod's certificate for the hosts in $run/hosts, if the pod has an authority's key and has not used it yet.
+# Issues this pod's certificate for the hosts in $signer/hosts, if the container has an authority's key and has not used it yet.
 issue_certificate() {
   [[ -e $root/ca/tls.key ]] || return 0
   local host hosts names=() authority key certificate
   authority=$(<"$root/ca/tls.crt")
   [[ ! -e $run/node.pem || $(<"$run/node.pem") != *"$authority" ]] || return 0
-  read -r -a hosts <"$run/hosts"
+  read -r -a hosts <"$signer/hosts"
   for host in "${hosts[@]}"; do
     if [[ $host =~ ^[0-9.]+$|: ]]; then names+=("IP:$host"); else names+=("DNS:$host"); fi
   done
   key=$(openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256) || return
-  echo "$key" >"$run/node.key"
-  echo "$authority" >"$run/issuer.crt"
-  certificate=$(openssl req -x509 -key "$run/node.key" -CA "$run/issuer.crt" -CAkey "$root/ca/tls.key" -days 3650 \
+  echo "$key" >"$signer/node.key"
+  echo "$authority" >"$signer/issuer.crt"
+  certificate=$(openssl req -x509 -key "$signer/node.key" -CA "$signer/issuer.crt" -CAkey "$root/ca/tls.key" -days 3650 \
     -subj "/OU=$NAMESPACE/CN=$RELEASE" \
     -addext basicConstraints=CA:false -addext "subjectAltName=$(IFS=, && echo "${names[*]}")") || return
   printf '%s\n' "$key" "$certificate" "$authority" | replace "$run/node.pem"
@@ -60,6 +63,7 @@ issue_certificate() {
 # Builds the stores from the mounted Secrets. A key store is one file with the key and its chain.
 write_stores() {
   local name
+  # For the pods of chart 0.1.1 and the jobs of a rollback to it, which have no container that only signs.
   issue_certificate || return
   for name in node external; do
     [[ -d $root/$name ]] || continue

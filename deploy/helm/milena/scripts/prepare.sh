@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The init container of a node: finds its rack and its external address, and issues its certificate.
+# The init container of a pod: finds a node's rack and external address, and issues the pod's certificate.
 source "$(dirname "$0")/common.sh"
 # Process 1 of a container ignores the signals that it does not handle.
 trap 'exit 143' TERM
@@ -45,6 +45,6 @@ if [[ -v BOOTSTRAP_HOST ]]; then
   [[ -n $found ]] || await milena kubernetes load-balancer "$RELEASE-bootstrap"
   names+=("$found")
 fi
-echo "${names[*]}" >"$run/hosts"
+echo "${names[*]}" >"$signer/hosts"
 rm -f "$run/node.pem"
 attempt issue_certificate

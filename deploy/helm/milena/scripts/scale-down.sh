@@ -19,7 +19,7 @@ fi
 
 # A node's pod has its stores already.
 if [[ ! -e $run/server.properties ]]; then
-  echo "$RELEASE" >"$run/hosts"
+  echo "$RELEASE" >"$signer/hosts"
   write_stores
   follow_secrets true &
 fi

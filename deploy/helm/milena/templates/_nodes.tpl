@@ -65,7 +65,7 @@ template:
           {{- end }}
           {{- end }}
         volumeMounts:
-          {{- include "milena.mounts" (pick $sources "chart" "run" "ca") | trim | nindent 10 }}
+          {{- include "milena.signerMounts" $sources | trim | nindent 10 }}
     containers:
       # Strimzi's dashboards select containers by this name.
       - name: kafka
@@ -137,6 +137,9 @@ template:
           {{- with $.Values.extraVolumeMounts }}
           {{- toYaml . | nindent 10 }}
           {{- end }}
+      {{- if $sources.ca }}
+      {{- include "milena.signer" (list $ $sources) | nindent 6 }}
+      {{- end }}
     volumes:
       {{- include "milena.volumes" $sources | trim | nindent 6 }}
       {{- with $.Values.extraVolumes }}

@@ -60,6 +60,7 @@ node: {secret: {secretName: {{ quote . }}}}
 trust: {secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}}
 {{- else }}
 ca: {secret: {secretName: {{ include "milena.caSecret" . | quote }}}}
+signer: {emptyDir: {medium: Memory, sizeLimit: 1Mi}}
 trust: {secret: {secretName: {{ include "milena.caSecret" . | quote }}, items: [{key: tls.crt, path: ca.crt}]}}
 {{- end }}
 {{- end }}
@@ -76,7 +77,7 @@ users: {secret: {secretName: {{ include "milena.usersSecret" . | quote }}}}
 secret: {secretName: {{ first . | quote }}, items: [{key: {{ last . }}, path: {{ last . }}}]}
 {{- end }}
 
-{{/* These two take a selection of milena.volumeSources. */}}
+{{/* These take a selection of milena.volumeSources. */}}
 {{- define "milena.volumes" -}}
 {{- range $name, $source := . }}
 - name: milena-{{ $name }}
@@ -84,7 +85,16 @@ secret: {secretName: {{ first . | quote }}, items: [{key: {{ last . }}, path: {{
 {{- end }}
 {{- end }}
 
+{{/* For a container that signs no certificate, and so must not read the authority's key. */}}
 {{- define "milena.mounts" -}}
+{{ include "milena.mountAll" (omit . "ca" "signer") }}
+{{- end }}
+
+{{- define "milena.signerMounts" -}}
+{{ include "milena.mountAll" (pick . "chart" "run" "ca" "signer") }}
+{{- end }}
+
+{{- define "milena.mountAll" -}}
 {{- range $name, $_ := . }}
 - {name: milena-{{ $name }}, mountPath: /mnt/milena/{{ $name }}}
 {{- end }}

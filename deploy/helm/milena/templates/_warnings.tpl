@@ -8,6 +8,7 @@
 {{- $rows := list
   (list "controllers.separate" $values.controllers.separate "controllers" (print $podKeys " volumes.data.storageClass volumes.data.size=5Gi resources.requests.cpu=100m resources.requests.memory=256Mi dnsCacheSeconds=30"))
   (list "tls.enabled" $values.tls.enabled "tls" "extraAuthorities")
+  (list "certificates that the pods issue" (and $values.tls.enabled (not (include "milena.nodeSecret" .))) "tls" "signerResources")
   (list "auth.enabled" $values.auth.enabled "auth" "superUsers=[User:admin]")
   (list "external.enabled" $external.enabled "external" "type=LoadBalancer domain hosts tlsSecret annotations brokerAnnotations trafficPolicy=Cluster loadBalancerSourceRanges bootstrap.enabled registry.enabled")
   (list "an external LoadBalancer" (and $external.enabled (eq $external.type "LoadBalancer")) "external" "port=9094 loadBalancerClass")

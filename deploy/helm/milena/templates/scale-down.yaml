@@ -8,7 +8,7 @@ the script decides whether the cluster shrinks. Other upgrades run the jobs only
 {{- $mayShrink := or (not $installed) (lt $brokers (int $installed.brokers)) (lt $controllers (int $installed.controllers)) }}
 {{- $sources := omit (include "milena.volumeSources" . | fromYaml) "external" "users" }}
 {{- /* Argo CD also runs the first job before the first sync, when none of these exists. */}}
-{{- range omit $sources "run" }}
+{{- range omit $sources "run" "signer" }}
 {{- $_ := set (values . | first) "optional" true }}
 {{- end }}
 {{- range $when, $step := dict "pre" "drain" "post" "unregister" }}
@@ -31,6 +31,10 @@ spec:
     {{- include "milena.pod" (list $ "scale-down" $.Values.scaleDown) | nindent 4 }}
       restartPolicy: Never
       automountServiceAccountToken: false
+      {{- if $sources.ca }}
+      initContainers:
+        {{- include "milena.prepareClient" (list $ $.Values.scaleDown $sources) | nindent 8 }}
+      {{- end }}
       containers:
         - name: {{ $step }}
           command: [bash, -c, '[[ ! -e $0 ]] || exec bash "$0" "$@"', /mnt/milena/chart/scale-down.sh]
