@@ -177,6 +177,16 @@ scaleDown:
   resources:
     requests: {cpu: 50m, memory: 64Mi}
 
+# The pod that replaces the replicas of a lost broker, and fills a new one. It also takes the brokers' keys from podAnnotations on.
+healing:
+  enabled: false
+  after: 30m              # how long a broker is down before it counts as lost
+  throttle: 50MB          # per second and broker for moving replicas; 0 is unlimited
+  maxLost: 1              # with more brokers down, no move starts
+  crossRacks: false       # lets a partition span fewer racks than before
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+
 serviceAccount:
   annotations: {}         # such as the role for tiered storage
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::expect_failure;
 use super::release::Release;
-use super::scenarios::{NEW_CERTIFICATE, apply_secret, check_http};
+use super::scenarios::{NEW_CERTIFICATE, apply_secret, check_healing, check_http};
 use crate::security::jwt;
 
 const POD: &str = "shop-broker-0";
@@ -37,6 +37,7 @@ pub(super) fn outside(release: &Release<'_>) -> Result<()> {
     let renewed = release.secret("shop-ca", "tls.crt")?;
     poll("the console's authority", trusted, |text| text.contains(&renewed))?;
     check_http(release)?;
+    check_healing(release)?;
     check_listeners(release, &host)?;
     check_commands(release)?;
 

@@ -25,6 +25,7 @@ pub(super) fn plaintext(release: &Release<'_>) -> Result<()> {
     api.kubectl("delete -f manifest.yaml")?;
 
     release.helm(install)?;
+    check_healing(release)?;
     let machine = api.kubectl("get pod shop-broker-0 -o jsonpath={.spec.nodeName}")?;
     let node = api.kubectl(&format!("get node {machine} -o jsonpath={{.status.addresses[0].address}}"))?;
     api.write("client.properties", &format!("bootstrap.servers={node}:9094"))?;
@@ -74,6 +75,7 @@ pub(super) fn separate(release: &Release<'_>) -> Result<()> {
         install.join().expect("the install has panicked").and(issued)
     })?;
     release.await_nodes(&[0], &[1000])?;
+    check_healing(release)?;
     set_secrets("$(POD),'`=]é")?;
     release.await_nodes(&[0], &[1000])?;
 
@@ -156,6 +158,14 @@ fn check_features(release: &Release<'_>) -> Result<()> {
 
     release.api.write("anonymous", "security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location=ca.crt")?;
     expect_failure(release.run("milena topic list -b shop.kafka.svc:9091 --command-config anonymous"), "ertificate")
+}
+
+/// The healing pod reaches the cluster as a super user.
+pub(super) fn check_healing(release: &Release<'_>) -> Result<()> {
+    let uid = release.api.kubectl("get pods -l app.kubernetes.io/component=healing -o jsonpath={..metadata.uid}")?;
+    let profiles = release.api.path(format!("pods/{uid}/healing/run"));
+    let plan = format!("env XDG_CONFIG_HOME={} milena cluster heal", profiles.display());
+    wait_for("a plan in the healing pod", || release.run(&plan)).map(drop)
 }
 
 /// The registry, and the console as its ingress calls it.

@@ -24,4 +24,5 @@ console:
   enabled: true
   ingress: {enabled: true, host: console.example.com, path: /kafka}
 ipFamilyPolicy: PreferDualStack
+healing: {enabled: true}
 minReadySeconds: 1

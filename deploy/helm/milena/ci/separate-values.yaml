@@ -9,4 +9,5 @@ external: {enabled: true, type: NodePort, firstNodePort: 9094, domain: kafka.tes
 serviceMonitor:
   enabled: true
   labels: {release: prometheus}
+healing: {enabled: true}
 minReadySeconds: 1

@@ -21,6 +21,7 @@
   (list "serviceMonitor.enabled" $values.serviceMonitor.enabled "serviceMonitor" "labels interval=30s")
   (list "networkPolicy.enabled" $values.networkPolicy.enabled "networkPolicy" "clients metrics")
   (list "rollout.enabled" (include "milena.hasRollout" .) "rollout" (print $podKeys " image"))
+  (list "healing.enabled" ($values.healing).enabled "healing" (print $podKeys " after=30m throttle=50MB maxLost=1 crossRacks"))
 }}
 {{- range $row := $rows }}
 {{- range splitList " " (last $row) }}
@@ -52,7 +53,7 @@ external.domain replaces the host name in external.annotations. For one address 
 {{- if not (has (int $values.controllers.replicas) (list 3 $voters)) }}
 controllers.replicas is limited to the {{ $voters }} brokers without controllers.separate.
 {{- end }}
-{{- range $section := list "brokers" "controllers" "console" "rollout" "scaleDown" }}
+{{- range $section := list "brokers" "controllers" "console" "rollout" "scaleDown" "healing" }}
 {{- range list "name" "instance" "component" }}
 {{- if hasKey (default dict (get $values $section | default dict).podLabels) (print "app.kubernetes.io/" .) }}
 {{ $section }}.podLabels cannot change app.kubernetes.io/{{ . }}, which selects the pods.
