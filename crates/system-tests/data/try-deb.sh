@@ -23,6 +23,8 @@ dpkg --install /milena.deb
 test -f /usr/share/man/man1/milena.1.gz
 bash /usr/share/bash-completion/completions/milena
 test -f /usr/share/doc/milena/deploy/alerts.yaml
+grep '^ExecStart=/usr/bin/milena cluster heal ' /lib/systemd/system/milena-heal.service
+test ! -L /etc/systemd/system/multi-user.target.wants/milena-heal.service
 mkdir -m 700 /var/lib/milena/lost+found
 start
 milena topic create greetings

@@ -15,7 +15,7 @@ const LAYOUT: [(&str, &[&str]); 8] = [
     ("DEBIAN", &["deploy/debian/control/."]),
     ("etc", &["deploy/debian/default"]),
     ("etc/milena", &["deploy/debian/server.properties"]),
-    ("lib/systemd/system", &["deploy/milena.service"]),
+    ("lib/systemd/system", &["deploy/milena.service", "deploy/milena-heal.service"]),
     ("usr/bin", &["milena"]),
     ("usr/share", &["man"]),
     ("usr/share/doc/milena", &CONTENTS),
@@ -35,9 +35,11 @@ pub(super) fn build(arch: Arch, archive: &Path, out: &Path) -> Result<()> {
     }
     fs::copy(archive.join("LICENSE"), root.join("usr/share/doc/milena/copyright"))?;
     system::run(Command::new("gzip").arg("-9nr").arg(root.join("usr/share/man")))?;
-    edit(&root.join("lib/systemd/system/milena.service"), |unit| {
-        unit[unit.find("[Unit]").unwrap_or(0)..].replace("/usr/local/bin/milena", "/usr/bin/milena")
-    })?;
+    for entry in fs::read_dir(root.join("lib/systemd/system"))? {
+        edit(&entry?.path(), |unit| {
+            unit[unit.find("[Unit]").unwrap_or(0)..].replace("/usr/local/bin/milena", "/usr/bin/milena")
+        })?;
+    }
     let usage = system::output(Command::new("du").args(["-sk", "--apparent-size"]).current_dir(root))?;
     let kib = usage.trim_end_matches(['\t', '.']);
     edit(&root.join("DEBIAN/control"), |fields| {
