@@ -19,12 +19,13 @@ use crate::kubernetes::api_server::ApiServer;
 use crate::storage::binary;
 use crate::{Test, kubernetes};
 
-const SCENARIOS: [(&str, release::Scenario); 5] = [
+const SCENARIOS: [(&str, release::Scenario); 6] = [
     ("plaintext", scenarios::plaintext),
     ("separate", scenarios::separate),
     ("combined", scenarios::combined),
     ("outside", outside::outside),
     ("rollouts", rollouts::rollouts),
+    ("drains", rollouts::drains),
 ];
 
 /// Values, and a part of their output.

@@ -14,14 +14,13 @@ use crate::kubernetes::kubelet::{EXPECTS_CRASH, LOST_POD};
 use crate::kubernetes::network::STALE_DNS;
 
 const RELEASED: &str = "5100c318da6b4e57b8502433096eceba47544384";
+/// The last release whose jobs sign in their main container.
+const WITHOUT_SIGNER: &str = "40413cadb0a698ea5b9d56decb44ac3ae33c2b40";
 
 /// No change stops a pod while another is down or unreachable, and an upgrade repairs pods that are down.
 pub(super) fn rollouts(release: &Release<'_>) -> Result<()> {
     let api = release.api;
-    let mut git = Command::new("git");
-    git.args(["archive", RELEASED, "deploy", "--output"]).arg(api.path("deploy.tar")).current_dir(cache::repository());
-    system::run(&mut git).with_context(|| format!("the clone lacks commit {RELEASED}"))?;
-    release.run("tar -xf deploy.tar")?;
+    unpack(release, RELEASED)?;
     upgrade_manifest(release)?;
 
     release.helm("install shop deploy/helm/milena --set minReadySeconds=1")?;
@@ -60,6 +59,31 @@ pub(super) fn rollouts(release: &Release<'_>) -> Result<()> {
     let strategy = api.kubectl("get statefulset shop-broker -o jsonpath={..rollingUpdate.partition}")?;
     ensure!(strategy == "0", "nothing replaces the pods of the released chart");
     release.await_nodes(&[0, 1, 2], &[0, 1, 2])
+}
+
+/// The drain before an upgrade or a rollback has the containers of one chart, and the scripts of the other.
+pub(super) fn drains(release: &Release<'_>) -> Result<()> {
+    unpack(release, WITHOUT_SIGNER)?;
+    release
+        .helm("install shop deploy/helm/milena --set minReadySeconds=1,brokers.replicas=2,controllers.replicas=1")?;
+    release.log_in_as_admin("shop.kafka.svc:9092")?;
+
+    release.upgrade("brokers.replicas=1")?;
+    release.await_nodes(&[0], &[0])?;
+
+    release.upgrade("brokers.replicas=3")?;
+    release.helm("rollback shop 1")?;
+    release.await_nodes(&[0, 1], &[0])
+}
+
+/// Writes the directory `deploy` of a commit.
+fn unpack(release: &Release<'_>, commit: &str) -> Result<()> {
+    let mut git = Command::new("git");
+    git.args(["archive", commit, "deploy", "--output"])
+        .arg(release.api.path("deploy.tar"))
+        .current_dir(cache::repository());
+    system::run(&mut git).with_context(|| format!("the clone lacks commit {commit}"))?;
+    release.run("tar -xf deploy.tar").map(drop)
 }
 
 /// Without nodes, whose entry point the stand-in for the kubelet lacks.
