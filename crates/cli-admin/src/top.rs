@@ -33,8 +33,7 @@ pub struct Arguments {
 }
 
 fn interval(text: &str) -> Result<Duration, &'static str> {
-    let ms = time::duration_ms(text).or_else(|| time::duration_ms(&format!("{text}s"))).filter(|ms| *ms > 0);
-    Ok(Duration::from_millis(ms.ok_or("expected a duration such as 500ms or 5s")?.unsigned_abs()))
+    time::duration(text).ok().filter(|pause| pause.as_millis() > 0).ok_or("expected a duration such as 500ms or 5s")
 }
 
 /// Prints updates until `--count` or a signal.

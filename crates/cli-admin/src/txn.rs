@@ -9,6 +9,7 @@ use milena_cli::outage;
 use milena_cli::output::{Output, Table};
 use milena_client::Admin;
 use milena_client::admin::TransactionFilter;
+use milena_operations::time;
 use milena_ordered::SortIndirect;
 use serde_json::json;
 
@@ -31,8 +32,8 @@ enum Command {
         /// Only transactions in this state, such as Ongoing; can be repeated.
         #[arg(long)]
         state: Vec<String>,
-        /// Only transactions running for longer than this many milliseconds.
-        #[arg(long, value_name = "MS")]
+        /// Only transactions running for longer than this: milliseconds, or a duration such as 5m.
+        #[arg(long, value_name = "DURATION", value_parser = time::milliseconds)]
         longer_than: Option<i64>,
         /// Only ids that fully match this regular expression.
         #[arg(long, value_name = "REGEX")]

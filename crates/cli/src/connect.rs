@@ -9,6 +9,7 @@ use futures_util::future::LocalBoxFuture;
 use milena_client::{Admin, Client, ClientBuilder, Error, Target};
 use milena_config::secrets::hide_stray_lines;
 use milena_config::{properties, providers};
+use milena_operations::time;
 use milena_operations::units::config_value;
 use milena_schema::RegistryClient;
 
@@ -46,9 +47,9 @@ pub struct Arguments {
     /// A properties file with Kafka client configs
     #[arg(long, value_name = "FILE", global = true, help_heading = HEADING)]
     command_config: Option<PathBuf>,
-    /// How long to wait for the cluster, in seconds
-    #[arg(long, value_name = "SECONDS", global = true, default_value_t = DEFAULT_TIMEOUT.as_secs_f64(), help_heading = HEADING)]
-    timeout: f64,
+    /// How long to wait for the cluster: seconds, or a duration such as 2m
+    #[arg(long, value_name = "DURATION", global = true, default_value_t = format!("{DEFAULT_TIMEOUT:?}"), help_heading = HEADING)]
+    timeout: String,
     /// A Confluent-compatible schema registry (schema.registry.url) [default: the one that the cluster serves]
     #[arg(long, value_name = "URL", global = true, help_heading = HEADING)]
     schema_registry: Option<String>,
@@ -174,10 +175,7 @@ impl Arguments {
     /// # Errors
     /// The value is not a valid duration.
     pub fn timeout(&self) -> Result<Duration> {
-        let Ok(timeout) = Duration::try_from_secs_f64(self.timeout) else {
-            return Err(usage!("--timeout {}: not a valid duration", self.timeout));
-        };
-        Ok(timeout)
+        time::duration(&self.timeout).map_err(|reason| usage!("--timeout {}: {reason}", self.timeout))
     }
 
     /// The time for all requests of a check, which leaves some of `--timeout` to connect and to print. A `--timeout` below

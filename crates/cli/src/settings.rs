@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use milena_config::broker::UnreachableReplicas;
 use milena_config::{BrokerConfig, Settings, properties};
+use milena_operations::units::config_value;
 
 use crate::failure::Multiple;
 use crate::output::warn;
@@ -73,11 +74,17 @@ impl Arguments {
             settings.listen_flag(address)?;
         }
         for text in &self.overrides {
-            settings.override_flag(text)?;
+            settings.override_flag(&without_unit(text))?;
         }
         settings.resolve()?;
         Ok(settings)
     }
+}
+
+/// Converts the unit in `KEY=VALUE`. An invalid value is kept, so that validation reports it with its origin.
+fn without_unit(assignment: &str) -> String {
+    let convert = |(key, value): (&str, &str)| Some(format!("{key}={}", config_value(key.trim(), value).ok()?));
+    assignment.split_once('=').and_then(convert).unwrap_or_else(|| assignment.to_owned())
 }
 
 /// Validates settings into a configuration. Warnings go to standard error.

@@ -1,11 +1,14 @@
 //! Times, durations and positions in a partition, as users write them.
 
 use std::str::FromStr;
+use std::time::Duration;
 
 use crate::ParseError;
 
 const TIME_FORMS: &str =
     "a date or time such as 2026-12-01T10:15:30Z, a duration such as 15m, or @ and epoch milliseconds";
+/// A longer wait is as good as endless, and would overflow a deadline.
+const MAX_WAIT_SECONDS: f64 = u32::MAX as f64;
 
 /// A position in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +59,27 @@ pub fn duration_ms(text: &str) -> Option<i64> {
     let span: jiff::Span = text.parse().ok().filter(|_| !text.contains([':', ',', '+']))?;
     let duration = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()?;
     duration.as_millis().try_into().ok().filter(|ms| *ms >= 0 && duration.subsec_nanos() % 1_000_000 == 0)
+}
+
+/// Parses the value of a flag that takes a duration. A bare number counts seconds.
+///
+/// # Errors
+/// The text is neither a duration nor a number from zero.
+pub fn duration(text: &str) -> Result<Duration, ParseError> {
+    let parsed = match text.trim().parse::<f64>() {
+        Ok(seconds) if seconds.is_finite() => Duration::try_from_secs_f64(seconds.min(MAX_WAIT_SECONDS)).ok(),
+        _ => duration_ms(text.trim()).map(|ms| Duration::from_millis(ms.unsigned_abs())),
+    };
+    parsed.ok_or_else(|| ParseError("expected seconds, or a duration such as 500ms, 30s or 5m".to_owned()))
+}
+
+/// As [`duration`], for a flag whose bare number counts milliseconds.
+///
+/// # Errors
+/// The text is neither a duration nor a whole number.
+pub fn milliseconds(text: &str) -> Result<i64, ParseError> {
+    let parsed = text.trim().parse().ok().or_else(|| duration_ms(text.trim()));
+    parsed.ok_or_else(|| ParseError("expected milliseconds, or a duration such as 30s or 5m".to_owned()))
 }
 
 /// Formats a timestamp as `2026-12-01T10:15:30.000Z`. One that is not a time, such as -1, stays a number.
@@ -171,6 +195,19 @@ mod tests {
         assert_eq!(datetime("2026-12-01T12:00:00+02:00"), Ok(expected));
         for text in ["", "yesterday", "2026-12-01", "2026-13-01T00:00:00", "2026-12-01T12:00:00+2"] {
             assert!(datetime(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_bare_number_has_the_unit_of_its_flag() {
+        for (text, ms) in [("5m", 300_000), ("PT1M", 60_000), ("5", 5000), ("0.25", 250), ("0", 0)] {
+            assert_eq!(duration(text), Ok(Duration::from_millis(ms)), "{text}");
+        }
+        assert_eq!(duration("1e30"), Ok(Duration::from_secs(u32::MAX.into())));
+        assert_eq!(["5m", "5"].map(milliseconds), [Ok(300_000), Ok(5)]);
+
+        for text in ["", "-1", "-5m", "nan", "inf", "5x", "1mo"] {
+            assert!(duration(text).is_err(), "{text}");
         }
     }
 

@@ -17,6 +17,14 @@ const SIZE_NAMES: [&str; 7] =
 /// The unit is unknown, or does not fit the config.
 pub fn config_value(name: &str, value: &str) -> Result<String, ParseError> {
     let text = value.trim();
+    // Kafka takes this duration only in the form of ISO 8601.
+    if name.ends_with("auto.offset.reset")
+        && let Some(age) = text.strip_prefix("by_duration:").filter(|age| age.starts_with(|c: char| c.is_ascii_digit()))
+        && let Some(ms) = duration_ms(age)
+    {
+        return Ok(format!("by_duration:{}", jiff::SignedDuration::from_millis(ms)));
+    }
+
     if !(text.starts_with(|c: char| c.is_ascii_digit()) && text.ends_with(char::is_alphabetic)) {
         return Ok(value.to_owned());
     }
@@ -55,6 +63,8 @@ mod tests {
             ("segment.bytes", "100MiB", "104857600"),
             ("retention.bytes", "4.1 gb", "4100000000"),
             ("retention.ms", "-1", "-1"),
+            ("share.auto.offset.reset", "by_duration:90m", "by_duration:PT1H30M"),
+            ("auto.offset.reset", "by_duration:P1D", "by_duration:P1D"),
             ("client.id", "7d", "7d"),
         ] {
             assert_eq!(config_value(name, value).as_deref(), Ok(expected));

@@ -12,6 +12,7 @@ use milena_operations::abbreviate;
 use milena_operations::cluster_state::{ClusterState, GRANT_DESCRIBE, NEEDS_DESCRIBE, is_denied, with_fenced};
 use milena_operations::recovery::{Impact, Reports};
 use milena_operations::tiers::RemoteReports;
+use milena_operations::time;
 use milena_ordered::CollectOrdered;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -22,9 +23,9 @@ use super::POLL_INTERVAL;
 #[derive(clap::Args)]
 #[group(skip)]
 pub(crate) struct Arguments {
-    /// Keeps checking for this long until the cluster is reachable and healthy.
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
-    wait: u64,
+    /// Keeps checking for this long until the cluster is reachable and healthy: seconds, or a duration such as 5m.
+    #[arg(long, value_name = "DURATION", default_value = "0", value_parser = time::duration)]
+    wait: Duration,
     /// Requires at least this many active brokers.
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     brokers: usize,
@@ -68,7 +69,7 @@ pub(crate) fn run(arguments: &Arguments, at: &connect::Arguments) -> Result<Exit
     loop {
         let health = at.with_admin(async |admin| check(admin, budget, arguments).await.context("checking the cluster"));
         let may_improve = health.as_ref().map_or_else(|error| failure::code(error) == 3, |health| !health.healthy);
-        if !may_improve || started.elapsed() >= Duration::from_secs(arguments.wait) {
+        if !may_improve || started.elapsed() >= arguments.wait {
             let health = health?;
             health.print(at.output());
             return Ok(if health.healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE });

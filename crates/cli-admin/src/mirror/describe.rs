@@ -10,7 +10,7 @@ use milena_operations::mirror::{Mirror, MirrorReport, Report, State, SyncReport,
 use milena_operations::{abbreviate, time};
 use serde_json::{Map, Value, json};
 
-use super::options::{duration, with_progress};
+use super::options::with_progress;
 
 #[derive(clap::Args)]
 pub(super) struct Describe {
@@ -20,7 +20,7 @@ pub(super) struct Describe {
     #[arg(long)]
     partitions: bool,
     /// First waits up to this long until the records and group offsets that the source has now are here.
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", value_parser = time::duration)]
     wait: Option<Duration>,
 }
 

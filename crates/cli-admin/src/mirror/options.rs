@@ -72,7 +72,7 @@ pub(super) struct Execution {
     #[arg(long)]
     pub execute: bool,
     /// How long each step may wait for the brokers, such as 30s or 10m.
-    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = time::duration)]
     wait: Duration,
 }
 
@@ -103,11 +103,6 @@ pub(super) fn conclude(output: Output, mut document: Value, is_executed: bool, r
         document["executed"] = json!(is_executed);
         output.value(&document);
     }
-}
-
-pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
-    let ms = time::duration_ms(text).ok_or("expected a duration, such as 30s or 10m")?;
-    Ok(Duration::from_millis(ms.unsigned_abs()))
 }
 
 /// A regular expression, as MirrorMaker takes it, would match nothing without an error.

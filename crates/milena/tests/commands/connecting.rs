@@ -101,3 +101,21 @@ fn a_timeout_names_an_unreachable_advertised_address() {
         }
     });
 }
+
+#[test]
+fn every_duration_takes_a_unit_or_a_bare_number() {
+    let dir = tempfile::tempdir().unwrap();
+    let address = format!("127.0.0.1:{}", milena_testkit::ports::free());
+    let arguments = format!("--listen {address} --override log.roll.ms=5m");
+    let _node = nodes::Process::spawn(dir.path(), &arguments).ready();
+    let server = nodes::at(&address);
+
+    for flag in ["topic list --timeout", "cluster health --wait", "txn list --longer-than"] {
+        run(&server, &format!("{flag} 5m"));
+        run(&server, &format!("{flag} 300"));
+        nodes::assert_output(&server, &format!("{flag} soon"), 2, "a duration such as");
+    }
+
+    let configs = run(&server, "config describe broker 1 --all");
+    assert!(configs.lines().any(|line| line.starts_with("log.roll.ms ") && line.contains(" 300000 ")), "{configs}");
+}
