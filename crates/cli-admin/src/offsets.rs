@@ -6,11 +6,11 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use milena_cli::commands;
 use milena_cli::failure::usage;
-use milena_cli::output::{Output, Table};
+use milena_cli::output::{Output, Table, warn};
 use milena_cli::{connect, outage, patterns};
 use milena_client::Admin;
 use milena_client::admin::{ListedOffset, OffsetSpec, Outcomes, TopicPartition};
-use milena_operations::{is_internal, offsets, tiers, time};
+use milena_operations::{is_internal, offsets, position, tiers, time};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use serde_json::json;
@@ -38,6 +38,10 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let output = arguments.at.output();
     let time = arguments.time.as_deref().map(time::instant).transpose().map_err(|reason| usage!("--time: {reason}"))?;
+    if let Some(warning) = time.and_then(position::unit_warning) {
+        warn(&warning);
+    }
+
     arguments.at.with_admin(async |admin| {
         let topics = patterns::expand(admin, &arguments.topics).await?;
         let partitions = partitions(admin, &topics).await?;

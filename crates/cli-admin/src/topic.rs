@@ -367,7 +367,15 @@ async fn delete_records(admin: &Admin, output: Output, before: &[String]) -> Res
     }
     let mut table = Table::new(["topic", "partition", "start_offset"]);
     let mut results = ItemResults::new("truncated");
-    for (partition, deleted) in admin.delete_records(offsets).await {
+    for (partition, deleted) in admin.delete_records(offsets.clone()).await {
+        if has_error_code(&deleted, ErrorCode::OFFSET_OUT_OF_RANGE)
+            && let Some((_, offset)) = offsets.iter().find(|(requested, _)| *requested == partition)
+            && let Some(ms) = milena_operations::position::as_timestamp(*offset)
+        {
+            milena_cli::output::warn(&format!(
+                "{offset} looks like a timestamp; `milena offsets --time @{ms}` shows its offsets"
+            ));
+        }
         match deleted {
             Ok(start) => table.row([json!(&*partition.topic), json!(partition.partition), json!(start)]),
             Err(error) => results.add(output, &format!("partition {partition}"), Err(error)),

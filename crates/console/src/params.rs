@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use jiff::Timestamp;
 use jiff::tz::Offset;
-use milena_operations::time::Position;
+use milena_operations::position::Position;
 
 use crate::error::{PageError, Result};
 

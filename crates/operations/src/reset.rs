@@ -6,7 +6,7 @@ use milena_client::admin::{OffsetSpec, TopicPartition};
 use milena_client::{Admin, Error};
 use milena_ordered::CollectOrdered;
 
-use crate::time::Position;
+use crate::position::{self, Clamped, Position};
 
 /// The target of a reset.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +43,20 @@ pub struct Outcome {
     pub offsets: BTreeMap<TopicPartition, i64>,
     /// Partitions with no record at or after the timestamp.
     pub empty: Vec<TopicPartition>,
+    /// The offsets that were out of range.
+    pub clamped: Vec<Clamped>,
+}
+
+impl Outcome {
+    /// Why the new offsets may differ from those that `target` was meant to select.
+    pub fn warnings(&self, target: &ResetTarget) -> Vec<String> {
+        let cause = match target {
+            ResetTarget::Offset(offset) if !self.clamped.is_empty() => position::offset_warning(*offset),
+            ResetTarget::Timestamp(ms) => position::start_time_warning(*ms),
+            _ => None,
+        };
+        cause.into_iter().chain(self.clamped.iter().map(Clamped::to_string)).collect()
+    }
 }
 
 /// Why a reset cannot be planned.
@@ -74,7 +88,7 @@ pub async fn plan(
         }
         ResetTarget::Offset(offset) => {
             let targets = partitions.into_iter().map(|partition| (partition, *offset)).collect_map();
-            outcome.offsets = clamp(admin, targets).await?;
+            outcome = clamp(admin, targets).await?;
         }
         ResetTarget::Shift(by) => {
             let mut targets = BTreeMap::new();
@@ -84,7 +98,7 @@ pub async fn plan(
                 };
                 targets.insert(partition, current.saturating_add(*by));
             }
-            outcome.offsets = clamp(admin, targets).await?;
+            outcome = clamp(admin, targets).await?;
         }
         ResetTarget::Current => {
             let (known, new): (Vec<_>, Vec<_>) =
@@ -95,7 +109,7 @@ pub async fn plan(
                 (partition, offset)
             }));
         }
-        ResetTarget::Given(targets) => outcome.offsets = clamp(admin, targets.clone()).await?,
+        ResetTarget::Given(targets) => outcome = clamp(admin, targets.clone()).await?,
     }
     Ok(outcome)
 }
@@ -118,14 +132,19 @@ async fn listed(
 }
 
 /// Clamps each offset to its partition's earliest and latest offset.
-async fn clamp(admin: &Admin, targets: BTreeMap<TopicPartition, i64>) -> Result<BTreeMap<TopicPartition, i64>, Error> {
+async fn clamp(admin: &Admin, targets: BTreeMap<TopicPartition, i64>) -> Result<Outcome, Error> {
     let partitions: Vec<TopicPartition> = targets.keys().cloned().collect();
     let (starts, _) = listed(admin, partitions.clone(), OffsetSpec::Earliest).await?;
     let (ends, _) = listed(admin, partitions, OffsetSpec::Latest).await?;
-    let bound = |(partition, offset): (TopicPartition, i64)| {
-        let start = starts.get(&partition).copied().unwrap_or(0);
-        let end = ends.get(&partition).copied().unwrap_or(i64::MAX);
-        (partition, offset.max(start).min(end))
-    };
-    Ok(targets.into_iter().map(bound).collect_map())
+
+    let mut outcome = Outcome { offsets: targets, ..Outcome::default() };
+    for (partition, offset) in &mut outcome.offsets {
+        let start = starts.get(partition).copied().unwrap_or(0);
+        let end = ends.get(partition).copied().unwrap_or(i64::MAX);
+        if let Some(clamped) = Clamped::new(partition, *offset, start, end) {
+            *offset = clamped.offset;
+            outcome.clamped.push(clamped);
+        }
+    }
+    Ok(outcome)
 }

@@ -1,41 +1,13 @@
-//! Times, durations and positions in a partition, as users write them.
+//! Times and durations, as users write them.
 
-use std::str::FromStr;
 use std::time::Duration;
 
 use crate::ParseError;
 
-const TIME_FORMS: &str =
+pub(crate) const TIME_FORMS: &str =
     "a date or time such as 2026-12-01T10:15:30Z, a duration such as 15m, or @ and epoch milliseconds";
 /// A longer wait is as good as endless, and would overflow a deadline.
 const MAX_WAIT_SECONDS: f64 = u32::MAX as f64;
-
-/// A position in a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Position {
-    /// The log start offset: `earliest` or `beginning`.
-    Earliest,
-    /// The end of the log: `latest` or `end`.
-    Latest,
-    /// An offset.
-    Offset(i64),
-    /// The first record at or after an [`instant`].
-    Time(i64),
-}
-
-impl FromStr for Position {
-    type Err = ParseError;
-
-    fn from_str(text: &str) -> Result<Self, ParseError> {
-        let bad = |_| ParseError(format!("{text}: expected beginning, end, an offset, {TIME_FORMS}"));
-        match (&*text.trim().to_ascii_lowercase(), text.trim().parse()) {
-            ("earliest" | "beginning", _) => Ok(Self::Earliest),
-            ("latest" | "end", _) => Ok(Self::Latest),
-            (_, Ok(offset @ 0..)) => Ok(Self::Offset(offset)),
-            _ => instant(text).map(Self::Time).map_err(bad),
-        }
-    }
-}
 
 /// Parses a time to milliseconds since the epoch: a date with an optional time and zone, a duration before now (`15m`,
 /// `PT15M`), or `@` and the number itself.
@@ -168,23 +140,6 @@ fn units(mut text: &str, units: &[(char, i64)]) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_position_is_a_name_an_offset_or_a_time() {
-        let parse = |text: &str| text.parse::<Position>().ok();
-        assert_eq!(parse("Earliest"), Some(Position::Earliest));
-        assert_eq!(parse("20261201"), Some(Position::Offset(20_261_201)));
-        for text in ["@1796119200000", "2026-12-01 10:00Z", &format(1_796_119_200_000)] {
-            assert_eq!(parse(text), Some(Position::Time(1_796_119_200_000)), "{text}");
-        }
-        assert_eq!(instant("2026-12-01"), datetime("2026-12-01T00:00:00"));
-        assert_eq!(instant("1969-12-31T23:59:59.999Z"), Ok(0));
-        let (before, parsed, after) = (now_ms(), instant("15m").unwrap(), now_ms());
-        assert!((before..=after).contains(&(parsed + 900_000)));
-        for text in ["", "-1", "@-1", "@", "+15m", "10:15:00", "01/02/2026", "1y"] {
-            assert_eq!(parse(text), None, "{text}");
-        }
-    }
 
     #[test]
     fn times_are_parsed_with_their_zone() {

@@ -38,6 +38,8 @@ static TIMED_OUT: LazyLock<Regex> = LazyLock::new(|| {
 /// Events of the verifiable consumer, as [`plain`] leaves them.
 const STARTUP: &str = r#"{"timestamp":TIME,"name":"startup_complete"}"#;
 const EMPTY_ASSIGNMENT: &str = r#"{"timestamp":TIME,"name":"partitions_assigned","partitions":[]}"#;
+/// Begins a line that Kafka's tools write to their log, which is off in these tests.
+const CLAMP_WARNING: &str = "WARN New offset (";
 
 /// Runs all tools against both servers. Returns the number of runs.
 pub(crate) fn compare(options: &Options) -> Result<usize> {
@@ -172,6 +174,7 @@ impl Run {
 
     /// Removes server-specific values from the output.
     fn without_difference(&self, mut run_output: ToolOutput, server: &Server, dir: &Path) -> ToolOutput {
+        run_output.err = run_output.err.split_inclusive('\n').filter(|line| !line.starts_with(CLAMP_WARNING)).collect();
         for text in [&mut run_output.out, &mut run_output.err] {
             *text = text.replace(&dir.display().to_string(), "{dir}");
             *text = plain(text, server.dir(), server.addr().port(), self.flag == Some('~'));

@@ -4,12 +4,13 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use milena_cli::failure::usage;
-use milena_cli::output::{Output, Table};
+use milena_cli::output::{Output, Table, warn};
 use milena_client::Admin;
 use milena_client::admin::OffsetSpec;
 use milena_operations::groups;
+use milena_operations::position::Position;
 use milena_operations::reset::{self, ResetTarget};
-use milena_operations::time::{self, Position};
+use milena_operations::time;
 use serde_json::json;
 
 use super::{idle_kind, partitions};
@@ -98,8 +99,14 @@ impl Reset {
                 [] => committed.keys().cloned().collect(),
                 topics => partitions(admin, topics).await?,
             };
+
             let plan = reset::plan(admin, &committed, partitions, &target).await;
-            let offsets = plan.map_err(anyhow::Error::from).with_context(|| format!("group {group}"))?.offsets;
+            let plan = plan.with_context(|| format!("group {group}"))?;
+            for warning in plan.warnings(&target) {
+                warn(&format!("group {group}: {warning}"));
+            }
+
+            let offsets = plan.offsets;
             for (partition, new) in &offsets {
                 let old = committed.get(partition);
                 table.row([json!(group), json!(&*partition.topic), json!(partition.partition), json!(old), json!(new)]);

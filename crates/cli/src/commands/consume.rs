@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
-use milena_operations::time::Position;
+use milena_operations::position::{self, Clamped, Position};
 use milena_operations::{abbreviate, groups};
 use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
@@ -343,25 +343,13 @@ async fn seek_to_start(
 ) -> Result<()> {
     let partitions = ends.partitions();
     match from {
-        StartPosition::Seek(SeekTo::Offset(requested)) => {
-            // With `read_committed`, `ends` holds last stable offsets, and valid offsets exist beyond them.
-            let latest = partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
-            let latest = client.admin().list_offsets(latest).await;
-            for ((partition, start), (_, end)) in consumer.beginning_offsets(&partitions).await.into_iter().zip(latest)
-            {
-                let start = start.with_context(|| format!("partition {partition}"))?;
-                let end = end.with_context(|| format!("partition {partition}"))?.offset;
-                let offset = end.unwrap_or(i64::MAX).min(*requested).max(start);
-                if offset != *requested {
-                    let edge = if offset > *requested { "start" } else { "end" };
-                    print_error(&format!(
-                        "milena: partition {partition} has no offset {requested}; reading from its {edge}, {offset}\n"
-                    ));
-                }
-                consumer.seek(&partition, SeekTo::Offset(offset))?;
-            }
-        }
+        StartPosition::Seek(SeekTo::Offset(offset)) => seek_to_offset(client, consumer, &partitions, *offset).await?,
         StartPosition::Seek(position) => {
+            if let SeekTo::Time(ms) = position
+                && let Some(warning) = position::start_time_warning(*ms)
+            {
+                warn(&warning);
+            }
             partitions.iter().try_for_each(|partition| consumer.seek(partition, *position))?
         }
         StartPosition::Last(last) => {
@@ -371,6 +359,35 @@ async fn seek_to_start(
                 consumer.seek(&partition, SeekTo::Offset(offset))?;
             }
         }
+    }
+    Ok(())
+}
+
+/// Seeks to `requested`, or to the nearest offset that a partition has.
+async fn seek_to_offset(
+    client: &Client,
+    consumer: &mut Consumer,
+    partitions: &[TopicPartition],
+    requested: i64,
+) -> Result<()> {
+    // With `read_committed`, the consumer's end offsets are last stable offsets, and valid offsets exist beyond them.
+    let latest = partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
+    let latest = client.admin().list_offsets(latest).await;
+
+    let mut is_out_of_range = false;
+    for ((partition, start), (_, end)) in consumer.beginning_offsets(partitions).await.into_iter().zip(latest) {
+        let start = start.with_context(|| format!("partition {partition}"))?;
+        let end = end.with_context(|| format!("partition {partition}"))?.offset;
+        let clamped = Clamped::new(&partition, requested, start, end.unwrap_or(i64::MAX));
+        if let Some(clamped) = &clamped {
+            print_error(&format!("milena: {clamped}\n"));
+            is_out_of_range = true;
+        }
+        consumer.seek(&partition, SeekTo::Offset(clamped.map_or(requested, |it| it.offset)))?;
+    }
+
+    if is_out_of_range && let Some(warning) = position::offset_warning(requested) {
+        warn(&warning);
     }
     Ok(())
 }

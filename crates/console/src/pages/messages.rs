@@ -11,7 +11,9 @@ use askama::Template;
 use milena_client::admin::OffsetSpec;
 use milena_client::{Topic, TopicPartition};
 use milena_http::Response;
-use milena_operations::time::{Position, now_ms};
+use milena_operations::abbreviate;
+use milena_operations::position::{Clamped, Position, offset_warning, start_time_warning};
+use milena_operations::time::now_ms;
 
 use super::partition::named_partition;
 use crate::context::{Context, PAGE_ROWS, download};
@@ -24,6 +26,8 @@ use crate::records::scan::{Hit, Scan, Spans};
 
 /// The most records that one poll of the live tail returns. It skips older ones, so that it never falls behind.
 const TAIL_ROWS: usize = 200;
+
+type Offsets = BTreeMap<TopicPartition, Option<i64>>;
 
 #[derive(Template)]
 #[template(path = "messages.html")]
@@ -38,6 +42,7 @@ struct MessagesPage<'a> {
     tail: Option<String>,
     newest_first: bool,
     offline: usize,
+    warning: Option<String>,
 }
 
 impl MessagesPage<'_> {
@@ -53,19 +58,24 @@ pub(super) struct Selection {
     pub(super) spans: Spans,
     newest_first: bool,
     pub(super) offline: Vec<TopicPartition>,
+    /// Why the records may not start where the user meant.
+    warning: Option<String>,
 }
 
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
     let topic = cx.topic().await?;
     let query = RecordQuery::new(cx)?;
-    let Selection { spans, newest_first, offline } = select(cx, &topic, true).await?;
+    let Selection { spans, newest_first, offline, warning } = select(cx, &topic, true).await?;
     let tail = cx.params.has("live").then(|| cx.link("after", cursor(&spans, true)));
     let limit = if cx.params.has("after") { TAIL_ROWS } else { PAGE_ROWS };
     let offline = offline.len();
     let total = length(&spans);
     let (hits, rest) = Scan { client: cx.client(), query, newest_first, limit }.run(spans).await?;
     let (remaining, next) = (length(&rest), cx.link("at", cursor(&rest, newest_first)));
-    cx.page(&topic.name, &MessagesPage { cx, topic: &topic, hits, total, remaining, next, tail, newest_first, offline })
+    cx.page(
+        &topic.name,
+        &MessagesPage { cx, topic: &topic, hits, total, remaining, next, tail, newest_first, offline, warning },
+    )
 }
 
 pub(crate) async fn export(cx: &Context) -> Result<Response> {
@@ -111,6 +121,7 @@ pub(super) async fn select(cx: &Context, topic: &Topic, prefers_newest: bool) ->
     let listed = partitions.iter().enumerate().filter(|(_, at)| ends.contains_key(at));
     let starts = offsets(cx, listed.map(|(index, at)| (at.clone(), first(index))).collect()).await?;
     let offline = partitions.iter().filter(|at| !starts.contains_key(at)).cloned().collect();
+    let warning = position_warning(position, &starts, &ends);
     let unknown = if cx.params.has("live") { -now_ms() } else { 0 };
     let spans = partitions.into_iter().enumerate().map(|(index, partition)| {
         let (lower, upper) = (lower.get(index).copied(), upper.get(index).copied());
@@ -123,14 +134,25 @@ pub(super) async fn select(cx: &Context, topic: &Topic, prefers_newest: bool) ->
         let start = start.map_or(end, |start| floor.max(start).max(lower.unwrap_or(0)));
         (partition, start.min(end)..end)
     });
-    Ok(Selection { spans: spans.collect(), newest_first, offline })
+    Ok(Selection { spans: spans.collect(), newest_first, offline, warning })
+}
+
+fn position_warning(position: Position, starts: &Offsets, ends: &Offsets) -> Option<String> {
+    match position {
+        Position::Earliest | Position::Latest => None,
+        Position::Time(ms) => start_time_warning(ms),
+        Position::Offset(offset) => {
+            let clamped =
+                starts.iter().filter_map(|(at, start)| Clamped::new(at, offset, (*start)?, (*ends.get(at)?)?));
+            let names = abbreviate(clamped.map(|it| it.partition));
+            let cause = offset_warning(offset).unwrap_or_default();
+            (!names.is_empty()).then(|| format!("There is no offset {offset} in {names}. {cause}"))
+        }
+    }
 }
 
 /// Leaves out the partitions that are unavailable. Any other error fails the page, which would otherwise hide records.
-async fn offsets(
-    cx: &Context,
-    specs: Vec<(TopicPartition, OffsetSpec)>,
-) -> Result<BTreeMap<TopicPartition, Option<i64>>> {
+async fn offsets(cx: &Context, specs: Vec<(TopicPartition, OffsetSpec)>) -> Result<Offsets> {
     let mut offsets = BTreeMap::new();
     for (partition, listed) in cx.cluster().part().list_offsets(specs).await {
         match listed.map_err(PageError::from) {

@@ -29,7 +29,12 @@ struct ResetPage<'a> {
     /// The partitions of those topics, each with its own position or an empty text.
     partitions: BTreeMap<TopicPartition, &'a str>,
     is_by_partition: bool,
-    plan: Option<Result<Vec<OffsetChange>>>,
+    plan: Option<Result<Plan>>,
+}
+
+struct Plan {
+    changes: Vec<OffsetChange>,
+    warnings: Vec<String>,
 }
 
 struct OffsetChange {
@@ -76,7 +81,7 @@ async fn plan<'a>(
     cx: &'a Context,
     committed: &PerPartition,
     mut positions: BTreeMap<TopicPartition, &'a str>,
-) -> Result<Vec<OffsetChange>> {
+) -> Result<Plan> {
     let topic = async |name: &str| {
         cx.client().topic(name, false).await.map_err(|error| PageError::invalid(format!("{name}: {error}")))
     };
@@ -98,16 +103,18 @@ async fn plan<'a>(
     let mut by_position = BTreeMap::<&str, Vec<_>>::new();
     positions.into_iter().for_each(|(partition, to)| by_position.entry(to).or_default().push(partition));
     let mut offsets = PerPartition::new();
+    let mut warnings = Vec::new();
     for (to, partitions) in by_position {
         let target = match to.parse() {
             Ok(shift) if to.starts_with(['+', '-']) => ResetTarget::Shift(shift),
             _ => position(to)?.into(),
         };
         let planned = reset::plan(cx.admin(), committed, partitions, &target).await.map_err(PageError::invalid)?;
+        warnings.extend(planned.warnings(&target));
         offsets.extend(planned.offsets);
     }
     let change = |(partition, new)| OffsetChange { current: committed.get(&partition).copied(), partition, new };
-    Ok(offsets.into_iter().map(change).collect())
+    Ok(Plan { changes: offsets.into_iter().map(change).collect(), warnings })
 }
 
 pub(crate) async fn apply(cx: &Context) -> Result<Response> {

@@ -10,6 +10,7 @@ use milena_client::Admin;
 use milena_client::admin::{CommittedOffset, OffsetSpec, TopicPartition};
 use milena_kafka_tools::jopt_simple::Options;
 use milena_kafka_tools::{JavaException, ToolError, java};
+use milena_operations::position::{Clamped, as_timestamp};
 use milena_operations::reset::{self, ResetTarget};
 use milena_operations::{ParseError, time};
 use milena_ordered::CollectOrdered;
@@ -137,6 +138,18 @@ pub(crate) async fn plan_offsets(
         print(&format!(
             "\nWarn: Partition {} from topic {} is empty. Falling back to latest known offset.\n",
             partition.partition, partition.topic
+        ));
+    }
+
+    // Kafka's tools log this to standard error.
+    for clamped @ Clamped { partition, requested, offset } in &outcome.clamped {
+        let relation = if clamped.is_beyond_end() { "higher than latest" } else { "lower than earliest" };
+        let time = as_timestamp(*requested).filter(|_| !matches!(target, ResetTarget::Shift(_))).map(time::format);
+        let hint = time.map(|time| format!(". It looks like a timestamp; for that, use --to-datetime {time}"));
+        print_error(&format!(
+            "WARN New offset ({requested}) is {relation} offset for topic partition {partition}. Value will be set to \
+             {offset}{}\n",
+            hint.unwrap_or_default()
         ));
     }
     Ok(outcome.offsets)

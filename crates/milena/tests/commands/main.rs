@@ -25,6 +25,7 @@ mod monitoring;
 mod nodes;
 mod operations;
 mod overview;
+mod positions;
 mod released_data;
 mod restore;
 mod schemas;

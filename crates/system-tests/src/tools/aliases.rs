@@ -200,8 +200,9 @@ pub(super) fn outcome(flag: Option<char>, output: &ToolOutput) -> String {
         lines.sort();
         lines
     };
-    // Ignore output of the tool runner itself, and error log lines, which the runner suppresses for Kafka's tools.
-    let is_message = |line: &&str| !["", "null", "Tools$Ended"].contains(line) && !line.starts_with("ERROR ");
+    // Ignore output of the tool runner itself, and log lines, which the runner suppresses for Kafka's tools.
+    let is_logged = |line: &str| line.starts_with("ERROR ") || line.starts_with(super::CLAMP_WARNING);
+    let is_message = |line: &&str| !["", "null", "Tools$Ended"].contains(line) && !is_logged(line);
     let mut text = format!("exit {}", output.code);
     if flag != Some('?') {
         text.extend(sorted(&output.out).iter().map(|line| format!("\n>{line}")));

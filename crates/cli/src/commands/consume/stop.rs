@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, Consumer, ConsumerRecords, TopicPartition};
-use milena_operations::time::{Position, now_ms};
+use milena_operations::position::{self, Position};
+use milena_operations::time::now_ms;
 use milena_ordered::CollectOrdered;
 
 use super::{Arguments, EndOffsets};
@@ -49,6 +50,16 @@ impl Stop {
             Some(Position::Offset(offset)) => stop.limit(|_| offset),
             Some(Position::Time(time)) => stop.time = Some(time),
             Some(Position::Latest) | None => {}
+        }
+
+        let is_ahead = |offset| stop.unfinished.iter().all(|partition| latest.get(partition) < offset);
+        let warning = match until {
+            Some(Position::Offset(offset)) if is_ahead(offset) => position::offset_warning(offset),
+            Some(Position::Time(time)) => position::unit_warning(time),
+            _ => None,
+        };
+        if let Some(warning) = warning {
+            warn(&format!("--until: {warning}"));
         }
         Ok(stop)
     }

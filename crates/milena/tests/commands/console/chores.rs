@@ -41,6 +41,9 @@ fn reset_by_partition(server: &Server, site: &Site) {
     assert_eq!(site.get("/reset?id=readers").between("name=\"to:", "\""), ["r:0", "r:1", "r:2"]);
     assert_eq!(offsets("to=earliest&to:r:1=-1&to:r:2=99"), ["r:0:0", "r:1:4", "r:2:5"]);
     assert_eq!(offsets("to=&to:r:0=&to:r:1=2"), ["r:1:2"]);
+    preview("to:r:2=99").assert(200, "r-2 has no offset 99");
+    preview("to=1700000000000").assert(200, "looks like a timestamp");
+    site.get("/messages?topic=r&from=1700000000000").assert(200, "looks like a timestamp");
     preview("to:r:3=0").assert(200, "no partition r-3");
     preview(&format!("to:r:0={}", site::encode(MARKUP))).assert(200, MARKUP);
     preview("to:r=0").assert(400, "is not topic:partition");
