@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use milena_cli::commands;
 use milena_cli::failure::usage;
-use milena_cli::output::{Output, Table, counted};
+use milena_cli::output::{Output, Table, counted, warn};
 use milena_cli::{connect, outage, patterns};
 use milena_client::Admin;
 use milena_client::admin::{GroupDescription, TopicPartition};
@@ -138,10 +138,11 @@ async fn lag(admin: &Admin, output: Output, ids: &[String]) -> Result<ExitCode> 
     }
     let mut table = Table::new(["group", "type", "state", "topic", "lag", "max_lag"]);
     for (group, lags) in listed.iter().zip(groups::lags(admin, &listed).await) {
+        warn_of_offsets(&group.id, lags.as_deref().unwrap_or_default());
         let mut row = |lags: &[PartitionLag]| {
             let topic = lags.first().map(|it| &*it.partition.topic);
-            let max = lags.iter().filter_map(|it| it.lag).max();
-            let total = max.map(|_| groups::total_lag(lags));
+            let total = groups::total_lag(lags);
+            let max = total.and(lags.iter().filter_map(|it| it.lag).max());
             incomplete.extend(lags.iter().find(|it| it.end.is_none()).map(|it| it.partition.topic.to_string()));
             table.row([json!(group.id), json!(group.kind), json!(group.state), json!(topic), json!(total), json!(max)]);
         };
@@ -193,9 +194,10 @@ async fn describe(admin: &Admin, output: Output, ids: &[String], members: bool) 
             }
         };
         let member_table = member_table(&group);
-        let table = if members { member_table.clone() } else { offset_table(admin, &group).await? };
+        let lags = if members { None } else { Some(read_lags(admin, &group).await?) };
+        let table = lags.as_deref().map_or_else(|| member_table.clone(), offset_table);
         if output.is_table() {
-            show(output, &group, &table, members);
+            show(output, &group, &table, lags.as_deref());
         }
         let mut value = json!({
             "group": group.id,
@@ -217,27 +219,43 @@ async fn describe(admin: &Admin, output: Output, ids: &[String], members: bool) 
     Ok(results.code())
 }
 
-fn show(output: Output, group: &GroupDescription, table: &Table, members: bool) {
+fn show(output: Output, group: &GroupDescription, table: &Table, lags: Option<&[PartitionLag]>) {
     let count = counted(group.members.len() as u64, "member", "members");
     let assignor = if group.assignor.is_empty() { String::new() } else { format!(", {}", group.assignor) };
     output.note(&format!("group {} ({}): {}, {count}{assignor}", group.id, group.kind, group.state));
-    if !members {
-        let lag: i64 = table.column("lag").filter_map(Value::as_i64).sum();
-        output.note(&format!("  {lag} records behind"));
+    if let Some(lags) = lags {
+        let is_partial = lags.iter().any(|it| it.is_unknown() || it.end.is_none());
+        output.note(&match groups::total_lag(lags) {
+            Some(lag) if !is_partial => format!("  {lag} records behind"),
+            Some(lag @ 1..) => format!("  at least {lag} records behind"),
+            _ if lags.is_empty() => "  lag unknown: no committed offsets".to_owned(),
+            _ => "  lag unknown".to_owned(),
+        });
     }
     output.table(table);
     output.note("");
 }
 
 /// The offsets and lag of each partition that is assigned in the group or has a committed offset.
-async fn offset_table(admin: &Admin, group: &GroupDescription) -> Result<Table> {
+async fn read_lags(admin: &Admin, group: &GroupDescription) -> Result<Vec<PartitionLag>> {
     let lags = groups::partition_lags(admin, group).await.with_context(|| format!("group {}", group.id))?;
     outage::warn_of_partial_lag(&group.id, lags.iter().filter(|it| it.end.is_none()).map(|it| &it.partition).collect());
-    let mut table = Table::new(["topic", "partition", "committed", "end", "lag", "client"]);
-    for PartitionLag { partition: TopicPartition { topic, partition }, committed, end, lag, client } in lags {
-        table.row([json!(&*topic), json!(partition), json!(committed), json!(end), json!(lag), json!(client)]);
+    warn_of_offsets(&group.id, &lags);
+    Ok(lags)
+}
+
+fn warn_of_offsets(group: &str, lags: &[PartitionLag]) {
+    for problem in groups::offset_problems(lags) {
+        warn(&format!("group {group} has {problem}"));
     }
-    Ok(table)
+}
+
+fn offset_table(lags: &[PartitionLag]) -> Table {
+    let mut table = Table::new(["topic", "partition", "committed", "end", "lag", "client"]);
+    for PartitionLag { partition: TopicPartition { topic, partition }, committed, end, lag, client, .. } in lags {
+        table.row([json!(&**topic), json!(partition), json!(committed), json!(end), json!(lag), json!(client)]);
+    }
+    table
 }
 
 fn member_table(group: &GroupDescription) -> Table {

@@ -89,7 +89,11 @@ fn frame(now: &Sample, before: &Sample, output: Output, is_screen: bool) -> Stri
     }
     let sum = |table: &Table, column| table.column(column).filter_map(|it| it.as_f64()).fold(0.0, |sum, it| sum + it);
     let rate = sum(topics, "records_per_second");
-    let lag = sum(groups, "lag");
+    let lag = match sum(groups, "lag") {
+        lag if now.unknown_lags() == 0 => lag.to_string(),
+        lag if lag > 0.0 => format!("at least {lag}"),
+        _ => "unknown".to_owned(),
+    };
     let mut title = format!("{}  {rate:.1} records/s, total lag {lag}", time::format(now.timestamp));
     if now.unavailable() > 0 {
         title += &format!(", {} unavailable", output::counted(now.unavailable() as u64, "partition", "partitions"));

@@ -218,7 +218,7 @@ impl ClusterView {
         let mut lags: Vec<Option<Vec<PartitionLag>>> = vec![None; listings.len()];
         let requests = stream::iter(listings.iter().zip(&mut lags));
         let read = requests.for_each_concurrent(MAX_CONCURRENT_GROUPS, |(group, slot)| async move {
-            *slot = self.positions(group).await
+            *slot = Box::pin(groups::positions(&self.admin, group)).await.ok()
         });
         _ = tokio::time::timeout(PART_TIMEOUT, read).await;
         // This loads the topics first. Listing the offsets would otherwise fetch all their metadata a second time.
@@ -226,9 +226,17 @@ impl ClusterView {
         let partitions = lags.iter().flatten().flatten().map(|it| it.partition.clone()).collect();
         let ends = self.list(partitions, OffsetSpec::Latest).await;
         for it in lags.iter_mut().flatten().flatten() {
-            it.end = ends.get(&it.partition).copied();
-            it.lag = it.lag.or_else(|| it.end?.checked_sub(it.committed?));
+            it.set_end(ends.get(&it.partition).copied());
         }
+
+        // The lists show only totals, for which the start matters only without a committed offset.
+        let uncommitted = lags.iter().flatten().flatten().filter(|it| it.committed.is_none() && it.needs_start());
+        let partitions = uncommitted.map(|it| it.partition.clone()).collect();
+        let starts = self.list(partitions, OffsetSpec::Earliest).await;
+        for it in lags.iter_mut().flatten().flatten() {
+            it.start = starts.get(&it.partition).copied();
+        }
+
         let complete = lags.iter().flatten().filter(|group| group.iter().all(|it| it.end.is_some())).count();
         *self.shared.lag_notice.lock() = match lags.len() - complete {
             0 => missing,
@@ -238,21 +246,6 @@ impl ClusterView {
         };
         let group = |(listing, lags): (_, Option<_>)| GroupOffsets { listing, partitions: lags.unwrap_or_default() };
         listings.into_iter().zip(lags).map(group).collect()
-    }
-
-    async fn positions(&self, group: &GroupListing) -> Option<Vec<PartitionLag>> {
-        // Only the broker can compute a share group's lag.
-        if group.kind == groups::SHARE {
-            return Box::pin(groups::lags(&self.admin, std::slice::from_ref(group))).await.pop()?.ok();
-        }
-        let position = |(partition, offset)| PartitionLag {
-            partition,
-            committed: Some(offset),
-            end: None,
-            lag: None,
-            client: None,
-        };
-        Some(groups::committed(&self.admin, &group.id, &group.kind).await.ok()?.into_iter().map(position).collect())
     }
 
     /// The high watermarks of all topics that are not internal, and when they were read.
@@ -325,11 +318,6 @@ pub(crate) async fn optional<T>(request: impl Future<Output = Result<T, milena_c
 pub(crate) fn topic_sum(figures: &PerPartition, topic: &Topic) -> Option<i64> {
     let figure = |index| figures.get(&TopicPartition::new(Arc::clone(&topic.name), index));
     topic.partitions.iter().map(|partition| figure(partition.index)).sum()
-}
-
-/// The sum of the known lags, if there are any.
-pub(crate) fn total_lag(partitions: &[PartitionLag]) -> Option<i64> {
-    partitions.iter().any(|partition| partition.lag.is_some()).then(|| groups::total_lag(partitions))
 }
 
 fn read_only_note(report: &Report, name: &str) -> Option<String> {

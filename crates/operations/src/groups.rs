@@ -1,5 +1,7 @@
 //! The members, offsets and lag of groups of every type.
 
+mod lag;
+
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
@@ -7,33 +9,13 @@ use milena_client::admin::{CommittedOffset, GroupDescription, GroupListing, Offs
 use milena_client::{Admin, Error};
 use milena_ordered::CollectOrdered;
 
+pub use self::lag::{OffsetProblem, PartitionLag, offset_problems, total_lag};
 use crate::offsets;
 
 /// The type of a share group, which has start offsets in place of committed offsets.
 pub const SHARE: &str = "share";
 /// Groups whose offsets are requested at the same time.
 const MAX_CONCURRENT: usize = 32;
-
-/// A group's progress in a partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PartitionLag {
-    /// The partition.
-    pub partition: TopicPartition,
-    /// The committed offset, or the start offset of a share group.
-    pub committed: Option<i64>,
-    /// The high watermark.
-    pub end: Option<i64>,
-    /// The offsets that are left to consume. Negative if the committed offset is beyond the end.
-    pub lag: Option<i64>,
-    /// The client id of a member that the partition is assigned to.
-    pub client: Option<String>,
-}
-
-impl PartitionLag {
-    fn new(partition: TopicPartition, committed: Option<i64>) -> Self {
-        Self { partition, committed, end: None, lag: None, client: None }
-    }
-}
 
 /// Describes a group of any type.
 pub async fn describe(admin: &Admin, id: &str) -> Result<GroupDescription, Error> {
@@ -86,41 +68,66 @@ pub async fn alter_offsets(
 
 /// The lag of each partition that is assigned in the group or has a committed offset, sorted by partition.
 pub async fn partition_lags(admin: &Admin, group: &GroupDescription) -> Result<Vec<PartitionLag>, Error> {
-    let progress = progress(admin, &group.id, group.kind).await?;
-    let mut lags = progress.into_iter().map(|it| (it.partition.clone(), it)).collect_map();
-    for member in &group.members {
-        for partition in &member.assignment {
-            let lag = lags.entry(partition.clone()).or_insert_with(|| PartitionLag::new(partition.clone(), None));
-            lag.client = Some(member.client_id.clone());
-        }
-    }
-    add_end_offsets(admin, lags.values_mut().collect()).await;
-    Ok(lags.into_values().collect())
+    let mut lags = progress(admin, &group.id, group.kind).await?;
+    add_assignment(group, &mut lags);
+    add_log_offsets(admin, lags.iter_mut().collect()).await;
+    Ok(lags)
 }
 
-/// For each group in order, the lag of its partitions with committed offsets. The clients are not looked up.
+/// As [`partition_lags`], for each group in order.
 pub async fn lags(admin: &Admin, groups: &[GroupListing]) -> Vec<Result<Vec<PartitionLag>, Error>> {
     let mut all = Vec::new();
     for chunk in groups.chunks(MAX_CONCURRENT) {
-        let requests: Vec<_> = chunk.iter().map(|group| progress(admin, &group.id, &group.kind)).collect();
+        let requests: Vec<_> = chunk.iter().map(|group| positions(admin, group)).collect();
         all.extend(join_all(requests).await);
     }
+
     let lags = all.iter_mut().flatten().flatten().collect();
-    add_end_offsets(admin, lags).await;
+    add_log_offsets(admin, lags).await;
     all
 }
 
-/// Runs after the committed offsets were read, so that a commit in between cannot make a lag negative.
-async fn add_end_offsets(admin: &Admin, lags: Vec<&mut PartitionLag>) {
-    let partitions = lags.iter().map(|it| it.partition.clone()).collect();
-    let ends = offsets::list(admin, partitions, OffsetSpec::Latest).await;
-    for it in lags {
-        it.end = ends.get(&it.partition).copied();
-        it.lag = it.lag.or_else(|| it.end?.checked_sub(it.committed?));
+/// The partitions that are assigned in a group or have a committed offset, without the offsets of their logs.
+pub async fn positions(admin: &Admin, group: &GroupListing) -> Result<Vec<PartitionLag>, Error> {
+    let mut lags = progress(admin, &group.id, &group.kind).await?;
+
+    // The group may be gone by now, and its offsets are of use without its members.
+    if group.state != "Empty"
+        && let Ok(described) = describe(admin, &group.id).await
+    {
+        add_assignment(&described, &mut lags);
     }
+    Ok(lags)
 }
 
-/// The sum of the known lags.
-pub fn total_lag(lags: &[PartitionLag]) -> i64 {
-    lags.iter().filter_map(|it| it.lag).fold(0, |sum, lag| sum.saturating_add(lag.max(0)))
+/// Whether a group is expected to commit offsets. The workers of Kafka Connect, for example, only share tasks.
+pub fn reads_topics(group: &GroupListing) -> bool {
+    ["consumer", "streams", SHARE].contains(&group.protocol_type.as_str())
+}
+
+fn add_assignment(group: &GroupDescription, lags: &mut Vec<PartitionLag>) {
+    let mut sorted = lags.drain(..).map(|it| (it.partition.clone(), it)).collect_map();
+    for member in &group.members {
+        for partition in &member.assignment {
+            let lag = sorted.entry(partition.clone()).or_insert_with(|| PartitionLag::new(partition.clone(), None));
+            lag.client = Some(member.client_id.clone());
+        }
+    }
+    lags.extend(sorted.into_values());
+}
+
+/// Runs after the committed offsets were read, so that a commit in between cannot make a lag negative.
+async fn add_log_offsets(admin: &Admin, mut lags: Vec<&mut PartitionLag>) {
+    let partitions = lags.iter().map(|it| it.partition.clone()).collect();
+    let ends = offsets::list(admin, partitions, OffsetSpec::Latest).await;
+    for it in &mut lags {
+        it.set_end(ends.get(&it.partition).copied());
+    }
+
+    lags.retain(|it| it.needs_start());
+    let partitions = lags.iter().map(|it| it.partition.clone()).collect();
+    let starts = offsets::list(admin, partitions, OffsetSpec::Earliest).await;
+    for it in lags {
+        it.start = starts.get(&it.partition).copied();
+    }
 }

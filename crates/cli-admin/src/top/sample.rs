@@ -30,15 +30,17 @@ pub(crate) struct Sample {
 struct Group {
     listing: GroupListing,
     lag: Option<i64>,
+    has_unknown_lag: bool,
     consumed: Counters,
 }
 
 impl Group {
     fn new(listing: GroupListing, lags: &[PartitionLag]) -> Self {
-        let lag = lags.iter().any(|it| it.lag.is_some()).then(|| groups::total_lag(lags));
+        let has_no_offsets = lags.is_empty() && groups::reads_topics(&listing);
         Self {
             listing,
-            lag,
+            lag: groups::total_lag(lags),
+            has_unknown_lag: has_no_offsets || lags.iter().any(PartitionLag::is_unknown),
             consumed: lags.iter().filter_map(|it| Some((it.partition.clone(), it.committed?))).collect_map(),
         }
     }
@@ -69,6 +71,11 @@ impl Sample {
         self.partitions.len() - self.ends.len()
     }
 
+    /// The number of groups whose lag is unknown in at least one partition.
+    pub(crate) fn unknown_lags(&self) -> usize {
+        self.groups.values().filter(|group| group.has_unknown_lag).count()
+    }
+
     /// The topics, the busiest first.
     pub(crate) fn topic_table(&self, before: &Self) -> Table {
         let columns = ["topic", "partitions", "records_per_second", "bytes_per_second", "size"];
@@ -85,7 +92,7 @@ impl Sample {
     /// The groups, the one with the highest lag first.
     pub(crate) fn group_table(&self, before: &Self) -> Table {
         let mut table = Table::new(["group", "type", "state", "records_per_second", "lag", "lag_change"]);
-        for (id, Group { listing, lag, consumed }) in &self.groups {
+        for (id, Group { listing, lag, consumed, .. }) in &self.groups {
             let old = before.groups.get(id);
             let rate = self.rate(before, old.and_then(|old| growth(consumed.keys(), &old.consumed, consumed)));
             let change = old.and_then(|old| Some((*lag)? - old.lag?));

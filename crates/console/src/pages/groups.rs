@@ -7,10 +7,9 @@ use askama::Template;
 use milena_client::TopicPartition;
 use milena_client::admin::{GroupDescription, GroupListing};
 use milena_http::Response;
-use milena_operations::groups::{self, PartitionLag};
+use milena_operations::groups::{self, PartitionLag, total_lag};
 
 use crate::chart::{Chart, Line};
-use crate::cluster::total_lag;
 use crate::context::{Context, Pager, redirect};
 use crate::error::{PageError, Result, single};
 use crate::figures::{Figure, Unit};
@@ -61,7 +60,7 @@ fn kind(listing: &GroupListing) -> &str {
 
 /// `partition` is empty for the group's total.
 fn record_lag(cx: &Context, group: &str, partition: &str, lag: Option<i64>) -> Points {
-    cx.record(&["lag", partition, group], lag.map(|lag| Sample::Gauge(lag.max(0) as f64)))
+    cx.record(&["lag", partition, group], lag.filter(|lag| *lag >= 0).map(|lag| Sample::Gauge(lag as f64)))
 }
 
 #[derive(Template)]
@@ -69,6 +68,7 @@ fn record_lag(cx: &Context, group: &str, partition: &str, lag: Option<i64>) -> P
 struct GroupPage<'a> {
     cx: &'a Context,
     group: &'a GroupDescription,
+    problems: Vec<String>,
     charts: [Chart; 2],
     rows: Vec<(&'a PartitionLag, Line)>,
     pager: Pager,
@@ -101,9 +101,10 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
         ),
         Chart::new("Records per second", "all partitions", Unit::Count, &rates),
     ];
+    let problems = groups::offset_problems(&lags);
     let (lags, pager) = cx.paginate(&lags);
     let rows = lags.iter().map(|it| (it, Line::spark(&record_lag(cx, &group.id, &it.partition.to_string(), it.lag))));
-    cx.live_page(&group.id, &GroupPage { cx, group: &group, charts, rows: rows.collect(), pager })
+    cx.live_page(&group.id, &GroupPage { cx, group: &group, problems, charts, rows: rows.collect(), pager })
 }
 
 /// Partition numbers by topic.

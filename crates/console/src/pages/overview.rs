@@ -12,11 +12,12 @@ use milena_client::{Partition, Target};
 use milena_http::Response;
 use milena_operations::cluster_state::{is_caught_up, is_denied, with_fenced};
 use milena_operations::doctor::{Finding, Level};
+use milena_operations::groups::total_lag;
 use milena_operations::is_internal;
 
 use super::topics::{TopicRow, topic_rows};
 use crate::chart::Chart;
-use crate::cluster::{topic_sum, total_lag};
+use crate::cluster::topic_sum;
 use crate::context::Context;
 use crate::error::{PageError, Result};
 use crate::figures::{Figure, Unit};
@@ -92,7 +93,7 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
         is_confirmed: partitions.iter().all(|it| cx.status().confirms(it)),
         condition: cx.status().worst(None),
         groups: groups.as_ref().ok().and_then(|groups| groups.len().figure()),
-        lag: groups.unwrap_or_default().iter().filter_map(|it| total_lag(&it.partitions)).reduce(i64::saturating_add),
+        lag: total_lag(groups.unwrap_or_default().iter().flat_map(|it| &it.partitions)),
         bytes,
         charts,
         has_traffic: !cx.status().reports.traffic.is_empty(),

@@ -10,13 +10,14 @@ use futures_util::future::OptionFuture;
 use milena_client::admin::{NewTopic, OffsetSpec};
 use milena_client::{Partition, Topic, TopicPartition};
 use milena_http::Response;
+use milena_operations::groups::total_lag;
 use milena_operations::is_internal;
 use milena_operations::relay::{Reports, Traffic};
 use milena_operations::units;
 use milena_ordered::SortIndirect;
 
 use crate::chart::Line;
-use crate::cluster::{GroupOffsets, PerPartition, optional, topic_sum, total_lag};
+use crate::cluster::{GroupOffsets, PerPartition, optional, topic_sum};
 use crate::context::{Context, Pager, redirect};
 use crate::error::{PageError, Result, single};
 use crate::figures::Figure;

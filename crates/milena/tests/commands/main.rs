@@ -15,6 +15,7 @@ mod image;
 mod input;
 mod joining;
 mod kafka_storage;
+mod lag;
 mod local_cluster;
 mod membership;
 mod metadata_shell;

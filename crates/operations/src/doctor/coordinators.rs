@@ -7,7 +7,7 @@ use super::mirrors::is_mirrored;
 use super::writes::{MAX_TRANSACTION_AGE_MS, OpenTransactions};
 use super::{Findings, Level};
 use crate::abbreviate;
-use crate::groups::{lags, total_lag};
+use crate::groups::{OffsetProblem, lags, reads_topics, total_lag};
 use crate::mirror::Report;
 
 /// Lag in records at which an active group is reported.
@@ -69,14 +69,26 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
     let mut inactive = Vec::new();
     let mut slow = Vec::new();
     let mut unknown = Vec::new();
+    let mut invalid = Vec::new();
     for (group, mut partitions) in groups.iter().zip(lags(admin, groups).await) {
+        // A consumer that fails at its first record leaves such a group behind.
+        if reads_topics(group) && partitions.as_ref().is_ok_and(Vec::is_empty) {
+            invalid.push((OffsetProblem::Uncommitted, group.id.clone()));
+        }
+
         // Such a group has its members at the source.
         if group.state == "Empty"
             && let Ok(partitions) = &mut partitions
         {
             partitions.retain(|it| !is_mirrored(mirrors, &it.partition.topic));
         }
-        match partitions.as_deref().map(total_lag) {
+
+        for problem in OffsetProblem::ALL {
+            if let Some(names) = problem.partitions(partitions.as_deref().unwrap_or_default()) {
+                invalid.push((problem, format!("{} ({names})", group.id)));
+            }
+        }
+        match partitions.as_deref().map(|lags| total_lag(lags).unwrap_or(0)) {
             Err(error) => unknown.push(format!("{}: {error}", group.id)),
             Ok(lag) if lag > 0 && group.state == "Empty" => inactive.push(format!("{} ({lag} records)", group.id)),
             Ok(lag) if lag >= HIGH_LAG => slow.push(format!("{} ({lag} records)", group.id)),
@@ -86,6 +98,8 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
             Ok(_) => {}
         }
     }
+
+    invalid_offsets(&invalid, findings);
     if !unknown.is_empty() {
         findings.failed("groups", &abbreviate(unknown));
     }
@@ -100,5 +114,26 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
         let advice =
             "Their consumers are too slow or stuck. `milena group describe GROUP` shows the lag of each partition.";
         findings.add(Level::Warning, "groups", format!("high lag: {}", abbreviate(slow)), advice);
+    }
+}
+
+/// Adds a warning for each problem that one of the `groups` has.
+fn invalid_offsets(groups: &[(OffsetProblem, String)], findings: &mut Findings) {
+    for problem in OffsetProblem::ALL {
+        let names = abbreviate(groups.iter().filter(|(found, _)| *found == problem).map(|(_, name)| name));
+        if names.is_empty() {
+            continue;
+        }
+
+        let cause = match problem {
+            OffsetProblem::Uncommitted => "Their lag is unknown: their consumers are new, stuck, or do not commit.",
+            OffsetProblem::BeforeStart => "Records were deleted before these groups had committed them.",
+            OffsetProblem::BeyondEnd => "Their lag is unknown: the log was truncated, or a wrong offset was committed.",
+        };
+        let advice = format!(
+            "{cause} A consumer that starts there follows auto.offset.reset, and may skip records. `milena group reset` \
+             sets a position."
+        );
+        findings.add(Level::Warning, "groups", format!("{}: {names}", problem.text()), advice);
     }
 }

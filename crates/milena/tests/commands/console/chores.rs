@@ -36,6 +36,10 @@ fn reset_by_partition(server: &Server, site: &Site) {
     site.submit("/topics", "topic=r&partitions=3");
     (0..3).for_each(|partition| produce(server, &format!("r -p {partition}"), "1\n2\n3\n4\n5\n"));
     run(server, "group reset readers --topic r --to-latest --execute");
+    lag::commit(server, "readers", "r", 6);
+    site.get("/group?id=readers").assert(200, "an offset beyond the end of the log in r-0");
+    lag::commit(server, "readers", "r", 5);
+
     let preview = |fields: &str| site.get(&format!("/reset?id=readers&topic=r&{fields}"));
     let offsets = |fields| preview(fields).between("name=\"offset\" value=\"", "\"");
     assert_eq!(site.get("/reset?id=readers").between("name=\"to:", "\""), ["r:0", "r:1", "r:2"]);
