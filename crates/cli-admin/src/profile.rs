@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use milena_cli::client_settings::{entries, java_name};
 use milena_cli::commands;
 use milena_cli::connect::SERVERS_KEY;
 use milena_cli::failure::{NotFound, usage};
 use milena_cli::output::{Format, Output, Table};
 use milena_cli::profiles;
-use milena_config::properties::{self, Property};
+use milena_config::properties::Property;
 use milena_config::secrets::{HIDDEN, hide_stray_lines, is_secret, redact};
 use serde_json::json;
 
@@ -93,17 +94,15 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     Ok(results.end(output))
 }
 
-fn read(path: &Path) -> Result<Vec<Property>> {
-    properties::read(path).with_context(|| format!("reading {}", path.display()))
-}
-
 fn list(output: Output) -> Result<ExitCode> {
     let mut table = Table::new(["profile", "default", "bootstrap_servers"]).with_hidden_columns(&["file"]);
     let current = profiles::current()?;
     for name in profiles::names()? {
         let path = profiles::path(&name)?;
-        let servers =
-            read(&path)?.into_iter().rfind(|it| it.name == SERVERS_KEY).map(|it| redact(&it.value).into_owned());
+        let servers = entries(&path)?
+            .into_iter()
+            .rfind(|it| java_name(&it.name) == SERVERS_KEY)
+            .map(|it| redact(&it.value).into_owned());
         table.row([json!(name), json!(current == Some(name)), json!(servers), json!(path.to_string_lossy())]);
     }
     output.table(&table);
@@ -112,7 +111,7 @@ fn list(output: Output) -> Result<ExitCode> {
 
 fn describe(output: Output, profile: &str) -> Result<ExitCode> {
     let mut table = Table::new(["name", "value"]);
-    for Property { name, value, .. } in hide_stray_lines(read(&profiles::find(profile)?)?) {
+    for Property { name, value, .. } in hide_stray_lines(entries(&profiles::find(profile)?)?) {
         let has_credentials = value.contains("LoginModule") || (name.ends_with(".url") && value.contains('@'));
         let is_secret = is_secret(&name) || has_credentials || redact(&value).contains(HIDDEN);
         table.row([json!(name), json!(if is_secret { "(secret)" } else { &value })]);
@@ -124,13 +123,13 @@ fn describe(output: Output, profile: &str) -> Result<ExitCode> {
 fn set(profile: &str, values: &[String], file: Option<&Path>) -> Result<()> {
     let path = profiles::path(profile)?;
     let mut text = if path.exists() { profiles::read(&path)? } else { String::new() };
-    let copied = file.map(read).transpose()?.into_iter().flat_map(hide_stray_lines).map(|it| (it.name, it.value));
+    let copied = file.map(entries).transpose()?.into_iter().flat_map(hide_stray_lines).map(|it| (it.name, it.value));
     for (key, mut value) in copied.chain(commands::assignments(values)?) {
         if key.is_empty() || !key.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) {
             return Err(usage!("`{key}` is not the name of a config"));
         }
         // A profile is used from any directory.
-        if key.ends_with(".location") && Path::new(value.trim()).exists() {
+        if (key.ends_with(".location") || key.ends_with(".keytab")) && Path::new(value.trim()).exists() {
             value = std::path::absolute(value.trim())?.display().to_string();
         }
         text = profiles::edit(&text, &key, Some(&value))?;
@@ -140,7 +139,7 @@ fn set(profile: &str, values: &[String], file: Option<&Path>) -> Result<()> {
 
 fn unset(profile: &str, names: &[String]) -> Result<()> {
     let path = profiles::find(profile)?;
-    let existing = read(&path)?;
+    let existing = entries(&path)?;
     if let Some(name) = names.iter().find(|name| existing.iter().all(|it| it.name != **name)) {
         return Err(NotFound(format!("profile {profile} has no config {name}")).into());
     }

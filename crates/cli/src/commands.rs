@@ -15,6 +15,7 @@ use milena_config::providers::is_provider_setting;
 use milena_config::secrets::redact_argument;
 use milena_schema::RegistryClient;
 
+use crate::client_settings::java_name;
 use crate::connect::{Connection, Properties};
 use crate::failure::{NotFound, usage};
 
@@ -68,7 +69,9 @@ pub fn check_known(
 ) -> Result<()> {
     let mut client = Client::builder();
     let is_checked = |key: &str| {
-        !is_provider_setting(key) && !RegistryClient::reads(key) && properties.iter().any(|(given, _)| given == key)
+        !is_provider_setting(key)
+            && !RegistryClient::reads(key)
+            && properties.iter().any(|(given, _)| given == key || java_name(given) == key)
     };
     for (key, value) in connection.properties().filter(|(key, _)| is_checked(key)) {
         if !client.property(key, value)? && !set(key, value)? {

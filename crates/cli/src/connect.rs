@@ -7,12 +7,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use futures_util::future::LocalBoxFuture;
 use milena_client::{Admin, Client, ClientBuilder, Error, Target};
-use milena_config::secrets::hide_stray_lines;
-use milena_config::{properties, providers};
+use milena_config::providers;
 use milena_operations::time;
-use milena_operations::units::config_value;
 use milena_schema::RegistryClient;
 
+use crate::client_settings::{self, APPLICATION_KEYS, GROUP_ID, TRANSACTIONAL_ID, last};
+pub use crate::client_settings::{Properties, pairs, properties_in, without_units};
 use crate::failure::usage;
 use crate::output::{Format, Output, print_error, warn};
 use crate::{advertised, profiles, verbose};
@@ -25,8 +25,6 @@ const PROFILE_VARIABLE: &str = "MILENA_PROFILE";
 pub const SERVERS_KEY: &str = "bootstrap.servers";
 /// The config for the schema registry.
 pub(crate) const REGISTRY_KEY: &str = "schema.registry.url";
-/// Ignored in a profile, which may be a copy of an application's file. They would move its offsets or fence it.
-const APPLICATION_KEYS: [&str; 4] = ["group.id", "group.instance.id", "enable.auto.commit", "transactional.id"];
 const HEADING: &str = "Connection options";
 /// The default bootstrap server.
 const DEFAULT_SERVER: &str = "localhost:9092";
@@ -61,9 +59,6 @@ pub struct Arguments {
     output: Format,
 }
 
-/// Kafka configs. A later entry overrides an earlier one.
-pub type Properties = Vec<(String, String)>;
-
 /// The configuration for connecting to a cluster.
 #[derive(Debug, Clone)]
 pub struct Connection {
@@ -72,6 +67,8 @@ pub struct Connection {
     properties: Properties,
     /// For Milena's own commands, the keys that come from a file, and that file's name in warnings.
     origins: BTreeMap<String, String>,
+    /// The `transactional.id` of `--command-config`, which is not among the properties.
+    withheld_transactional_id: Option<String>,
     has_registry_flag: bool,
     /// Whether to keep retrying an unreachable cluster instead of failing at once.
     retries_connect: bool,
@@ -96,7 +93,14 @@ impl Connection {
     pub fn from_properties(client_id: &str, mut properties: Properties) -> Result<Self> {
         providers::resolve_all(&mut properties)?;
         let builder = Client::builder().client_id(client_id).properties(pairs(&properties))?;
-        Ok(Self { builder, properties, origins: BTreeMap::new(), has_registry_flag: false, retries_connect: true })
+        Ok(Self {
+            builder,
+            properties,
+            origins: BTreeMap::new(),
+            withheld_transactional_id: None,
+            has_registry_flag: false,
+            retries_connect: true,
+        })
     }
 
     /// Sets the timeout of each call, overriding the configs.
@@ -109,6 +113,21 @@ impl Connection {
     #[must_use]
     pub fn without_connect_retries(self) -> Self {
         Self { retries_connect: false, ..self }
+    }
+
+    /// Keeps the writes atomic if `--command-config` has a `transactional.id`, with an id that fences no other producer.
+    pub(crate) fn with_own_transactional_id(mut self) -> Self {
+        if self.property(TRANSACTIONAL_ID).is_none()
+            && let Some(withheld) = self.withheld_transactional_id.take()
+        {
+            let id = format!("{withheld}-milena-{:08x}", fastrand::u32(..));
+            warn(&format!(
+                "{TRANSACTIONAL_ID} in --command-config becomes {id}, so that no application is fenced; to keep it, pass \
+                 it with -X"
+            ));
+            self.properties.push((TRANSACTIONAL_ID.to_owned(), id));
+        }
+        self
     }
 
     /// A copy that does not warn of unknown keys.
@@ -130,7 +149,9 @@ impl Connection {
     fn warn_of_unknown_keys(&self, client: &Client) {
         for key in APPLICATION_KEYS.into_iter().filter(|key| self.property(key).is_none()) {
             if let Some(origin) = self.origins.get(key) {
-                warn(&format!("{key} in {origin} has no effect; to use it, pass it with -X"));
+                let remedy =
+                    if key == GROUP_ID { "to join the group, use `consume -g`" } else { "to use it, pass it with -X" };
+                warn(&format!("{key} in {origin} has no effect; {remedy}"));
             }
         }
         for (key, value) in self.properties() {
@@ -197,34 +218,46 @@ impl Arguments {
         self.load(overrides, true)
     }
 
-    fn load(&self, mut overrides: Properties, is_for_registry: bool) -> Result<Connection> {
+    fn load(&self, overrides: Properties, is_for_registry: bool) -> Result<Connection> {
         let builder = Client::builder().bootstrap_servers(DEFAULT_SERVER).client_id("milena");
         let mut builder = builder.default_api_timeout(self.timeout()?);
+        let mut overrides = client_settings::normalize(overrides)?;
         overrides.extend(self.schema_registry.clone().map(|url| (REGISTRY_KEY.to_owned(), url)));
+
         let named = self.profile.clone().or_else(|| variable(PROFILE_VARIABLE));
         // The default profile's credentials must not go to another cluster or registry.
         let uses_default = named.is_none() && !self.names_cluster(&overrides);
         let profile = if uses_default { profiles::current()? } else { named };
         let files =
             [(profile.as_deref().map(profiles::find).transpose()?, &profile), (self.command_config.clone(), &None)];
-        let (mut properties, mut origins) = (Properties::new(), BTreeMap::new());
+
+        let mut properties = Properties::new();
+        let mut origins = BTreeMap::new();
+        let mut withheld_transactional_id = None;
         for (path, profile) in files {
             let Some(path) = path else { continue };
             let origin = profile.as_ref().map_or("--command-config".to_owned(), |name| format!("profile {name}"));
-            let context = || path.display().to_string();
-            let mut read = without_units(properties_in(&path)?).with_context(context)?;
+            let mut read = client_settings::read(&path)?;
             if uses_default && last(&overrides, REGISTRY_KEY).is_some_and(|url| Some(url) != last(&read, REGISTRY_KEY))
             {
                 read.retain(|(key, _)| !RegistryClient::reads(key));
             }
-            builder = builder.properties(pairs(&read)).with_context(context)?;
+            // Checked here, so that an error names the file.
+            Client::builder().properties(pairs(&read)).with_context(|| path.display().to_string())?;
+
             origins.extend(read.iter().map(|(key, _)| (key.clone(), origin.clone())));
-            read.retain(|(key, _)| profile.is_none() || !APPLICATION_KEYS.contains(&key.as_str()));
-            properties.extend(read);
+            if profile.is_none() {
+                withheld_transactional_id = last(&read, TRANSACTIONAL_ID).map(str::to_owned);
+            }
+            client_settings::remove_application_keys(&mut read, profile.is_some());
+            client_settings::join(&mut properties, read);
         }
+
         // A flag may refer to a provider of a file.
-        properties.extend(without_units(overrides)?);
+        client_settings::join(&mut properties, overrides);
         providers::resolve_all(&mut properties)?;
+        client_settings::convert_credentials(&mut properties)?;
+
         let needs_servers = !is_for_registry || last(&properties, REGISTRY_KEY).is_none();
         let servers = self.servers(profile.as_deref().filter(|_| needs_servers), &properties)?;
         if self.verbose {
@@ -239,6 +272,7 @@ impl Arguments {
             builder,
             properties,
             origins,
+            withheld_transactional_id,
             has_registry_flag: self.schema_registry.is_some(),
             retries_connect: false,
         })
@@ -285,40 +319,8 @@ impl Arguments {
     }
 }
 
-/// The client settings in a file, with the references to its `config.providers` resolved.
-///
-/// # Errors
-/// The file cannot be read, or a provider fails.
-pub fn properties_in(path: &Path) -> Result<Properties> {
-    let context = || format!("reading {}", path.display());
-    let read = hide_stray_lines(properties::read(path).with_context(context)?);
-    let mut properties: Properties = read.into_iter().map(|property| (property.name, property.value)).collect();
-    providers::resolve_all(&mut properties).with_context(context)?;
-    Ok(properties)
-}
-
-/// Converts config values such as `7d` and `100MiB` to numbers.
-///
-/// # Errors
-/// A unit does not fit its config.
-pub fn without_units(mut properties: Properties) -> Result<Properties> {
-    for (key, value) in &mut properties {
-        *value = config_value(key, value).map_err(|error| usage!("{error}"))?;
-    }
-    Ok(properties)
-}
-
-fn last<'p>(properties: &'p Properties, name: &str) -> Option<&'p str> {
-    properties.iter().rfind(|(key, _)| key == name).map(|(_, value)| value.trim())
-}
-
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
-/// The properties as the builders take them.
-pub fn pairs(properties: &Properties) -> impl Iterator<Item = (&str, &str)> {
-    properties.iter().map(|(key, value)| (&**key, &**value))
 }
 
 /// Warns that the cluster is unreachable, as Kafka's tools do in their log.

@@ -5,6 +5,7 @@
 
 pub mod acl_resources;
 pub mod advertised;
+pub mod client_settings;
 pub mod command_line;
 pub mod commands;
 pub mod connect;

@@ -154,7 +154,8 @@ impl Sessions {
         for mechanism in password_mechanisms(options) {
             let mut client = options.client.clone().handshake_id(stamp.clone());
             client.property("sasl.mechanism", mechanism)?;
-            client.property("sasl.jaas.config", &jaas_config(mechanism, user, password))?;
+            client
+                .property("sasl.jaas.config", &milena_operations::users::password_login(mechanism, user, password))?;
             let session = Session::new(client, Some(user), registry.clone())?;
             match self.admit(session).await {
                 Ok(session) => {
@@ -287,13 +288,6 @@ async fn verify(open: Arc<OpenSessions>, session: Weak<Session>) {
 pub(crate) fn password_mechanisms(options: &Options) -> Vec<&'static str> {
     let known = [ScramMechanism::Sha512.name(), ScramMechanism::Sha256.name(), "PLAIN"];
     known.into_iter().filter(|name| options.login.iter().any(|it| it.eq_ignore_ascii_case(name))).collect()
-}
-
-fn jaas_config(mechanism: &str, user: &str, password: &str) -> String {
-    let module = if mechanism == "PLAIN" { "plain.PlainLoginModule" } else { "scram.ScramLoginModule" };
-    let [user, password] =
-        [user, password].map(|text| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"));
-    format!(r#"org.apache.kafka.common.security.{module} required username="{user}" password="{password}";"#)
 }
 
 #[cfg(test)]

@@ -5,16 +5,13 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use milena_cli::connect::{self, SERVERS_KEY};
 use milena_cli::failure::{DENIAL_CODES, usage};
-use milena_cli::profiles;
+use milena_cli::{client_settings, profiles};
 use milena_client::{Admin, Client, Error, Target};
 use milena_config::Overrides;
 use milena_config::mirror::{CLIENT_KEYS, check_client};
 use milena_operations::mirror::{MirrorError, Report, Settings, key};
 use milena_ordered::CollectOrdered;
 use milena_security::{Protocol, inline_stores};
-
-const LIBRDKAFKA_ADVICE: &str = "--from-config takes the settings of Kafka's Java client, not librdkafka's. Give the \
-                                 login with sasl.mechanism and sasl.jaas.config, as docs/mirroring.md shows under Logins";
 
 #[derive(clap::Args)]
 pub(super) struct SourceFlags {
@@ -39,12 +36,13 @@ pub(super) struct Source {
 impl SourceFlags {
     pub(super) fn load(&self) -> Result<Source> {
         let path = self.from_profile.as_deref().map(profiles::find).transpose()?.or_else(|| self.from_config.clone());
-        let read =
-            connect::without_units(path.as_deref().map(connect::properties_in).transpose()?.unwrap_or_default())?;
+        let mut read = path.as_deref().map(client_settings::read).transpose()?.unwrap_or_default();
+        client_settings::convert_credentials(&mut read)?;
+
         let mut properties: Overrides =
             read.into_iter().map(|(key, value)| (key, value.trim().to_owned())).collect_map();
         if properties.contains_key("sasl.username") && !properties.contains_key("sasl.jaas.config") {
-            return Err(usage!("{LIBRDKAFKA_ADVICE}"));
+            return Err(usage!("sasl.username needs a security.protocol with SASL, and a mechanism with passwords"));
         }
         let address = self.from.clone().or(properties.remove(SERVERS_KEY)).filter(|address| !address.is_empty());
         Ok(Source { address, has_file: path.is_some(), properties })

@@ -19,6 +19,7 @@ use milena_operations::{abbreviate, groups};
 use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 
+use crate::client_settings::{self, AUTO_COMMIT, GROUP_ID};
 use crate::connect::{self, Connection, Properties, run_client};
 use crate::failure::usage;
 use crate::output::{Format, print_error, warn};
@@ -214,7 +215,7 @@ impl Arguments {
 
     /// The start position, and the consumer configs that the flags set.
     fn start(&self) -> Result<(StartPosition, Properties)> {
-        let mut properties = super::assignments(&self.property)?;
+        let mut properties = client_settings::normalize(super::assignments(&self.property)?)?;
         let reset = properties.iter().find(|(key, _)| key == AUTO_OFFSET_RESET).map(|(_, value)| value.clone());
         if self.from.is_some() && reset.is_some() {
             return Err(usage!("--from and {AUTO_OFFSET_RESET}: both set the start position; use only one"));
@@ -242,7 +243,16 @@ impl Arguments {
                 }
             };
             properties.extend(position.map(|position| (AUTO_OFFSET_RESET.to_owned(), position.to_owned())));
-            properties.push(("group.id".to_owned(), group.clone()));
+            properties.push((GROUP_ID.to_owned(), group.clone()));
+        } else if let Some(group) = client_settings::last(&properties, GROUP_ID)
+            && client_settings::last(&properties, AUTO_COMMIT).is_none()
+            && !matches!(from, StartPosition::Seek(SeekTo::Beginning))
+        {
+            warn(&format!(
+                "nothing is committed for group {group}, which would skip the records before the start position; -g \
+                 resumes from its offsets"
+            ));
+            properties.push((AUTO_COMMIT.to_owned(), "false".to_owned()));
         }
         Ok((from, properties))
     }

@@ -108,7 +108,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     }
     let headers = super::assignments(&arguments.header)?;
     let properties = super::producer_properties(&arguments.property, &arguments.compression, &arguments.acks)?;
-    let connection = arguments.at.connection(properties.clone())?;
+    let connection = arguments.at.connection(properties.clone())?.with_own_transactional_id();
     let encoders = arguments.schemas.encoders(&connection, &arguments.topic, arguments.schema_id_header)?;
     // Only a JSON line can name a schema of its own.
     let is_json = arguments.format == Format::Json;

@@ -1,5 +1,6 @@
 //! Runs commands and tools against a broker, including long-running ones that a signal stops.
 
+mod application_files;
 mod apply;
 mod audit;
 mod authorization;

@@ -1,6 +1,7 @@
 //! Nodes and commands with TLS and SASL.
 
 mod clusters;
+mod kcat;
 mod listeners;
 mod mirrors;
 mod msk;

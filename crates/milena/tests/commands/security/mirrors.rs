@@ -35,7 +35,7 @@ fn the_brokers_get_the_login_of_a_client_file_and_no_output_has_its_secrets() {
         (format!("{create} {password}"), 1, "sasl.* settings in --from-config"),
         (format!("{create} {syntax}"), 2, "sasl.jaas.config"),
         (format!("{create} {trust}"), 1, "ssl.truststore.location in --from-config"),
-        (format!("{create} {librdkafka}"), 2, "Java client"),
+        (format!("{create} {librdkafka}"), 2, "needs a security.protocol"),
         (format!("{create} {oauth}"), 1, "milena.mirror.NAME.client.config"),
         (format!("{create} {good}"), 1, "--allow-no-authorizer"),
         (format!("{create} {good} --allow-no-authorizer -o json"), 0, r#""executed": true"#),
