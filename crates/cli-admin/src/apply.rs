@@ -90,6 +90,13 @@ impl Arguments {
         self.check_prune_value()?;
         let file = StateFile::read(&self.files, &self.only, &self.spare, &mut plan.problems)?;
         self.check_problems(plan)?;
+        if !self.prune.is_empty() && !file.skipped.is_empty() {
+            let names = milena_operations::enumerate(file.skipped.iter().map(|path| path.display()));
+            plan.warnings.push(format!(
+                "skipped as hidden or not .yaml, .yml or .json, so --prune deletes anything that only they declare: {names}"
+            ));
+        }
+
         let connection = self.at.connection(Properties::new())?;
         let registry = find_registry(&connection, file.has_schemas())?;
         connect::run(&connection, async |admin| {

@@ -79,6 +79,8 @@ pub(super) struct StateFile {
     schemas: schemas::Sections,
     users: Option<users::Users>,
     spared: Spared,
+    /// The entries of folders that were not read.
+    pub skipped: Vec<PathBuf>,
 }
 
 impl StateFile {
@@ -89,15 +91,16 @@ impl StateFile {
         spare: &spare::Arguments,
         problems: &mut Vec<Problem>,
     ) -> Result<Self> {
+        let files::Contents { documents, skipped } = files::read(paths)?;
         let mut roots = Vec::new();
-        for document in files::read(paths)? {
+        for document in documents {
             match document.and_then(|root| check_sections(root, problems)) {
                 Ok(root) => roots.push(root),
                 Err(problem) => problems.push(problem),
             }
         }
         let spared = Spared::new(spare, &sections(&roots, "spare"), problems)?;
-        Ok(Self { spared, ..Self::parse(&roots, kinds, problems) })
+        Ok(Self { spared, skipped, ..Self::parse(&roots, kinds, problems) })
     }
 
     fn parse(roots: &[Node], kinds: &[Kind], problems: &mut Vec<Problem>) -> Self {

@@ -17,11 +17,20 @@ const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 /// Limit on the files and folders that a run visits.
 const MAX_ENTRIES: usize = 100_000;
 
-/// The document of each file. The sizes of all files are checked before any is parsed.
-pub(super) fn read(arguments: &[PathBuf]) -> Result<Vec<Parsed<Node>>> {
+/// The contents of the arguments.
+pub(super) struct Contents {
+    /// The document of each file.
+    pub documents: Vec<Parsed<Node>>,
+    /// The entries of folders that are neither a document nor a schema, sorted.
+    pub skipped: Vec<PathBuf>,
+}
+
+/// The sizes of all files are checked before any is parsed.
+pub(super) fn read(arguments: &[PathBuf]) -> Result<Contents> {
+    let mut skipped = Vec::new();
     let mut remaining = MAX_BYTES;
     let mut texts = Vec::new();
-    for path in find(arguments)? {
+    for path in find(arguments, &mut skipped)? {
         let bytes = match text::read_bytes(&path, remaining) {
             Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
                 let others = if texts.is_empty() { "" } else { " together with the files before it" };
@@ -39,7 +48,15 @@ pub(super) fn read(arguments: &[PathBuf]) -> Result<Vec<Parsed<Node>>> {
     let roots = documents.iter().filter_map(|(_, root)| root.as_ref().ok());
     let schemas: HashSet<_> = roots.flat_map(schemas::files).filter_map(|path| path.canonicalize().ok()).collect();
     let is_schema = |path: &PathBuf| schemas.contains(path) && has_extension(path, &["json"]);
-    Ok(documents.into_iter().filter(|(path, _)| !is_schema(path)).map(|(_, root)| root).collect())
+
+    // Another argument or a link may lead to an entry that its folder has skipped.
+    let mut seen: HashSet<_> = documents.iter().map(|(path, _)| path).chain(&schemas).cloned().collect();
+    seen.extend(arguments.iter().map(|path| identity(path)));
+    skipped.sort_indirect();
+    skipped.retain(|path| seen.insert(identity(path)));
+
+    let documents = documents.into_iter().filter(|(path, _)| !is_schema(path)).map(|(_, root)| root).collect();
+    Ok(Contents { documents, skipped })
 }
 
 fn reading(path: &Path) -> String {
@@ -56,12 +73,12 @@ fn has_extension(path: &Path, extensions: &[&str]) -> bool {
 }
 
 /// Replaces each folder with its files. A file that several arguments or links lead to is listed once.
-fn find(arguments: &[PathBuf]) -> Result<Vec<PathBuf>> {
+fn find(arguments: &[PathBuf], skipped: &mut Vec<PathBuf>) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     let mut entries = 0;
     for argument in arguments {
         if !text::is_stdin(argument) && argument.is_dir() {
-            let found = walk(argument, &mut entries)?;
+            let found = walk(argument, &mut entries, skipped)?;
             ensure!(!found.is_empty(), "{} has no .yaml, .yml or .json file", argument.display());
             files.extend(found);
         } else {
@@ -74,7 +91,7 @@ fn find(arguments: &[PathBuf]) -> Result<Vec<PathBuf>> {
 }
 
 /// Follows links and skips hidden names, as a checkout and a mounted ConfigMap need.
-fn walk(root: &Path, entries: &mut usize) -> Result<Vec<PathBuf>> {
+fn walk(root: &Path, entries: &mut usize, skipped: &mut Vec<PathBuf>) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     let mut folders = vec![root.to_owned()];
     let mut seen = HashSet::from([identity(root)]);
@@ -83,7 +100,12 @@ fn walk(root: &Path, entries: &mut usize) -> Result<Vec<PathBuf>> {
             *entries += 1;
             ensure!(*entries <= MAX_ENTRIES, "{}: more than {MAX_ENTRIES} files", reading(root));
             let entry = entry.with_context(|| reading(&folder))?;
-            if entry.file_name().as_encoded_bytes().starts_with(b".") {
+            let name = entry.file_name();
+            if name.as_encoded_bytes().starts_with(b".") {
+                // Git and Kubernetes keep their own data under these names.
+                if name != ".git" && !name.as_encoded_bytes().starts_with(b"..") {
+                    skipped.push(entry.path());
+                }
                 continue;
             }
             let path = entry.path();
@@ -93,6 +115,8 @@ fn walk(root: &Path, entries: &mut usize) -> Result<Vec<PathBuf>> {
             } else if has_extension(&path, &EXTENSIONS) {
                 ensure!(metadata.is_file(), "{} is not a regular file", path.display());
                 files.push(path);
+            } else {
+                skipped.push(path);
             }
         }
     }

@@ -52,6 +52,24 @@ fn the_files_of_a_folder_are_one_state_and_spare_topics_together() {
 }
 
 #[test]
+fn prune_names_the_files_that_it_skips() {
+    let server = server();
+    let dir = folder(&[
+        ("all/a.yaml", "topics: {a: {}}\nschemas: {s: {versions: [{file: s.avsc}]}}"),
+        ("all/s.avsc", r#""string""#),
+        ("all/.b.yaml", "topics: {b: {}}"),
+        ("all/team/c.yaml.txt", "topics: {c: {}}"),
+        ("all/named", "topics: {d: {}}"),
+        ("all/.git/HEAD", ""),
+    ]);
+    let apply = |flags: &str| apply_in(&server, &dir, &format!("all all/named --only topics {flags}"), 0);
+
+    assert_contains(&apply("--prune"), "declare: all/.b.yaml, all/team/c.yaml.txt\n");
+    assert_contains(&apply("--prune -o json"), "c.yaml.txt\"");
+    assert!(!apply("").contains("skipped"));
+}
+
+#[test]
 fn input_beyond_a_limit_is_rejected_without_a_cluster() {
     let server = at("127.0.0.1:0");
     let operations = "read,".repeat(5000);
