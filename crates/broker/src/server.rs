@@ -486,6 +486,7 @@ impl Components {
             channel: Arc::clone(&self.channel),
             readers: self.readers.clone(),
             remote: self.tiering.as_ref().map(|tiering| Arc::clone(tiering.manager.reader())),
+            discarded: self.env.metrics().register(Arc::default()),
             next_warning_ms: 0.into(),
         })
     }

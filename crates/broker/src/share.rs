@@ -8,10 +8,12 @@
 //! | `task` | a share partition's background work: loading, lock timeouts, repeated writes, noticing resets |
 //! | `read` | finds batches in the log and acquires their records |
 //! | `dead_letters` | writes undeliverable records to a group's dead-letter queue |
+//! | `discarded` | counts and logs the undeliverable records of groups without such a queue |
 //! | `context` | the components that these use, and the group configs |
 
 mod context;
 mod dead_letters;
+mod discarded;
 mod hosted;
 mod read;
 mod sessions;

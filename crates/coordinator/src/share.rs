@@ -13,5 +13,5 @@ mod partition;
 mod states;
 
 pub use api::{ShareError, ShareKey, ShareState, StateBatch, StateOperation, StateResult};
-pub use partition::{Acknowledgement, AcquireLimits, DeadLetter, DeliveryRules, LogBatch, SharePartition};
+pub use partition::{Acknowledgement, AcquireLimits, DeadLetter, DeliveryRules, Discarded, LogBatch, SharePartition};
 pub use states::{ShareStates, StateRequest, StateSettings};

@@ -14,6 +14,7 @@ use milena_replica::partition::{Isolation, Partition};
 use milena_runtime::{Env, ThreadPool};
 use milena_types::Offset;
 
+use super::discarded::DiscardedRecords;
 use crate::coordinators::Coordinators;
 
 /// The level of `share.version` that has dead-letter queues.
@@ -29,6 +30,7 @@ pub(crate) struct ShareContext {
     pub channel: Arc<ControllerChannel>,
     pub readers: ThreadPool,
     pub remote: Option<Arc<Reader>>,
+    pub discarded: Arc<DiscardedRecords>,
     /// In ticks.
     pub next_warning_ms: AtomicI64,
 }

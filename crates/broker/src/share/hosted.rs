@@ -12,6 +12,7 @@ use milena_types::LeaderEpoch;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
+use super::discarded::DiscardLog;
 use super::{SessionMember, ShareContext};
 use crate::coordinators::Persister;
 
@@ -48,6 +49,7 @@ pub(super) struct HostedState {
     queued: Vec<oneshot::Sender<ErrorCode>>,
     /// The group has no session on this broker.
     is_unused: bool,
+    discard_log: DiscardLog,
 }
 
 fn respond(waiters: &mut Vec<oneshot::Sender<ErrorCode>>, code: ErrorCode) {
@@ -71,6 +73,7 @@ impl HostedShare {
             writing,
             queued,
             is_unused: false,
+            discard_log: DiscardLog::default(),
         };
         Arc::new(Self {
             key,
@@ -101,6 +104,7 @@ impl HostedShare {
     fn close(&self, state: &mut HostedState, code: ErrorCode) {
         if state.engine.is_ok() {
             state.engine = Err(code);
+            state.discard_log.write(&self.key.group, &self.partition);
             respond(&mut state.writing, code);
             respond(&mut state.queued, code);
             self.group_changed.notify_waiters();
@@ -186,6 +190,8 @@ impl HostedShare {
 
     /// Unlocks the state and writes its changes, unless a write is in flight.
     pub(super) fn flush(self: &Arc<Self>, mut state: MutexGuard<'_, HostedState>) {
+        self.report_discarded(&mut state);
+
         let Some(change) = state.engine.iter_mut().flatten().find_map(SharePartition::take_write) else { return };
         let HostedState { writing, queued, .. } = &mut *state;
         writing.append(queued);
@@ -193,6 +199,20 @@ impl HostedShare {
         let share = Arc::downgrade(self);
         let done = Box::new(move |result| _ = share.upgrade().inspect(|share| share.written(&result)));
         self.context.coordinators.persister().submit(self.key.clone(), StateOperation::Write(change), done);
+    }
+
+    /// The background task flushes whenever it wakes, so a line that is held back needs no timer.
+    fn report_discarded(&self, state: &mut HostedState) {
+        let HostedState { engine: Ok(Some(engine)), discard_log, .. } = state else { return };
+
+        let discarded = engine.take_discarded();
+        if discarded.count > 0 {
+            self.context.discarded.0.add(discarded.count);
+            discard_log.pending.merge(discarded);
+        }
+        if discard_log.pending.count > 0 {
+            discard_log.write_if_due(&self.key.group, &self.partition, self.context.ticks_ms());
+        }
     }
 
     fn written(&self, result: &StateResult) {

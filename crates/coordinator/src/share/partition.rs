@@ -52,6 +52,24 @@ pub struct DeadLetter {
     pub is_rejected: bool,
 }
 
+/// Records that were archived at the delivery limit, in a group without a dead-letter queue.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Discarded {
+    /// The number of their offsets.
+    pub count: u64,
+    /// The smallest range that has them all.
+    pub offsets: Option<Range<Offset>>,
+}
+
+impl Discarded {
+    /// Adds further records.
+    pub fn merge(&mut self, other: Self) {
+        self.count += other.count;
+        let ranges = self.offsets.take().into_iter().chain(other.offsets);
+        self.offsets = ranges.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end));
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum RecordState {
     Available,
@@ -112,9 +130,14 @@ impl Span {
         (self.state, self.durability) = (state, Durability::Changed);
     }
 
-    fn release(&mut self, rules: &DeliveryRules) {
+    /// `first` is the first offset of this span.
+    fn release(&mut self, first: Offset, rules: &DeliveryRules, discarded: &mut Discarded) {
         let is_exhausted = self.delivery_count >= rules.delivery_limit;
         self.change(if is_exhausted { rules.undeliverable(false) } else { RecordState::Available });
+
+        if self.state == RecordState::Archived {
+            discarded.merge(Discarded { count: (self.end - first).unsigned_abs(), offsets: Some(first..self.end) });
+        }
     }
 }
 
@@ -133,6 +156,7 @@ pub struct SharePartition {
     progress: (i64, i32),
     /// The progress of the write in flight.
     writing: Option<(i64, i32)>,
+    discarded: Discarded,
 }
 
 impl SharePartition {
@@ -141,8 +165,17 @@ impl SharePartition {
         let ShareState { state_epoch, leader_epoch, start_offset, delivery_complete_count, batches } = state;
         assert!(start_offset >= 0, "a share partition can't start at offset {start_offset}");
         let (spans, end, progress) = (BTreeMap::new(), Offset(start_offset), (start_offset, delivery_complete_count));
-        let mut partition =
-            Self { rules, state_epoch, leader_epoch, spans, end, needs_write: false, progress, writing: None };
+        let mut partition = Self {
+            rules,
+            state_epoch,
+            leader_epoch,
+            spans,
+            end,
+            needs_write: false,
+            progress,
+            writing: None,
+            discarded: Discarded::default(),
+        };
         for batch in merge(batches, start_offset) {
             partition.extend(Offset(batch.first_offset), RecordState::Available, 0);
             let end = Offset(batch.last_offset).saturating_add(1);
@@ -231,6 +264,11 @@ impl SharePartition {
             span.durability = if succeeded { Durability::Written } else { Durability::Changed };
         }
         self.advance_start();
+    }
+
+    /// The records that were discarded since the last call.
+    pub fn take_discarded(&mut self) -> Discarded {
+        std::mem::take(&mut self.discarded)
     }
 
     /// The records to write to the dead-letter queue, in order.

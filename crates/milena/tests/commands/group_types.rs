@@ -98,3 +98,25 @@ fn copies(server: &Server) {
     assert_eq!(fetched["topics"][0]["partitions"][0]["metadata"], "note");
     run(server, "group delete old a b c");
 }
+
+#[test]
+fn records_at_the_delivery_limit_are_counted_and_logged_without_a_dead_letter_queue() {
+    const METRIC: &str = "milena_share_discarded_records_total";
+    let (server, metrics) = monitoring::monitored(&[
+        ("share.coordinator.state.topic.num.partitions", "1"),
+        ("share.coordinator.state.topic.replication.factor", "1"),
+        ("share.coordinator.state.topic.min.isr", "1"),
+        ("group.share.delivery.count.limit", "2"),
+    ]);
+    topic(&server, "t", 1, "a\nb\nc\n");
+    run(&server, "group reset queue --share --topic t --to 1 --execute");
+    monitoring::await_metrics(&metrics, &[(METRIC, 0)]);
+
+    let member =
+        command(&server, "kafka-console-share-consumer {at} --topic t --group queue --release").spawn().unwrap();
+    monitoring::await_metrics(&metrics, &[(METRIC, 2)]);
+    terminate(member);
+
+    let parts = ["WARN", "delivery limit", "group=\"queue\"", "partition=t-0", "first_offset=1"];
+    wait_until("the warning", || server.log().lines().any(|line| parts.iter().all(|part| line.contains(part))));
+}

@@ -78,11 +78,13 @@ impl SharePartition {
         self.check_holder(member, batches)?;
         for (offsets, kind) in batches.iter().flat_map(|batch| batch.runs(start)) {
             has_changed |= kind != RENEW;
-            for span in self.spans_in(offsets) {
+            self.split_at(offsets.start);
+            self.split_at(offsets.end);
+            for (first, span) in self.spans.range_mut(offsets) {
                 match (kind, &mut span.state) {
                     (GAP, _) => span.change(RecordState::Archived),
                     (ACCEPT, _) => span.change(RecordState::Acknowledged),
-                    (RELEASE, _) => span.release(&rules),
+                    (RELEASE, _) => span.release(*first, &rules, &mut self.discarded),
                     (REJECT, _) => span.change(rules.undeliverable(true)),
                     (RENEW, RecordState::Acquired { deadline_ms, .. }) => {
                         *deadline_ms = now_ms + i64::from(rules.lock_duration_ms);
@@ -139,11 +141,11 @@ impl SharePartition {
     }
 
     fn release_if(&mut self, condition: &mut dyn FnMut(&str, i64) -> bool) {
-        for span in self.spans.values_mut() {
+        for (first, span) in &mut self.spans {
             if let RecordState::Acquired { member, deadline_ms } = &span.state
                 && condition(member, *deadline_ms)
             {
-                span.release(&self.rules);
+                span.release(*first, &self.rules, &mut self.discarded);
                 self.needs_write = true;
             }
         }

@@ -34,6 +34,8 @@ struct Model {
     writing: Option<(ShareState, Vec<ModelRecord>)>,
     /// Each record as of its last change other than an acquisition.
     unlocked: Vec<ModelRecord>,
+    /// The offsets that the current step has discarded, in order.
+    discarded: Vec<Offset>,
     now_ms: i64,
 }
 
@@ -57,7 +59,18 @@ impl Model {
         let (partition, records) =
             (SharePartition::new(state.clone(), rules), vec![ModelRecord::default(); end.0 as usize]);
         let (stored, unlocked) = ((state, records.clone()), records.clone());
-        Self { rng, partition, log, log_start: Offset::ZERO, records, stored, writing: None, unlocked, now_ms: 0 }
+        Self {
+            rng,
+            partition,
+            log,
+            log_start: Offset::ZERO,
+            records,
+            stored,
+            writing: None,
+            unlocked,
+            discarded: Vec::new(),
+            now_ms: 0,
+        }
     }
 
     fn batch_at(&self, offset: i64) -> Option<&LogBatch> {
@@ -117,6 +130,16 @@ impl Model {
     fn unlock(&mut self, at: usize, kind: i8) {
         self.records[at].unlock(kind, &self.partition.rules);
         self.unlocked[at] = self.records[at].clone();
+        if kind == RELEASE && self.records[at].is_finished && !self.records[at].is_dead_letter {
+            self.discarded.push(Offset(at as i64));
+        }
+    }
+
+    fn check_discarded(&mut self, start: Offset) {
+        // The model still has locks on the records that the log start has passed.
+        let expected = Vec::from_iter(self.discarded.drain(..).filter(|offset| *offset >= start));
+        let offsets = expected.first().zip(expected.last()).map(|(first, last)| *first..*last + 1);
+        assert_eq!(self.partition.take_discarded(), Discarded { count: expected.len() as u64, offsets });
     }
 
     fn release_if(&mut self, condition: impl Fn((&str, i64)) -> bool) {
@@ -209,7 +232,9 @@ fn a_record_has_one_holder_and_is_delivered_until_it_is_finished_and_never_after
         println!("MILENA_SEED={seed}");
         let mut model = Model::new(seed);
         let finishes = (0..100_000).any(|_| {
+            let start = model.partition.start_offset();
             model.step();
+            model.check_discarded(start);
             model.check();
             model.partition.start_offset() == model.log_end()
         });
