@@ -30,6 +30,9 @@ pub struct Arguments {
     /// Listen address for clients; replaces all listeners except the controller listeners.
     #[arg(long, value_name = "HOST:PORT")]
     pub listen: Option<String>,
+    /// The environment variables that do not apply.
+    #[arg(skip)]
+    pub ignored_variables: Vec<String>,
 }
 
 impl Arguments {
@@ -63,6 +66,7 @@ impl Arguments {
         }
         let text = |text: OsString| properties::utf8_or_latin1(text.as_encoded_bytes()).into_owned();
         let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+        let variables = variables.filter(|(name, _)| !self.ignored_variables.contains(name));
         match std::env::var_os(IN_IMAGE).is_some_and(|value| value == "1") {
             true => settings.image_environment(variables),
             false => settings.environment(variables),

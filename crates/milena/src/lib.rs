@@ -2,6 +2,8 @@
 
 // Shared with the binary, and not a stable API.
 #[doc(hidden)]
+pub mod isolation;
+#[doc(hidden)]
 pub mod local_cluster;
 #[doc(hidden)]
 pub mod services;

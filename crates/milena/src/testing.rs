@@ -30,8 +30,8 @@ use tempfile::TempDir;
 
 pub use self::cluster::Cluster;
 use self::registry::{NOT_ENABLED, Registry};
-use crate::local_cluster;
 use crate::services::REGISTRY;
+use crate::{isolation, local_cluster};
 
 /// No background task runs during a test, unless it sets a shorter delay.
 const TASK_DELAY: (&str, &str) = ("log.initial.task.delay.ms", "3600000");
@@ -72,10 +72,14 @@ impl Options {
     /// The broker fails to start. The message includes the reason.
     #[must_use]
     pub fn start(self) -> Broker {
+        self.print_warnings();
         let dir = self.create_dir();
         let mut broker =
             Broker { node: None, registry: None, listen: "127.0.0.1:0".to_owned(), overrides: self.overrides, dir };
-        broker.registry = Registry::reserve(&broker.config());
+        let config = broker.config();
+        isolation::check_advertised(&config).unwrap_or_else(|error| panic!("the broker does not start: {error}"));
+
+        broker.registry = Registry::reserve(&config);
         broker.overrides.extend(broker.registry.as_ref().map(|it| (REGISTRY.to_owned(), it.url.clone())));
         if !self.features.is_empty() {
             broker.format(self.features);
@@ -84,9 +88,16 @@ impl Options {
         broker
     }
 
+    /// Reports misspelt settings. The test harness shows this output if the test fails.
+    fn print_warnings(&self) {
+        for warning in settings(&self.overrides).warnings() {
+            eprintln!("milena: warning: {}", warning.message);
+        }
+    }
+
     fn create_dir(&self) -> TempDir {
         let memory = Path::new("/dev/shm");
-        let place = if self.in_memory && memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
+        let place = if self.in_memory && memory.is_dir() { memory.to_owned() } else { isolation::temp_dir() };
         TempDir::with_prefix_in("milena-", place).unwrap_or_else(|error| panic!("no folder: {error}"))
     }
 }

@@ -40,7 +40,7 @@ pub fn check(Node { config, data_dir, remote_storage }: Node, findings: &mut Fin
     // Without a file, the user asked about the directory and not about the configs.
     let has_file = config.is_some();
     let overrides = remote_storage.iter().map(|url| format!("milena.remote.storage.url={url}")).collect();
-    let arguments = settings::Arguments { config, overrides, data_dir, listen: None };
+    let arguments = settings::Arguments { config, overrides, data_dir, ..Default::default() };
     let settings = arguments.settings()?;
     for warning in settings.warnings().into_iter().chain(settings.without_effect()) {
         let advice = "The node still starts. `docs/configuration.md` lists the settings that have an effect.";

@@ -38,6 +38,7 @@ impl Options {
     /// A node fails to start. The message includes the reason.
     #[must_use]
     pub fn start_cluster(self, nodes: u16) -> Cluster {
+        self.print_warnings();
         let dir = self.create_dir();
         let layout = Layout { nodes, dir: dir.path(), host: "127.0.0.1", port: 0, is_secure: false };
         let nodes = LocalCluster::prepare(&layout, &settings(&self.overrides), &self.features);

@@ -87,3 +87,57 @@ fn it_stops_in_order_if_nobody_reads_its_addresses() {
         assert!(dir.path().join(node).join(".kafka_cleanshutdown").exists(), "{output:?}");
     }
 }
+
+fn broker_at(addresses: &Value) -> Server {
+    nodes::at(addresses["bootstrap_servers"].as_str().unwrap().split(',').next().unwrap())
+}
+
+#[test]
+fn the_variables_of_another_node_lead_no_client_there() {
+    let other = server();
+    topic(&other, "t", 1, "real\n");
+    let listener = format!("PLAINTEXT://{}", other.addr());
+    let temp = tempfile::TempDir::with_prefix("a,b").unwrap();
+    let variables = [
+        ("KAFKA_ADVERTISED_LISTENERS", listener.clone()),
+        ("KAFKA_LISTENERS", listener),
+        ("KAFKA_PROCESS_ROLES", "broker".to_owned()),
+        ("KAFKA_CONTROLLER_QUORUM_VOTERS", format!("7@{}", other.addr())),
+        ("KAFKA_METADATA_LOG_DIR", other.data_dir().display().to_string()),
+    ];
+
+    for (options, variables) in [(&[][..], &variables[..1]), (&[], &variables), (&["--nodes", "1"], &variables)] {
+        let (child, addresses) = start(ephemeral(options).envs(variables.to_vec()).env("TMPDIR", temp.path()));
+        assert!(!addresses["data_dir"].as_str().unwrap().contains(','));
+        topic(&broker_at(&addresses), "t", 1, "a\nb\n");
+        assert_eq!([end_offset(&broker_at(&addresses)), end_offset(&other)], [2, 1]);
+        terminate(child);
+    }
+}
+
+#[test]
+fn variables_that_name_its_own_address_apply() {
+    let address = format!("127.0.0.1:{}", milena_testkit::ports::free());
+    let variables = ["KAFKA_LISTENERS", "KAFKA_ADVERTISED_LISTENERS"].map(|it| (it, format!("PLAINTEXT://{address}")));
+
+    let (child, addresses) = start(ephemeral(&[]).envs(variables));
+    terminate(child);
+    assert_eq!(addresses["bootstrap_servers"], address);
+}
+
+#[test]
+fn it_may_advertise_a_proxy_but_not_another_broker() {
+    let mut other = server();
+    let listener = format!("PLAINTEXT://{}", other.addr());
+    let options = ["--override", &format!("advertised.listeners={listener}")];
+
+    let output = finish(ephemeral(&options).stderr(Stdio::piped()).spawn().unwrap());
+    assert!(String::from_utf8_lossy(&output.stderr).contains("to another broker"), "{output:?}");
+    let in_process = || drop(milena::testing::Broker::options().set("advertised.listeners", &listener).start());
+    let message = std::panic::catch_unwind(in_process).unwrap_err().downcast::<String>().unwrap();
+    assert!(message.contains("to another broker"), "{message}");
+
+    other.stop().unwrap();
+    let _proxy = std::net::TcpListener::bind(other.addr()).unwrap();
+    assert!(terminate(start(&mut ephemeral(&options)).0).status.success());
+}
