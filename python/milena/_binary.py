@@ -8,6 +8,8 @@ from pathlib import Path
 
 TIMEOUT_SECONDS = 60
 
+Argument = str | int | float | os.PathLike[str]
+
 
 class MilenaError(Exception):
     """A node or a command has failed. The message has its output."""
@@ -35,11 +37,19 @@ def environment() -> dict[str, str]:
     }
 
 
-def run(*arguments: str, input: str = "", servers: str = "") -> str:
+def as_text(value: Argument) -> str:
+    """An argument or a setting, as the program reads it."""
+    if isinstance(value, bool):
+        return str(value).lower()
+    return os.fsdecode(value) if isinstance(value, bytes | os.PathLike) else str(value)
+
+
+def run(*arguments: Argument, input: str = "", servers: str = "") -> str:
     """Runs a command and returns its standard output."""
+    words = [as_text(argument) for argument in arguments]
     try:
         result = subprocess.run(
-            [find_binary(), *arguments],
+            [find_binary(), *words],
             input=input.encode(),
             capture_output=True,
             env=environment() | {"MILENA_BOOTSTRAP_SERVERS": servers},
@@ -49,5 +59,5 @@ def run(*arguments: str, input: str = "", servers: str = "") -> str:
     except (subprocess.CalledProcessError, subprocess.TimeoutExpired) as error:
         output = (error.stdout or b"") + (error.stderr or b"")
         what = "timed out" if isinstance(error, subprocess.TimeoutExpired) else f"exited with {error.returncode}"
-        raise MilenaError(f"milena {shlex.join(arguments)} {what}:\n{output.decode(errors='replace')}") from None
+        raise MilenaError(f"milena {shlex.join(words)} {what}:\n{output.decode(errors='replace')}") from None
     return result.stdout.decode(errors="replace")

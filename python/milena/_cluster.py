@@ -3,15 +3,19 @@
 import atexit
 import base64
 import os
+import re
 import tempfile
+import warnings
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TypeVar
 
-from milena._binary import run
+from milena._binary import Argument, run
 from milena._node import Node, Settings
 
 _MAX_NODES = 9
+# The node's warning, without the place in the generated file.
+_UNKNOWN_SETTING = re.compile(r"(unknown configuration .*?) \(.*, line \d+\)(.*)")
 _Self = TypeVar("_Self", bound="Cluster")
 
 
@@ -33,6 +37,10 @@ class Cluster:
             for node in self.nodes.values():
                 node._format(cluster_id, voters, {**_replication(nodes), **(settings or {})})
             self.start()
+
+            # A filter may turn the warning into an exception, which must end the nodes.
+            for problem, suggestion in _UNKNOWN_SETTING.findall(self.nodes[1].log):
+                warnings.warn(f"milena: {problem}{suggestion}", stacklevel=2)
             self._resources = resources.pop_all()
         # This also keeps the directory from the garbage collector, if the caller keeps only an address.
         atexit.register(self.close)
@@ -47,7 +55,7 @@ class Cluster:
         """The schema registry of the first running node."""
         return next((node for node in self.nodes.values() if node.pid), self.nodes[1]).schema_registry_url
 
-    def run(self, *arguments: str, input: str = "") -> str:
+    def run(self, *arguments: Argument, input: str = "") -> str:
         """Runs a `milena` command on this cluster, such as `run("topic", "create", "orders")`. Returns its output."""
         return run(*arguments, input=input, servers=self.bootstrap_servers)
 

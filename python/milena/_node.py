@@ -4,13 +4,14 @@ import selectors
 import socket
 import subprocess
 import sys
+import tempfile
 from collections.abc import Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
-from milena._binary import TIMEOUT_SECONDS, MilenaError, environment, find_binary, run
+from milena._binary import TIMEOUT_SECONDS, Argument, MilenaError, as_text, environment, find_binary, run
 
-Settings = Mapping[str, str | int | float | bool]
+Settings = Mapping[str, Argument]
 
 
 class Node:
@@ -21,6 +22,7 @@ class Node:
         self.address = _reserve_port(resources)
         self.schema_registry_url = f"http://{_reserve_port(resources)}"
         self.data_dir = directory / f"node-{id}"
+        self._log_dir = _without_commas(directory, resources) / self.data_dir.name
         self._controller = _reserve_port(resources)
         self._config = directory / f"node-{id}.properties"
         self._log = directory / f"node-{id}.log"
@@ -75,7 +77,7 @@ class Node:
             "listeners": f"PLAINTEXT://{self.address},CONTROLLER://{self._controller}",
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.voters": voters,
-            "log.dirs": str(self.data_dir),
+            "log.dirs": self._log_dir,
             "milena.registry.listener": self.schema_registry_url,
         }
         if taken := sorted(own.keys() & shared.keys()):
@@ -109,6 +111,17 @@ class Node:
         return MilenaError("\n".join([f"node {self.id} {what}:", *self.log.splitlines()[-20:]]))
 
 
+def _without_commas(directory: Path, resources: ExitStack) -> Path:
+    """The directory, or a link to it if `log.dirs` would split its path."""
+    if "," not in str(directory):
+        return directory
+
+    parent = "/tmp" if "," in tempfile.gettempdir() else None
+    link = Path(resources.enter_context(tempfile.TemporaryDirectory(prefix="milena-", dir=parent))) / "data"
+    link.symlink_to(directory)
+    return link
+
+
 def _reserve_port(resources: ExitStack) -> str:
     """Linux lets a node listen on a port that stays bound here, and gives it to nobody else while the node is down."""
     holder = resources.enter_context(socket.socket())
@@ -120,8 +133,7 @@ def _reserve_port(resources: ExitStack) -> str:
     return address
 
 
-def _escape(value: object) -> str:
+def _escape(value: Argument) -> str:
     """The value in the syntax of Java's properties."""
-    text = str(value).lower() if isinstance(value, bool) else str(value)
-    units = memoryview(text.encode("utf-16")).cast("H")[1:]
+    units = memoryview(as_text(value).encode("utf-16")).cast("H")[1:]
     return "".join(chr(unit) if 32 < unit < 127 and unit != ord("\\") else f"\\u{unit:04x}" for unit in units)

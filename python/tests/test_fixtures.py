@@ -89,6 +89,34 @@ def test_a_bad_setting_is_named_and_leaves_nothing(tmp_path, key, error):
     assert os.listdir(tmp_path) == []
 
 
+def test_a_command_takes_numbers_and_paths(milena_broker: Broker, tmp_path: Path) -> None:
+    milena_broker.run("topic", "create", "orders", "-p", 3)
+    with pytest.raises(MilenaError, match="-p 2 --file .*missing"):
+        milena_broker.run("produce", "orders", "-p", 2, "--file", tmp_path / "missing")
+
+
+def test_the_data_stays_in_a_folder_with_a_comma(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    parent = tmp_path / "a,b"
+    parent.mkdir()
+    monkeypatch.chdir(tmp_path)
+    with Broker(parent_dir=parent) as broker:
+        produce(broker, b"a")
+        broker.restart()
+        assert (broker.nodes[1].data_dir / "orders-0").is_dir()
+    assert list(tmp_path.rglob("*")) == [parent]
+
+
+def test_a_misspelt_setting_gets_one_warning() -> None:
+    with pytest.warns(UserWarning, match="num.partitons, did you mean num.partitions") as caught:
+        Cluster(settings={"num.partitons": 3, "log.retention.hours": 1}).close()
+    assert len(caught) == 1
+
+
+def test_a_broker_does_not_advertise_another(milena_broker: Broker) -> None:
+    with pytest.raises(MilenaError, match="another broker"):
+        Broker(settings={"advertised.listeners": f"PLAINTEXT://{milena_broker.bootstrap_servers}"})
+
+
 def test_a_cluster_outlives_its_last_reference(tmp_path):
     data_dir = Broker(parent_dir=tmp_path).nodes[1].data_dir
     gc.collect()
