@@ -87,6 +87,13 @@ pub async fn lags(admin: &Admin, groups: &[GroupListing]) -> Vec<Result<Vec<Part
     all
 }
 
+/// The [problems](offset_problems) of these committed offsets.
+pub async fn check_offsets(admin: &Admin, committed: Vec<(TopicPartition, i64)>) -> Vec<String> {
+    let mut lags = Vec::from_iter(committed.into_iter().map(|(at, offset)| PartitionLag::new(at, Some(offset))));
+    add_log_offsets(admin, lags.iter_mut().collect()).await;
+    offset_problems(&lags)
+}
+
 /// The partitions that are assigned in a group or have a committed offset, without the offsets of their logs.
 pub async fn positions(admin: &Admin, group: &GroupListing) -> Result<Vec<PartitionLag>, Error> {
     let mut lags = progress(admin, &group.id, &group.kind).await?;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
 use milena_cli::failure::usage;
-use milena_cli::output::{Output, Table};
+use milena_cli::output::{Output, Table, warn};
 use milena_client::Admin;
 use milena_client::admin::{CommittedOffset, TopicPartition};
 use milena_operations::groups::{self, SHARE};
@@ -43,6 +43,12 @@ impl CopyOffsets {
         let kind = idle_kind(admin, to, Some(if self.share { SHARE } else { source.kind })).await?;
         ensure!(!self.share || kind == SHARE, "--share: {to} is a {kind} group");
         let old = groups::committed(admin, to, kind).await.with_context(|| format!("group {to}"))?;
+
+        let copied = offsets.iter().map(|(partition, it)| (partition.clone(), it.offset)).collect();
+        for problem in groups::check_offsets(admin, copied).await {
+            warn(&format!("group {from} has {problem}"));
+        }
+
         let mut table = Table::new(["group", "topic", "partition", "committed", "new"]);
         for (it, new) in &offsets {
             table.row([json!(to), json!(&*it.topic), json!(it.partition), json!(old.get(it)), json!(new.offset)]);

@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use milena_client::admin::OffsetSpec;
+use milena_client::admin::{CommittedOffset, OffsetSpec};
 use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
 use milena_operations::position::{self, Clamped, Position};
 use milena_operations::{abbreviate, groups};
@@ -56,6 +56,8 @@ and \\x1f are escape sequences. %{k:hex}, %{s:hex} and %{h:hex} print bytes in h
 const AUTO_OFFSET_RESET: &str = "auto.offset.reset";
 /// Poll timeout between checks of the end offsets.
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
+/// Timeout for comparing the offsets of a group with the logs.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for committing offsets and leaving the group.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -150,7 +152,8 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
                 Ok(offsets) if at_end && offsets.is_empty() => {
                     sink.start_at_end(&format!("`milena group reset {group} --to earliest --execute`"))
                 }
-                _ => {}
+                Ok(offsets) => warn_of_resets(client, group, &arguments.topics, offsets).await?,
+                Err(_) => {}
             }
             join(client, &mut consumer, arguments).await?
         } else {
@@ -172,6 +175,24 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         }
     })?;
     sink.finish()
+}
+
+/// Warns of committed offsets outside the log, which the consumer replaces silently.
+async fn warn_of_resets(
+    client: &Client,
+    group: &str,
+    topics: &[String],
+    offsets: Vec<(TopicPartition, CommittedOffset)>,
+) -> Result<()> {
+    let subscription = patterns::regex(topics)?;
+    let subscribed = offsets.into_iter().filter(|(at, _)| subscription.is_match(&at.topic));
+    let committed = subscribed.map(|(at, it)| (at, it.offset)).collect();
+
+    // A silent leader must not hold up the other partitions for long.
+    for problem in groups::check_offsets(&client.admin().within(CHECK_TIMEOUT), committed).await {
+        warn(&format!("group {group} has {problem}; it continues at --from, by default the end"));
+    }
+    Ok(())
 }
 
 /// Names the group in an error that concerns it, and suggests the flag that its type needs.

@@ -67,4 +67,7 @@ fn an_offset_outside_the_log_gets_a_warning() {
 
     commit(&server, "g", "t", 3);
     assert_unknown(&server, "an offset beyond the end of the log: g (t-0)");
+    for line in ["group copy g h", "consume t -g g -e"] {
+        assert_output(&server, line, 0, "group g has an offset beyond the end of the log in t-0");
+    }
 }
