@@ -66,11 +66,20 @@ pub async fn alter_offsets(
     admin.alter_offsets(id, &offsets).await
 }
 
-/// The lag of each partition that is assigned in the group or has a committed offset, sorted by partition.
+/// The lag of each partition that is assigned in the group or has a committed offset, sorted by partition. A
+/// stopped group also gets the other partitions of its topics that have records.
 pub async fn partition_lags(admin: &Admin, group: &GroupDescription) -> Result<Vec<PartitionLag>, Error> {
     let mut lags = progress(admin, &group.id, group.kind).await?;
+    let is_stopped = is_stopped_subscriber(&group.protocol_type, &group.state);
+    if is_stopped {
+        add_other_partitions(admin, &mut lags).await;
+    }
     add_assignment(group, &mut lags);
+
     add_log_offsets(admin, lags.iter_mut().collect()).await;
+    if is_stopped {
+        lags.retain(|it| it.committed.is_some() || it.is_unknown());
+    }
     Ok(lags)
 }
 
@@ -98,6 +107,9 @@ pub async fn check_offsets(admin: &Admin, committed: Vec<(TopicPartition, i64)>)
 pub async fn positions(admin: &Admin, group: &GroupListing) -> Result<Vec<PartitionLag>, Error> {
     let mut lags = progress(admin, &group.id, &group.kind).await?;
 
+    if is_stopped_subscriber(&group.protocol_type, &group.state) {
+        add_other_partitions(admin, &mut lags).await;
+    }
     // The group may be gone by now, and its offsets are of use without its members.
     if group.state != "Empty"
         && let Ok(described) = describe(admin, &group.id).await
@@ -110,6 +122,26 @@ pub async fn positions(admin: &Admin, group: &GroupListing) -> Result<Vec<Partit
 /// Whether a group is expected to commit offsets. The workers of Kafka Connect, for example, only share tasks.
 pub fn reads_topics(group: &GroupListing) -> bool {
     ["consumer", "streams", SHARE].contains(&group.protocol_type.as_str())
+}
+
+/// Whether a group will read whole topics once its members return. A consumer that assigns itself has no protocol.
+fn is_stopped_subscriber(protocol_type: &str, state: &str) -> bool {
+    state == "Empty" && ["consumer", "streams"].contains(&protocol_type)
+}
+
+/// Adds the partitions without a committed offset in the topics that have one.
+async fn add_other_partitions(admin: &Admin, lags: &mut Vec<PartitionLag>) {
+    let names = lags.iter().map(|it| it.partition.topic.clone()).collect_set();
+    let mut sorted = lags.drain(..).map(|it| (it.partition.clone(), it)).collect_map();
+
+    for name in names {
+        // The lookup of the end offsets reports a topic that is unavailable.
+        let Ok(topic) = admin.client().topic(&name, false).await else { continue };
+        for partition in topic.partitions.iter().map(|it| TopicPartition::new(name.clone(), it.index)) {
+            sorted.entry(partition.clone()).or_insert_with(|| PartitionLag::new(partition, None));
+        }
+    }
+    lags.extend(sorted.into_values());
 }
 
 fn add_assignment(group: &GroupDescription, lags: &mut Vec<PartitionLag>) {

@@ -53,7 +53,12 @@ fn a_partition_without_a_commit_counts_only_while_it_has_records() {
     run(&server, "topic delete-records t:1:1");
     assert_output(&server, "group describe g", 0, "  2 records behind");
     assert_finding(&server, "ok", "1, none lagging");
+
     terminate(member);
+    run(&server, "group reset g --to latest --execute");
+    assert_output(&server, "group describe g", 0, "  0 records behind");
+    produce(&server, "t -p 1", "e\n");
+    assert_unknown(&server, "no committed offset: g (t-1)");
 }
 
 #[test]
