@@ -307,7 +307,7 @@ fn changed_partitions(delta: &Delta) -> impl Iterator<Item = PartitionId> {
 pub(crate) fn with_dynamic(config: &BrokerConfig, image: &Image, node_id: BrokerId) -> BrokerConfig {
     let reported = hidden::find(config.statics(), config.dynamic());
     let (config, errors) = config.with_dynamic(dynamic_config(image, node_id));
-    for error in errors {
+    for error in errors.iter().chain(config.policies().errors()) {
         tracing::warn!(%error, "a dynamic setting has no effect");
     }
     for setting in hidden::find(config.statics(), config.dynamic()).iter().filter(|it| !reported.contains(it)) {

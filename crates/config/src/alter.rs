@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use crate::Overrides;
 use crate::definition::{self, ConfigType, Definition};
 use crate::error::AlterError;
+use crate::policy;
 
 /// The type of resource being altered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +55,7 @@ impl Resource {
     /// key types.
     fn list(self, name: &str) -> Option<&'static Definition> {
         let definition = match self {
-            Self::Broker => definition::broker().get(name),
+            Self::Broker => definition::broker().get(name).or_else(|| policy::definition(name)),
             Self::Topic => definition::topic().get(name),
             Self::Group | Self::ClientMetrics => None,
         };
@@ -142,10 +143,11 @@ pub fn incremental(kind: Resource, existing: &Overrides, edits: &[Edit<'_>]) -> 
     Ok(changes)
 }
 
-/// The changes that turn `existing` into `new` (AlterConfigs). Keys missing from `new` are removed.
+/// The changes that turn `existing` into `new` (AlterConfigs). Keys missing from `new` are removed, except those of
+/// policies: a tool that does not know them must not lift a protection.
 pub fn replace(kind: Resource, existing: &Overrides, new: &Overrides) -> Vec<Change> {
     let set = new.iter().filter(|(name, value)| kind == Resource::Broker || existing.get(*name) != Some(value));
-    let removed = existing.keys().filter(|name| !new.contains_key(*name));
+    let removed = existing.keys().filter(|name| !new.contains_key(*name) && !policy::is_key(name));
     set.map(|(name, value)| Change { name: name.clone(), value: Some(value.clone()) })
         .chain(removed.map(|name| Change { name: name.clone(), value: None }))
         .collect()

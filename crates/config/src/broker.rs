@@ -10,6 +10,7 @@ pub mod listeners;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 
 use milena_ordered::CollectOrdered;
 
@@ -19,6 +20,7 @@ use crate::Overrides;
 use crate::broker_key;
 use crate::definition::{self, Definition};
 use crate::error::ConfigError;
+use crate::policy::Policies;
 use crate::settings::{Origin, Settings, StartError, built_in_assignor};
 use crate::value::{FromValue, Value};
 
@@ -70,6 +72,8 @@ pub struct BrokerConfig {
     advertised_controllers: Vec<Listener>,
     voters: Vec<Voter>,
     built_in_defaults: bool,
+    /// Parsed on first use, and shared with the derived configs that have the same keys of policies.
+    policies: Arc<OnceLock<Policies>>,
 }
 
 impl BrokerConfig {
@@ -101,7 +105,8 @@ impl BrokerConfig {
             }
             StartError { error: settings.redact(error), origin: setting.map(|s| s.origin.clone()), advice }
         };
-        let (values, errors) = parse_values(&statics);
+        let (values, mut errors) = parse_values(&statics);
+        errors.extend_from_slice(Policies::parse(&[&statics]).errors());
         if !errors.is_empty() {
             // `node.id` and `broker.id` are synonyms. Report an error only under the name that was set.
             let other = |name: &str| match name {
@@ -134,6 +139,7 @@ impl BrokerConfig {
             advertised_controllers: Vec::new(),
             voters: Vec::new(),
             built_in_defaults,
+            policies: Arc::default(),
         };
         config.listeners = listeners::listeners(&config)?;
         config.advertised = listeners::advertised(&config)?;
@@ -166,6 +172,16 @@ impl BrokerConfig {
     /// Raw effective values by name, including unknown and listener-prefixed keys but not defaults.
     pub fn effective(&self) -> &Overrides {
         &self.effective
+    }
+
+    /// The topic policies. A cluster-wide key wins over a static one.
+    pub fn policies(&self) -> &Policies {
+        self.policies.get_or_init(|| Policies::parse(&[&self.statics, &self.dynamic.default]))
+    }
+
+    /// Whether one config was derived from the other without a change of the policies.
+    pub fn shares_policies(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.policies, &other.policies)
     }
 
     /// All listeners, including controller listeners.

@@ -8,6 +8,7 @@ pub(crate) use references::resolve;
 use crate::Overrides;
 use crate::definition::{self, Definition, UpdateMode};
 use crate::error::ConfigError;
+use crate::policy;
 
 /// The keys that the authorizer reads. Kafka has no definitions for them, so DescribeConfigs hides their values.
 pub(crate) const AUTHORIZER_KEYS: [&str; 2] = ["allow.everyone.if.no.acl.found", "super.users"];
@@ -106,17 +107,20 @@ pub fn synonyms(name: &str) -> Vec<&str> {
 /// The definition of a broker key, with or without a listener's prefix.
 pub fn definition_of(name: &str) -> Option<&'static Definition> {
     let catalog = definition::broker();
-    catalog.get(name).or_else(|| listener_base(name).and_then(|base| catalog.get(base)))
+    catalog
+        .get(name)
+        .or_else(|| listener_base(name).and_then(|base| catalog.get(base)))
+        .or_else(|| policy::definition(name))
 }
 
 /// As [`definition_of`], for DescribeConfigs.
 pub(crate) fn described_definition(name: &str) -> Option<&'static Definition> {
-    definition::broker().get(described_base(name).unwrap_or(name))
+    definition::broker().get(described_base(name).unwrap_or(name)).or_else(|| policy::definition(name))
 }
 
 /// Whether a key may change at runtime. False for listener-prefixed and unknown keys.
 pub fn is_dynamic(name: &str) -> bool {
-    definition::broker().get(name).is_some_and(|d| d.update_mode != UpdateMode::ReadOnly)
+    definition::broker().get(name).is_some_and(|d| d.update_mode != UpdateMode::ReadOnly) || policy::is_key(name)
 }
 
 /// Validates a value against its key's definition. Unknown keys accept any value.
@@ -124,6 +128,10 @@ pub fn is_dynamic(name: &str) -> bool {
 /// # Errors
 /// Kafka's message.
 pub fn check_value(name: &str, text: &str) -> Result<(), ConfigError> {
+    // `policy::check_changes` validates these, and only if a request sets them.
+    if policy::is_key(name) {
+        return Ok(());
+    }
     definition_of(name).map_or(Ok(()), |definition| definition.parse(text).map(drop))
 }
 

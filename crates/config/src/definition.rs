@@ -142,6 +142,12 @@ pub fn client_metrics() -> &'static Catalog {
     &CATALOG
 }
 
+/// The two kinds of keys of topic policies, whose names the user chooses.
+pub(crate) fn policy() -> &'static Catalog {
+    static CATALOG: LazyLock<Catalog> = LazyLock::new(|| Catalog::new("policy", &[include_str!("../data/policy.tsv")]));
+    &CATALOG
+}
+
 /// The resource type and name of every key that Milena acts on. `tests/suite/reads.rs` generates the table.
 fn effective_keys() -> impl Iterator<Item = (&'static str, &'static str)> {
     include_str!("../data/effective.tsv").lines().skip(1).filter_map(|line| line.split_once('\t'))

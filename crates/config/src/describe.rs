@@ -11,6 +11,7 @@ use crate::documentation;
 use crate::dynamic;
 use crate::group;
 use crate::mirror;
+use crate::policy;
 use crate::topic::TopicConfig;
 
 /// Where a value comes from. [`Source::code`] is the code on the wire.
@@ -82,6 +83,22 @@ pub struct Entry {
     pub documentation: Option<String>,
 }
 
+impl Entry {
+    /// A value that is reported like a config, and cannot be set.
+    pub fn report(name: &str, value: &str, source: Source) -> Self {
+        Self {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+            read_only: true,
+            source,
+            sensitive: false,
+            synonyms: Vec::new(),
+            kind: definition::ConfigType::String.code(),
+            documentation: None,
+        }
+    }
+}
+
 /// The options of a DescribeConfigs request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options<'a> {
@@ -94,6 +111,11 @@ pub struct Options<'a> {
 }
 
 impl Options<'_> {
+    /// Whether the request lists this key.
+    pub fn names(&self, name: &str) -> bool {
+        self.keys.is_some_and(|keys| keys.contains(name))
+    }
+
     fn wants(&self, name: &str) -> bool {
         self.keys.is_none_or(|keys| keys.is_empty() || keys.contains(name))
     }
@@ -120,17 +142,22 @@ pub fn topic(broker: &BrokerConfig, overrides: &Overrides, options: Options<'_>)
         entries.push(entry(definition, value, false, synonyms, options));
     }
     // Only by name, because tools copy the overrides that they see to other topics.
-    if options.keys.is_some_and(|keys| keys.contains(mirror::TOPIC_KEY)) {
-        entries.extend(overrides.get(mirror::TOPIC_KEY).map(|value| Entry {
-            name: mirror::TOPIC_KEY.to_owned(),
-            value: Some(value.clone()),
-            read_only: true,
-            source: Source::Topic,
-            sensitive: false,
-            synonyms: Vec::new(),
-            kind: definition::ConfigType::String.code(),
-            documentation: None,
-        }));
+    if options.names(mirror::TOPIC_KEY) {
+        let state = overrides.get(mirror::TOPIC_KEY);
+        entries.extend(state.map(|value| Entry::report(mirror::TOPIC_KEY, value, Source::Topic)));
+    }
+    entries
+}
+
+/// The rules of a topic's policies, if the request asks for them. Their patterns would reveal the names of other topics.
+pub fn topic_policies(broker: &BrokerConfig, topic: &str, options: Options<'_>) -> Vec<Entry> {
+    let mut entries = Vec::new();
+    if options.names(policy::QUERY_KEY) {
+        for policy in broker.policies().of(topic) {
+            for (setting, value) in &policy.rules {
+                entries.push(Entry::report(&policy::key(&policy.name, setting), value, Source::Default));
+            }
+        }
     }
     entries
 }

@@ -78,7 +78,8 @@ pub fn page() -> String {
     let metrics = definition::client_metrics().iter().filter(|d| d.effective);
     section("Client metrics keys that Milena acts on", metrics.collect());
     page.push_str("\n## Keys that prevent startup\n\n");
-    page.push_str("Milena lacks these features. It refuses to start unless the value is unset, empty or `false`.\n\n");
+    page.push_str("[Topic policies](policies.md) replace these classes. ");
+    page.push_str("Milena refuses to start unless the value is unset, empty or `false`.\n\n");
     page.extend(UNSUPPORTED_KEYS.map(|name| format!("- `{name}`\n")));
     page.push_str(
         "\nMilena loads no Java plugins. If a listener with TLS or SASL would use one of these keys, a custom class is an error.\n\

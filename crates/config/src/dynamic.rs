@@ -98,7 +98,7 @@ pub(crate) fn reject_names(props: &Overrides, what: &str, rejected: impl Fn(&str
 
 fn edit_list(edit: &Edit<'_>, current: Option<&String>) -> Result<String, AlterError> {
     let name = edit.name;
-    let Some(definition) = definition::broker().get(name) else {
+    let Some(definition) = definition::broker().get(name).or_else(|| crate::policy::definition(name)) else {
         return Err(AlterError::InvalidConfig(format!("Unknown config name: {name}")));
     };
     let append = edit.operation == Operation::Append;

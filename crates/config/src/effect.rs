@@ -14,6 +14,7 @@ use crate::broker_key::{
 use crate::definition;
 use crate::dynamic::reject_names;
 use crate::error::AlterError;
+use crate::policy;
 use crate::providers::is_provider_setting;
 use crate::settings::{Setting, Settings, Warning, is_known};
 
@@ -65,6 +66,7 @@ impl Settings {
                 && !config.as_ref().is_some_and(BrokerConfig::remote_log_storage_system_enable)
         };
         let has_no_effect = |(name, setting): &(&str, &Setting)| match listener_base(name) {
+            _ if policy::is_key(name) => false,
             base if is_read_by_listeners(name) => {
                 !config.as_ref().is_some_and(|config| secures_listener(config, name) || secures_https(config, name))
                     && (base.is_some() || !is_default(name, setting))
@@ -155,6 +157,7 @@ pub fn dynamic_without_effect(config: &BrokerConfig) -> Vec<&str> {
     let has_effect = |name: &str| {
         definition::broker().get(name).is_some_and(applies_dynamically)
             || is_provider_setting(name)
+            || (policy::is_key(name) && !config.dynamic().broker.contains_key(name))
             || is_listener_limit(config, name)
             || (is_read_by_listeners(name) && secures_listener(config, name))
     };
@@ -172,7 +175,7 @@ pub fn check_changes(config: &BrokerConfig, existing: &Overrides, changes: &[Cha
     let set = changes.iter().filter_map(|change| Some((change.name.clone(), change.value.clone()?)));
     let set: Overrides = set.collect_map();
     let is_ignored = |name: &str| {
-        let Some(definition) = definition_of(name) else { return false };
+        let Some(definition) = definition_of(name).filter(|_| !policy::is_key(name)) else { return false };
         // A stricter rule or a revoked password must not seem to be in force.
         if definition.effective && is_security(definition.name) && secures_listener(config, name) {
             let is_unchanged = existing.get(name).or(config.statics().get(name)) == set.get(name);

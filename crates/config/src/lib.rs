@@ -13,6 +13,7 @@
 //! | [`hidden`] | static settings that a dynamic config overrides |
 //! | [`topic`], [`group`], [`group_key`], [`client_metrics`], [`quota`], [`logger`] | the other resources' configurations |
 //! | [`mirror`] | the keys that hold the state of mirrors and their topics |
+//! | [`policy`] | topic policies: their keys, and the changes that they refuse |
 //! | [`alter`] | SET, DELETE, APPEND, SUBTRACT as pure functions, for the controller |
 //! | [`describe`] | DescribeConfigs entries, independent of the wire format |
 //! | [`documentation`] | one line per key, and the page `docs/configuration.md` |
@@ -33,6 +34,7 @@ pub mod group_key;
 pub mod hidden;
 pub mod logger;
 pub mod mirror;
+pub mod policy;
 pub mod properties;
 pub mod providers;
 pub mod quota;

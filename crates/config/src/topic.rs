@@ -207,8 +207,7 @@ impl TopicConfig {
     /// The configuration of a topic with `overrides`. An override that does not parse (written by another version)
     /// has no effect.
     pub fn new(broker: &BrokerConfig, overrides: &Overrides) -> Self {
-        let parsed = |d: &Definition| overrides.get(d.name).and_then(|text| d.parse(text).ok());
-        let value = |d: &Definition| parsed(d).unwrap_or_else(|| default_value(broker, d));
+        let value = |d: &Definition| effective_value(broker, overrides, d);
         Self::from_values(definition::topic().iter().map(|d| (d.name, value(d))).collect_map())
     }
 
@@ -226,6 +225,16 @@ impl TopicConfig {
     pub(crate) fn value(&self, name: &str) -> &Value {
         self.values.get(name).unwrap_or_else(|| panic!("no topic key {name}"))
     }
+}
+
+/// The value of one key for a topic with `overrides`.
+pub fn effective_value(broker: &BrokerConfig, overrides: &Overrides, definition: &Definition) -> Value {
+    override_value(overrides, definition).unwrap_or_else(|| default_value(broker, definition))
+}
+
+/// The value that `overrides` give a key, if it is valid.
+pub fn override_value(overrides: &Overrides, definition: &Definition) -> Option<Value> {
+    definition.parse(overrides.get(definition.name)?).ok()
 }
 
 /// The value of a topic key that no override sets: the broker's, converted where units differ.

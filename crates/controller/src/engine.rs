@@ -23,6 +23,7 @@ use crate::failover::Failover;
 use crate::mutations::MutationBuckets;
 use crate::partitions::change::{BrokerChange, elect_all, leaves_single_copy};
 use crate::partitions::periodic_elections::PeriodicElections;
+use crate::policies::PartitionTotals;
 use crate::reports::BrokerReports;
 use crate::request::{Request, RequestError};
 use crate::security::tokens;
@@ -134,6 +135,7 @@ struct Pending {
     config: BrokerConfig,
     end_offset: Offset,
     elections: PeriodicElections,
+    totals: PartitionTotals,
 }
 
 struct DeferredResponse {
@@ -283,7 +285,7 @@ impl Engine {
         };
         if !records.is_empty() {
             let is_transaction = matches!(records[0], MetadataRecord::BeginTransaction(_));
-            match pending.append(records, apis::is_atomic(request.key) && !is_transaction, &self.static_config, now) {
+            match pending.append(records, apis::is_atomic(request.key) && !is_transaction, now) {
                 Ok(append) => effects.push(Effect::Append(append)),
                 Err(error) => {
                     tracing::error!(api = request.key.name(), %error, "a request's records contradict the metadata");
@@ -303,8 +305,9 @@ impl Engine {
         let Some(active) = &mut self.active else { return };
         let fencing = active.expire_session(now, self.static_config.node_id()).or_else(|| active.fence_silent());
         let Active { pending, reports, .. } = active;
-        let Pending { image, kraft_version, voters, config, end_offset, elections } = pending;
-        let view = View { image, kraft_version: *kraft_version, voters, config, reports, next_offset: *end_offset };
+        let Pending { image, kraft_version, voters, config, end_offset, elections, totals } = pending;
+        let view =
+            View { image, kraft_version: *kraft_version, voters, config, totals, reports, next_offset: *end_offset };
         let records = match fencing {
             Some(records) => records,
             None if self.token_check_at <= now && !image.delegation_tokens().is_empty() => {
@@ -338,7 +341,7 @@ impl Engine {
         if let Some(Active { pending, .. }) = &mut self.active
             && !records.is_empty()
         {
-            let append = pending.append(records, false, &self.static_config, now);
+            let append = pending.append(records, false, now);
             effects.push(Effect::Append(append.expect("the records were built from this image")));
         }
     }
@@ -396,6 +399,7 @@ impl Pending {
             config: with_overrides(static_config, &committed.image),
             end_offset: committed.high_watermark,
             elections: PeriodicElections::new(static_config, &committed.image, now),
+            totals: PartitionTotals::default(),
         }
     }
 
@@ -405,6 +409,7 @@ impl Pending {
             kraft_version: self.kraft_version,
             voters: &self.voters,
             config: &self.config,
+            totals: &self.totals,
             reports,
             next_offset: self.end_offset,
         }
@@ -412,20 +417,19 @@ impl Pending {
 
     /// Applies records and assigns their offsets. Records that contradict the image change nothing, so they never reach
     /// the log.
-    fn append(
-        &mut self,
-        mut records: Records,
-        atomic: bool,
-        static_config: &BrokerConfig,
-        now: Duration,
-    ) -> Result<Append, ReplayError> {
+    fn append(&mut self, mut records: Records, atomic: bool, now: Duration) -> Result<Append, ReplayError> {
         let kraft_version = take_kraft_version(&mut records);
         let version = self.image.features().metadata_version();
         let (image, delta) = self.image.apply(&records)?;
+        self.totals.update(self.config.policies(), &self.image, &image, &delta);
         self.image = image;
         self.elections.watch_changed(&self.image, &delta, now);
         if delta.configs.iter().any(|resource| resource.kind == ConfigResourceType::BROKER) {
-            self.config = with_overrides(static_config, &self.image);
+            let config = with_overrides(&self.config, &self.image);
+            if !config.shares_policies(&self.config) {
+                self.totals = PartitionTotals::default();
+            }
+            self.config = config;
         }
         let base_offset = self.end_offset;
         if let Some(level) = kraft_version {

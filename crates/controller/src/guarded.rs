@@ -18,6 +18,7 @@ use milena_security::sasl::TokenSecret;
 use milena_types::BrokerId;
 
 use crate::mutations::MutationQuota;
+use crate::policies::{ConfigChecks, PartitionBudget, PartitionTotals};
 use crate::request::{Sender, principal_text};
 use crate::view::View;
 pub(crate) use records::GuardedRecords;
@@ -28,13 +29,14 @@ pub(crate) struct GuardedView<'a> {
     image: &'a Image,
     voters: &'a [BrokerId],
     pub(crate) config: &'a BrokerConfig,
+    totals: &'a PartitionTotals,
     sender: &'a Sender,
     quota: Option<&'a MutationQuota<'a>>,
 }
 
 impl<'a> GuardedView<'a> {
     pub(crate) fn new(view: View<'a>, sender: &'a Sender, quota: Option<&'a MutationQuota<'a>>) -> Self {
-        Self { image: view.image, voters: view.voters, config: view.config, sender, quota }
+        Self { image: view.image, voters: view.voters, config: view.config, totals: view.totals, sender, quota }
     }
 
     /// The nodes, which every client may see.
@@ -54,6 +56,16 @@ impl<'a> GuardedView<'a> {
     /// The type and the name of the sender's principal.
     pub(crate) fn principal(&self) -> (&'a str, &'a str) {
         self.sender.principal()
+    }
+
+    /// The state in which policies judge the configs of one request.
+    pub(crate) fn config_checks(&self) -> ConfigChecks<'a> {
+        ConfigChecks::new(self.image, self.config)
+    }
+
+    /// The state in which policies judge the new partitions of one request.
+    pub(crate) fn partition_budget(&self) -> PartitionBudget<'a> {
+        PartitionBudget::new(self.config.policies(), self.image, self.totals)
     }
 
     /// Charges the partitions that are created or deleted for one topic. Fails with THROTTLING_QUOTA_EXCEEDED.
@@ -188,6 +200,11 @@ impl CreatableName<'_> {
 
     pub(crate) fn is_mirrored(&self) -> bool {
         self.mirror.is_some()
+    }
+
+    /// A mirror or a restore must reproduce the original topic, whatever the bounds of policies are.
+    pub(crate) fn is_bounded(&self) -> bool {
+        self.mirror.is_none() && self.restored.is_none()
     }
 
     pub(crate) fn is_taken(&self) -> bool {

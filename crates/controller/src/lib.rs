@@ -14,6 +14,7 @@
 //! | `mutations` | the quota on created and deleted partitions |
 //! | `configs`, `config_records` | dynamic configs, and the changes of mirrors |
 //! | `mirrors` | the states and leader epochs of mirrored topics, and the nodes that support them |
+//! | `policies` | the effective configs and the partition counts that topic policies judge |
 //! | `security` | ACLs, client quotas, SCRAM credentials, delegation tokens |
 //! | `guarded` | the state and the records of the APIs that authorize each resource |
 //! | `view`, `limits`, `error`, `duplicates` | what all handlers share |
@@ -31,6 +32,7 @@ mod limits;
 mod mirrors;
 mod mutations;
 mod partitions;
+mod policies;
 mod reports;
 mod request;
 mod security;

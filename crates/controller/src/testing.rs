@@ -12,6 +12,7 @@ use milena_protocol::{MetadataRecord, Uuid};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use crate::guarded::GuardedView;
+use crate::policies::PartitionTotals;
 use crate::reports::BrokerReports;
 use crate::request::Sender;
 use crate::view::View;
@@ -93,6 +94,7 @@ pub(crate) struct TestNode {
     pub(crate) config: BrokerConfig,
     pub(crate) kraft_version: i16,
     pub(crate) voters: Vec<BrokerId>,
+    pub(crate) totals: PartitionTotals,
     pub(crate) reports: BrokerReports,
 }
 
@@ -104,6 +106,7 @@ impl TestNode {
             config: config(""),
             kraft_version: 0,
             voters: vec![BrokerId(1)],
+            totals: PartitionTotals::default(),
             reports: BrokerReports::default(),
         }
     }
@@ -114,6 +117,7 @@ impl TestNode {
             kraft_version: self.kraft_version,
             voters: &self.voters,
             config: &self.config,
+            totals: &self.totals,
             reports: &self.reports,
             next_offset: Offset(100),
         }
@@ -127,5 +131,6 @@ impl TestNode {
     /// Applies records to the image.
     pub(crate) fn commit(&mut self, records: &[MetadataRecord<'_>]) {
         self.image = with(&self.image, records);
+        self.totals = PartitionTotals::default();
     }
 }

@@ -5,6 +5,7 @@ use milena_metadata::{Broker, Image};
 use milena_protocol::{ErrorCode, MetadataRecord};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
+use crate::policies::PartitionTotals;
 use crate::reports::BrokerReports;
 
 /// Records to append to the metadata log, in this order. Each is written in the record version that the image's
@@ -20,6 +21,7 @@ pub(crate) struct View<'a> {
     pub(crate) voters: &'a [BrokerId],
     /// This node's config, including dynamic settings. Supplies topic defaults, group limits and enabled operations.
     pub(crate) config: &'a BrokerConfig,
+    pub(crate) totals: &'a PartitionTotals,
     pub(crate) reports: &'a BrokerReports,
     /// The offset that the request's first record gets.
     pub(crate) next_offset: Offset,

@@ -77,10 +77,14 @@ pub const MIRROR_VERSION: &str = "milena.mirror.version";
 /// `--keep-history`.
 pub const KEPT_HISTORY_LEVEL: i16 = 2;
 
-/// The features in a node's registration: [`features`] and [`MIRROR_VERSION`].
+/// A node that registers this feature enforces topic policies. Like [`MIRROR_VERSION`], it is never finalized.
+pub const POLICY_VERSION: &str = "milena.policy.version";
+
+/// The features in a node's registration: [`features`], [`MIRROR_VERSION`] and [`POLICY_VERSION`].
 pub fn registered_features() -> impl Iterator<Item = &'static Feature> + Clone {
     static MIRRORING: Feature = plain(MIRROR_VERSION, KEPT_HISTORY_LEVEL, &[]);
-    FEATURES.iter().chain([&MIRRORING])
+    static POLICIES: Feature = plain(POLICY_VERSION, 1, &[]);
+    FEATURES.iter().chain([&MIRRORING, &POLICIES])
 }
 
 /// Looks up a feature by name.

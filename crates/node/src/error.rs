@@ -22,7 +22,9 @@ pub enum NodeError {
     )]
     NoControllerListener,
     /// A setting enables an unsupported feature that must not be silently ignored.
-    #[error("{name} is set, and Milena does not support it; remove it if the node may run without it")]
+    #[error(
+        "{name} is set, and Milena does not support it; replace the class with milena.policy.* keys (docs/policies.md)"
+    )]
     Unsupported {
         /// The setting's name.
         name: &'static str,

@@ -49,6 +49,8 @@ pub struct PartitionSettings {
     pub has_relay: bool,
     /// Set if the topic is frozen, or is or was a mirror.
     pub mirror: Option<Arc<MirrorSettings>>,
+    /// Whether a policy forbids clients and mirrors to raise the log start.
+    pub is_protected: bool,
 }
 
 /// When a compacted log is cleaned, and which records are retained for a while.
@@ -152,12 +154,13 @@ impl PartitionSettings {
             follower_awaits_flush: config.flush_messages < i64::MAX,
             has_relay: config.milena_relay_enable && !is_internal(topic) && !OWN_TOPICS.contains(&topic),
             mirror: MirrorSettings::of(overrides, image).map(Arc::new),
+            is_protected: broker.policies().check_record_deletion(topic).is_err(),
         })
     }
 
-    /// What deletes the old records. Only a mirror's copy depends on another cluster.
+    /// What deletes the old records. Only a mirror's unprotected copy depends on another cluster.
     pub fn retention(&self) -> Retention {
-        self.mirror.as_ref().map_or(Retention::Own, |mirror| mirror.retention)
+        self.mirror.as_ref().filter(|_| !self.is_protected).map_or(Retention::Own, |mirror| mirror.retention)
     }
 }
 

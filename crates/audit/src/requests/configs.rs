@@ -23,6 +23,7 @@ pub fn is_sensitive(kind: ConfigResourceType, name: &str) -> bool {
         ConfigResourceType::TOPIC => definition::topic(),
         ConfigResourceType::GROUP => definition::group(),
         ConfigResourceType::CLIENT_METRICS => definition::client_metrics(),
+        _ if milena_config::policy::is_key(name) => return false,
         _ => definition::broker(),
     };
     catalog.get(name).is_none_or(|definition| definition.kind == ConfigType::Password)

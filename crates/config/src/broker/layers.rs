@@ -3,6 +3,7 @@
 use super::{BrokerConfig, DynamicConfig, Layers, parse_values};
 use crate::broker_key;
 use crate::error::ConfigError;
+use crate::policy;
 use crate::providers::is_provider_setting;
 
 impl BrokerConfig {
@@ -32,6 +33,7 @@ impl BrokerConfig {
     fn cause_of(&self, error: &ConfigError, stored: &DynamicConfig) -> Option<String> {
         let names = stored.broker.keys().chain(stored.default.keys()).map(String::as_str);
         let others = names.filter(|name| broker_key::definition_of(name).is_some() && !is_provider_setting(name));
+        let others = others.filter(|name| !policy::is_key(name));
         let mut rest = stored.clone();
         let ends_error =
             |name: &&str| rest.remove(name) && self.try_with_dynamic(rest.clone()).err().as_ref() != Some(error);
@@ -51,10 +53,17 @@ impl BrokerConfig {
             return Err(error);
         }
         let layers = Layers { statics: self.statics.clone(), dynamic, effective };
-        Self::assemble(layers, values, self.built_in_defaults).map_err(|error| match written.get(error.name()) {
-            Some(reference) if resolved.get(error.name()) != Some(reference) => error.redacted(reference),
-            _ => error,
-        })
+        let mut config = Self::assemble(layers, values, self.built_in_defaults).map_err(|error| {
+            match written.get(error.name()) {
+                Some(reference) if resolved.get(error.name()) != Some(reference) => error.redacted(reference),
+                _ => error,
+            }
+        })?;
+
+        if policy::entries(&self.dynamic.default).eq(policy::entries(&config.dynamic.default)) {
+            config.policies.clone_from(&self.policies);
+        }
+        Ok(config)
     }
 }
 

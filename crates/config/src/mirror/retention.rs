@@ -6,6 +6,9 @@ use crate::Overrides;
 /// The key of a topic that has rejoined with `--keep-history`, until its promotion.
 pub const KEEPS_HISTORY_KEY: &str = "milena.mirror.keeps.history";
 
+/// Among the configs of a rejoin, the sender's statement that the cuts give up no record. It is not stored.
+pub const KEEPS_RECORDS_KEY: &str = "milena.mirror.keeps.records";
+
 /// Whether a topic keeps its own value of a config that would otherwise follow the source's.
 pub fn is_kept(topic: &Overrides, config: &str) -> bool {
     topic.contains_key(KEEPS_HISTORY_KEY) && (config.starts_with("retention.") || config == "cleanup.policy")

@@ -61,7 +61,7 @@ impl NameFilter {
     }
 }
 
-fn matches(pattern: &str, name: &str) -> bool {
+pub(crate) fn matches(pattern: &str, name: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
     let (inner, last) = rest.rsplit_once('*').unwrap_or(("", rest));
     let Some(middle) = name.strip_prefix(first).and_then(|name| name.strip_suffix(last)) else { return false };

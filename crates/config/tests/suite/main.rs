@@ -4,6 +4,7 @@ mod alter;
 mod conf;
 mod describe;
 mod mirror;
+mod policy;
 mod reads;
 mod start;
 mod validation;

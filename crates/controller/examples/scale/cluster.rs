@@ -6,14 +6,15 @@ use std::time::Duration;
 use milena_config::{BrokerConfig, Settings};
 use milena_controller::{Committed, Effect, Engine, Event, Request, RequestId};
 use milena_io::SimRng;
-use milena_metadata::{Image, bootstrap_features, features};
+use milena_metadata::{ConfigResourceType, Image, bootstrap_features, features};
 use milena_protocol::messages::broker_registration_request::Feature;
 use milena_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use milena_protocol::messages::create_topics_request::CreatableTopic;
 use milena_protocol::messages::delete_topics_request::DeleteTopicState;
+use milena_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use milena_protocol::messages::{
     BrokerHeartbeatRequest, BrokerRegistrationRequest, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteTopicsRequest, FeatureLevelRecord,
+    DeleteTopicsRequest, FeatureLevelRecord, IncrementalAlterConfigsRequest,
 };
 use milena_protocol::{Message, MetadataRecord, Uuid, Writer};
 use milena_types::BrokerId;
@@ -70,6 +71,18 @@ impl Cluster {
     pub(crate) fn delete_topic(&mut self, name: &str) {
         let topics = vec![DeleteTopicState { name: Some(name.into()), topic_id: Uuid::ZERO }];
         self.send(&DeleteTopicsRequest { topics, timeout_ms: 1, ..Default::default() });
+    }
+
+    /// Sets cluster-wide broker configs.
+    pub(crate) fn set_defaults(&mut self, configs: &[(String, String)]) {
+        let configs = configs.iter().map(|(name, value)| AlterableConfig {
+            name: name.into(),
+            value: Some(value.into()),
+            ..Default::default()
+        });
+        let resource_type = ConfigResourceType::BROKER.0;
+        let resource = AlterConfigsResource { resource_type, resource_name: "".into(), configs: configs.collect() };
+        self.send(&IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false });
     }
 
     /// Registers a process of a broker, as after an unclean shutdown.

@@ -1,7 +1,8 @@
 //! Measures one controller with up to 200 simulated brokers and 1,000,000 partitions:
-//! `cargo run --release -p milena-controller --example scale`.
+//! `cargo run --release -p milena-controller --example scale`. With `-- policies`, it measures topic policies.
 
 mod cluster;
+mod policies;
 
 use std::alloc::System;
 use std::time::Duration;
@@ -69,6 +70,10 @@ fn replay_snapshot(cluster: &mut Cluster) {
 }
 
 fn main() {
+    if std::env::args().any(|argument| argument == "policies") {
+        return policies::print_costs();
+    }
+
     for (brokers, topics, width) in SIZES {
         let region = Region::new(ALLOCATOR);
         let mut cluster = Cluster::new(brokers, topics, width);

@@ -122,11 +122,14 @@ fn decide<'a>(
     let duplicates = Duplicates::of(alterations.iter().map(|alteration| (alteration.kind, &alteration.name)));
     let mut records = GuardedRecords::default();
     let copies = Copies::default();
+    let mut checks = view.config_checks();
     let decide = |alteration: &Alteration<'a, '_>| {
         let error = if duplicates.contains((alteration.kind, &alteration.name)) {
             ApiError::new(ErrorCode::INVALID_REQUEST, "Each resource must appear at most once.")
         } else {
-            resource::alter(view, alteration, &copies, &mut records).err().unwrap_or(ApiError::code(ErrorCode::NONE))
+            resource::alter(view, alteration, &copies, &mut checks, &mut records)
+                .err()
+                .unwrap_or(ApiError::code(ErrorCode::NONE))
         };
         AlterOutcome { kind: alteration.kind, name: alteration.name.clone(), error }
     };

@@ -19,6 +19,7 @@ use crate::error::ApiError;
 use crate::limits::{MAX_RECORDS, check_records};
 use crate::mirrors::{about_topic, invalid, refused, stale, support};
 use crate::partitions::rollback::skip_producer_ids;
+use crate::policies::ConfigChecks;
 use crate::security::copied_acls;
 use crate::view::{Records, View};
 
@@ -58,8 +59,9 @@ fn decide(view: View<'_>, cluster_id: &str, change: &MirrorChange<'_>, rng: &mut
         support::check_nodes(view.image, view.voters)?;
         records.extend(raise_producer_ids(view, rng)?);
     }
+    let checks = ConfigChecks::new(view.image, view.config);
     for topic in &change.topics {
-        let changed = topics::change(view, &mirror, topic, &mut settings);
+        let changed = topics::change(view, &mirror, topic, &checks, &mut settings);
         records.extend(changed.map_err(|error| about_topic(&topic.name, error))?);
     }
     records.extend(clear_elr_records(view.image.features(), &records));

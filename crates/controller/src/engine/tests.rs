@@ -10,6 +10,7 @@ mod isr;
 mod lifecycle;
 mod membership;
 mod mirrors;
+mod policies;
 mod reassignments;
 
 use std::collections::BTreeMap;

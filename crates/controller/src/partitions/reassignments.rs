@@ -25,6 +25,7 @@ use super::assignment::{Assignment, without};
 use super::change::{Election, PartitionChange, PartitionChangeBuilder, allows_unclean_election};
 use crate::error::{ApiError, MessageBudget, truncated};
 use crate::limits::{MAX_RECORDS, check_records};
+use crate::policies::{ConfigChecks, violated};
 use crate::topics::assignment::check_manual;
 use crate::view::{Records, View};
 
@@ -40,10 +41,11 @@ pub(crate) fn alter_partition_reassignments<'a>(
         return (Vec::new(), reject(request, &ApiError::code(ErrorCode::REQUEST_TIMED_OUT)));
     }
     let same_factor = !request.allow_replication_factor_change;
+    let checks = ConfigChecks::new(view.image, view.config);
     // Every change is built from the same image, so only a partition's last one counts.
     let mut changes = BTreeMap::new();
     let responses = respond(request, |topic, partition| {
-        let change = alter(view, topic, partition, same_factor)?;
+        let change = alter(view, &checks, topic, partition, same_factor)?;
         // Past the limit the whole request fails, so stop collecting.
         if let Some(change) = change.filter(|_| changes.len() <= MAX_RECORDS) {
             changes.insert((change.record.topic_id.kafka_order(), change.record.partition_id), change);
@@ -100,6 +102,7 @@ fn respond<'a>(
 /// Returns the record for the requested change, or `None` if nothing would change.
 fn alter(
     view: View<'_>,
+    checks: &ConfigChecks<'_>,
     name: &str,
     requested: &ReassignablePartition<'_>,
     same_factor: bool,
@@ -123,6 +126,8 @@ fn alter(
         let message = format!("The replication factor is changed from {factor} to {}", target.len());
         return Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message));
     }
+    view.config.policies().check_reassignment(name, factor, target.len()).map_err(violated)?;
+    checks.check_move(name, &partition.replicas, target)?;
     Ok(PartitionChangeBuilder::new(view, topic, index, partition).assignment(current.moving_to(target)).build())
 }
 

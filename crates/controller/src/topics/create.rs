@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 use milena_acl::{Operation, ResourceType};
 use milena_config::alter::Change;
 use milena_config::describe::{self, Options};
+use milena_config::policy::Violation;
 use milena_config::{Overrides, topic};
 use milena_io::Rng;
 use milena_metadata::{is_internal, validate_topic_name};
@@ -26,6 +27,7 @@ use crate::error::{ApiError, config_error};
 use crate::guarded::{CreatableName, GuardedRecords, GuardedView};
 use crate::limits::{check_partitions, check_records};
 use crate::mirrors::{about_topic, config_conflict};
+use crate::policies::{ConfigChecks, PartitionBudget, violated};
 use crate::topics::assignment::{Replicas, check_manual, no_active_broker, partition_record};
 use crate::topics::placement::place;
 
@@ -93,8 +95,10 @@ fn decide<'a>(
             return Err(ApiError::code(ErrorCode::REQUEST_TIMED_OUT));
         }
         check_partition_count(view, &requested)?;
+        let configs = view.config_checks();
+        let mut budget = view.partition_budget();
         for (name, topic) in requested {
-            match NewTopic::check(view, &name, topic, rng) {
+            match NewTopic::check(view, &name, topic, &configs, &mut budget, rng) {
                 Ok(new) => results.push(new.create(view, &name, topic, &mut records, rng)),
                 Err(error) => results.push(rejected(&topic.name, &error)),
             }
@@ -158,6 +162,8 @@ impl NewTopic {
         view: GuardedView<'_>,
         name: &CreatableName<'_>,
         topic: &CreatableTopic<'_>,
+        configs: &ConfigChecks<'_>,
+        budget: &mut PartitionBudget<'_>,
         rng: &mut dyn Rng,
     ) -> Result<Self, ApiError> {
         check_name(name, &topic.name)?;
@@ -166,11 +172,33 @@ impl NewTopic {
         let overrides = check_configs(view, topic).map_err(explain)?;
         let partitions =
             if topic.assignments.is_empty() { assigned(view, topic, rng)? } else { manually_assigned(view, topic)? };
+
+        let new = Self { overrides, partitions };
+        if name.is_bounded() {
+            new.check_policies(view, &topic.name, configs, budget).map_err(violated)?;
+        }
+
         // Brokers create the internal topics, on the connection that carries the requests of all their clients.
         if !is_internal(&topic.name) {
-            view.charge(partitions.len())?;
+            view.charge(new.partitions.len())?;
         }
-        Ok(Self { overrides, partitions })
+        budget.accept(&topic.name, new.partitions.len());
+        Ok(new)
+    }
+
+    fn check_policies(
+        &self,
+        view: GuardedView<'_>,
+        name: &str,
+        configs: &ConfigChecks<'_>,
+        budget: &PartitionBudget<'_>,
+    ) -> Result<(), Violation> {
+        for policy in view.config.policies().bounding(name) {
+            policy.check_name(name)?;
+            policy.check_replication_factor(name, self.partitions[0].assigned.len())?;
+        }
+        budget.check(name, 0, self.partitions.len())?;
+        configs.check_new_topic(name, &self.overrides)
     }
 
     /// Appends the topic record, its config records and its partition records to `records`.

@@ -1,5 +1,6 @@
 //! CreatePartitions: adds partitions to existing topics.
 
+use milena_acl::Operation;
 use milena_config::mirror::State;
 use milena_io::Rng;
 use milena_metadata::Topic;
@@ -13,6 +14,7 @@ use crate::duplicates::Duplicates;
 use crate::error::ApiError;
 use crate::guarded::{AlterableTopic, GuardedRecords, GuardedView};
 use crate::limits::{check_partitions, check_records};
+use crate::policies::{PartitionBudget, violated};
 use crate::topics::assignment::{Replicas, check_manual, no_active_broker, partition_record};
 use crate::topics::placement::place;
 
@@ -78,8 +80,9 @@ fn decide<'a>(
     }
     check_partition_count(&requested)?;
     let mut records = GuardedRecords::default();
+    let mut budget = view.partition_budget();
     for (found, topic) in requested {
-        let created = grow(view, found, topic, purpose, &mut records, rng);
+        let created = grow(view, found, topic, purpose, &mut budget, &mut records, rng);
         results.push(result(&topic.name, created.as_ref().copied()));
         check_records(&records)?;
     }
@@ -111,6 +114,7 @@ fn grow(
     found: Option<AlterableTopic<'_>>,
     request: &CreatePartitionsTopic<'_>,
     purpose: Purpose,
+    budget: &mut PartitionBudget<'_>,
     records: &mut GuardedRecords,
     rng: &mut dyn Rng,
 ) -> Result<(), ApiError> {
@@ -132,7 +136,20 @@ fn grow(
         Some(assignments) => manually_assigned(view, topic, assignments, count - present)?,
         None => assigned(view, topic, count - present, rng)?,
     };
+
+    let is_bounded = match purpose {
+        Purpose::Plain => true,
+        // Any client can set the flag, so it counts only with the right that a restore needs.
+        Purpose::Restore => !view.caller().may_on_cluster(Operation::Alter),
+        Purpose::Mirror => false,
+    };
+    if is_bounded {
+        view.config.policies().check_protected_growth(&topic.name).map_err(violated)?;
+        budget.check(&topic.name, present, additional.len()).map_err(violated)?;
+    }
     view.charge(additional.len())?;
+    budget.accept(&topic.name, additional.len());
+
     let first = partition_index(topic);
     let record = |(index, replicas)| partition_record(view.cluster(), view.features(), index, replicas);
     records.add_partitions(alterable, purpose == Purpose::Restore, (first..).zip(additional).map(record));

@@ -9,6 +9,7 @@ use milena_protocol::{ErrorCode, Str, Uuid};
 use crate::error::ApiError;
 use crate::guarded::{DeletableTopic, GuardedRecords, GuardedView};
 use crate::limits::check_records;
+use crate::policies::violated;
 
 /// Handles a DeleteTopics request of `version`. A topic that is listed twice is not deleted.
 ///
@@ -48,12 +49,19 @@ fn decide<'a>(
     let mut records = GuardedRecords::default();
     for deletable in named.resolve(view, &mut results) {
         let topic = deletable.topic();
-        let deleted = view.charge(topic.partitions.len()).map(|()| records.delete_topic(deletable));
-        let error = deleted.err().unwrap_or(ApiError::code(ErrorCode::NONE));
+        let error = delete(view, deletable, &mut records).err().unwrap_or(ApiError::code(ErrorCode::NONE));
         results.push(result(Some(topic.name.to_string().into()), topic.id, &error));
     }
     check_records(&records).map_err(|error| error.code)?;
     Ok((records, results))
+}
+
+fn delete(view: GuardedView<'_>, deletable: DeletableTopic<'_>, records: &mut GuardedRecords) -> Result<(), ApiError> {
+    let topic = deletable.topic();
+    view.config.policies().check_deletion(&topic.name).map_err(violated)?;
+    view.charge(topic.partitions.len())?;
+    records.delete_topic(deletable);
+    Ok(())
 }
 
 fn result<'a>(name: Option<Str<'a>>, topic_id: Uuid, error: &ApiError) -> DeletableTopicResult<'a> {

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use milena_acl::Operation;
 use milena_api::{defer, run_on};
-use milena_config::describe::{self, Entry, Options, Synonym};
+use milena_config::describe::{self, Entry, Options, Source, Synonym};
+use milena_config::policy::UNENFORCING_NODES_KEY;
 use milena_config::{BrokerConfig, Overrides};
-use milena_metadata::{ApiError, validate_topic_name};
+use milena_metadata::{ApiError, POLICY_VERSION, validate_topic_name};
 use milena_metadata::{ConfigResource, ConfigResourceType};
 use milena_net::{Outgoing, Replies};
 use milena_ordered::CollectOrdered;
@@ -153,7 +154,11 @@ impl Described<'_> {
             ConfigResourceType::BROKER if name.is_empty() => Ok(describe::broker_default(self.config, options)),
             ConfigResourceType::BROKER => {
                 self.check_broker(name, " or empty string,")?;
-                Ok(describe::broker(self.config, options))
+                let mut entries = describe::broker(self.config, options);
+                if options.names(UNENFORCING_NODES_KEY) {
+                    entries.push(self.unenforcing_nodes());
+                }
+                Ok(entries)
             }
             ConfigResourceType::BROKER_LOGGER => {
                 self.check_broker(name, "")?;
@@ -173,7 +178,20 @@ impl Described<'_> {
     fn topic(&self, name: &str, overrides: &Overrides, options: Options<'_>) -> Result<Vec<Entry>, ApiError> {
         validate_topic_name(name)?;
         self.image.topic(Operation::DescribeConfigs, name).map_err(|code| ApiError::new(code, ""))?;
-        Ok(describe::topic(self.config, overrides, options))
+        let mut entries = describe::topic(self.config, overrides, options);
+        entries.extend(describe::topic_policies(self.config, name, options));
+        Ok(entries)
+    }
+
+    /// The registered nodes that run Kafka or a release without topic policies.
+    fn unenforcing_nodes(&self) -> Entry {
+        let cluster = self.image.cluster();
+        let brokers = cluster.brokers().map(|broker| (broker.id, &broker.features));
+        let controllers = cluster.controllers().map(|controller| (controller.id, &controller.features));
+        let lacking = brokers.chain(controllers).filter(|(_, features)| !features.contains_key(POLICY_VERSION));
+
+        let ids = Vec::from_iter(lacking.map(|(id, _)| id).collect_set().iter().map(BrokerId::to_string));
+        Entry::report(UNENFORCING_NODES_KEY, &ids.join(","), Source::Default)
     }
 
     /// Only this node's configs can be requested. `also` lists other accepted names for the error message.

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use milena_config::alter::{self, Change, Edit, Operation, Resource};
-use milena_config::{Overrides, client_metrics, group, mirror, topic};
+use milena_config::{Overrides, client_metrics, group, mirror, policy, topic};
 use milena_metadata::{ConfigResource, ConfigResourceType, validate_topic_name};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
@@ -15,12 +15,14 @@ use super::{Alteration, RawEdit};
 use crate::config_records::{MAX_VALUE_LENGTH, MIN_INSYNC_REPLICAS, value_too_long};
 use crate::error::{ApiError, config_error};
 use crate::guarded::{AlterableConfigs, GuardedRecords, GuardedView};
+use crate::policies::ConfigChecks;
 
 /// Validates an alteration and adds its records.
 pub(super) fn alter(
     view: GuardedView<'_>,
     alteration: &Alteration<'_, '_>,
     copies: &Copies,
+    checks: &mut ConfigChecks<'_>,
     records: &mut GuardedRecords,
 ) -> Result<(), ApiError> {
     check_shape(alteration)?;
@@ -41,6 +43,7 @@ pub(super) fn alter(
     }
     check_outcome(view, resource, &configs, &existing, &changes)?;
     copies.check(&configs, &changes)?;
+    checks.accept(configs.resource(), alter::apply(&existing, &changes))?;
     records.alter_configs(&configs, changes);
     Ok(())
 }
@@ -125,6 +128,11 @@ fn check_outcome(
         Resource::Group if name.is_empty() => Err(invalid_request("Default group resources are not allowed.")),
         Resource::Group => group::validate(view.config, &new).map_err(config_error),
         Resource::ClientMetrics => client_metrics::validate(name, &new).map_err(config_error),
-        Resource::Broker => check_node(view, name),
+        Resource::Broker => {
+            check_node(view, name)?;
+            // A Kafka broker forwards the keys that it does not know unchecked.
+            policy::check_changes(view.config.statics(), !name.is_empty(), existing, changes)
+                .map_err(|error| config_error(error.into()))
+        }
     }
 }

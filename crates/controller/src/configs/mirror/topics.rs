@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use milena_config::alter::Resource;
-use milena_config::mirror::{self, Checkpoint, Cut, KEEPS_HISTORY_KEY, Mirror, State, TOPIC_KEY, TopicMirror, key};
+use milena_config::mirror::{
+    self, Checkpoint, Cut, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Mirror, State, TOPIC_KEY, TopicMirror, key,
+};
 use milena_config::{Overrides, topic};
 use milena_metadata::{ConfigResource, Topic};
 use milena_ordered::CollectOrdered;
@@ -17,6 +19,7 @@ use crate::error::{ApiError, config_error};
 use crate::mirrors::transition::{self, Current, Next};
 use crate::mirrors::{config_conflict, invalid, stale, support};
 use crate::partitions::rollback::with_epoch;
+use crate::policies::{ConfigChecks, violated};
 use crate::view::{Records, View};
 
 /// A longer reason for a halt is cut, so that a batch holds as many halts as other records.
@@ -28,6 +31,7 @@ pub(super) fn change(
     view: View<'_>,
     mirror: &Mirror,
     change: &TopicChange<'_>,
+    checks: &ConfigChecks<'_>,
     settings: &mut Overrides,
 ) -> Result<Records, ApiError> {
     let topic = view.image.topics().get(&change.name).filter(|topic| topic.id == change.topic_id);
@@ -53,6 +57,7 @@ pub(super) fn change(
     let mut configs = Overrides::clone(&stored);
     set(&mut configs, TOPIC_KEY, value.map(|value| value.to_string()).as_deref());
     set_configs(view, topic, &change.configs, &mut configs)?;
+    checks.check_copy(&topic.name, &configs).map_err(violated)?;
     if state == Some(State::Promoted) {
         configs.remove(KEEPS_HISTORY_KEY);
         // Without a metadata transaction, their removal could be too large. They do no harm.
@@ -63,6 +68,7 @@ pub(super) fn change(
     add_halts(topic, &change.halts, &mut configs)?;
     if !change.cuts.is_empty() {
         let epoch = epoch.filter(|_| is_copied).ok_or_else(|| invalid("only a rejoin has cuts."))?;
+        check_protected_cuts(view, change)?;
         add_cuts(topic, &change.cuts, epoch, &mut configs)?;
     }
     let mut raised = Records::new();
@@ -100,7 +106,7 @@ fn set_configs(
             set(configs, KEEPS_HISTORY_KEY, config.value.as_ref().map(|_| "true"));
         } else if let Some(index) = Checkpoint::partition_of(&config.name) {
             configs.insert(Checkpoint::key(index), checkpoint(topic, index, config)?.to_string());
-        } else {
+        } else if config.name != KEEPS_RECORDS_KEY {
             copied.push(config);
         }
     }
@@ -142,6 +148,15 @@ fn add_halts(topic: &Topic, halts: &[PartitionHalt<'_>], configs: &mut Overrides
         configs.entry(mirror::halt_key(*partition)).or_insert_with(|| reason.to_owned());
     }
     Ok(())
+}
+
+/// Every rejoin has cuts, and only its sender has compared them with the logs. One that does not know of the protection,
+/// such as an earlier release's command, is refused.
+fn check_protected_cuts(view: View<'_>, change: &TopicChange<'_>) -> Result<(), ApiError> {
+    if change.configs.iter().any(|config| config.name == KEEPS_RECORDS_KEY) {
+        return Ok(());
+    }
+    view.config.policies().check_unprotected(&change.name, "a rejoin cannot cut its records").map_err(violated)
 }
 
 fn add_cuts(topic: &Topic, cuts: &[PartitionCut], epoch: LeaderEpoch, configs: &mut Overrides) -> Result<(), ApiError> {

@@ -86,7 +86,7 @@ fn a_record_that_contradicts_the_image_is_never_appended() {
     let cluster = Cluster::with_brokers(1);
     let mut pending = Pending::new(&cluster.committed, &config(""), cluster.now);
     let records = [cluster.topic_id(), uuid(77)].map(|topic_id| RemoveTopicRecord { topic_id }.into());
-    assert!(pending.append(records.into(), true, &config(""), cluster.now).is_err());
+    assert!(pending.append(records.into(), true, cluster.now).is_err());
     assert_eq!((&pending.image, pending.end_offset), (&cluster.committed.image, cluster.committed.high_watermark));
 }
 

@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 
 use milena_acl::Caller;
 use milena_config::alter::{self, Edit, Operation, Resource};
-use milena_config::{AlterError, BrokerConfig, Overrides, dynamic, effect, logger};
+use milena_config::{AlterError, BrokerConfig, Overrides, dynamic, effect, logger, policy};
 use milena_metadata::{ApiError, ConfigResource, ConfigResourceType, SCHEMAS_TOPIC};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
@@ -208,6 +208,7 @@ fn check_changes(
     } else {
         (dynamic::check_alter(config, per_broker, edits)?, alter::incremental(Resource::Broker, existing, edits)?)
     };
+    policy::check_changes(config.statics(), per_broker, existing, &changes)?;
     effect::check_changes(config, existing, &changes)?;
     // Setting a store's path again reloads the file.
     let names: Vec<_> = edits.iter().map(|edit| edit.name).chain(changes.iter().map(|it| &*it.name)).collect();

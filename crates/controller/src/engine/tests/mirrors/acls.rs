@@ -7,6 +7,7 @@ use super::*;
 fn secured() -> Cluster {
     let mut cluster = Cluster::new();
     cluster.engine.static_config = config(&format!("authorizer.class.name={STANDARD_AUTHORIZER}\n"));
+    cluster.fail_write();
     assert_eq!(cluster.change(creation("m", &[])).code, OK);
     assert_eq!(cluster.change(with_settings(&[("acls", "true")])).code, OK);
     cluster

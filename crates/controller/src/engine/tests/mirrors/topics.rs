@@ -201,3 +201,22 @@ fn only_the_current_leader_stores_a_checkpoint_and_the_promotion_removes_it() {
     cluster.go_through(&["following", "promoting", "promoted"]);
     assert!(!cluster.topic_configs().contains_key(KEY));
 }
+
+#[test]
+fn a_mirror_bypasses_bounds_but_cannot_weaken_a_protected_copy() {
+    let mut cluster = Cluster::with_mirror();
+    cluster.set_policies("p.protect=true p.allow.create=false p.max.partitions=1 p.config.retention.ms=..9");
+    assert_eq!(cluster.create_copy(2), OK);
+    assert_eq!(add_partition(&mut cluster, true), OK);
+
+    for (value, code) in [(Some("-1"), OK), (Some("5"), REFUSED), (None, REFUSED)] {
+        let configs = vec![CopiedConfig { name: "retention.ms".into(), value: value.map(Into::into) }];
+        assert_eq!(cluster.change_topic(TopicChange { configs, ..cluster.unchanged() }).code, code, "{value:?}");
+    }
+
+    let mut change = rejoin(&cluster, &[(0, 5)]);
+    assert_eq!(cluster.change_topic(change.clone()).code, REFUSED);
+    change.configs.push(CopiedConfig { name: mirror::KEEPS_RECORDS_KEY.into(), value: None });
+    assert_eq!(cluster.change_topic(change).code, OK);
+    assert!(!cluster.topic_configs().contains_key(mirror::KEEPS_RECORDS_KEY));
+}

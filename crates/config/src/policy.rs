@@ -1,0 +1,95 @@
+//! Topic policies: the cluster-wide keys `milena.policy.NAME.*`, which protect topics and bound their sizes and configs.
+
+mod bound;
+mod keys;
+mod selection;
+mod verdicts;
+
+pub(crate) use keys::definition;
+pub use keys::{QUERY_KEY, UNENFORCING_NODES_KEY, check_changes, is_key, key, other_entries, split_key};
+pub use verdicts::Violation;
+
+use std::collections::BTreeMap;
+
+use self::bound::Bound;
+use self::selection::Selection;
+use crate::Overrides;
+use crate::error::ConfigError;
+use crate::mirror::NameFilter;
+
+/// Limit on the policies of a cluster. A set of them fits into a `u128`.
+const MAX_POLICIES: usize = 100;
+
+/// The rules for some topics.
+#[derive(Debug, Clone, Default)]
+pub struct Policy {
+    /// It has no dot.
+    pub name: String,
+    /// Its valid settings as they were written, without `topics` and `exclude`.
+    pub rules: Overrides,
+    topics: NameFilter,
+    protects: bool,
+    forbids_creation: bool,
+    min_replication_factor: Option<usize>,
+    max_partitions: Option<usize>,
+    max_total_partitions: Option<usize>,
+    /// By topic config.
+    bounds: BTreeMap<&'static str, Bound>,
+}
+
+/// The policies of a cluster. All that select a topic apply to it.
+#[derive(Debug, Default)]
+pub struct Policies {
+    all: Vec<Policy>,
+    selection: Selection,
+    errors: Vec<ConfigError>,
+}
+
+impl Policies {
+    /// The policies in layers of broker settings, of which the last wins. An invalid key is skipped alone.
+    pub fn parse(layers: &[&Overrides]) -> Self {
+        let mut policies = Self::default();
+        for (key, value) in layers.iter().flat_map(|layer| entries(layer)) {
+            if let Err(error) = policies.set(key, value) {
+                policies.errors.push(error);
+            }
+        }
+
+        policies.selection = Selection::new(policies.all.iter().map(|policy| &policy.topics));
+        policies
+    }
+
+    fn set(&mut self, key: &str, value: &str) -> Result<(), ConfigError> {
+        let (name, _) = split_key(key)?;
+        match self.all.binary_search_by(|policy| policy.name.as_str().cmp(name)) {
+            Ok(position) => self.all[position].set(key, value),
+            Err(_) if self.all.len() == MAX_POLICIES => Err(keys::too_many(key)),
+            Err(position) => {
+                let mut policy = Policy { name: name.to_owned(), ..Policy::default() };
+                policy.set(key, value)?;
+                self.all.insert(position, policy);
+                Ok(())
+            }
+        }
+    }
+
+    /// All policies, ascending by name.
+    pub fn all(&self) -> &[Policy] {
+        &self.all
+    }
+
+    /// Why keys were skipped.
+    pub fn errors(&self) -> &[ConfigError] {
+        &self.errors
+    }
+
+    /// The policies that select a topic, which need not exist.
+    pub fn of<'a>(&'a self, topic: &str) -> impl Iterator<Item = &'a Policy> + use<'a> {
+        self.selection.positions(topic).map(|position| &self.all[position])
+    }
+}
+
+/// The keys of policies among broker settings.
+pub(crate) fn entries(settings: &Overrides) -> impl Iterator<Item = (&String, &String)> {
+    settings.iter().filter(|(name, _)| is_key(name))
+}

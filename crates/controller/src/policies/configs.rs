@@ -1,0 +1,232 @@
+//! Judges the effective configs of topics. A replica can move to any broker, so the defaults of every broker count.
+
+use std::borrow::Cow;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
+
+use milena_config::broker::DynamicConfig;
+use milena_config::definition::{self, Definition};
+use milena_config::policy::{Violation, other_entries};
+use milena_config::providers::is_provider_setting;
+use milena_config::topic::{effective_value, override_value};
+use milena_config::value::Value;
+use milena_config::{BrokerConfig, Overrides};
+use milena_metadata::{ConfigResource, ConfigResourceType, Image};
+use milena_ordered::CollectOrdered;
+use milena_protocol::ErrorCode;
+use milena_types::BrokerId;
+
+use super::violated;
+use crate::error::ApiError;
+
+static NONE: Overrides = Overrides::new();
+
+/// Judges the resources of one request in order, each on top of the accepted ones before it. Two changes that are harmless
+/// alone therefore cannot add up to a violation. The policies are those from before the request.
+pub(crate) struct ConfigChecks<'a> {
+    image: &'a Image,
+    config: &'a BrokerConfig,
+    /// The new overrides of the accepted resources.
+    accepted: BTreeMap<ConfigResource, Overrides>,
+    /// A config for each distinct set of defaults among the brokers.
+    brokers: OnceCell<BTreeMap<Overrides, Cow<'a, BrokerConfig>>>,
+}
+
+impl<'a> ConfigChecks<'a> {
+    pub(crate) fn new(image: &'a Image, config: &'a BrokerConfig) -> Self {
+        Self { image, config, accepted: BTreeMap::new(), brokers: OnceCell::new() }
+    }
+
+    pub(crate) fn check_new_topic(&self, topic: &str, overrides: &Overrides) -> Result<(), Violation> {
+        let policies = Vec::from_iter(self.config.policies().bounding(topic));
+        let bounded = policies.iter().flat_map(|policy| policy.bounded_configs()).collect_set();
+        for config in bounded.into_iter().filter_map(|name| definition::topic().get(name)) {
+            for broker in self.brokers().values() {
+                let value = effective_value(broker, overrides, config);
+                for policy in &policies {
+                    policy.check_config(topic, config.name, None, &value)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Judges the new overrides that a mirror gives its copy. They need not be within the bounds.
+    pub(crate) fn check_copy(&self, topic: &str, new: &Overrides) -> Result<(), Violation> {
+        for (config, before, after) in self.topic_changes(topic, new) {
+            self.config.policies().check_protected_config(topic, config.name, &before, &after)?;
+        }
+        Ok(())
+    }
+
+    /// A protected topic cannot move to a broker whose defaults keep fewer records than those of all present replicas.
+    pub(crate) fn check_move(&self, topic: &str, present: &[BrokerId], target: &[BrokerId]) -> Result<(), ApiError> {
+        let policies = self.config.policies();
+        if policies.check_deletion(topic).is_ok() || self.brokers().len() == 1 {
+            return Ok(());
+        }
+
+        // The replica of an unregistered broker may have no config.
+        let broker = |id: &BrokerId| self.brokers().get(&topic_defaults(self.overrides(&ConfigResource::broker(*id))));
+        let present = Vec::from_iter(present.iter().filter_map(broker));
+        let overrides = self.overrides(&ConfigResource::topic(topic));
+        for new in target.iter().filter_map(broker) {
+            for config in definition::topic().iter().filter(|config| config.broker_key.is_some()) {
+                let after = effective_value(new, overrides, config);
+                let before = present.iter().map(|old| effective_value(old, overrides, config));
+                let verdicts =
+                    before.map(|before| policies.check_protected_config(topic, config.name, &before, &after));
+                if let Some(Err(violation)) = verdicts.reduce(Result::or) {
+                    return Err(inherited(&violation, config));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Judges the new overrides of a resource. Call it once nothing else can reject them.
+    pub(crate) fn accept(&mut self, resource: &ConfigResource, new: Overrides) -> Result<(), ApiError> {
+        let policies = self.config.policies();
+        if policies.all().is_empty() {
+            return Ok(());
+        }
+
+        if resource.kind == ConfigResourceType::TOPIC {
+            for (config, before, after) in self.topic_changes(&resource.name, &new) {
+                policies.check_config(&resource.name, config.name, &before, &after).map_err(violated)?;
+            }
+        } else if resource.kind == ConfigResourceType::BROKER {
+            self.check_defaults(resource, &new)?;
+            self.brokers.take();
+        }
+
+        self.accepted.insert(resource.clone(), new);
+        Ok(())
+    }
+
+    /// The effective values before and after, on each broker, of the overrides that differ.
+    fn topic_changes(&self, topic: &str, new: &Overrides) -> Vec<(&'static Definition, Value, Value)> {
+        let mut changes = Vec::new();
+        if self.config.policies().of(topic).next().is_none() {
+            return changes;
+        }
+
+        let old = self.overrides(&ConfigResource::topic(topic));
+        for config in definition::topic().iter().filter(|config| old.get(config.name) != new.get(config.name)) {
+            for broker in self.brokers().values() {
+                changes.push((config, effective_value(broker, old, config), effective_value(broker, new, config)));
+            }
+        }
+        changes
+    }
+
+    fn check_defaults(&self, resource: &ConfigResource, new: &Overrides) -> Result<(), ApiError> {
+        let old = topic_defaults(self.overrides(resource));
+        let new = topic_defaults(new);
+        if old == new {
+            return Ok(());
+        }
+        self.reject_references(&old, &new)?;
+
+        let affected = if resource.name.is_empty() {
+            let pair = |own: &Overrides| [&old, &new].map(|cluster| self.broker_with(cluster, own));
+            self.own_defaults().iter().map(pair).collect()
+        } else {
+            let cluster = self.cluster_defaults();
+            vec![[&old, &new].map(|own| self.broker_with(&cluster, own))]
+        };
+
+        // The topics are scanned only for a change that some policy refuses, and once for all brokers that it reaches.
+        let mut scanned = Vec::new();
+        for brokers in &affected {
+            for config in definition::topic().iter() {
+                let change = (config.name, brokers.each_ref().map(|broker| effective_value(broker, &NONE, config)));
+                let (name, [before, after]) = &change;
+                if before != after
+                    && !scanned.contains(&change)
+                    && self.config.policies().may_refuse(name, before, after)
+                {
+                    self.check_inheritors(config, before, after)?;
+                    scanned.push(change);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Each broker resolves a reference to a config provider itself, so the controller cannot know the value.
+    fn reject_references(&self, old: &Overrides, new: &Overrides) -> Result<(), ApiError> {
+        for (key, _) in new.iter().filter(|(key, value)| value.contains("${") && old.get(*key) != Some(value)) {
+            let restricting = inheritor_of(key).and_then(|config| self.config.policies().restricting(config.name));
+            if let Some(policy) = restricting {
+                let message =
+                    format!("Policy {} must check {key}, so it cannot come from a config provider.", policy.name);
+                return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_inheritors(&self, config: &Definition, before: &Value, after: &Value) -> Result<(), ApiError> {
+        for topic in self.image.topics().iter() {
+            if override_value(self.overrides(&ConfigResource::topic(&topic.name)), config).is_some() {
+                continue;
+            }
+            if let Err(violation) = self.config.policies().check_config(&topic.name, config.name, before, after) {
+                return Err(inherited(&violation, config));
+            }
+        }
+        Ok(())
+    }
+
+    fn overrides(&self, resource: &ConfigResource) -> &Overrides {
+        let stored = || self.image.configs().get(resource).map(|overrides| &**overrides);
+        self.accepted.get(resource).or_else(stored).unwrap_or(&NONE)
+    }
+
+    fn cluster_defaults(&self) -> Overrides {
+        topic_defaults(self.overrides(&ConfigResource::default_broker()))
+    }
+
+    /// The distinct defaults that single brokers have. The empty ones stand for a broker that joins later.
+    fn own_defaults(&self) -> BTreeSet<Overrides> {
+        let resources = self.image.cluster().brokers().map(|broker| ConfigResource::broker(broker.id));
+        resources.map(|resource| topic_defaults(self.overrides(&resource))).chain([Overrides::new()]).collect_set()
+    }
+
+    fn brokers(&self) -> &BTreeMap<Overrides, Cow<'a, BrokerConfig>> {
+        self.brokers.get_or_init(|| {
+            let cluster = self.cluster_defaults();
+            self.own_defaults().iter().map(|own| (own.clone(), self.broker_with(&cluster, own))).collect_map()
+        })
+    }
+
+    /// A broker with the static settings of this node. Like a real one, it falls back from an invalid value.
+    fn broker_with(&self, cluster: &Overrides, own: &Overrides) -> Cow<'a, BrokerConfig> {
+        let local = self.config.dynamic();
+        if topic_defaults(&local.default) == *cluster && topic_defaults(&local.broker) == *own {
+            return Cow::Borrowed(self.config);
+        }
+        Cow::Owned(self.config.with_dynamic(DynamicConfig { broker: own.clone(), default: cluster.clone() }).0)
+    }
+}
+
+fn inherited(violation: &Violation, config: &Definition) -> ApiError {
+    let message = format!("{violation}. It inherits the brokers' default, so give it its own {} first.", config.name);
+    ApiError::new(ErrorCode::POLICY_VIOLATION, message)
+}
+
+/// The topic config whose default is this broker key.
+fn inheritor_of(key: &str) -> Option<&'static Definition> {
+    static BY_KEY: LazyLock<BTreeMap<&str, &Definition>> = LazyLock::new(|| {
+        definition::topic().iter().filter_map(|config| Some((config.broker_key?, config))).collect_map()
+    });
+    BY_KEY.get(key).copied()
+}
+
+/// The dynamic broker settings on which the configs of topics depend.
+fn topic_defaults(settings: &Overrides) -> Overrides {
+    let relevant = other_entries(settings).filter(|(key, _)| inheritor_of(key).is_some() || is_provider_setting(key));
+    relevant.map(|(key, value)| (key.clone(), value.clone())).collect_map()
+}
