@@ -10,6 +10,7 @@ use milena_cli::output::{Output, Table, warn};
 use milena_client::Admin;
 use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ResourceType};
 use milena_config::dynamic::definition_of;
+use milena_config::policy;
 use milena_ordered::SortIndirect;
 use serde_json::{Value, json};
 
@@ -176,6 +177,8 @@ async fn check_names(admin: &Admin, resource: &Resource, changes: &[ConfigChange
         };
         // Some keys are described only where they are set.
         let is_defined = match resource.kind {
+            // The cluster validates a new key of a policy, but would remove a misspelt one without an error.
+            Kind::Broker if policy::is_key(name) => matches!(change, ConfigChange::Set(..)),
             Kind::Broker => definition_of(name).is_some(),
             Kind::Topic => milena_config::definition::topic().get(name).is_some(),
             _ => false,

@@ -6,6 +6,7 @@ mod configs;
 mod copies;
 mod files;
 pub(super) mod plan;
+mod policies;
 mod quotas;
 mod replicas;
 pub(super) mod requests;

@@ -12,9 +12,10 @@ use milena_client::admin::{
     ConfigEntry, ConfigResource, ConfigSource, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicListing,
     TopicPartition,
 };
+use milena_config::policy::{Policies, Policy};
 use milena_operations::mirror;
 use milena_operations::relay::Reports;
-use milena_operations::{is_internal, throttle};
+use milena_operations::{is_internal, policies, throttle};
 use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
@@ -182,21 +183,26 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
     let only = names.first().filter(|_| names.len() == 1).map(String::as_str);
     let (read_only, relays) = tokio::join!(mirror::read_only(admin, &names), Reports::read(admin, only, has_relay));
     let read_only = read_only?;
+    let policies = policies::of_topics(admin, &names).await?;
     let mut values = Vec::new();
     for (topic, (_, configs)) in topics.iter().zip(configs) {
         let mut configs = configs.with_context(|| format!("the configs of topic {}", topic.name))?;
         let partitions = partitions(topic, is_tiered(&configs).then_some(&tiers));
         configs.retain(|entry| !entry.is_default());
         let read_only = read_only.get(&topic.name).map(String::as_str);
+        let policies = policies.get(&topic.name).map_or(&[][..], Policies::all);
         let (notes, relay) = relays.traffic(&topic.name).map(|traffic| relay::describe(&traffic, &relays)).unzip();
         if output.is_table() {
-            show(output, topic, &configs, &partitions, read_only);
+            show(output, topic, &configs, &partitions, read_only, policies);
             notes.iter().flatten().for_each(|note| output.note(note));
             output.note("");
         }
         let mut value = value(topic, &configs, &partitions);
         if let Some(reason) = read_only {
             value["read_only"] = json!(reason);
+        }
+        if !policies.is_empty() {
+            value["policies"] = policies.iter().map(|policy| (policy.name.clone(), json!(policy.rules))).collect();
         }
         if let Some(relay) = relay {
             value["relay"] = relay;
@@ -238,11 +244,15 @@ fn show(
     configs: &[ConfigEntry],
     partitions: &Table,
     read_only: Option<&str>,
+    policies: &[Policy],
 ) {
     let count = counted(topic.partitions.len() as u64, "partition", "partitions");
     output.note(&format!("topic {} ({}): {count}", topic.name, topic.id));
     if let Some(reason) = read_only {
         output.note(&format!("  read-only: {reason}"));
+    }
+    for policy in policies {
+        output.note(&format!("  policy {}", policies::summary(policy)));
     }
     for entry in configs {
         output.note(&format!("  {}={}", entry.name, entry.value.as_deref().unwrap_or("(secret)")));
@@ -378,7 +388,15 @@ async fn delete_records(admin: &Admin, output: Output, before: &[String]) -> Res
         }
         match deleted {
             Ok(start) => table.row([json!(&*partition.topic), json!(partition.partition), json!(start)]),
-            Err(error) => results.add(output, &format!("partition {partition}"), Err(error)),
+            Err(error) => {
+                let outcome = match policies::explain_kept_records(admin, &partition.topic, &error).await {
+                    Some(violation) => {
+                        milena_client::check(ErrorCode::POLICY_VIOLATION.0, Some(&format!("{violation}.")))
+                    }
+                    None => Err(error),
+                };
+                results.add(output, &format!("partition {partition}"), outcome);
+            }
         }
     }
     output.table(&table);

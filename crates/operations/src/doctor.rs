@@ -3,6 +3,7 @@
 mod cluster;
 mod coordinators;
 mod mirrors;
+mod policies;
 mod quorum;
 mod relay;
 mod remote;

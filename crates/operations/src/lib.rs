@@ -16,6 +16,7 @@ pub mod json_text;
 pub mod mirror;
 pub mod numbers;
 pub mod offsets;
+pub mod policies;
 pub mod position;
 pub mod quotas;
 pub mod rebalance;

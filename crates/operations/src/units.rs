@@ -16,6 +16,14 @@ const SIZE_NAMES: [&str; 7] =
 /// # Errors
 /// The unit is unknown, or does not fit the config.
 pub fn config_value(name: &str, value: &str) -> Result<String, ParseError> {
+    // A policy's bound is a range or a list of the values of a topic config.
+    if milena_config::policy::is_key(name) {
+        let Some((_, config)) = name.rsplit_once(".config.") else { return Ok(value.to_owned()) };
+        let separator = if value.contains("..") { ".." } else { "," };
+        let parts: Result<Vec<_>, _> = value.split(separator).map(|part| config_value(config, part)).collect();
+        return Ok(parts?.join(separator));
+    }
+
     let text = value.trim();
     // Kafka takes this duration only in the form of ISO 8601.
     if name.ends_with("auto.offset.reset")
@@ -66,6 +74,10 @@ mod tests {
             ("share.auto.offset.reset", "by_duration:90m", "by_duration:PT1H30M"),
             ("auto.offset.reset", "by_duration:P1D", "by_duration:P1D"),
             ("client.id", "7d", "7d"),
+            ("milena.policy.p.config.retention.ms", "1s..1m", "1000..60000"),
+            ("milena.policy.p.config.segment.bytes", "..1MiB", "..1048576"),
+            ("milena.policy.p.config.retention.ms", "1s,-1", "1000,-1"),
+            ("milena.policy.bytes.topics", "1kb", "1kb"),
         ] {
             assert_eq!(config_value(name, value).as_deref(), Ok(expected));
         }

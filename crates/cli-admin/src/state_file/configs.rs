@@ -8,6 +8,7 @@ use milena_client::admin::{ConfigEntry, ConfigResource, ConfigSource, Endpoints,
 use milena_client::{Admin, Error};
 use milena_config::definition::{self, Catalog, Definition};
 use milena_config::dynamic::{definition_of, listener_base};
+use milena_config::policy;
 use milena_config::providers::is_provider_setting;
 use milena_config::secrets::HIDDEN;
 use milena_operations::cluster_state::running_brokers;
@@ -188,6 +189,14 @@ pub(super) fn compare_values(
     // The controller sets the default of `min.insync.replicas` itself, and rejects its removal (KIP-966).
     let is_spared = |name: &str| is_operational(name) || (is_default && name == "min.insync.replicas");
     current.retain(|name, _| !is_spared(name) || wanted.iter().any(|field| field.name == *name));
+    // A file that omits a policy must not lift its protection.
+    current.retain(|name, _| {
+        let is_omitted = policy::is_key(name) && wanted.iter().all(|field| field.name != *name);
+        if is_omitted {
+            plan.spare(Kind::Configs, name.clone());
+        }
+        !is_omitted
+    });
     let mut fields = plan.diff(Kind::Configs, current, wanted);
     fields.retain(|Field { name, line, old, new, .. }| {
         let is_known = definition_of(name).is_some() || is_provider_setting(name) || listener_base(name).is_some();

@@ -18,7 +18,7 @@ use milena_protocol::messages::incremental_alter_configs_request::{
 
 use super::plan::{Change, Field, PARTITIONS, Plan, REPLICATION_FACTOR, Step, Target};
 use super::source::{MAX_PROBLEMS, Problem};
-use super::{Cluster, acls, configs, replicas, schemas, users};
+use super::{Cluster, acls, configs, policies, replicas, schemas, users};
 use crate::topic::has_error_code;
 
 /// The metadata records of one batch. A controller rejects a request with more than 10,000.
@@ -59,6 +59,7 @@ pub(crate) async fn validate(cluster: &Cluster<'_>, rate: i64, plan: &mut Plan) 
     {
         plan.denials.push(change.problem("changing ACLs, users or replicas needs Alter on the cluster"));
     }
+    policies::validate(cluster.admin, plan).await?;
     replicas::validate(cluster.admin, rate, plan).await
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use milena_client::admin::NewPartitions;
 use milena_client::{Error, Topic, TopicPartition};
 use milena_http::Response;
-use milena_operations::abbreviate;
+use milena_operations::{abbreviate, policies};
 use milena_protocol::ErrorCode;
 
 use super::topics::METADATA_RETRY;
@@ -31,6 +31,11 @@ pub(crate) async fn empty(cx: &Context) -> Result<Response> {
     let ends = topic.partitions.iter().map(|it| (TopicPartition::new(name, it.index), HIGH_WATERMARK));
     let outcomes = cx.admin().delete_records(ends.collect()).await;
     let failed: Vec<_> = outcomes.into_iter().filter_map(|(at, outcome)| Some((at, outcome.err()?))).collect();
+    if let Some((_, error)) = failed.first()
+        && let Some(violation) = policies::explain_kept_records(cx.admin(), name, error).await
+    {
+        return Err(PageError::invalid(format!("{violation}.")));
+    }
     match failed.first() {
         None => redirect("/partitions", &[("topic", name), ("done", "Emptied")]),
         Some((_, error)) if error.code() == Some(ErrorCode::POLICY_VIOLATION) => Err(PageError::invalid(

@@ -12,6 +12,7 @@ use milena_client::{Partition, Topic, TopicPartition};
 use milena_http::Response;
 use milena_operations::groups::total_lag;
 use milena_operations::is_internal;
+use milena_operations::policies;
 use milena_operations::relay::{Reports, Traffic};
 use milena_operations::units;
 use milena_ordered::SortIndirect;
@@ -152,6 +153,8 @@ struct PartitionsPage<'a> {
     summary: TopicRow,
     traffic: Option<Traffic>,
     relays: Reports,
+    /// One line for each.
+    policies: Vec<String>,
     rows: Vec<PartitionRow<'a>>,
     pager: Pager,
 }
@@ -167,8 +170,9 @@ pub(crate) async fn partitions(cx: &Context) -> Result<Response> {
     let view = cx.cluster();
     let topics = [cx.topic().await?];
     let admin = view.part();
-    let (relays, mut summary, starts, ends) = tokio::join!(
+    let (relays, policies, mut summary, starts, ends) = tokio::join!(
         Box::pin(Reports::read(&admin, Some(&topics[0].name), false)),
+        Box::pin(policies::of_topic(&admin, &topics[0].name)),
         topic_rows(cx, &topics),
         view.offsets(&topics, OffsetSpec::Earliest),
         view.offsets(&topics, OffsetSpec::Latest)
@@ -181,10 +185,20 @@ pub(crate) async fn partitions(cx: &Context) -> Result<Response> {
         let [start, end, bytes] = [&starts, &ends, &sizes].map(|figures| figures.get(&key).copied());
         PartitionRow { partition, start, end, bytes }
     });
+    let policies = policies.all().iter().map(policies::summary).collect();
     let traffic = relays.traffic(&topic.name);
     cx.live_page(
         &topic.name,
-        &PartitionsPage { cx, topic, traffic, relays, summary: summary.remove(0), rows: rows.collect(), pager },
+        &PartitionsPage {
+            cx,
+            topic,
+            traffic,
+            relays,
+            policies,
+            summary: summary.remove(0),
+            rows: rows.collect(),
+            pager,
+        },
     )
 }
 

@@ -27,6 +27,7 @@ mod monitoring;
 mod nodes;
 mod operations;
 mod overview;
+mod policies;
 mod positions;
 mod released_data;
 mod restore;

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 
 use milena_client::Error;
-use milena_config::Overrides;
 use milena_config::mirror::{
     Adjustment, COPIED_CONFIGS, CopyConfigs, Mirror, TIMESTAMP_DIFFERENCE, TOPIC_KEY, is_kept,
 };
+use milena_config::policy::Violation;
+use milena_config::topic::effective_value;
+use milena_config::{BrokerConfig, Overrides, definition};
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, TopicChange};
 
 use super::local::Target;
 use super::notices::{Kind, Notices};
 use super::source::{Cluster, MAX_DESCRIBED, Source};
-use super::view::ByTopic;
+use super::view::{ByTopic, LocalTopic};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UnknownConfigs {
@@ -46,6 +48,13 @@ pub(super) fn wanted(
     }
 }
 
+/// Why a protected copy keeps its own value of a config.
+fn protection(broker: &BrokerConfig, topic: &LocalTopic, key: &str, value: &str) -> Option<Violation> {
+    let config = definition::topic().get(key)?;
+    let before = effective_value(broker, &topic.configs, config);
+    broker.policies().check_protected_config(&topic.name, key, &before, &config.parse(value).ok()?).err()
+}
+
 /// Compares some of the topics in each round.
 #[derive(Default)]
 pub(super) struct Rotation {
@@ -55,6 +64,8 @@ pub(super) struct Rotation {
     overrides: Overrides,
     failures: ByTopic<String>,
     adjustments: ByTopic<Vec<Adjustment>>,
+    /// The configs that were skipped, because they would weaken a protected copy.
+    skipped: ByTopic<Vec<Violation>>,
 }
 
 impl Rotation {
@@ -82,6 +93,7 @@ impl Rotation {
         let mut changes = Vec::new();
         for (name, described) in describe(source, &names).await {
             self.failures.remove(&name);
+            self.skipped.remove(&name);
             let topic = &view[&name];
             let wanted = wanted(mirror, &name, described).unwrap_or_else(|error| {
                 self.failures.insert(Arc::clone(&name), error.to_string());
@@ -91,8 +103,13 @@ impl Rotation {
 
             let followed = wanted.values.into_iter().filter(|(key, _)| !is_kept(&topic.configs, key));
             let different = followed.filter(|(key, value)| topic.configs.get(key) != Some(value));
-            let configs: Vec<_> =
-                different.map(|(key, value)| CopiedConfig { name: key.into(), value: Some(value.into()) }).collect();
+            let mut configs = Vec::new();
+            for (key, value) in different {
+                match protection(&target.context.host.metadata.config(), topic, &key, &value) {
+                    Some(violation) => self.skipped.entry(Arc::clone(&topic.name)).or_default().push(violation),
+                    None => configs.push(CopiedConfig { name: key.into(), value: Some(value.into()) }),
+                }
+            }
             if !configs.is_empty() {
                 changes.push(TopicChange { configs, ..topic.change() });
             }
@@ -106,13 +123,19 @@ impl Rotation {
 
         self.failures.retain(|name, _| follows(name));
         self.adjustments.retain(|name, adjustments| !adjustments.is_empty() && follows(name));
+        self.skipped.retain(|name, _| follows(name));
         self.report(notices);
     }
 
     fn report(&self, notices: &Notices) {
-        notices.clear(&[Kind::ConfigFailed, Kind::ConfigAdjusted]);
+        notices.clear(&[Kind::ConfigFailed, Kind::ConfigAdjusted, Kind::ConfigProtected]);
         for (name, cause) in &self.failures {
             notices.add(Kind::ConfigFailed, name, cause);
+        }
+        for (name, violations) in &self.skipped {
+            for violation in violations {
+                notices.add(Kind::ConfigProtected, name, violation);
+            }
         }
         for (name, adjustments) in &self.adjustments {
             let texts = Vec::from_iter(adjustments.iter().map(Adjustment::to_string));

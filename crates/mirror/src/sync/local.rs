@@ -140,7 +140,10 @@ impl<'a> Target<'a> {
             match self.context.host.change(change).await {
                 Ok(()) => {}
                 Err(error) if error.code == ErrorCode::INVALID_UPDATE_VERSION => {}
-                Err(error) if error.code == ErrorCode::INVALID_CONFIG && batch.len() > 1 => {
+                Err(error)
+                    if matches!(error.code, ErrorCode::INVALID_CONFIG | ErrorCode::POLICY_VIOLATION)
+                        && batch.len() > 1 =>
+                {
                     batches.extend(batch.chunks(batch.len().div_ceil(2)));
                 }
                 Err(error) => failed.extend(batch.iter().map(|topic| (topic.name.to_string(), error.clone()))),

@@ -23,6 +23,7 @@ pub(super) enum Kind {
     GroupActive,
     GroupAhead,
     ConfigAdjusted,
+    ConfigProtected,
 }
 
 impl Kind {
@@ -38,6 +39,7 @@ impl Kind {
             Self::GroupActive => "group-active",
             Self::GroupAhead => "group-ahead",
             Self::ConfigAdjusted => "config-adjusted",
+            Self::ConfigProtected => "config-protected",
         }
     }
 }

@@ -140,6 +140,7 @@ async fn data(
 ) {
     let brokers: Vec<i32> = brokers.iter().copied().filter(|id| !admin.skips(*id)).collect();
     let [mut of_throttles, mut of_writes, mut of_settings, mut of_acls, mut of_mirrors] = <[Findings; 5]>::default();
+    let mut of_policies = Findings::default();
     let mut of_transactions = coordinators::offline(admin, topics, "__transaction_state", "transactions");
     let mut of_groups = coordinators::offline(admin, topics, "__consumer_offsets", "groups");
     let groups = async {
@@ -160,6 +161,7 @@ async fn data(
         throttles(admin, topics, &mut of_throttles),
         settings::check_hidden(admin, &brokers, &mut of_settings),
         settings::check_acls(admin, &mut of_acls),
+        Box::pin(super::policies::check(admin, &brokers, topics, &mut of_policies)),
         log_dirs(admin, &brokers, reports, findings),
     );
     partitions(topics, &moves, findings);
@@ -167,7 +169,7 @@ async fn data(
     findings.append([of_throttles, of_writes]);
     internal_topics(topics, registered, &factors, has_share_groups, findings);
     coordinators::hanging_transactions(&open, &mirrors, &mut of_transactions);
-    findings.append([of_transactions, of_groups, of_settings, of_acls, of_mirrors]);
+    findings.append([of_transactions, of_groups, of_settings, of_policies, of_acls, of_mirrors]);
     relay::check(&relays, findings);
 }
 

@@ -14,7 +14,8 @@ const CHECK: &str = "mirrors";
 /// The age of "complete as of" above which a mirror is behind, as in the alert rules.
 const MAX_AGE_MS: i64 = 300_000;
 /// The kinds of notices that a migration or a failback brings with it.
-const EXPECTED_NOTICES: [&str; 4] = ["topic-loop", "group-active", "group-ahead", "config-adjusted"];
+const EXPECTED_NOTICES: [&str; 5] =
+    ["topic-loop", "group-active", "group-ahead", "config-adjusted", "config-protected"];
 
 /// Reads the report and checks it. It is empty after a failure.
 pub(super) async fn read(admin: &Admin, findings: &mut Findings) -> Report {

@@ -6,23 +6,23 @@ use std::ops::Range;
 use milena_client::admin::{OffsetSpec, TopicDescription};
 use milena_client::{Admin, Error, Target, TopicPartition, check};
 use milena_config::Overrides;
+use milena_config::alter::Resource;
 use milena_config::mirror::{Mirror, Origin, Retention, State, TOPIC_KEY, TopicMirror};
+use milena_config::policy::{Policies, QUERY_KEY};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use milena_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 
 use super::{MirrorError, MirrorReport, Report};
+use crate::policies;
 
 pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 pub(super) const DELETE_RETENTION: &str = "delete.retention.ms";
 pub(super) const RETENTION_BYTES: &str = "retention.bytes";
 pub(super) const RETENTION_MS: &str = "retention.ms";
 pub(super) const REMOTE_STORAGE: &str = "remote.storage.enable";
-/// The resource type in DescribeConfigs.
-const TOPIC: i8 = 2;
 
 /// A topic of one cluster.
 pub(super) struct TopicLogs {
@@ -34,6 +34,15 @@ pub(super) struct TopicLogs {
 }
 
 impl TopicLogs {
+    pub(super) fn policies(&self) -> Policies {
+        Policies::parse(&[&self.configs])
+    }
+
+    /// Whether a policy keeps it from following the log start of a source.
+    pub(super) fn keeps_log_start(&self) -> bool {
+        self.policies().check_record_deletion(&self.description.name).is_err()
+    }
+
     /// Those of the topics that exist. All of their partitions need a leader.
     pub(super) async fn read(admin: &Admin, names: &[String]) -> Result<BTreeMap<String, Self>, Error> {
         let mut topics = BTreeMap::new();
@@ -112,7 +121,7 @@ pub(super) async fn first_missing(
     let topic = &report.topics[&local.description.name];
     let start = local.ranges[index].start;
     let follows_start = topic.state.is_copied() && retention(mirror, &topic.keys) == Retention::Source;
-    if !follows_start || start <= remote.ranges[index].start {
+    if !follows_start || local.keeps_log_start() || start <= remote.ranges[index].start {
         return Ok(None);
     }
 
@@ -141,30 +150,9 @@ pub(super) async fn check_source(source: &Admin, mirror: &MirrorReport) -> Resul
 
 /// The configs that these commands use. Topics that are denied or do not exist are left out.
 pub(super) async fn configs(admin: &Admin, names: &[String]) -> Result<BTreeMap<String, Overrides>, Error> {
-    // A broker shows the state of mirroring only if it is asked for by name.
-    let keys = [CLEANUP_POLICY, DELETE_RETENTION, REMOTE_STORAGE, RETENTION_BYTES, RETENTION_MS, TOPIC_KEY];
-    let resources = names.iter().map(|name| DescribeConfigsResource {
-        resource_type: TOPIC,
-        resource_name: name.into(),
-        configuration_keys: Some(keys.into_iter().map(Into::into).collect()),
-    });
-    let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
-    let absent = [
-        ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-        ErrorCode::INVALID_TOPIC_EXCEPTION,
-    ];
-    let read = admin.client().call(Target::Any, &request).read(|response| {
-        let results = response.results.iter().filter(|result| !absent.contains(&ErrorCode(result.error_code)));
-        let topics = results.map(|result| {
-            check(result.error_code, result.error_message.as_deref())?;
-            let values =
-                result.configs.iter().filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())));
-            Ok((result.resource_name.to_string(), values.collect_map()))
-        });
-        topics.collect()
-    });
-    read.await
+    // A broker shows the state of mirroring and the policies only if they are asked for by name.
+    let keys = [CLEANUP_POLICY, DELETE_RETENTION, REMOTE_STORAGE, RETENTION_BYTES, RETENTION_MS, TOPIC_KEY, QUERY_KEY];
+    policies::describe(admin, Target::Any, Resource::Topic, names, &keys).await
 }
 
 /// Those of the topics that take no writes, with the reason. Unlike a report, this needs no right on the cluster.

@@ -123,6 +123,7 @@ pub async fn plan(
             plan.shortened.extend(topic.stricter_config().map(|config| format!("{name} ({config})")));
         }
         if !partitions.is_empty() {
+            plan.obstacles.extend(topic.policy_obstacle(&partitions));
             plan.obstacles.extend(topic.history_obstacle(&partitions));
             plan.obstacles.extend(topic.remote_obstacle(&partitions).await?);
             plan.writable.extend(matches!(topic.state(), None | Some(State::Promoted)).then(|| name.clone()));

@@ -8,6 +8,16 @@ fn daily_changes_are_made_on_one_broker() {
     on_one_broker(&server, &site);
 }
 
+#[test]
+fn a_topic_shows_its_policies_and_refusals_name_them() {
+    let (server, site) = Site::embedded(milena().set("milena.policy.prod.protect", "true"));
+    topic(&server, "jobs", 1, "1\n");
+    site.expect("/partitions?topic=jobs", "Policies prod: protect=true");
+    for path in ["/topics/empty", "/topics/delete"] {
+        site.post(path, "topic=jobs&confirm=jobs").assert(400, "Policy prod protects topic jobs");
+    }
+}
+
 pub(super) fn on_one_broker(server: &Server, site: &Site) {
     grow_and_empty(server, site);
     reset_by_partition(server, site);

@@ -2,7 +2,7 @@
 
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
-use milena_config::mirror::{KEEPS_HISTORY_KEY, Origin, TOPIC_KEY, TRUNCATED_AT, TopicMirror};
+use milena_config::mirror::{KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Origin, TOPIC_KEY, TRUNCATED_AT, TopicMirror};
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, PartitionCut, TopicChange};
 
 use super::history::{History, stricter_config};
@@ -194,9 +194,23 @@ impl Rejoined<'_> {
         Ok(committed.into_iter().chain(open).fold(equal_to, i64::min))
     }
 
+    fn is_protected(&self) -> bool {
+        self.local.policies().check_deletion(self.name()).is_err()
+    }
+
+    /// A protected topic rejoins only if it keeps all its records.
+    pub(super) fn policy_obstacle(&self, plans: &[PartitionPlan]) -> Option<String> {
+        let cut = abbreviate(plans.iter().filter(|plan| plan.given_up() > 0).map(|plan| &plan.partition));
+        if cut.is_empty() {
+            return None;
+        }
+        let refusal = format!("a rejoin cannot cut the records of {cut}");
+        Some(self.local.policies().check_unprotected(self.name(), &refusal).err()?.to_string())
+    }
+
     /// Why following the source would delete records that only this cluster has, or that it keeps for longer.
     pub(super) fn history_obstacle(&self, plans: &[PartitionPlan]) -> Option<String> {
-        if self.history == History::Delete {
+        if self.history == History::Delete || self.local.keeps_log_start() {
             return None;
         }
         let name = self.name();
@@ -236,6 +250,10 @@ impl Rejoined<'_> {
 
     /// The source's config with which this topic would keep fewer records than now, as `KEY=VALUE`.
     pub(super) fn stricter_config(&self) -> Option<String> {
+        if self.is_protected() {
+            return None;
+        }
+
         let settings = &self.mirror.settings;
         let mut adopted = self.local.configs.clone();
         adopted.extend(settings.copy_configs(self.name(), self.remote.configs.clone()).values);
@@ -313,6 +331,10 @@ impl Rejoined<'_> {
         }
         if plans.is_empty() {
             return (!change.configs.is_empty()).then_some(change);
+        }
+
+        if self.is_protected() && self.policy_obstacle(plans).is_none() {
+            change.configs.push(CopiedConfig { name: KEEPS_RECORDS_KEY.into(), value: None });
         }
 
         // A cut at the high watermark is stored too, because a replica may have records above it.

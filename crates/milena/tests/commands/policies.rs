@@ -1,0 +1,116 @@
+//! Topic policies, through the commands.
+
+use super::mirroring::target_options;
+use super::nodes::{assert_output, await_output, run_json};
+use super::*;
+
+/// Sets keys of the policy `p`, and waits until the broker has the last one, which must be new.
+fn set_policy(server: &Server, settings: &str) {
+    let keys = Vec::from_iter(settings.split(' ').map(|setting| format!("milena.policy.p.{setting}")));
+    run(server, &format!("config set broker default {}", keys.join(" ")));
+    await_output(server, "config describe broker default", 0, keys.last().unwrap().split('=').next().unwrap());
+}
+
+fn records(server: &Server, topic: &str) -> String {
+    run(server, &format!("consume {topic} --from beginning -e"))
+}
+
+#[test]
+fn no_command_destroys_a_protected_topic() {
+    let mut server = server();
+    topic(&server, "t", 1, "one\n");
+    topic(&server, "app-repartition", 1, "one\n");
+    set_policy(&server, "topics=* protect=true");
+    server.stop().unwrap();
+    server.start().unwrap();
+
+    for line in [
+        "topic delete t",
+        "topic delete-records t:0:-1",
+        "config set topic t retention.ms=7",
+        "config set topic t cleanup.policy=compact --dry-run",
+        "config set broker default log.retention.bytes=1",
+        "config set broker 1 log.retention.ms=1s",
+    ] {
+        assert_output(&server, line, 1, "Policy p protects topic");
+    }
+    assert_eq!(records(&server, "t"), "one\n");
+    run(&server, "topic delete-records app-repartition:0:-1");
+
+    assert_output(&server, "topic describe t", 0, "policy p: protect=true");
+    assert_eq!(run_json(&server, "topic describe t")[0]["policies"], json!({"p": {"protect": "true"}}));
+    assert_output(&server, "config set broker default milena.policy.p.protct=true", 1, "its settings are");
+    assert_output(&server, "config unset broker default milena.policy.p.protct", 4, "has no configuration");
+    assert!(!server.log().contains("without effect"), "{}", server.log());
+
+    set_policy(&server, "exclude=t");
+    assert_eq!(run_json(&server, "topic describe t")[0].get("policies"), None);
+    run(&server, "topic delete t");
+}
+
+#[test]
+fn bounds_apply_to_automatic_creation_and_doctor_lists_older_violations() {
+    let server = server();
+    run(&server, "topic create old -p 3");
+    set_policy(&server, "max.partitions=2 max.total.partitions=2 config.retention.ms=1h..1d");
+    for text in
+        ["old violates: 3 partitions", "3600000..86400000, which topic old violates", "3 partitions are too many"]
+    {
+        await_output(&server, "doctor", 0, text);
+    }
+
+    let request = json!({"topics": [{"name": "new"}], "allowAutoTopicCreation": true});
+    server.client().unwrap().call("Metadata", 9, &request).unwrap();
+    wait_until("the log line", || server.log().contains("Policy p has max.total.partitions=2"));
+    assert!(!run(&server, "topic list").contains("new"));
+}
+
+#[test]
+fn apply_prunes_no_policy_and_plans_no_protected_deletion() {
+    let server = server();
+    topic(&server, "t", 1, "one\n");
+    let apply = |contents: &str, code, text| {
+        let path = server.dir().join("state.yaml");
+        std::fs::write(&path, contents).unwrap();
+        assert_output(&server, &format!("apply {} --prune --execute", path.display()), code, text);
+    };
+    let refusal = "Policy p protects topic t";
+
+    apply("brokers: {default: {milena.policy.p.protect: true}}\ntopics: {new: {}}", 1, refusal);
+    apply("brokers: {default: {milena.policy.p.protect: true, milena.policy.p.topics: [t, u*]}}", 0, "topics: t,u*");
+    apply(&run(&server, "export"), 0, "no changes");
+    apply("brokers: {}", 0, "--prune spares milena.policy.p.protect");
+    apply("brokers: {}\ntopics: {new: {}}", 1, refusal);
+    apply("brokers: {default: {milena.policy.p.protect: false}}\ntopics: {new: {}}", 1, refusal);
+
+    assert!(!run(&server, "topic list").contains("new"));
+    assert_eq!(records(&server, "t"), "one\n");
+}
+
+#[test]
+fn a_protected_copy_outlives_mistakes_at_its_source() {
+    let source = server();
+    let target = target_options().start().unwrap();
+    set_policy(&target, "topics=* protect=true allow.create=false");
+    for name in ["t", "u", "app-repartition"] {
+        topic(&source, name, 1, "one\ntwo\n");
+    }
+    run(&target, &format!("mirror create m --from {} --execute", source.addr()));
+    run(&target, "mirror describe m --wait 1m");
+
+    run(&source, "config set topic t retention.ms=1h max.message.bytes=54321");
+    await_output(&target, "mirror describe m", 0, "config-protected t: Policy p");
+    await_output(&target, "topic describe t", 0, "max.message.bytes=54321");
+    assert_output(&target, "topic describe t", 0, "retention.ms=604800000");
+
+    run(&source, "topic delete-records t:0:1 app-repartition:0:1");
+    produce(&source, "t", "three\n");
+    wait_until("the purge", || records(&target, "app-repartition") == "two\n");
+    run(&target, "mirror promote m --execute");
+
+    produce(&target, "u", "only here\n");
+    assert_output(&target, "mirror rejoin m --topic u --execute", 1, "a rejoin cannot cut the records of u-0");
+    assert_output(&target, "mirror rejoin m --topic t --delete-history --execute", 0, "1 partition rejoined");
+    assert_eq!(records(&target, "t"), "one\ntwo\nthree\n");
+    assert_eq!(records(&target, "u"), "one\ntwo\nonly here\n");
+}
