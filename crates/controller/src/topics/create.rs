@@ -170,12 +170,16 @@ impl NewTopic {
         name.check_restored()?;
         let explain = |error| if name.is_mirrored() { about_topic(&topic.name, config_conflict(error)) } else { error };
         let overrides = check_configs(view, topic).map_err(explain)?;
+        if name.is_bounded() {
+            configs.check_new_topic(&topic.name, &overrides).map_err(violated)?;
+        }
+
         let partitions =
             if topic.assignments.is_empty() { assigned(view, topic, rng)? } else { manually_assigned(view, topic)? };
 
         let new = Self { overrides, partitions };
         if name.is_bounded() {
-            new.check_policies(view, &topic.name, configs, budget).map_err(violated)?;
+            new.check_policies(view, &topic.name, budget).map_err(violated)?;
         }
 
         // Brokers create the internal topics, on the connection that carries the requests of all their clients.
@@ -186,19 +190,12 @@ impl NewTopic {
         Ok(new)
     }
 
-    fn check_policies(
-        &self,
-        view: GuardedView<'_>,
-        name: &str,
-        configs: &ConfigChecks<'_>,
-        budget: &PartitionBudget<'_>,
-    ) -> Result<(), Violation> {
+    fn check_policies(&self, view: GuardedView<'_>, name: &str, budget: &PartitionBudget<'_>) -> Result<(), Violation> {
         for policy in view.config.policies().bounding(name) {
             policy.check_name(name)?;
             policy.check_replication_factor(name, self.partitions[0].assigned.len())?;
         }
-        budget.check(name, 0, self.partitions.len())?;
-        configs.check_new_topic(name, &self.overrides)
+        budget.check(name, 0, self.partitions.len())
     }
 
     /// Appends the topic record, its config records and its partition records to `records`.

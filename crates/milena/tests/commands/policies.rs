@@ -61,7 +61,7 @@ fn bounds_apply_to_automatic_creation_and_doctor_lists_older_violations() {
 
     let request = json!({"topics": [{"name": "new"}], "allowAutoTopicCreation": true});
     server.client().unwrap().call("Metadata", 9, &request).unwrap();
-    wait_until("the log line", || server.log().contains("Policy p has max.total.partitions=2"));
+    wait_until("the log line", || server.log().contains("which topic new violates"));
     assert!(!run(&server, "topic list").contains("new"));
 }
 
