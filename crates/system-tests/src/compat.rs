@@ -76,6 +76,11 @@ pub(crate) fn tests() -> Vec<Test> {
     tests.extend(
         APPS.iter().map(|app| Test::new(format!("compat/{}", app.name), app.part, app.tools, |it| app.run(it))),
     );
+    for app in APPS.iter().filter(|app| ["streams", "connect"].contains(&app.name)) {
+        tests.push(Test::new(format!("policies/{}", app.name), app.part, app.tools, |milena| {
+            app.run(&milena.clone().set("milena.policy.all.topics", "*").set("milena.policy.all.protect", "true"))
+        }));
+    }
     tests
 }
 

@@ -16,6 +16,7 @@ mod lints;
 mod mirror;
 pub mod monitoring;
 pub mod packages;
+mod policies;
 mod protocol;
 pub mod relay;
 pub mod security;
@@ -44,6 +45,7 @@ pub fn tests() -> Vec<Test> {
         tiered::tests,
         relay::tests,
         mirror::tests,
+        policies::tests,
         kerberos::tests,
         monitoring::tests,
         helm::tests,

@@ -20,10 +20,11 @@ const JAVA_PROGRAMS: [&str; 5] = [
     "compat/relay/Clicks.java",
     "crates/security/tests/suite/certificates/Verdicts.java",
 ];
-const PYTHON_SOURCES: [&str; 6] = [
+const PYTHON_SOURCES: [&str; 7] = [
     "compat/cluster/share.py",
     "compat/cluster/workload.py",
     "compat/mirror/reader.py",
+    "compat/policies/refused.py",
     "compat/registry/serializers.py",
     "compat/security/secure_client.py",
     "python/milena",

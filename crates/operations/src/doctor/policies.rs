@@ -145,3 +145,28 @@ fn violations_of(policy: &Policy, topic: &TopicDescription, configs: Option<&Ove
     }
     verdicts.into_iter().filter_map(Result::err).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_key_without_effect_is_an_error_and_different_files_are_a_warning() {
+        let protect = |value: &str| Overrides::from([("milena.policy.p.protect".to_owned(), value.to_owned())]);
+        let by_broker = BTreeMap::from([
+            (1, BrokerKeys { statics: protect("true"), dynamic: protect("yes"), ..Default::default() }),
+            (2, BrokerKeys { misplaced: protect("true"), ..Default::default() }),
+        ]);
+
+        let mut findings = Findings::default();
+        check_stored_keys(&by_broker[&1].policies(), &by_broker, &mut findings);
+        check_static_keys(1, &by_broker, &mut findings);
+
+        let expected =
+            [(Level::Error, "value yes"), (Level::Error, "broker 2 alone"), (Level::Warning, "2: other static")];
+        assert_eq!(findings.all.len(), expected.len());
+        for (finding, (level, text)) in findings.all.iter().zip(expected) {
+            assert!(finding.level == level && finding.message.contains(text), "{finding:?}");
+        }
+    }
+}

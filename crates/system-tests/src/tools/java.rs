@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use milena_testkit::{cache, oracle};
 
 /// Compiles programs of a folder in `compat/`, cached by a hash of their sources, and returns the class directory.
-fn classes(libs: &Path, folder: &str, programs: &[&str]) -> Result<PathBuf> {
+pub(crate) fn classes(libs: &Path, folder: &str, programs: &[&str]) -> Result<PathBuf> {
     // The threads of a test would compile into the same temporary directory.
     static JAVAC: Mutex<()> = Mutex::new(());
     let _javac = JAVAC.lock().unwrap_or_else(PoisonError::into_inner);

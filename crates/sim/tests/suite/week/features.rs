@@ -2,6 +2,7 @@
 
 mod application;
 mod jobs;
+mod policies;
 mod settings;
 mod store;
 mod stream;
@@ -74,6 +75,7 @@ pub(super) const ALL: &[Switch] = &[
     Switch { name: "short-lived topics", percent: 60, properties: &[], start: topics::start_churn },
     Switch { name: "tiering", percent: 30, properties: &[STORE], start: store::start_tiering },
     Switch { name: "the relay", percent: 25, properties: &[STORE, relay::PROPERTIES], start: store::start_relay },
+    Switch { name: "policies", percent: 40, properties: policies::PROPERTIES, start: |_| Box::new(policies::Policies) },
     Switch { name: "throttles", percent: 40, properties: &[], start: settings::start_throttles },
     Switch { name: "config changes", percent: 50, properties: &[], start: |_| Box::new(settings::ConfigChanges) },
     Switch {

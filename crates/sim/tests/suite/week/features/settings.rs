@@ -5,6 +5,7 @@ use milena_client::admin::{ConfigResource, ReplicaMove, ResourceType};
 use milena_operations::throttle;
 
 use super::Feature;
+use super::policies::PROTECTION;
 use crate::cluster::LOG_DIRS;
 use crate::topology::id;
 use crate::week::Week;
@@ -69,7 +70,8 @@ impl Feature for ConfigChanges {
         };
 
         let (key, values) = week.sim.pick(choices);
-        let value = week.sim.pick(values);
+        let can_only_rise = key == "retention.ms" && week.properties.contains(PROTECTION);
+        let value = if can_only_rise { "-1" } else { week.sim.pick(values) };
         week.configure(resource, &[(key, value)]);
     }
 }
