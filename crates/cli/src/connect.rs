@@ -68,7 +68,7 @@ pub struct Connection {
     /// For Milena's own commands, the keys that come from a file, and that file's name in warnings.
     origins: BTreeMap<String, String>,
     /// The `transactional.id` of `--command-config`, which is not among the properties.
-    withheld_transactional_id: Option<String>,
+    pub(crate) withheld_transactional_id: Option<String>,
     has_registry_flag: bool,
     /// Whether to keep retrying an unreachable cluster instead of failing at once.
     retries_connect: bool,
@@ -117,9 +117,9 @@ impl Connection {
 
     /// Keeps the writes atomic if `--command-config` has a `transactional.id`, with an id that fences no other producer.
     pub(crate) fn with_own_transactional_id(mut self) -> Self {
-        if self.property(TRANSACTIONAL_ID).is_none()
-            && let Some(withheld) = self.withheld_transactional_id.take()
-        {
+        if self.property(TRANSACTIONAL_ID).is_some() {
+            self.withheld_transactional_id = None;
+        } else if let Some(withheld) = &self.withheld_transactional_id {
             let id = format!("{withheld}-milena-{:08x}", fastrand::u32(..));
             warn(&format!(
                 "{TRANSACTIONAL_ID} in --command-config becomes {id}, so that no application is fenced; to keep it, pass \

@@ -8,11 +8,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use milena_client::Admin;
+use milena_client::{Admin, Error, Producer, ProducerBuilder};
 use milena_operations::mirror;
+use milena_protocol::ErrorCode;
 use regex_lite::Regex;
 
-use crate::connect::{self, run_client};
+use crate::client_settings::TRANSACTIONAL_ID;
+use crate::connect::{self, Connection, run_client};
 use crate::failure::usage;
 use crate::input::lines::Layout;
 use crate::input::text::Mode;
@@ -96,6 +98,26 @@ enum Format {
     Json,
 }
 
+/// Builds the producer, and begins its transaction if it has a transactional id.
+async fn open(builder: ProducerBuilder, connection: &Connection) -> Result<(Producer, Sink)> {
+    let mut producer = builder.clone().build()?;
+    if connection.property(TRANSACTIONAL_ID).is_none() {
+        return Ok((producer.clone(), Sink::Producer(producer)));
+    }
+
+    // The ACLs of a script may allow only the id in its file.
+    let mut transaction = producer.begin().await;
+    if let Err(Error::Transaction { cause, .. }) = &transaction
+        && cause.code() == Some(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+        && let Some(id) = &connection.withheld_transactional_id
+    {
+        warn(&format!("the ACLs deny that id, so this uses {id} itself, and fences any producer that has it"));
+        producer = builder.transactional_id(id).build()?;
+        transaction = producer.begin().await;
+    }
+    Ok((producer, Sink::Transaction(transaction?)))
+}
+
 /// Writes records.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     if let Ok(one) = super::partition(&arguments.topic) {
@@ -127,12 +149,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         super::check_known(&connection, &properties, "a producer", |key, value| known.property(key, value))?;
         let topic = super::find_topic(client, &arguments.topic, arguments.create).await;
         let topic = topic.with_context(|| format!("topic {}", arguments.topic))?;
-        let producer = producer.auto_create_topics(arguments.create).build()?;
-        let is_transactional = connection.properties().any(|(key, _)| key == "transactional.id");
-        let sink = match is_transactional {
-            true => Sink::Transaction(producer.begin().await?),
-            false => Sink::Producer(producer.clone()),
-        };
+        let (producer, sink) = open(producer.auto_create_topics(arguments.create), &connection).await?;
         let defaults =
             Defaults { keyed: &keyed, encoders: &encoders, headers: &headers, partition: arguments.partition };
         let job = Job::new(&topic, defaults, &producer, max_request_size(connection.properties()), sink)?;

@@ -48,3 +48,15 @@ fn produce_writes_a_transaction_without_fencing_the_application() {
     assert_eq!(epoch(), before);
     assert!(run(&server, "txn list").contains("app-milena-"));
 }
+
+#[test]
+fn produce_keeps_the_only_transactional_id_that_the_acls_allow() {
+    let server = authorization::with_authorizer().start().unwrap();
+    run(&server, "topic create t");
+    run(&server, "acl add User:other write --transactional-id *");
+    run(&server, "acl add User:ANONYMOUS write --transactional-id app");
+
+    let (_file, flag) = client_file("transactional.id=app");
+    produce(&server, &format!("t {flag}"), "a\n");
+    assert_eq!(run_json(&server, "txn describe app")[0]["transactional_id"], "app");
+}
