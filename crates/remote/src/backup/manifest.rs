@@ -117,7 +117,7 @@ pub struct TopicBackup {
 }
 
 /// How far a partition reached at a backup, in the store and in its cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryPointBackup {
     /// The store had the log up to this offset.
     pub offset: i64,

@@ -134,7 +134,15 @@ impl Backup {
                 }
             }
         }
-        Decisions { producer_ids, high_watermarks: high_watermarks(stopped.into_values()) }
+
+        // If the last uploads have failed, the plan then names the records that belong to these offsets.
+        let high_watermarks = high_watermarks(stopped.into_values());
+        for ((topic_id, index), end) in &high_watermarks {
+            if let Some(topic) = topics.get_mut(topic_id) {
+                topic.recovery_points.entry(*index).or_default().high_watermark = end.0;
+            }
+        }
+        Decisions { producer_ids, high_watermarks }
     }
 
     /// Whether it has no later offsets than this coordinator had. The backup of an earlier release may.

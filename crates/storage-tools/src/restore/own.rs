@@ -27,12 +27,13 @@ pub(crate) fn is_named_as_source(id: &str, bucket: &Bucket) -> bool {
     id == "own" || id == bucket.own.incarnation.to_string() || (id == bucket.own.cluster_id && !is_shared)
 }
 
-/// Takes the backup of `--backup`, or else the last one before a loss, or else the newest.
+/// Takes the backup of `--backup`, or else the last one before a loss, or else the newest. It takes no shutdown snapshot,
+/// which may have the offsets of a consumer that has skipped records since the loss.
 pub(crate) async fn plan(arguments: &Arguments, bucket: &Bucket, target: &Target<'_>) -> Result<Plan> {
     if arguments.rehearse || !arguments.set.is_empty() {
         return Err(usage!("--rehearse and --set need the backup of another cluster"));
     }
-    let mut source = match arguments.backup.or(bucket.own.latest_loss().map(|loss| loss.backup)) {
+    let source = match arguments.backup.or(bucket.own.latest_loss().map(|loss| loss.backup)) {
         Some(number) => bucket.numbered(bucket.own.incarnation, number).await?,
         None => bucket.own.clone(),
     };
@@ -42,10 +43,6 @@ pub(crate) async fn plan(arguments: &Arguments, bucket: &Bucket, target: &Target
     }
 
     let mut plan = Plan { is_own: true, ..Plan::default() };
-    if arguments.backup.is_none() {
-        plan.warnings = bucket.add_last_commits(&mut source).await?.warnings;
-    }
-
     let mut existing = offsets::Existing::default();
     for (name, topic) in &source.topics {
         if !wanted.is_empty() && !wanted.iter().any(|it| is_named(name, topic, it)) {

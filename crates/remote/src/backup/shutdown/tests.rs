@@ -96,6 +96,8 @@ fn a_snapshot_counts_unless_something_later_is_known_or_possible() {
 fn a_decision_is_only_for_the_whole_transaction_that_was_open_at_the_stop() {
     let Stop { mut backup, snapshots } = Stop::new();
     let decisions = backup.add_snapshots(&snapshots);
+    assert_eq!(backup.topics["t"].recovery_points[&0].high_watermark, 3);
+
     for (case, producer_id, open, expected) in [
         ("up to the high watermark", PRODUCER, 2..3, true),
         ("with uncommitted records", PRODUCER, 2..9, true),
