@@ -1,7 +1,7 @@
 //! Keeps a broker for tests, and its clients, apart from other clusters and their files.
 
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -22,13 +22,19 @@ pub fn temp_dir() -> PathBuf {
 
 /// The advertised hosts and ports that the node does not listen on.
 pub fn foreign_addresses(config: &BrokerConfig) -> Vec<(&str, u16)> {
-    let is_same_host = |one: &str, other: &str| one == other || [one, other].iter().all(|it| LOCAL_HOSTS.contains(it));
     // An advertised port 0 becomes the listener's own.
     let is_own =
-        |host, port| port == 0 || config.listeners().iter().any(|it| it.port == port && is_same_host(&it.host, host));
+        |host, port| port == 0 || config.listeners().iter().any(|it| it.port == port && listens_at(&it.host, host));
 
     let advertised = config.advertised_listeners().iter().map(|it| (it.host.as_str(), it.port));
     advertised.filter(|&(host, port)| !is_own(host, port)).collect()
+}
+
+/// Whether a listener that is bound to `bound` gets the connections to `host`, such as the name of its container.
+fn listens_at(bound: &str, host: &str) -> bool {
+    bound == host
+        || [bound, host].iter().all(|it| LOCAL_HOSTS.contains(it))
+        || (["", "0.0.0.0", "::"].contains(&bound) && TcpListener::bind((host, 0)).is_ok())
 }
 
 /// Checks the advertised addresses before the node starts. A test's proxy passes, since nothing responds behind it yet.
@@ -56,4 +62,17 @@ fn is_broker(address: SocketAddr) -> io::Result<bool> {
     let mut size_and_id = [0; 8];
     stream.read_exact(&mut size_and_id)?;
     Ok(size_and_id.ends_with(b"test"))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_listener_on_all_interfaces_has_each_address_of_its_machine() {
+        for (bound, host, expected) in
+            [("", "127.0.0.2", true), ("127.0.0.1", "127.0.0.2", false), ("", "192.0.2.77", false)]
+        {
+            assert_eq!(super::listens_at(bound, host), expected, "{bound} {host}");
+        }
+    }
 }
