@@ -269,11 +269,13 @@ impl Arguments {
             && client_settings::last(&properties, AUTO_COMMIT).is_none()
             && !matches!(from, StartPosition::Seek(SeekTo::Beginning))
         {
-            warn(&format!(
-                "nothing is committed for group {group}, which would skip the records before the start position; -g \
-                 resumes from its offsets"
-            ));
-            properties.push((AUTO_COMMIT.to_owned(), "false".to_owned()));
+            let skipped = "the records before the start position; -g resumes from its offsets";
+            if self.from.is_some() || self.last.is_some() {
+                warn(&format!("group {group} skips {skipped}"));
+            } else {
+                warn(&format!("nothing is committed for group {group}, which would skip {skipped}"));
+                properties.push((AUTO_COMMIT.to_owned(), "false".to_owned()));
+            }
         }
         Ok((from, properties))
     }
