@@ -101,7 +101,8 @@ fn list(output: Output) -> Result<ExitCode> {
         let path = profiles::path(&name)?;
         let servers = entries(&path)?
             .into_iter()
-            .rfind(|it| java_name(&it.name) == SERVERS_KEY)
+            .filter(|it| java_name(&it.name) == SERVERS_KEY)
+            .max_by_key(|it| it.name == SERVERS_KEY)
             .map(|it| redact(&it.value).into_owned());
         table.row([json!(name), json!(current == Some(name)), json!(servers), json!(path.to_string_lossy())]);
     }

@@ -12,6 +12,7 @@ use milena_config::providers;
 use milena_config::secrets::hide_stray_lines;
 use milena_operations::units::config_value;
 
+pub(crate) use self::librdkafka::escape_credentials;
 pub use self::librdkafka::{convert_credentials, java_name};
 use crate::failure::usage;
 
@@ -59,7 +60,7 @@ pub fn entries(path: &Path) -> Result<Vec<Property>> {
     let context = || format!("reading {}", path.display());
     let text = properties::read_text(path).with_context(context)?;
 
-    let parsed = properties::parse(&librdkafka::escape_credentials(&text));
+    let parsed = properties::parse(&escape_credentials(&text));
     parsed.map_err(|error| std::io::Error::new(std::io::ErrorKind::InvalidData, error)).with_context(context)
 }
 

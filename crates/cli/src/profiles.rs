@@ -10,6 +10,7 @@ use anyhow::{Context, Result};
 use milena_config::properties;
 use milena_ordered::SortIndirect;
 
+use crate::client_settings::{escape_credentials, java_name};
 use crate::failure::{NotFound, usage};
 
 const CURRENT: &str = "current";
@@ -79,10 +80,13 @@ pub fn write(path: &Path, text: &str) -> Result<()> {
 
 /// Sets or removes a key in the text of a properties file. Other lines and comments stay.
 pub fn edit(text: &str, key: &str, value: Option<&str>) -> Result<String> {
-    let old = properties::parse(text)?;
+    let old = properties::parse(&escape_credentials(text))?;
+    // The same setting under the other client's name could hide the new value.
+    let is_replaced = |name: &str| name == key || (value.is_some() && java_name(name) == java_name(key));
+
     let (mut edited, mut is_continuation) = (String::new(), false);
     for (number, line) in (1..).zip(text.replace("\r\n", "\n").split_terminator(['\n', '\r'])) {
-        if is_continuation || old.iter().any(|property| property.line == number && property.name == key) {
+        if is_continuation || old.iter().any(|property| property.line == number && is_replaced(&property.name)) {
             is_continuation = (line.len() - line.trim_end_matches('\\').len()) % 2 == 1;
         } else {
             edited.extend([line, "\n"]);
@@ -99,6 +103,12 @@ pub fn edit(text: &str, key: &str, value: Option<&str>) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_edit_takes_the_files_and_the_names_of_kcat() {
+        let edited = edit("sasl.username=CORP\\user\nbootstrap.servers=a", "metadata.broker.list", Some("b")).unwrap();
+        assert_eq!(edited, "sasl.username=CORP\\user\nmetadata.broker.list=b\n");
+    }
 
     #[test]
     fn an_edit_replaces_whole_entries_and_keeps_the_rest() {

@@ -62,6 +62,8 @@ pub(super) fn rename(properties: Properties) -> Properties {
     let convert = |(key, value): (String, String)| {
         let key = if shadowed.contains(&Some(java_name(&key))) { &key } else { java_name(&key) };
         let value = match (key, value.trim()) {
+            // librdkafka takes fractions of a millisecond.
+            ("linger.ms", ms) if ms.parse::<f64>().is_ok() => ms.split_once('.').map_or(ms, |(whole, _)| whole),
             ("auto.offset.reset", "smallest" | "beginning") => "earliest",
             ("auto.offset.reset", "largest" | "end") => "latest",
             ("auto.offset.reset", "error") | ("compression.type", "inherit") => "none",
@@ -74,7 +76,7 @@ pub(super) fn rename(properties: Properties) -> Properties {
 }
 
 /// Doubles the lone backslashes in credentials, such as `CORP\ada`. kcat keeps them, and Java's syntax would drop them.
-pub(super) fn escape_credentials(text: &str) -> String {
+pub(crate) fn escape_credentials(text: &str) -> String {
     let mut escaped = String::new();
     for line in text.split_inclusive(['\n', '\r']) {
         let key = line.split('=').next().unwrap_or_default().trim();
@@ -231,6 +233,7 @@ mod tests {
     fn the_java_form_wins_within_a_file_and_the_later_file_otherwise() {
         assert_eq!(value(&["acks=1 request.required.acks=0"], "acks"), "1");
         assert_eq!(value(&["acks=1", "topic.request.required.acks=0"], "acks"), "0");
+        assert_eq!(value(&["queue.buffering.max.ms=0.5"], "linger.ms"), "0");
 
         let login = "sasl.mechanisms=PLAIN sasl.username=a sasl.password=b";
         assert_eq!(value(&[&format!("sasl.jaas.config=java; {login}")], JAAS), "java;");
