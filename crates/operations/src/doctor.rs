@@ -3,6 +3,7 @@
 mod cluster;
 mod coordinators;
 mod mirrors;
+mod placement;
 mod policies;
 mod quorum;
 mod relay;

@@ -128,6 +128,8 @@ pub struct Reports {
     pub remote: RemoteReports,
     /// The log directories, by broker.
     pub spaces: Vec<DirectorySpace>,
+    /// The bytes in stray directories, for the brokers that have any.
+    pub stray_bytes: BTreeMap<i32, u64>,
     /// The silent and slow brokers, by id.
     pub sick: BTreeMap<i32, SickBroker>,
     /// The brokers that are not replaced early, by reason.
@@ -170,6 +172,9 @@ impl Reports {
         }));
         response.remote.iter().for_each(|report| self.remote.add(broker, report));
         self.spaces.extend(response.spaces.iter().map(|report| DirectorySpace::new(broker, report)));
+        if response.stray_bytes > 0 {
+            self.stray_bytes.insert(broker, response.stray_bytes.unsigned_abs());
+        }
         if let Some(report) = &response.traffic {
             self.traffic.insert(broker, Traffic { bytes_in: report.bytes_in, bytes_out: report.bytes_out });
         }

@@ -55,6 +55,7 @@ pub use open::{OpenReport, Opened};
 use placement::Placement;
 pub use placement::{AssignedReplica, DirectoryAssignment, EVERY_DIRECTORY};
 pub use space::SpaceReport;
+use strays::StraySizes;
 use topic_ids::TopicIds;
 pub(crate) use truncation::TruncationRequest;
 
@@ -76,6 +77,7 @@ pub struct Storage {
     created: Created,
     deferred: DeferredReplicas,
     deletions: Deletions,
+    stray_sizes: StraySizes,
     topic_ids: TopicIds,
     /// By the index of the directory.
     growth: Mutex<BTreeMap<usize, Growth>>,

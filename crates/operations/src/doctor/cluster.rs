@@ -13,7 +13,8 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
 use super::{
-    Findings, Level, Stores, check_volume, coordinators, mirrors, quorum, relay, remote, replicas, settings, writes,
+    Findings, Level, Stores, check_volume, coordinators, mirrors, placement, quorum, relay, remote, replicas, settings,
+    writes,
 };
 use crate::abbreviate;
 use crate::cluster_state::{
@@ -63,6 +64,7 @@ pub async fn check(admin: &Admin, budget: Duration, stores: Stores, findings: &m
                                   `milena cluster unregister` gives its records up.";
                     of_data.add(Level::Error, "replicas", message, advice);
                 }
+                placement::check(&brokers, &topics, &reports, &mut of_data);
                 // The controller places replicas on fenced brokers too.
                 let registered = brokers.len() + fenced.len();
                 let admin = admin.skipping(&reports.stalled());

@@ -11,7 +11,7 @@ use milena_runtime::Env;
 use milena_types::{BrokerEpoch, BrokerId};
 use parking_lot::Mutex;
 
-use super::{Created, DeferredReplicas, Deletions, MarkStore, Placement, Storage, TopicIds};
+use super::{Created, DeferredReplicas, Deletions, MarkStore, Placement, Storage, StraySizes, TopicIds};
 use crate::directory::{Directory, DirectoryHealth};
 use crate::mover::Mover;
 use crate::partition::Flusher;
@@ -45,6 +45,7 @@ impl Storage {
             created: Created::default(),
             deferred: DeferredReplicas::default(),
             deletions: Deletions::default(),
+            stray_sizes: StraySizes::default(),
             topic_ids: TopicIds::default(),
             growth: Mutex::default(),
             checkpointed: Mutex::default(),

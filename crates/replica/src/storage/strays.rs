@@ -1,18 +1,31 @@
 //! Stray directories hold what the broker does not serve and may not delete. Kafka keeps them too. Their `*.cut` files may
 //! be last copies, so they are reported until the operator deletes them.
 
+use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use milena_log::{DirKind, LogError, PartitionDirName, counted, kept_bytes};
 use milena_protocol::Uuid;
 use milena_types::Condition;
+use parking_lot::Mutex;
 
 use super::Storage;
 use crate::conditions::ReplicaCondition;
 use crate::topic::TopicIdentity;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
+/// The strays that one check measures again. A broker whose replicas have all moved in its absence has thousands.
+const MAX_MEASURED: usize = 64;
+
+/// The last known size of each stray of a replica, so that a report reads no disk.
+#[derive(Default)]
+pub(super) struct StraySizes {
+    bytes: Mutex<BTreeMap<PathBuf, u64>>,
+    /// The strays that the present pass has yet to measure.
+    pending: Mutex<Vec<PathBuf>>,
+}
 
 /// `None` unless the path is that of a stray directory.
 pub(super) fn stray_name(dir: &Path) -> Option<PartitionDirName> {
@@ -39,9 +52,11 @@ impl Storage {
         !matches!(kept_bytes(&*self.disk, dir), Ok(0))
     }
 
-    /// Sets or clears the condition `Kept` of a directory, if it is the stray of a replica.
+    /// Measures a directory, and sets or clears its condition `Kept`, if it is the stray of a replica.
     pub(super) fn note_stray(&self, dir: &Path) {
         let Some(name) = stray_name(dir).filter(|name| name.topic != METADATA_TOPIC) else { return };
+        self.measure_stray(dir);
+
         let size = match kept_bytes(&*self.disk, dir) {
             Ok(0) => None,
             Ok(bytes) => Some(counted(bytes, "byte", "bytes")),
@@ -58,11 +73,46 @@ impl Storage {
         self.conditions().set_stray(dir, kept);
     }
 
-    /// Notices the `*.cut` files that the operator has removed from strays.
+    /// Returns whether the stray may still exist. One that cannot be read keeps its last size.
+    fn measure_stray(&self, dir: &Path) -> bool {
+        let len = |name: &str| self.disk.metadata(&dir.join(name)).map(|file| file.map_or(0, |it| it.len));
+        let size: io::Result<u64> = self.disk.list(dir).and_then(|files| files.iter().map(|it| len(&it.name)).sum());
+
+        let mut sizes = self.stray_sizes.bytes.lock();
+        match size {
+            Ok(bytes) => _ = sizes.insert(dir.to_owned(), bytes),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => _ = sizes.remove(dir),
+            Err(_) => _ = sizes.entry(dir.to_owned()).or_default(),
+        }
+        sizes.contains_key(dir)
+    }
+
+    /// The bytes in the stray directories of replicas, as last measured.
+    pub fn stray_bytes(&self) -> u64 {
+        self.stray_sizes.bytes.lock().values().sum()
+    }
+
+    /// Notices the strays, and the `*.cut` files in them, that the operator has removed.
     pub(crate) fn check_strays(&self) {
+        let is_online = |dir: &Path| self.directory_of(dir).is_some_and(|directory| !directory.is_offline());
         for dir in self.conditions().strays() {
-            if self.directory_of(&dir).is_some_and(|directory| !directory.is_offline()) {
+            if is_online(&dir) {
                 self.note_stray(&dir);
+            }
+        }
+
+        let mut pending = self.stray_sizes.pending.lock();
+        if pending.is_empty() {
+            pending.extend(self.stray_sizes.bytes.lock().keys().cloned());
+        }
+
+        // A removed stray costs one call, and does not count.
+        let mut measured = 0;
+        while measured < MAX_MEASURED
+            && let Some(dir) = pending.pop()
+        {
+            if is_online(&dir) && self.measure_stray(&dir) {
+                measured += 1;
             }
         }
     }

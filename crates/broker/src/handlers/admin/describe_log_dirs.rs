@@ -83,6 +83,7 @@ fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
             sick_brokers: sick_brokers(failover),
             exemption: failover.exemption().unwrap_or_default().into(),
             spaces: spaces(storage),
+            stray_bytes: storage.stray_bytes().try_into().unwrap_or(i64::MAX),
             traffic: traffic(storage),
             software_version: env!("CARGO_PKG_VERSION").into(),
             ..Default::default()
