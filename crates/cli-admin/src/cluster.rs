@@ -3,6 +3,7 @@
 mod cut_files;
 mod decommission;
 pub(crate) mod execute;
+mod heal;
 mod health;
 mod moves;
 mod rebalance;
@@ -53,6 +54,8 @@ enum Command {
     Restore(restore::Arguments),
     /// Spreads replicas and leaders evenly over racks and brokers, by count or by bytes; a dry run unless --execute.
     Rebalance(rebalance::Arguments),
+    /// Replaces the replicas of lost brokers, once or with --watch for ever; a dry run unless --execute.
+    Heal(heal::Arguments),
     /// Moves all replicas off a node and removes it from the cluster; a dry run unless --execute.
     Decommission(decommission::Arguments),
     /// Takes the replicas and votes from several nodes that will stop together; a dry run unless --execute.
@@ -82,6 +85,7 @@ pub fn run(arguments: &Arguments, run_restore: restore::Run) -> Result<ExitCode>
             at.with_admin(async |admin| describe(admin, output).await.context("describing the cluster"))
         }
         Command::Health(arguments) => health::run(arguments, at),
+        Command::Heal(arguments) => heal::run(arguments, at),
         Command::Recover(arguments) => recover::run(arguments, at),
         Command::Restore(arguments) => run_restore(arguments, at),
         Command::Rebalance(arguments) => at.with_admin(async |admin| rebalance::run(arguments, admin, output).await),

@@ -109,6 +109,12 @@ impl Connection {
         Self { builder: self.builder.default_api_timeout(timeout), ..self }
     }
 
+    /// Starts the command even if the cluster refuses connections.
+    #[must_use]
+    pub fn with_connect_retries(self) -> Self {
+        Self { retries_connect: true, ..self }
+    }
+
     /// Fails at once if the cluster refuses connections.
     #[must_use]
     pub fn without_connect_retries(self) -> Self {

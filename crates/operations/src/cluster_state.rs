@@ -18,7 +18,7 @@ const MAX_QUORUM_LAG_MS: i64 = 5000;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 const FETCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Topics in one DescribeConfigs request, which keeps the response small.
-const MAX_TOPICS: usize = 500;
+pub(crate) const MAX_TOPICS: usize = 500;
 
 /// How to make a static quorum dynamic.
 pub const UPGRADE_QUORUM: &str = "run `milena kafka-features --bootstrap-server … upgrade --feature kraft.version=1`";

@@ -11,6 +11,7 @@ pub mod filter;
 #[doc(hidden)]
 pub mod fixtures;
 pub mod groups;
+pub mod heal;
 pub mod internal_records;
 pub mod json_text;
 pub mod mirror;

@@ -7,5 +7,6 @@ mod plan;
 
 pub use self::error::MoveError;
 pub use self::execute::{Event, execute};
+pub(crate) use self::execute::{MAX_MOVING, reassign};
 pub use self::moves::{BrokerChange, BrokerLoad, Moves, PartitionChange, Proposal};
 pub use self::plan::{Brokers, Goal, Measure, Sizes, TooFewBrokers, plan};

@@ -139,7 +139,7 @@ async fn active_brokers(admin: &Admin) -> Result<Vec<ConfigResource>, Error> {
 }
 
 /// Skips deleted topics and fenced brokers.
-async fn alter(admin: &Admin, changes: Changes) -> Result<(), Error> {
+pub(crate) async fn alter(admin: &Admin, changes: Changes) -> Result<(), Error> {
     for change in changes {
         for (_, outcome) in unless_fenced(admin.alter_configs(vec![change], false).await)?.unwrap_or_default() {
             unless_deleted(outcome)?;

@@ -12,6 +12,7 @@ mod doctor;
 mod ephemeral;
 mod escaping;
 mod group_types;
+mod healing;
 mod image;
 mod input;
 mod joining;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use milena_client::admin::{ElectionType, Reassignment, TopicPartition};
+use milena_client::admin::{ElectionType, Outcomes, Reassignment, TopicPartition};
 use milena_client::{Admin, Error};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
@@ -19,7 +19,7 @@ use crate::throttle::{self, Assignment, Throttled};
 
 /// Partitions that move at one time. This bounds the extra disk space, and keeps a topic's list of throttled replicas
 /// within the size of a config value.
-const MAX_MOVING: usize = 200;
+pub(crate) const MAX_MOVING: usize = 200;
 /// How long a broker's metadata may take to show a completed move.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -78,18 +78,26 @@ fn name(moving: &Reassignment) -> TopicPartition {
 }
 
 async fn start(admin: &Admin, batch: &Assignment, current: &Assignment) -> Result<(), MoveError> {
-    let targets = batch.iter().map(|(name, replicas)| (name.clone(), Some(replicas.clone()))).collect_map();
     // Stale metadata can list both the old and the new replicas of a move. The controller then rejects the plan.
     let changes_factor = batch.iter().any(|(name, replicas)| replicas.len() != current[name].len());
-    let outcomes = match admin.alter_reassignments(&targets, changes_factor).await {
-        // Version 0 of the request lacks this check.
-        Err(Error::Request(_)) => admin.alter_reassignments(&targets, true).await,
-        other => other,
-    };
-    for (name, outcome) in outcomes? {
+    for (name, outcome) in reassign(admin, batch, changes_factor).await? {
         unless_deleted(outcome).map_err(|error| MoveError::Step(format!("reassigning {name}"), error))?;
     }
     Ok(())
+}
+
+/// Starts moves. Unless `changes_factor`, the controller rejects those that would change a replication factor.
+pub(crate) async fn reassign(
+    admin: &Admin,
+    batch: &Assignment,
+    changes_factor: bool,
+) -> Result<Outcomes<TopicPartition, ()>, Error> {
+    let targets = batch.iter().map(|(name, replicas)| (name.clone(), Some(replicas.clone()))).collect_map();
+    match admin.alter_reassignments(&targets, changes_factor).await {
+        // Version 0 of the request lacks this check.
+        Err(Error::Request(_)) => admin.alter_reassignments(&targets, true).await,
+        other => other,
+    }
 }
 
 async fn wait(

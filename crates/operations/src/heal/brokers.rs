@@ -1,0 +1,104 @@
+//! The history of each broker: since when it is down, and whether it is owed replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use milena_ordered::CollectOrdered;
+use tokio::time::Instant;
+
+use super::event::Event;
+use super::observation::Overview;
+
+/// The rack of each broker that was ever described.
+pub(super) type Racks = BTreeMap<i32, Option<String>>;
+
+#[derive(Default)]
+pub(super) struct Brokers {
+    /// How long a broker must be down to be lost. If `None`, only those are lost that are down at the first survey.
+    after: Option<Duration>,
+    has_survey: bool,
+    lists_fenced: bool,
+    listed: BTreeSet<i32>,
+    /// With the first of the uninterrupted observations, which is `None` during an interruption.
+    down: BTreeMap<i32, Option<Instant>>,
+    /// Those that were reported as lost, and not yet as healed.
+    announced: BTreeSet<i32>,
+    pub(super) active: BTreeSet<i32>,
+    pub(super) lost: BTreeSet<i32>,
+    /// Those that have joined, or whose replicas were healed away. Emptiness alone may be a decommission.
+    pub(super) owed: BTreeSet<i32>,
+    pub(super) racks: Racks,
+}
+
+impl Brokers {
+    pub(super) fn new(after: Option<Duration>) -> Self {
+        Self { after, ..Self::default() }
+    }
+
+    pub(super) fn observe(&mut self, overview: &Overview, now: Instant, events: &mut Vec<Event>) {
+        let known = self.active.iter().chain(self.down.keys()).copied().collect_set();
+        let active = overview.brokers.iter().filter(|it| !it.fenced).map(|it| it.id).collect_set();
+        self.lists_fenced = overview.lists_fenced;
+        self.listed = overview.brokers.iter().map(|it| it.id).collect_set();
+        self.racks.extend(overview.brokers.iter().map(|it| (it.id, it.rack.clone())));
+        if self.has_survey {
+            self.owed.extend(self.listed.difference(&known));
+            events.extend(active.difference(&self.active).copied().map(Event::Up));
+        }
+
+        self.active = active;
+        for id in &known | &self.listed {
+            if self.active.contains(&id) {
+                self.down.remove(&id);
+                self.lost.remove(&id);
+                self.announced.remove(&id);
+            } else {
+                self.note_down(id, now, events);
+            }
+        }
+    }
+
+    fn note_down(&mut self, id: i32, now: Instant, events: &mut Vec<Event>) {
+        let is_lost_at_once = self.after.is_none() && !self.has_survey;
+        if !is_lost_at_once && !self.down.contains_key(&id) {
+            events.push(Event::Down(id));
+        }
+
+        let since = *self.down.entry(id).or_default().get_or_insert(now);
+        if is_lost_at_once || self.after.is_some_and(|after| now - since >= after) {
+            self.lost.insert(id);
+        }
+    }
+
+    /// Starts all counts again: a broker may have returned unseen, or may be unable to without a controller.
+    pub(super) fn interrupt(&mut self) {
+        if self.after.is_some() {
+            self.lost.clear();
+            for since in self.down.values_mut() {
+                *since = None;
+            }
+        }
+    }
+
+    /// Takes the replica counts of a survey. Only they show a broker that was unregistered before the loop started.
+    pub(super) fn count(&mut self, counts: &BTreeMap<i32, usize>, now: Instant, events: &mut Vec<Event>) {
+        for &id in counts.keys() {
+            if !self.active.contains(&id) {
+                self.note_down(id, now, events);
+            }
+            if self.lost.contains(&id) && self.announced.insert(id) {
+                events.push(Event::Lost(id));
+            }
+        }
+        events.extend(self.announced.extract_if(.., |id| !counts.contains_key(id)).map(Event::Healed));
+        self.has_survey = true;
+
+        // A broker that has left the cluster is new if its id returns. Kafka before 4.0 does not show that.
+        let has_left = |id: &i32| self.lists_fenced && !self.listed.contains(id) && !counts.contains_key(id);
+        for (id, _) in self.down.extract_if(.., |id, _| has_left(id)) {
+            self.lost.remove(&id);
+            self.owed.remove(&id);
+            self.racks.remove(&id);
+        }
+    }
+}

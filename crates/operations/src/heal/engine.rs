@@ -1,0 +1,397 @@
+//! Turns observations and the time into steps, without I/O. Each decision follows from the present state of the cluster, so
+//! a step that fails is simply decided again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+use std::time::Duration;
+
+use milena_client::TopicPartition;
+use milena_client::admin::Reassignment;
+use milena_ordered::{CollectOrdered, SortIndirect};
+use tokio::time::Instant;
+
+use super::Options;
+use super::brokers::Brokers;
+use super::event::{Event, Obstacle, Unfit};
+use super::observation::{Overview, Survey};
+use super::plan::{Move, Planner};
+use crate::recovery::Impact;
+
+/// Between surveys while moves run.
+const BUSY_SURVEY_INTERVAL: Duration = Duration::from_secs(10);
+/// The same while a broker is lost or waits to be filled. A lost broker may get replicas of new topics.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(30);
+/// How long the lag of a move may stay at or above its lowest value.
+const STALL_TIMEOUT: Duration = Duration::from_mins(5);
+/// How long a broker's metadata may take to show the end of a move.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a rejected move leaves its place in the batch to others.
+const REJECTION_BACKOFF: Duration = Duration::from_mins(1);
+
+type Obstacles = BTreeMap<TopicPartition, Obstacle>;
+
+/// The changes that the driver must make.
+#[derive(Default)]
+pub(super) struct Steps {
+    pub(super) cancel: Vec<TopicPartition>,
+    pub(super) start: Vec<Move>,
+}
+
+/// A move that the loop has started or resumed.
+struct Running {
+    planned: Move,
+    /// When it was started, or last listed by the controller.
+    listed_at: Instant,
+    /// In bytes.
+    lowest_lag: i64,
+    progressed_at: Instant,
+    is_cancelled: bool,
+}
+
+impl Running {
+    fn new(planned: Move, now: Instant) -> Self {
+        Self { planned, listed_at: now, lowest_lag: i64::MAX, progressed_at: now, is_cancelled: false }
+    }
+
+    /// Notes the progress, and returns the obstacle once there has been none for too long.
+    fn check(&mut self, survey: &Survey, planner: &Planner<'_>, now: Instant) -> Option<Obstacle> {
+        let name = &self.planned.name;
+        let copied = self.planned.adding().map(|id| survey.replica_size(name, id)).min().flatten();
+        if let Some((size, copied)) = survey.size(name).zip(copied)
+            && size - copied < self.lowest_lag
+        {
+            self.lowest_lag = size - copied;
+            self.progressed_at = now;
+        }
+        if now - self.progressed_at < STALL_TIMEOUT {
+            return None;
+        }
+
+        let partition = &survey.partitions[name];
+        let unfit = |id| planner.unfit(id, 0).or(partition.offline.contains(&id).then_some(Unfit::FailedDirectory));
+        let unfit = self.planned.adding().filter_map(|id| Some((id, unfit(id)?))).collect_map();
+        Some(match partition.leader {
+            None => Obstacle::Offline,
+            Some(_) if unfit.is_empty() => Obstacle::Stalled,
+            Some(_) => Obstacle::Destination(unfit),
+        })
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Engine {
+    options: Options,
+    /// `None` in a single run, which fills no broker.
+    after: Option<Duration>,
+    max_moving: usize,
+    brokers: Brokers,
+    running: BTreeMap<TopicPartition, Running>,
+    /// The partitions whose move was cancelled, until they are planned again.
+    cancelled: BTreeSet<TopicPartition>,
+    rejected: BTreeMap<TopicPartition, (String, Instant)>,
+    /// Those of the last survey, which have been reported.
+    obstacles: Obstacles,
+    /// The brokers that had replicas in the last survey, apart from those that were being healed away.
+    loaded: BTreeSet<i32>,
+    filling: BTreeSet<i32>,
+    /// Since when the cluster has been healthy, with the same brokers and without moves other than those of a fill.
+    calm_since: Option<Instant>,
+    /// `None` if a survey is due.
+    surveyed_at: Option<Instant>,
+    /// For the driver to take.
+    pub(super) events: Vec<Event>,
+}
+
+impl Engine {
+    pub(super) fn new(options: Options, after: Option<Duration>, max_moving: usize) -> Self {
+        Self { options, after, max_moving, brokers: Brokers::new(after), ..Self::default() }
+    }
+
+    pub(super) fn active_brokers(&self) -> Vec<i32> {
+        self.brokers.active.iter().copied().collect()
+    }
+
+    /// Also the fenced ones.
+    pub(super) fn known_brokers(&self) -> impl Iterator<Item = i32> {
+        self.brokers.racks.keys().copied()
+    }
+
+    /// The moves that belong to the loop.
+    pub(super) fn moves(&self) -> impl Iterator<Item = &Move> {
+        self.running.values().map(|it| &it.planned)
+    }
+
+    /// The number of blocked partitions, once no move is left that may complete.
+    pub(super) fn outcome(&self) -> Option<usize> {
+        let is_over = self.surveyed_at.is_some() && self.running.keys().all(|name| self.obstacles.contains_key(name));
+        is_over.then_some(self.obstacles.len())
+    }
+
+    /// Neither the brokers nor the controller could be observed.
+    pub(super) fn on_interruption(&mut self) {
+        self.brokers.interrupt();
+        self.calm_since = None;
+    }
+
+    /// Returns whether a survey is due. `has_throttles` tells whether throttles wait for the end of their moves.
+    pub(super) fn on_overview(&mut self, overview: &Overview, has_throttles: bool, now: Instant) -> bool {
+        let active = self.brokers.active.clone();
+        let lost = self.brokers.lost.clone();
+        self.brokers.observe(overview, now, &mut self.events);
+        if active != self.brokers.active {
+            self.calm_since = None;
+        }
+
+        for (_, moving) in overview.moving.iter().filter(|(name, _)| !self.running.contains_key(name)) {
+            // The operator may be draining the broker.
+            self.brokers.owed.retain(|id| !(moving.removing.contains(id) && self.brokers.active.contains(id)));
+            self.calm_since = None;
+        }
+
+        let is_batch_over = !self.running.is_empty() && !self.running.keys().any(|it| overview.moving.contains_key(it));
+        let starts_fill = self.filling.is_empty() && self.is_fill_due(now);
+        if active != self.brokers.active || lost != self.brokers.lost || is_batch_over || starts_fill {
+            self.request_survey();
+        }
+
+        let Some(surveyed_at) = self.surveyed_at else { return true };
+        if has_throttles || !self.running.is_empty() {
+            return now - surveyed_at >= BUSY_SURVEY_INTERVAL;
+        }
+        now - surveyed_at >= SURVEY_INTERVAL && !(self.brokers.lost.is_empty() && self.to_fill().is_empty())
+    }
+
+    pub(super) fn request_survey(&mut self) {
+        self.surveyed_at = None;
+    }
+
+    /// Takes the partitions of a survey. Returns whether [`decide`](Self::decide) also needs its disks.
+    pub(super) fn on_partitions(&mut self, survey: &Survey, now: Instant) -> bool {
+        let counts = survey.replica_counts();
+        let healed = self.moves().flat_map(Move::removing).collect_set();
+        self.retire(survey, now);
+        self.brokers.count(&counts, now, &mut self.events);
+
+        // A decommission of small partitions may pass between two overviews.
+        self.brokers.owed.retain(|id| counts.contains_key(id) || !self.loaded.contains(id));
+        self.loaded = self
+            .brokers
+            .active
+            .iter()
+            .copied()
+            .filter(|id| counts.contains_key(id) && !healed.contains(id))
+            .collect_set();
+
+        let has_lost_replicas = self.brokers.lost.iter().any(|id| counts.contains_key(id));
+        has_lost_replicas || !self.running.is_empty() || !self.to_fill().is_empty()
+    }
+
+    /// Forgets the moves that have ended, and those that another client has replaced.
+    fn retire(&mut self, survey: &Survey, now: Instant) {
+        for (name, mut running) in take(&mut self.running) {
+            let Some(partition) = survey.partitions.get(&name) else { continue };
+            if let Some(moving) = survey.moving.get(&name) {
+                if target(moving) == running.planned.new {
+                    running.listed_at = now;
+                    self.running.insert(name, running);
+                }
+            } else if partition.replicas == running.planned.new {
+                self.events.push(Event::Moved(name));
+            } else if running.is_cancelled && partition.replicas.len() == running.planned.old.len() {
+                self.cancelled.insert(name);
+            } else if now - running.listed_at < METADATA_TIMEOUT {
+                // Stale metadata has the old replicas, or both the old and the new ones. Neither must be planned with.
+                self.running.insert(name, running);
+            }
+        }
+    }
+
+    pub(super) fn decide(&mut self, survey: &Survey, now: Instant) -> Steps {
+        self.surveyed_at = Some(now);
+        self.rejected.retain(|_, (_, at)| now - *at < REJECTION_BACKOFF);
+        self.retire(survey, now);
+        self.resume(survey, now);
+
+        let mut planner = Planner::new(survey, &self.brokers);
+        let mut obstacles = Obstacles::new();
+        let cancel = self.supervise(survey, &planner, now, &mut obstacles);
+        let mut start = self.heal(survey, &mut planner, &mut obstacles);
+        self.cancelled.clear();
+
+        if start.is_empty() && self.is_calm(survey) {
+            self.calm_since.get_or_insert(now);
+            start = self.fill(survey, &mut planner, now, &mut obstacles);
+        } else {
+            self.calm_since = None;
+        }
+
+        self.report(obstacles);
+        Steps { cancel, start }
+    }
+
+    /// Called before the request for a move, whose response may be lost.
+    pub(super) fn on_start(&mut self, planned: Move, now: Instant) {
+        self.brokers.owed.extend(planned.removing().filter(|id| self.brokers.lost.contains(id)));
+        self.running.insert(planned.name.clone(), Running::new(planned, now));
+    }
+
+    pub(super) fn on_rejection(&mut self, name: TopicPartition, error: String, now: Instant) {
+        self.running.remove(&name);
+        self.rejected.insert(name, (error, now));
+        self.request_survey();
+    }
+
+    /// Takes over the moves that only replace lost brokers, such as those of an earlier run.
+    fn resume(&mut self, survey: &Survey, now: Instant) {
+        for (name, moving) in &survey.moving {
+            let is_healing = moving.adding.len() == moving.removing.len()
+                && moving.removing.iter().all(|id| self.brokers.lost.contains(id));
+            if is_healing && !self.running.contains_key(name) && survey.partitions.contains_key(name) {
+                let old = moving.replicas.iter().copied().filter(|id| !moving.adding.contains(id)).collect();
+                let bytes = survey.size(name).unwrap_or(0);
+                self.on_start(Move { name: name.clone(), old, new: target(moving), bytes }, now);
+                self.events.push(Event::Resumed(name.clone()));
+            }
+        }
+    }
+
+    /// Returns the moves to cancel. Changing their target instead would leave the first destination among the replicas.
+    fn supervise(
+        &mut self,
+        survey: &Survey,
+        planner: &Planner<'_>,
+        now: Instant,
+        obstacles: &mut Obstacles,
+    ) -> Vec<TopicPartition> {
+        let has_last_copy = survey.reports.last_copy();
+        let mut cancel = Vec::new();
+        for (name, running) in self.running.iter_mut().filter(|(name, _)| survey.moving.contains_key(name)) {
+            // The copy itself may find damage. Silence alone is no reason to throw its progress away.
+            let partition = &survey.partitions[name];
+            let is_endangered = !partition.replicas.iter().any(|id| survey.reports.unresponsive.contains(id))
+                && has_last_copy(name, partition, &Vec::from_iter(running.planned.removing()));
+            let obstacle = if is_endangered { Some(Obstacle::LastCopy) } else { running.check(survey, planner, now) };
+
+            // With any other leader, a cancellation may be an unclean election.
+            let may_cancel = partition.leader.is_some_and(|id| running.planned.old.contains(&id));
+            match obstacle {
+                Some(obstacle @ (Obstacle::LastCopy | Obstacle::Destination(_))) if may_cancel => {
+                    running.is_cancelled = true;
+                    cancel.push(name.clone());
+                    self.events.push(Event::Cancelled(name.clone(), obstacle));
+                }
+                Some(obstacle) => _ = obstacles.insert(name.clone(), obstacle),
+                None => {}
+            }
+        }
+        cancel
+    }
+
+    /// Plans the next batch of replacements, the fewest in-sync replicas first.
+    fn heal<'a>(&self, survey: &'a Survey, planner: &mut Planner<'a>, obstacles: &mut Obstacles) -> Vec<Move> {
+        let is_lost = |id: &i32| self.brokers.lost.contains(id);
+        let mut short = Vec::from_iter(survey.partitions.iter().filter(|(_, it)| it.replicas.iter().any(is_lost)));
+        short.retain(|(name, _)| !self.running.contains_key(name));
+        short.sort_indirect_by_key(|(_, it)| it.in_sync.len());
+
+        let down = survey.replica_counts().into_keys().filter(|id| !self.brokers.active.contains(id)).collect_set();
+        let has_last_copy = survey.reports.last_copy();
+        let mut moves = Vec::new();
+        for (name, partition) in short {
+            let lost = Vec::from_iter(partition.replicas.iter().copied().filter(is_lost));
+            let planned = if survey.moving.contains_key(name) {
+                Err(Obstacle::OtherMove)
+            } else if down.len() > self.options.max_lost && !self.cancelled.contains(name) {
+                // A dead destination is itself a further broker that is down, and must not prevent its replacement.
+                Err(Obstacle::Outage(down.clone()))
+            } else if partition.leader.is_none() {
+                Err(Obstacle::Offline)
+            } else if has_last_copy(name, partition, &lost) {
+                Err(Obstacle::LastCopy)
+            } else if let Some((error, _)) = self.rejected.get(name) {
+                Err(Obstacle::Rejected(error.clone()))
+            } else if self.running.len() + moves.len() < self.max_moving {
+                let is_urgent = survey.min_isrs.get(&*name.topic).is_some_and(|min| partition.in_sync.len() < *min);
+                planner.replace(name, &lost, self.options.cross_racks || is_urgent)
+            } else {
+                // It waits for a later batch, and its last obstacle is not new then.
+                let Some(earlier) = self.obstacles.get(name) else { continue };
+                Err(earlier.clone())
+            };
+
+            match planned {
+                Ok(planned) => moves.push(planned),
+                Err(obstacle) => _ = obstacles.insert(name.clone(), obstacle),
+            }
+        }
+        moves
+    }
+
+    fn to_fill(&self) -> BTreeSet<i32> {
+        &self.brokers.owed & &self.brokers.active
+    }
+
+    fn is_fill_due(&self, now: Instant) -> bool {
+        self.calm_since.zip(self.after).is_some_and(|(since, after)| now - since >= after) && !self.to_fill().is_empty()
+    }
+
+    fn is_calm(&self, survey: &Survey) -> bool {
+        let is_fill =
+            |name| self.running.get(name).is_some_and(|it| it.planned.adding().all(|id| self.filling.contains(&id)));
+        let mut settled = survey.partitions.iter().filter(|(name, _)| !self.running.contains_key(name));
+
+        survey.moving.keys().all(is_fill)
+            && settled.all(|(_, it)| it.leader.is_some() && it.in_sync.len() == it.replicas.len())
+            && self.brokers.active.iter().all(|id| survey.log_dirs.contains_key(id))
+            && survey.reports.sick.is_empty()
+            && survey.reports.conditions.iter().all(|it| it.impact() != Impact::Unhealthy)
+    }
+
+    /// Plans the next batch for the brokers that are owed replicas, or ends their fill.
+    fn fill<'a>(
+        &mut self,
+        survey: &'a Survey,
+        planner: &mut Planner<'a>,
+        now: Instant,
+        obstacles: &mut Obstacles,
+    ) -> Vec<Move> {
+        let brokers = if self.is_fill_due(now) { self.to_fill() } else { BTreeSet::new() };
+        self.events.extend(brokers.difference(&self.filling).copied().map(Event::Filling));
+        self.filling = brokers;
+        if self.filling.is_empty() || !self.running.is_empty() {
+            return Vec::new();
+        }
+
+        obstacles
+            .extend(self.rejected.iter().map(|(name, (error, _))| (name.clone(), Obstacle::Rejected(error.clone()))));
+        let names = survey.partitions.keys().filter(|name| !self.rejected.contains_key(name)).collect();
+        let moves = planner.fill(&self.filling, names, self.max_moving);
+
+        if moves.is_empty() {
+            let counts = survey.replica_counts();
+            for id in take(&mut self.filling) {
+                self.brokers.owed.remove(&id);
+                self.events.push(Event::Filled(id, counts.get(&id).copied().unwrap_or(0)));
+            }
+        }
+        moves
+    }
+
+    /// Adds one event for each obstacle, with the partitions for which it is new.
+    fn report(&mut self, obstacles: Obstacles) {
+        let mut new = BTreeMap::<&Obstacle, Vec<TopicPartition>>::new();
+        for (name, obstacle) in &obstacles {
+            if self.obstacles.get(name) != Some(obstacle) {
+                new.entry(obstacle).or_default().push(name.clone());
+            }
+        }
+
+        self.events.extend(new.into_iter().map(|(obstacle, names)| Event::Blocked(names, obstacle.clone())));
+        self.obstacles = obstacles;
+    }
+}
+
+/// The replicas after a reassignment.
+fn target(moving: &Reassignment) -> Vec<i32> {
+    moving.replicas.iter().copied().filter(|id| !moving.removing.contains(id)).collect()
+}
