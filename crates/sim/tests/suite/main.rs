@@ -7,6 +7,7 @@ mod elections;
 mod failover;
 mod full_volumes;
 mod harms;
+mod healing;
 mod history;
 mod load;
 mod machines;

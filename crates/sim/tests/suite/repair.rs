@@ -2,6 +2,7 @@
 
 mod conditions;
 mod gaps;
+mod healing;
 mod small_files;
 
 use std::collections::BTreeMap;

@@ -141,6 +141,8 @@ const RUNS: &[Run] = &[
     Run { is_oldest: true, ..run("oldest-kafka", Clusters, Static, &[Kafka], MOSTLY_KAFKA) },
     run("milena-controller", Clusters, Static, &[Milena], MOSTLY_KAFKA),
     run("mixed-faults", Clusters, Dynamic, COMBINED, MOSTLY_MILENA).only(&["swap", "faults"]),
+    run("healing", Clusters, Static, &[Milena], &[Milena; 4]).only(&["healing"]),
+    run("kafka-healing", Clusters, Static, &[Kafka], &[Kafka; 4]).only(&["healing"]),
     run("share", Clusters, Static, COMBINED, &[Milena; 3]).only(&["share"]),
     run("mixed-share", Clusters, Static, &[Milena], MOSTLY_MILENA).only(&["share"]),
     run("partitions", Clusters, Static, COMBINED, &[Milena; 3]).only(&["partitions"]).in_namespaces(),

@@ -4,6 +4,7 @@
 mod accidents;
 mod controller_tools;
 mod faults;
+mod healing;
 mod leader;
 mod log_dirs;
 mod machines;
@@ -76,6 +77,11 @@ const GROUPS: &[Group] = &[
         needs: "three brokers that support Streams groups",
         fits: |plan| matches!(plan.shape(), (_, 3)) && !plan.kinds.is_oldest && plan.only.contains(&"streams"),
         scenarios: &[Scenario { name: "streams", run: streams::run }],
+    },
+    Group {
+        needs: "four brokers and one controller-only node",
+        fits: |plan| plan.shape() == (1, 4),
+        scenarios: &[Scenario { name: "healing", run: healing::run }],
     },
     Group {
         needs: "three combined nodes in namespaces",

@@ -1,6 +1,7 @@
 //! The features that a week may use. To add one, implement [`Feature`] and list it in [`ALL`].
 
 mod application;
+mod healing;
 mod jobs;
 mod policies;
 mod settings;
@@ -76,6 +77,7 @@ pub(super) const ALL: &[Switch] = &[
     Switch { name: "tiering", percent: 30, properties: &[STORE], start: store::start_tiering },
     Switch { name: "the relay", percent: 25, properties: &[STORE, relay::PROPERTIES], start: store::start_relay },
     Switch { name: "policies", percent: 40, properties: policies::PROPERTIES, start: |_| Box::new(policies::Policies) },
+    Switch { name: "healing", percent: 40, properties: &[], start: healing::start },
     Switch { name: "throttles", percent: 40, properties: &[], start: settings::start_throttles },
     Switch { name: "config changes", percent: 50, properties: &[], start: |_| Box::new(settings::ConfigChanges) },
     Switch {
