@@ -33,7 +33,7 @@ fn no_command_moves_a_group_that_it_was_not_asked_to_join() {
         assert_eq!(group(&server, "app").0, 1, "{line}");
     }
 
-    let (_, err) = outputs(&mut command(&server, "consume t -e -X group.id=app --from 2"), 0);
+    let (_, err) = outputs(&mut command(&server, "consume t -X group.id=app --from 2 -c 1"), 0);
     assert!(err.contains("group app skips"), "{err}");
     assert_eq!(group(&server, "app").0, 3);
 }
