@@ -112,8 +112,9 @@ impl Coordinators {
                 let labels = labels.with("partition", index);
                 out.gauge("kafka_consumergroup_current_offset", "Committed offset.").sample(&labels, offset);
                 offset_sum = offset_sum.saturating_add(offset);
-                let Some(end) = ends.and_then(|ends| ends.get(&index)) else { continue };
-                let lag = end.saturating_sub(offset).max(0);
+                // A group beyond the end has not caught up: its position is unknown.
+                let Some(end) = ends.and_then(|ends| ends.get(&index)).filter(|end| **end >= offset) else { continue };
+                let lag = end - offset;
                 out.gauge("kafka_consumergroup_lag", "High watermark minus committed offset.").sample(&labels, lag);
                 lag_sum = Some(lag.saturating_add(lag_sum.unwrap_or(0)));
             }

@@ -130,6 +130,17 @@ fn a_quota_is_reported_under_the_entity_that_shares_it() {
 }
 
 #[test]
+fn an_offset_beyond_the_log_has_no_lag_sample() {
+    let (server, address) = monitored(&[]);
+    topic(&server, "t", 1, "a\n");
+    run(&server, "group reset g --topic t --to-earliest --execute");
+    lag::commit(&server, "g", "t", 5);
+
+    let metrics = await_metrics(&address, &[("kafka_consumergroup_current_offset", 5)]);
+    assert_eq!(sum(&metrics, "kafka_consumergroup_lag_sum"), None);
+}
+
+#[test]
 fn a_local_cluster_has_one_console_and_reports_the_lag_on_all_leaders() {
     let dir = TempDir::new().unwrap();
     let arguments = format!("--nodes 3 --listen 127.0.0.1:0 --override offsets.topic.num.partitions=1 {ANY_PORT}");
