@@ -57,7 +57,7 @@ pub(in crate::handlers) const API: Api<State> = Api::new(
 /// Runs on a reader thread, because `statvfs` can be slow and each partition's lock is taken. The conditions need
 /// neither, so they are served while a disk hangs.
 fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
-    let (_, storage, progress, Readers(readers), (remote, failover, mirrors, _)) = &state;
+    let (_, storage, progress, Readers(readers), (remote, failover, mirrors, metadata)) = &state;
     let call = request.call();
     let decoded = (call.body.len() <= MAX_REPORT_REQUEST_BYTES).then(|| call.request::<DescribeLogDirsRequest<'_>>());
     let wanted = decoded
@@ -80,7 +80,7 @@ fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
             conditions,
             leaderless: leaderless_logs(storage),
             remote,
-            sick_brokers: sick_brokers(failover),
+            sick_brokers: sick_brokers(failover, metadata),
             exemption: failover.exemption().unwrap_or_default().into(),
             spaces: spaces(storage),
             stray_bytes: storage.stray_bytes().try_into().unwrap_or(i64::MAX),
@@ -136,8 +136,15 @@ fn conditions(storage: &Storage, progress: &LogProgress) -> Vec<ReplicaCondition
     conditions.chain(metadata).collect()
 }
 
-fn sick_brokers(failover: &Failover) -> Vec<SickBroker<'static>> {
-    let excluded = failover.followers.lock().excluded();
+fn sick_brokers(failover: &Failover, metadata: &MetadataCache) -> Vec<SickBroker<'static>> {
+    // Without a controller, a follower may have recovered before it has left any ISR.
+    let image = metadata.image();
+    let mut excluded = failover.followers.lock().excluded();
+    excluded.retain(|(id, _)| {
+        let mut partitions = image.topics().iter().flat_map(|topic| &topic.partitions);
+        partitions.any(|it| it.leader == Some(metadata.node.id) && it.replicas.contains(id) && !it.isr.contains(id))
+    });
+
     let sick = excluded.into_iter().map(|(id, exclusion)| SickBroker {
         broker_id: id.0,
         symptom: exclusion.symptom.name().into(),
