@@ -79,6 +79,16 @@ impl Week<'_> {
             return lagging.split(", ").all(|it| it.rsplit_once('-').map(|(topic, _)| topic) == self.newly_tiered);
         }
 
+        // The jobs commit the numbers of their steps as offsets, and a fault can delay the application's first commits.
+        for (problem, groups) in [
+            ("an offset beyond the end of the log: ", ["inputs-", "outputs-"]),
+            ("no committed offset: ", ["audit", "copy"]),
+        ] {
+            if let Some(named) = message.strip_prefix(problem) {
+                return named.split("), ").all(|it| groups.iter().any(|group| it.starts_with(group)));
+            }
+        }
+
         self.victims.iter().map(|node| id(node)).any(|id| match warning.check {
             "brokers" => *message == format!("fenced: {id}") || message.starts_with(&format!("broker {id} is ")),
             "quorum" => message.starts_with(&format!("voter {id} is down or lagging")),

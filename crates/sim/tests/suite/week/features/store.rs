@@ -30,6 +30,8 @@ fn start_stream(week: &mut Week<'_>, topic: &'static str) -> Box<Stream> {
 pub(super) fn start_tiering(week: &mut Week<'_>) -> Box<dyn Feature> {
     let stream = start_stream(week, TIERED);
     tier(week, TIERED);
+    // The first day may raise `segment.ms`, and the topic must have a segment to copy.
+    week.sim.run_for(Duration::from_secs(7));
     Box::new(Tiering(stream))
 }
 

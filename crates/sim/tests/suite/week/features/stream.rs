@@ -106,7 +106,9 @@ impl Feature for Stream {
         }
 
         for time in week.watcher.leader_returns(topic) {
-            self.writer.leader_returns.add(time - SECOND..time + 2 * SECOND);
+            // The former leader tells the producer by closing its connection, which it cannot do during a pause.
+            let resumed = week.journal.pauses.end_of_overlap(&(time..time + 2 * SECOND)).unwrap_or(time);
+            self.writer.leader_returns.add(time - SECOND..resumed + 2 * SECOND);
         }
         for (id, time) in self.writer.acknowledged.take() {
             if let Some(harm) = self.writer.judge(&time, copies.get(&id).copied().unwrap_or(0)) {
