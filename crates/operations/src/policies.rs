@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use milena_client::admin::ConfigSource;
+use milena_client::admin::{ConfigChange, ConfigSource};
 use milena_client::{Admin, Error, Target, check};
 use milena_config::Overrides;
 use milena_config::alter::Resource;
@@ -34,6 +34,30 @@ pub async fn explain_kept_records(admin: &Admin, topic: &str, error: &Error) -> 
         return None;
     }
     of_topic(admin, topic).await.check_record_deletion(topic).err()
+}
+
+/// The topics that lose their protection by these changes of the cluster's defaults.
+pub async fn unprotected_by(admin: &Admin, changes: &[ConfigChange]) -> Result<Vec<String>, Error> {
+    let edits = Vec::from_iter(changes.iter().filter_map(|change| match change {
+        ConfigChange::Set(name, value) if policy::is_key(name) => Some((name, Some(value))),
+        ConfigChange::Delete(name) if policy::is_key(name) => Some((name, None)),
+        _ => None,
+    }));
+    if edits.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let Some(broker) = admin.describe_cluster().await?.brokers.first().map(|it| it.id) else { return Ok(Vec::new()) };
+    let mut keys = BrokerKeys::read(admin, broker).await?;
+    let before = keys.policies();
+    for (name, value) in edits {
+        keys.dynamic.remove(name);
+        keys.dynamic.extend(value.map(|value| (name.clone(), value.clone())));
+    }
+    let after = keys.policies();
+
+    let names = admin.list_topics().await?.into_iter().map(|topic| topic.name);
+    Ok(names.filter(|name| before.check_deletion(name).is_err() && after.check_deletion(name).is_ok()).collect())
 }
 
 /// A policy's name and rules in one line.
