@@ -99,6 +99,7 @@ impl LifecycleDriver {
 
     async fn run(self, mut queue: mpsc::Receiver<Command>, state: watch::Sender<Result<BrokerState, ErrorCode>>) {
         let (env, assignments) = (self.storage.env(), Cell::default());
+        let retention = self.metadata.config().static_retention();
         let (mut logs_recovered, mut shutdown_requested) = (false, false);
         let mut lifecycle = Lifecycle::new(self.timeouts(), self.facts(false, false), env.monotonic());
         let (mut heartbeat, mut report) = (InFlight::default(), InFlight::default());
@@ -110,7 +111,8 @@ impl LifecycleDriver {
                 match effect {
                     Effect::Register => heartbeat.start(self.register()),
                     Effect::Heartbeat(request) => {
-                        let reply = requests::heartbeat(&self.channel, request, &self.storage, &self.failover);
+                        let reply =
+                            requests::heartbeat(&self.channel, request, &self.storage, &self.failover, &retention);
                         heartbeat.start(async { Event::Heartbeat(reply.await) });
                     }
                     Effect::Report => report.start(self.report(&assignments, lifecycle.state())),

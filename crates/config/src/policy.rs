@@ -20,6 +20,18 @@ use crate::mirror::NameFilter;
 /// Limit on the policies of a cluster. A set of them fits into a `u128`.
 const MAX_POLICIES: usize = 100;
 
+/// Whether a broker's setting is a default that decides which records a topic deletes.
+pub fn is_retention_default(key: &str) -> bool {
+    matches!(
+        key,
+        "log.cleanup.policy"
+            | "log.retention.bytes"
+            | "log.retention.hours"
+            | "log.retention.minutes"
+            | "log.retention.ms"
+    )
+}
+
 /// The rules for some topics.
 #[derive(Debug, Clone, Default)]
 pub struct Policy {

@@ -19,6 +19,7 @@ use milena_types::BrokerId;
 
 use crate::mutations::MutationQuota;
 use crate::policies::{ConfigChecks, PartitionBudget, PartitionTotals};
+use crate::reports::BrokerReports;
 use crate::request::{Sender, principal_text};
 use crate::view::View;
 pub(crate) use records::GuardedRecords;
@@ -30,13 +31,15 @@ pub(crate) struct GuardedView<'a> {
     voters: &'a [BrokerId],
     pub(crate) config: &'a BrokerConfig,
     totals: &'a PartitionTotals,
+    reports: &'a BrokerReports,
     sender: &'a Sender,
     quota: Option<&'a MutationQuota<'a>>,
 }
 
 impl<'a> GuardedView<'a> {
     pub(crate) fn new(view: View<'a>, sender: &'a Sender, quota: Option<&'a MutationQuota<'a>>) -> Self {
-        Self { image: view.image, voters: view.voters, config: view.config, totals: view.totals, sender, quota }
+        let View { image, voters, config, totals, reports, .. } = view;
+        Self { image, voters, config, totals, reports, sender, quota }
     }
 
     /// The nodes, which every client may see.
@@ -60,7 +63,7 @@ impl<'a> GuardedView<'a> {
 
     /// The state in which policies judge the configs of one request.
     pub(crate) fn config_checks(&self) -> ConfigChecks<'a> {
-        ConfigChecks::new(self.image, self.config)
+        ConfigChecks::new(self.image, self.config, self.reports)
     }
 
     /// The state in which policies judge the new partitions of one request.

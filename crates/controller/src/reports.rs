@@ -4,7 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use milena_config::Overrides;
+use milena_config::policy::is_retention_default;
 use milena_metadata::{Broker, Cluster, Image, PartitionId};
+use milena_ordered::CollectOrdered;
 use milena_protocol::extended::BrokerHeartbeatRequest;
 use milena_protocol::extended::broker_heartbeat_request::LogReport;
 use milena_types::{BrokerEpoch, BrokerId, Offset};
@@ -39,6 +42,8 @@ struct Heard {
     last_at: Option<Duration>,
     /// `None` for Kafka and older releases.
     logs: Option<BTreeMap<PartitionId, ReplicaLog>>,
+    /// Likewise.
+    static_retention: Option<Overrides>,
 }
 
 impl BrokerReports {
@@ -84,7 +89,14 @@ impl BrokerReports {
             });
             logs
         });
-        self.brokers.insert(id, Heard { epoch: broker.epoch, first_at, new_log_at, last_at: Some(self.now), logs });
+
+        let static_retention = heartbeat.static_retention.map(|settings| {
+            let known = settings.iter().filter(|it| is_retention_default(&it.name));
+            known.map(|it| (it.name.to_string(), it.value.to_string())).collect_map()
+        });
+        let heard =
+            Heard { epoch: broker.epoch, first_at, new_log_at, last_at: Some(self.now), logs, static_retention };
+        self.brokers.insert(id, heard);
     }
 
     /// This node has outlived a broker, so not all nodes have crashed.
@@ -104,6 +116,11 @@ impl BrokerReports {
     /// The logs that the broker's process has reported, unless it is unheard or reports none at all.
     pub(crate) fn logs(&self, broker: &Broker) -> Option<&BTreeMap<PartitionId, ReplicaLog>> {
         self.of(broker)?.logs.as_ref()
+    }
+
+    /// The static defaults that a broker has reported last, also in an earlier process.
+    pub(crate) fn static_retention(&self, id: BrokerId) -> Option<&Overrides> {
+        self.brokers.get(&id)?.static_retention.as_ref()
     }
 
     /// Whether the broker is known to be one that does not report logs.

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use milena_config::Overrides;
 use milena_metadata::{LeaderRecoveryState, Partition, registered_features};
 use milena_peers::controller_channel::{ControllerChannel, check};
-use milena_protocol::extended::broker_heartbeat_request::PeerReport;
+use milena_protocol::extended::broker_heartbeat_request::{PeerReport, StaticSetting};
 use milena_protocol::extended::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
     broker_registration_request,
@@ -95,6 +96,7 @@ pub(super) async fn heartbeat(
     heartbeat: Heartbeat,
     storage: &Storage,
     failover: &Failover,
+    static_retention: &Overrides,
 ) -> Result<HeartbeatReply, ErrorCode> {
     let leaderless = storage.leaderless();
     let peers = heartbeat.failover.peers.iter().map(|peer| PeerReport {
@@ -105,6 +107,8 @@ pub(super) async fn heartbeat(
         is_replaceable: peer.is_replaceable,
     });
     let logs = if heartbeat.want_fence || heartbeat.want_shut_down { Vec::new() } else { leaderless.next_reports() };
+    let retention =
+        static_retention.iter().map(|(name, value)| StaticSetting { name: name.into(), value: value.into() });
     let request = |version| BrokerHeartbeatRequest {
         broker_id: channel.broker_id.0,
         broker_epoch: BrokerEpoch::to_wire(channel.broker_epoch()),
@@ -123,6 +127,7 @@ pub(super) async fn heartbeat(
         is_replaceable: heartbeat.failover.is_replaceable,
         wants_barrier: heartbeat.failover.barrier.is_some(),
         handovers: heartbeat.failover.handovers.clone(),
+        static_retention: Some(retention.clone().collect()),
     };
 
     let gives_up = heartbeat.failover.gives_up_leaderships || heartbeat.want_shut_down;

@@ -1,6 +1,9 @@
 //! Puts the dynamic values on top of the static ones.
 
+use milena_ordered::CollectOrdered;
+
 use super::{BrokerConfig, DynamicConfig, Layers, parse_values};
+use crate::Overrides;
 use crate::broker_key;
 use crate::error::ConfigError;
 use crate::policy;
@@ -26,6 +29,21 @@ impl BrokerConfig {
             let Some(name) = cause else { return (self.clone(), ignored) };
             dynamic.remove(&name);
         }
+    }
+
+    /// The static [defaults of retention](policy::is_retention_default). A controller's file often lacks those of its brokers.
+    pub fn static_retention(&self) -> Overrides {
+        let settings = self.statics.iter().filter(|(key, _)| policy::is_retention_default(key));
+        settings.map(|(key, value)| (key.clone(), value.clone())).collect_map()
+    }
+
+    /// Returns the configuration with another broker's static retention and dynamic values.
+    #[must_use]
+    pub fn with_defaults_of(&self, static_retention: &Overrides, dynamic: DynamicConfig) -> Self {
+        let mut other = self.clone();
+        other.statics.retain(|key, _| !policy::is_retention_default(key));
+        other.statics.extend(static_retention.clone());
+        other.with_dynamic(dynamic).0
     }
 
     /// The dynamic key that causes `error`. A rule between keys may name another one, so keys are removed from a copy, the named

@@ -59,7 +59,7 @@ fn decide(view: View<'_>, cluster_id: &str, change: &MirrorChange<'_>, rng: &mut
         support::check_nodes(view.image, view.voters)?;
         records.extend(raise_producer_ids(view, rng)?);
     }
-    let checks = ConfigChecks::new(view.image, view.config);
+    let checks = ConfigChecks::new(view.image, view.config, view.reports);
     for topic in &change.topics {
         let changed = topics::change(view, &mirror, topic, &checks, &mut settings);
         records.extend(changed.map_err(|error| about_topic(&topic.name, error))?);

@@ -41,7 +41,7 @@ pub(crate) fn alter_partition_reassignments<'a>(
         return (Vec::new(), reject(request, &ApiError::code(ErrorCode::REQUEST_TIMED_OUT)));
     }
     let same_factor = !request.allow_replication_factor_change;
-    let checks = ConfigChecks::new(view.image, view.config);
+    let checks = ConfigChecks::new(view.image, view.config, view.reports);
     // Every change is built from the same image, so only a partition's last one counts.
     let mut changes = BTreeMap::new();
     let responses = respond(request, |topic, partition| {

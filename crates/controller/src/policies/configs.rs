@@ -19,6 +19,7 @@ use milena_types::BrokerId;
 
 use super::violated;
 use crate::error::ApiError;
+use crate::reports::BrokerReports;
 
 static NONE: Overrides = Overrides::new();
 
@@ -27,15 +28,23 @@ static NONE: Overrides = Overrides::new();
 pub(crate) struct ConfigChecks<'a> {
     image: &'a Image,
     config: &'a BrokerConfig,
+    reports: &'a BrokerReports,
     /// The new overrides of the accepted resources.
     accepted: BTreeMap<ConfigResource, Overrides>,
     /// A config for each distinct set of defaults among the brokers.
-    brokers: OnceCell<BTreeMap<Overrides, Cow<'a, BrokerConfig>>>,
+    brokers: OnceCell<BTreeMap<OwnDefaults, Cow<'a, BrokerConfig>>>,
+}
+
+/// The defaults in which brokers can differ.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct OwnDefaults {
+    statics: Overrides,
+    dynamic: Overrides,
 }
 
 impl<'a> ConfigChecks<'a> {
-    pub(crate) fn new(image: &'a Image, config: &'a BrokerConfig) -> Self {
-        Self { image, config, accepted: BTreeMap::new(), brokers: OnceCell::new() }
+    pub(crate) fn new(image: &'a Image, config: &'a BrokerConfig, reports: &'a BrokerReports) -> Self {
+        Self { image, config, reports, accepted: BTreeMap::new(), brokers: OnceCell::new() }
     }
 
     pub(crate) fn check_new_topic(&self, topic: &str, overrides: &Overrides) -> Result<(), Violation> {
@@ -68,7 +77,7 @@ impl<'a> ConfigChecks<'a> {
         }
 
         // The replica of an unregistered broker may have no config.
-        let broker = |id: &BrokerId| self.brokers().get(&topic_defaults(self.overrides(&ConfigResource::broker(*id))));
+        let broker = |id: &BrokerId| self.brokers().get(&self.defaults_of(&ConfigResource::broker(*id)));
         let present = Vec::from_iter(present.iter().filter_map(broker));
         let overrides = self.overrides(&ConfigResource::topic(topic));
         for new in target.iter().filter_map(broker) {
@@ -130,11 +139,14 @@ impl<'a> ConfigChecks<'a> {
         self.reject_references(&old, &new)?;
 
         let affected = if resource.name.is_empty() {
-            let pair = |own: &Overrides| [&old, &new].map(|cluster| self.broker_with(cluster, own));
+            let pair = |own: &OwnDefaults| [&old, &new].map(|cluster| self.broker_with(cluster, own));
             self.own_defaults().iter().map(pair).collect()
         } else {
             let cluster = self.cluster_defaults();
-            vec![[&old, &new].map(|own| self.broker_with(&cluster, own))]
+            vec![
+                [old, new]
+                    .map(|dynamic| self.broker_with(&cluster, &OwnDefaults { dynamic, ..self.defaults_of(resource) })),
+            ]
         };
 
         // The topics are scanned only for a change that some policy refuses, and once for all brokers that it reaches.
@@ -189,26 +201,43 @@ impl<'a> ConfigChecks<'a> {
         topic_defaults(self.overrides(&ConfigResource::default_broker()))
     }
 
-    /// The distinct defaults that single brokers have. The empty ones stand for a broker that joins later.
-    fn own_defaults(&self) -> BTreeSet<Overrides> {
-        let resources = self.image.cluster().brokers().map(|broker| ConfigResource::broker(broker.id));
-        resources.map(|resource| topic_defaults(self.overrides(&resource))).chain([Overrides::new()]).collect_set()
+    /// A broker that has not reported its static defaults most likely has those of another broker, or else of this node.
+    fn defaults_of(&self, broker: &ConfigResource) -> OwnDefaults {
+        let others = self.image.cluster().brokers().map(|broker| broker.id);
+        let mut candidates = broker.name.parse().ok().map(BrokerId).into_iter().chain(others);
+        let reported = candidates.find_map(|id| self.reports.static_retention(id));
+        OwnDefaults {
+            statics: reported.cloned().unwrap_or_else(|| self.config.static_retention()),
+            dynamic: topic_defaults(self.overrides(broker)),
+        }
     }
 
-    fn brokers(&self) -> &BTreeMap<Overrides, Cow<'a, BrokerConfig>> {
+    /// The distinct defaults that single brokers have, and those of a broker that joins later.
+    fn own_defaults(&self) -> BTreeSet<OwnDefaults> {
+        let joining = OwnDefaults { dynamic: Overrides::new(), ..self.defaults_of(&ConfigResource::default_broker()) };
+        let resources = self.image.cluster().brokers().map(|broker| ConfigResource::broker(broker.id));
+        resources.map(|resource| self.defaults_of(&resource)).chain([joining]).collect_set()
+    }
+
+    fn brokers(&self) -> &BTreeMap<OwnDefaults, Cow<'a, BrokerConfig>> {
         self.brokers.get_or_init(|| {
             let cluster = self.cluster_defaults();
             self.own_defaults().iter().map(|own| (own.clone(), self.broker_with(&cluster, own))).collect_map()
         })
     }
 
-    /// A broker with the static settings of this node. Like a real one, it falls back from an invalid value.
-    fn broker_with(&self, cluster: &Overrides, own: &Overrides) -> Cow<'a, BrokerConfig> {
+    /// A broker with the other static settings of this node. Like a real one, it falls back from an invalid value.
+    fn broker_with(&self, cluster: &Overrides, own: &OwnDefaults) -> Cow<'a, BrokerConfig> {
         let local = self.config.dynamic();
-        if topic_defaults(&local.default) == *cluster && topic_defaults(&local.broker) == *own {
+        if topic_defaults(&local.default) == *cluster
+            && topic_defaults(&local.broker) == own.dynamic
+            && self.config.static_retention() == own.statics
+        {
             return Cow::Borrowed(self.config);
         }
-        Cow::Owned(self.config.with_dynamic(DynamicConfig { broker: own.clone(), default: cluster.clone() }).0)
+
+        let dynamic = DynamicConfig { broker: own.dynamic.clone(), default: cluster.clone() };
+        Cow::Owned(self.config.with_defaults_of(&own.statics, dynamic))
     }
 }
 

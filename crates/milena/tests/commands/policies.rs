@@ -1,7 +1,7 @@
 //! Topic policies, through the commands.
 
 use super::mirroring::target_options;
-use super::nodes::{assert_output, await_output, run_json};
+use super::nodes::{Process, assert_output, at, await_output, port_range, run_json};
 use super::*;
 
 /// Sets keys of the policy `p`, and waits until the broker has the last one, which must be new.
@@ -43,9 +43,33 @@ fn no_command_destroys_a_protected_topic() {
     assert_output(&server, "config unset broker default milena.policy.p.protct", 4, "has no configuration");
     assert!(!server.log().contains("without effect"), "{}", server.log());
 
+    assert_output(&server, "config set broker default milena.policy.p.topics=app-* --dry-run", 0, "protection: t\n");
     set_policy(&server, "exclude=t");
     assert_eq!(run_json(&server, "topic describe t")[0].get("policies"), None);
     run(&server, "topic delete t");
+}
+
+#[test]
+fn the_static_defaults_of_a_broker_count_although_the_controller_has_others() {
+    let [first_dir, second_dir] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [port, other] = [(); 2].map(|()| port_range(2));
+    let _controller = Process::spawn(first_dir.path(), &format!("--node-id 1 --listen 127.0.0.1:{port}")).ready();
+    let own = "--override process.roles=broker --override log.retention.hours=-1 --override log.retention.bytes=5";
+    let arguments = format!("--node-id 2 --listen 127.0.0.1:{other} --join 127.0.0.1:{} {own}", port + 1);
+    let _broker = Process::spawn(second_dir.path(), &arguments).ready();
+
+    let server = at(&format!("127.0.0.1:{port}"));
+    run(&server, "kafka-topics {at} --create --topic t --replica-assignment 2 --config retention.bytes=1000");
+    set_policy(&server, "protect=true");
+    for line in [
+        "config set topic t retention.ms=30d",
+        "config set broker default log.retention.ms=30d",
+        "config set broker 2 log.retention.ms=30d",
+        "config unset topic t retention.bytes",
+    ] {
+        assert_output(&server, line, 1, "Policy p protects topic");
+    }
+    run(&server, "config set topic t retention.ms=-1");
 }
 
 #[test]
