@@ -151,6 +151,7 @@ impl<'a> Driver<'a> {
         self.throttles.search(admin, &topics).await?;
 
         let mut survey = Survey::new(&topics, overview.moving);
+        survey.throttled = self.throttles.own_moves(&survey.moving);
         if self.engine.on_partitions(&survey, Instant::now()) {
             survey.read_disks(admin, &topics, &self.engine.active_brokers()).await?;
         }
@@ -223,7 +224,10 @@ impl<'a> Driver<'a> {
             outcomes => outcomes?,
         };
         for (name, outcome) in outcomes {
-            if let Err(error) = unless_deleted(outcome) {
+            let Err(error) = unless_deleted(outcome) else { continue };
+            if error.code() == Some(ErrorCode::POLICY_VIOLATION) {
+                self.engine.on_violation(name, error.to_string(), Instant::now());
+            } else {
                 self.engine.on_rejection(name, error.to_string(), Instant::now());
             }
         }

@@ -86,9 +86,11 @@ pub(super) struct Engine {
     max_moving: usize,
     brokers: Brokers,
     running: BTreeMap<TopicPartition, Running>,
-    /// The partitions whose move was cancelled, until they are planned again.
+    /// The partitions whose move was cancelled, until another one starts.
     cancelled: BTreeSet<TopicPartition>,
     rejected: BTreeMap<TopicPartition, (String, Instant)>,
+    /// The destinations that a policy has refused, while others are tried.
+    refused: BTreeMap<TopicPartition, Vec<i32>>,
     /// Those of the last survey, which have been reported.
     obstacles: Obstacles,
     /// The brokers that had replicas in the last survey, apart from those that were being healed away.
@@ -183,7 +185,7 @@ impl Engine {
             .collect_set();
 
         let has_lost_replicas = self.brokers.lost.iter().any(|id| counts.contains_key(id));
-        has_lost_replicas || !self.running.is_empty() || !self.to_fill().is_empty()
+        has_lost_replicas || !survey.throttled.is_empty() || !self.running.is_empty() || !self.to_fill().is_empty()
     }
 
     /// Forgets the moves that have ended, and those that another client has replaced.
@@ -216,7 +218,13 @@ impl Engine {
         let mut obstacles = Obstacles::new();
         let cancel = self.supervise(survey, &planner, now, &mut obstacles);
         let mut start = self.heal(survey, &mut planner, &mut obstacles);
-        self.cancelled.clear();
+
+        let lost = &self.brokers.lost;
+        let is_short = |name: &TopicPartition| {
+            survey.partitions.get(name).is_some_and(|it| it.replicas.iter().any(|id| lost.contains(id)))
+        };
+        self.cancelled.retain(is_short);
+        self.refused.retain(|name, _| is_short(name));
 
         if start.is_empty() && self.is_calm(survey) {
             self.calm_since.get_or_insert(now);
@@ -232,20 +240,38 @@ impl Engine {
     /// Called before the request for a move, whose response may be lost.
     pub(super) fn on_start(&mut self, planned: Move, now: Instant) {
         self.brokers.owed.extend(planned.removing().filter(|id| self.brokers.lost.contains(id)));
+        self.cancelled.remove(&planned.name);
         self.running.insert(planned.name.clone(), Running::new(planned, now));
     }
 
+    /// A policy refuses a move for the defaults of its destination, so each other one gets a try.
+    pub(super) fn on_violation(&mut self, name: TopicPartition, error: String, now: Instant) {
+        let replaces_lost = |it: &Running| it.planned.removing().any(|id| self.brokers.lost.contains(&id));
+        let running = self.running.remove(&name).filter(replaces_lost);
+        let refused = self.refused.entry(name.clone()).or_default();
+        let new = Vec::from_iter(running.iter().flat_map(|it| it.planned.adding()).filter(|id| !refused.contains(id)));
+        if new.is_empty() {
+            return self.on_rejection(name, error, now);
+        }
+
+        refused.extend(new);
+        self.request_survey();
+    }
+
     pub(super) fn on_rejection(&mut self, name: TopicPartition, error: String, now: Instant) {
+        self.refused.remove(&name);
         self.running.remove(&name);
         self.rejected.insert(name, (error, now));
         self.request_survey();
     }
 
-    /// Takes over the moves that only replace lost brokers, such as those of an earlier run.
+    /// Takes over the moves that only replace lost brokers, such as those of an earlier run, and that run's throttled fills.
     fn resume(&mut self, survey: &Survey, now: Instant) {
         for (name, moving) in &survey.moving {
-            let is_healing = moving.adding.len() == moving.removing.len()
-                && moving.removing.iter().all(|id| self.brokers.lost.contains(id));
+            let leaves_only = |brokers: &BTreeSet<i32>| moving.removing.iter().all(|id| brokers.contains(id));
+            let is_fill = survey.throttled.contains(name) && leaves_only(&self.brokers.active);
+            let is_healing =
+                moving.adding.len() == moving.removing.len() && (is_fill || leaves_only(&self.brokers.lost));
             if is_healing && !self.running.contains_key(name) && survey.partitions.contains_key(name) {
                 let old = moving.replicas.iter().copied().filter(|id| !moving.adding.contains(id)).collect();
                 let bytes = survey.size(name).unwrap_or(0);
@@ -294,7 +320,10 @@ impl Engine {
         short.retain(|(name, _)| !self.running.contains_key(name));
         short.sort_indirect_by_key(|(_, it)| it.in_sync.len());
 
-        let down = survey.replica_counts().into_keys().filter(|id| !self.brokers.active.contains(id)).collect_set();
+        // A sole replica can never move, and must not count against the limit for good.
+        let replicated = survey.partitions.iter().filter(|(_, it)| it.replicas.len() > 1);
+        let holders = replicated.flat_map(|(name, it)| survey.holders(name, it));
+        let down = holders.filter(|id| !self.brokers.active.contains(id)).collect_set();
         let has_last_copy = survey.reports.last_copy();
         let mut moves = Vec::new();
         for (name, partition) in short {
@@ -312,7 +341,8 @@ impl Engine {
                 Err(Obstacle::Rejected(error.clone()))
             } else if self.running.len() + moves.len() < self.max_moving {
                 let is_urgent = survey.min_isrs.get(&*name.topic).is_some_and(|min| partition.in_sync.len() < *min);
-                planner.replace(name, &lost, self.options.cross_racks || is_urgent)
+                let refused = self.refused.get(name).map(Vec::as_slice).unwrap_or_default();
+                planner.replace(name, &lost, refused, self.options.cross_racks || is_urgent)
             } else {
                 // It waits for a later batch, and its last obstacle is not new then.
                 let Some(earlier) = self.obstacles.get(name) else { continue };

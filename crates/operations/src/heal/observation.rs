@@ -1,6 +1,6 @@
 //! Reads the cluster for the engine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -55,6 +55,8 @@ async fn reassignments(admin: &Admin) -> Result<Reassignments, Error> {
 pub(super) struct Survey {
     pub(super) partitions: BTreeMap<TopicPartition, PartitionDescription>,
     pub(super) moving: Reassignments,
+    /// Those of them whose new replicas healing has throttled.
+    pub(super) throttled: BTreeSet<TopicPartition>,
     pub(super) reports: Reports,
     /// Of the brokers that have responded.
     pub(super) log_dirs: BTreeMap<i32, Vec<LogDir>>,

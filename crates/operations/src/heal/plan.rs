@@ -56,6 +56,8 @@ pub(super) struct Planner<'a> {
     topic_counts: FxHashMap<(&'a str, i32), i64>,
     /// The preferred leaderships. Only a fill changes them, which is planned while no move runs.
     leaders: FxHashMap<i32, i64>,
+    /// The brokers that running moves leave. An operator may be about to stop them.
+    draining: BTreeSet<i32>,
 }
 
 impl<'a> Planner<'a> {
@@ -68,6 +70,7 @@ impl<'a> Planner<'a> {
             counts: FxHashMap::default(),
             topic_counts: FxHashMap::default(),
             leaders: FxHashMap::default(),
+            draining: survey.moving.values().flat_map(|moving| &moving.removing).copied().collect_set(),
         };
 
         for (name, partition) in &survey.partitions {
@@ -123,11 +126,12 @@ impl<'a> Planner<'a> {
         replicas.iter().filter(|id| **id != leaving && is_shared(id)).count()
     }
 
-    /// Replaces as many of a partition's `lost` replicas as possible. There must be one.
+    /// Replaces as many of a partition's `lost` replicas as possible. There must be one. `refused` brokers come last.
     pub(super) fn replace(
         &mut self,
         name: &'a TopicPartition,
         lost: &[i32],
+        refused: &[i32],
         cross_racks: bool,
     ) -> Result<Move, Obstacle> {
         let old = &self.survey.partitions[name].replicas;
@@ -136,7 +140,7 @@ impl<'a> Planner<'a> {
         let mut planned = Move { name: name.clone(), old: old.clone(), new: old.clone(), bytes };
         let mut obstacle = None;
         for &from in lost {
-            match self.destination(name, &planned, from, cross_racks) {
+            match self.destination(name, &planned, from, refused, cross_racks) {
                 Ok(to) => {
                     // As the last replica, the new one is not preferred to the present leader.
                     planned.new.retain(|id| *id != from);
@@ -158,6 +162,7 @@ impl<'a> Planner<'a> {
         name: &'a TopicPartition,
         planned: &Move,
         from: i32,
+        refused: &[i32],
         cross_racks: bool,
     ) -> Result<i32, Obstacle> {
         let in_rack = |id| self.in_rack(&planned.new, from, id);
@@ -175,7 +180,15 @@ impl<'a> Planner<'a> {
 
         let unfit = candidates.iter().filter_map(|&id| Some((id, self.unfit(id, planned.bytes)?))).collect_map();
         let fit = candidates.into_iter().filter(|id| !unfit.contains_key(id));
-        let best = fit.min_by_key(|&id| (in_rack(id), self.topic_count(name, id), self.count(id)));
+        let best = fit.min_by_key(|&id| {
+            (
+                refused.contains(&id),
+                in_rack(id),
+                self.draining.contains(&id),
+                self.topic_count(name, id),
+                self.count(id),
+            )
+        });
         best.ok_or(Obstacle::Destination(unfit))
     }
 

@@ -37,6 +37,7 @@ struct World {
     reports: Reports,
     min_isr: usize,
     surveys: usize,
+    is_throttled: bool,
 }
 
 fn name(index: usize) -> TopicPartition {
@@ -57,6 +58,7 @@ impl World {
             reports: Reports::default(),
             min_isr: 1,
             surveys: 0,
+            is_throttled: false,
         };
         for (id, rack) in (1..).zip(racks.chars()) {
             world.join(id, rack);
@@ -120,6 +122,7 @@ impl World {
     fn survey(&self) -> Survey {
         let is_active = |id: &i32| self.brokers.get(id).is_some_and(|it| !it.fenced);
         let mut survey = Survey::new(&[], self.moving.clone());
+        survey.throttled.extend(self.moving.keys().filter(|_| self.is_throttled).cloned());
         survey.reports = self.reports.clone();
         survey.min_isrs.insert("t".into(), self.min_isr);
         survey
@@ -478,4 +481,51 @@ fn an_uneven_cluster_is_neither_surveyed_nor_balanced() {
     assert_eq!(world.lose(3), NOTHING);
     world.fence(3, false);
     assert_eq!(world.run(5 * AFTER), NOTHING);
+}
+
+#[test]
+fn a_broker_that_is_being_drained_is_the_last_choice() {
+    let mut world = World::new("----", &[&[1, 4], &[3], &[2]]);
+    world.reassign(1, &[2]);
+    assert_eq!(world.lose(4), ["t-0 to [1, 2]"]);
+}
+
+#[test]
+fn a_lost_broker_with_only_sole_replicas_is_no_outage() {
+    let mut world = World::new("----", &[&[1, 3], &[4]]);
+    assert_eq!(world.lose(4), ["t-1: offline"]);
+    assert_eq!(world.lose(3), ["t-0 to [1, 2]"]);
+}
+
+#[test]
+fn a_cancelled_move_waits_for_its_next_destination() {
+    let mut world = World::new("-----", &[&[1, 2, 3], &[4, 5]]);
+    assert_eq!(world.lose(3), ["t-0 to [1, 2, 4]"]);
+    world.run(290);
+    world.fence(4, true);
+    world.dir(5).cordoned = true;
+    assert_eq!(world.run(35), ["cancel t-0", "t-0: destination"]);
+
+    world.dir(5).cordoned = false;
+    assert_eq!(world.run(30), ["t-0 to [1, 2, 5]"]);
+}
+
+#[test]
+fn each_destination_is_tried_before_a_policy_blocks_a_move() {
+    let mut world = World::new("----", &[&[1, 4]]);
+    assert_eq!(world.lose(4), ["t-0 to [1, 2]"]);
+    for expected in ["t-0 to [1, 3]", "t-0 to [1, 2]", "t-0: rejected"] {
+        world.moving.clear();
+        world.engine.on_violation(name(0), "no".into(), world.now);
+        assert_eq!(world.run(0), [expected]);
+    }
+}
+
+#[test]
+fn the_throttled_fill_of_an_earlier_run_is_cancelled_if_its_destination_dies() {
+    let mut world = World::new("---", &[&[1, 2]]);
+    world.reassign(0, &[1, 3]);
+    world.is_throttled = true;
+    world.fence(3, true);
+    assert_eq!(world.run(320), ["cancel t-0"]);
 }

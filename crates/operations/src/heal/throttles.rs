@@ -11,7 +11,7 @@ use milena_client::{Admin, Error, TopicPartition};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
-use super::observation::Survey;
+use super::observation::{Reassignments, Survey};
 use super::plan::Move;
 use crate::cluster_state::{MAX_TOPICS, topic_configs, unless_deleted};
 use crate::throttle::{RATES, REPLICAS, alter, broker};
@@ -43,6 +43,15 @@ impl Throttles {
         !self.topics.is_empty() || self.has_skipped
     }
 
+    /// The moves whose new replicas had own entries at the last update.
+    pub(super) fn own_moves(&self, moving: &Reassignments) -> BTreeSet<TopicPartition> {
+        let own = moving.iter().filter(|(name, moving)| {
+            let Some([_, followers]) = self.topics.get(&*name.topic) else { return false };
+            moving.adding.iter().all(|id| followers.contains(&entry(name, *id)))
+        });
+        own.map(|(name, _)| name.clone()).collect_set()
+    }
+
     /// Finds the entries of earlier runs, once.
     pub(super) async fn search(&mut self, admin: &Admin, topics: &[TopicDescription]) -> Result<(), Error> {
         if !self.has_searched {
@@ -66,7 +75,7 @@ impl Throttles {
     ) -> Result<BTreeMap<String, Error>, Error> {
         let mut wanted = self.topics.keys().map(|topic| (topic.clone(), Lists::default())).collect_map();
         for planned in moves.iter().filter(|_| self.rate.is_some()) {
-            let entry = |id| format!("0{}:{id}", planned.name.partition);
+            let entry = |id| entry(&planned.name, id);
             let [leaders, followers] = wanted.entry(planned.name.topic.to_string()).or_default();
             leaders.extend(planned.old.iter().copied().map(entry));
             followers.extend(planned.adding().map(entry));
@@ -95,6 +104,11 @@ impl Throttles {
         let throttled = entries.filter_map(|entry| Some(parse(entry)?.1)).collect_set();
         self.has_skipped = !survey.reports.unresponsive.is_empty();
         for &id in active.iter().filter(|id| !survey.reports.unresponsive.contains(id)) {
+            // The moves of another run keep its rate.
+            if self.rate.is_none() && throttled.contains(&id) {
+                continue;
+            }
+
             let rate = self.rate.filter(|_| throttled.contains(&id));
             match self.update_broker(&admin.within(BROKER_TIMEOUT), id, rate).await {
                 // A broker that takes no part in the moves must not delay them.
@@ -220,6 +234,10 @@ fn list_changes(
 /// Whether an entry or a rate begins with a redundant zero.
 fn is_own(text: &str) -> bool {
     matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..])
+}
+
+fn entry(name: &TopicPartition, broker: i32) -> String {
+    format!("0{}:{broker}", name.partition)
 }
 
 /// The partition and the broker of an entry.
