@@ -177,11 +177,13 @@ impl Assignment {
     /// The source's log start offset, if this log has yet to follow it.
     pub(crate) fn pending_start(&self) -> Option<Offset> {
         let start = self.progress.lock().source_start;
-        start.filter(|start| *start > self.partition.log_start_offset() && self.follows_start())
+        let followed = if self.follows_start() { Offset::ZERO } else { self.partition.expiry_limit()? };
+        start.filter(|start| *start > self.partition.log_start_offset().max(followed))
     }
 
     pub(crate) fn follows_start(&self) -> bool {
-        self.partition.settings().retention() != Retention::Own
+        let settings = self.partition.settings();
+        settings.retention() != Retention::Own && !settings.is_protected
     }
 
     /// The offsets below this log's start that the source has within their retention, if that is known. They count

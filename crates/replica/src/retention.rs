@@ -30,7 +30,7 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
     roll_deleted_copy(partition, storage);
     let due = |view: &LogView| view.due_segments(partition.high_watermark(), now_ms);
     let (due, mut log) = partition.read_optimistically(Log::view_of_all, due);
-    let due = log.exclude_damaged(unless_copied(partition, due?));
+    let due = log.exclude_damaged(unless_copied(partition, &log, due?));
     report_future_timestamp(partition, due.future_timestamp);
     if due.count() == 0 || partition.is_retired() {
         return Ok(DueSegments::default());
@@ -51,13 +51,11 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
     }
 }
 
-/// A mirror's copy expires no segment by time, and waits for the source's log start instead. Its `retention.ms` may be
-/// outdated, as during a pause. The limit on its size still protects the disk.
-fn unless_copied(partition: &Partition, due: DueSegments) -> DueSegments {
-    match partition.settings().retention() {
-        Retention::Source => DueSegments { by_age: 0, future_timestamp: None, ..due },
-        Retention::Overridden | Retention::Own => due,
-    }
+/// Applies the [limit](Partition::expiry_limit) of a mirror's copy. The limit on its size still protects the disk.
+fn unless_copied(partition: &Partition, log: &Log, due: DueSegments) -> DueSegments {
+    let Some(limit) = partition.expiry_limit() else { return due };
+    let old = log.local_segments().take(due.count()).skip(due.count() - due.by_age);
+    DueSegments { by_age: old.take_while(|segment| segment.end_offset <= limit).count(), future_timestamp: None, ..due }
 }
 
 /// Without an expiry by time, the last segment of an idle copy would stay for good.

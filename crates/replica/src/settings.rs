@@ -158,9 +158,9 @@ impl PartitionSettings {
         })
     }
 
-    /// What deletes the old records. Only a mirror's unprotected copy depends on another cluster.
+    /// What deletes the old records. Only a mirror's copy depends on another cluster.
     pub fn retention(&self) -> Retention {
-        self.mirror.as_ref().filter(|_| !self.is_protected).map_or(Retention::Own, |mirror| mirror.retention)
+        self.mirror.as_ref().map_or(Retention::Own, |mirror| mirror.retention)
     }
 }
 

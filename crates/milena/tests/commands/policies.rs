@@ -138,3 +138,26 @@ fn a_protected_copy_outlives_mistakes_at_its_source() {
     assert_eq!(records(&target, "t"), "one\ntwo\nthree\n");
     assert_eq!(records(&target, "u"), "one\ntwo\nonly here\n");
 }
+
+#[test]
+fn a_protected_copy_expires_only_what_its_source_has_deleted() {
+    let source =
+        Options::new(Kind::Milena(binary().into())).set("log.initial.task.delay.ms", "3600000").start().unwrap();
+    let target = target_options().set("log.initial.task.delay.ms", "0").set("log.retention.check.interval.ms", "100");
+    let target = target.start().unwrap();
+    set_policy(&target, "protect=true");
+    for (name, line) in [
+        ("kept", r#"{"value":"v","timestamp":1}"#),
+        ("old", r#"{"value":"v","timestamp":1}"#),
+        ("new", r#"{"value":"v"}"#),
+    ] {
+        run(&source, &format!("topic create {name}"));
+        produce(&source, &format!("{name} --format json"), line);
+    }
+    run(&target, &format!("mirror create m --from {} --execute", source.addr()));
+    run(&target, "mirror describe m --wait 1m");
+
+    run(&source, "topic delete-records new:0:1 old:0:1");
+    wait_until("the old record expires", || records(&target, "old").is_empty());
+    assert_eq!([records(&target, "kept"), records(&target, "new")], ["v\n"; 2]);
+}

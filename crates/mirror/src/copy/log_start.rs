@@ -33,9 +33,13 @@ pub(super) async fn follow(context: &Context, moved: &Notify) {
             sleep(INTERVAL).await;
         }
         // A halted partition keeps what it has.
-        let follows = |it: &Assignment| !it.is_revoked() && it.pending_halt().is_none() && it.follows_start();
+        let follows = |it: &Assignment| !it.is_revoked() && it.pending_halt().is_none();
         for (start, assignment) in starts.into_iter().filter(|(_, assignment)| follows(assignment)) {
-            assignment.partition.follow_source_start(start, assignment.epoch);
+            if assignment.follows_start() {
+                assignment.partition.follow_source_start(start, assignment.epoch);
+            } else {
+                assignment.partition.release_below(start, assignment.epoch);
+            }
         }
     }
 }

@@ -121,7 +121,7 @@ pub(super) async fn first_missing(
     let topic = &report.topics[&local.description.name];
     let start = local.ranges[index].start;
     let follows_start = topic.state.is_copied() && retention(mirror, &topic.keys) == Retention::Source;
-    if !follows_start || local.keeps_log_start() || start <= remote.ranges[index].start {
+    if !follows_start || start <= remote.ranges[index].start {
         return Ok(None);
     }
 

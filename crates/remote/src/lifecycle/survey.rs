@@ -35,8 +35,10 @@ impl Policy {
         tiering.copy_disabled |= is_rehearsed(topic_id);
         Some(Self {
             tiering,
-            // The segments of a mirror's copy go when the source's log start has passed them.
-            retention_ms: limit(config.retention_ms).filter(|_| settings.retention() != Retention::Source),
+            // The segments of a mirror's copy go when the source's log start has passed them, and if it is protected,
+            // they are also old enough.
+            retention_ms: limit(config.retention_ms)
+                .filter(|_| settings.retention() != Retention::Source || settings.is_protected),
             retention_bytes: limit(config.retention_bytes).map(i64::unsigned_abs),
         })
     }
@@ -163,7 +165,9 @@ impl<'a> Survey<'a> {
         for extent in self.extents.iter().take_while(|extent| extent.offsets.end <= committed) {
             remaining -= extent.bytes();
             let is_excess = policy.retention_bytes.is_some_and(|limit| remaining >= limit);
-            if !is_excess && !policy.is_too_old(extent.segment, now_ms) {
+            let may_expire = log.expiry_limit.is_none_or(|limit| extent.offsets.end <= limit);
+            let is_expired = may_expire && policy.is_too_old(extent.segment, now_ms);
+            if !is_excess && !is_expired {
                 break;
             }
             start = extent.offsets.end;

@@ -7,11 +7,11 @@ mod cut;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
-use milena_config::mirror::{Promotion, State};
+use milena_config::mirror::{Promotion, Retention, State};
 use milena_log::{EpochEnd, Log};
 use milena_protocol::ErrorCode;
 use milena_records::Batch;
-use milena_types::{LeaderEpoch, Offset};
+use milena_types::{AtomicOffset, LeaderEpoch, Offset};
 
 use super::{AppendError, CommitTicket, Deletion, Partition};
 use crate::floor::Writer;
@@ -25,6 +25,8 @@ pub(super) struct MirrorFlags {
     cut_epoch: AtomicI32,
     /// The checkpoints may still cover the offsets of that cut.
     is_cut_unconfirmed: AtomicBool,
+    /// The source's log start, as far as the leader of a protected copy knows it.
+    released_to: AtomicOffset,
 }
 
 impl MirrorFlags {
@@ -33,6 +35,7 @@ impl MirrorFlags {
             is_read_only: AtomicBool::new(false),
             cut_epoch: AtomicI32::new(-1),
             is_cut_unconfirmed: AtomicBool::new(false),
+            released_to: AtomicOffset::new(Offset::ZERO),
         }
     }
 }
@@ -73,6 +76,8 @@ impl Partition {
     pub(super) fn publish_read_only(&self) {
         let is_read_only = self.settings().mirror.is_some() && self.mirror_state() != Some(State::Promoted);
         self.mirror.is_read_only.store(is_read_only, Ordering::Relaxed);
+        // The source may be another one now.
+        self.mirror.released_to.store(Offset::ZERO, Ordering::Relaxed);
     }
 
     /// Call in a new leader epoch. A [seal](Self::seal) frees no id that its leader had expired, but another replica or
@@ -134,6 +139,20 @@ impl Partition {
             drop(log);
             self.waiters.wake();
         }
+    }
+
+    /// Lets a protected copy expire the records that its source has deleted, once they are old enough by its own retention.
+    pub fn release_below(&self, source_start: Offset, leader_epoch: LeaderEpoch) {
+        let _log = self.log_mut();
+        if leader_epoch == self.leader_epoch() {
+            self.mirror.released_to.store(source_start, Ordering::Relaxed);
+        }
+    }
+
+    /// The offset from which on no record expires by time, if there is one. The `retention.ms` of a mirror's copy may be
+    /// outdated, as during a pause, so it waits for the source's log start.
+    pub fn expiry_limit(&self) -> Option<Offset> {
+        (self.settings().retention() == Retention::Source).then(|| self.mirror.released_to.load(Ordering::Relaxed))
     }
 
     /// Prepares a promoting partition for producers: skips the promotion's gap, aborts the open transactions, and frees

@@ -39,6 +39,8 @@ pub struct TieredLog {
     pub epochs: Vec<EpochEntry>,
     /// The segments, with the active one last.
     pub segments: Vec<LocalSegment>,
+    /// See [`Partition::expiry_limit`].
+    pub expiry_limit: Option<Offset>,
     /// The cuts of the topic's rejoins.
     pub cuts: Vec<Cut>,
 }
@@ -88,6 +90,7 @@ impl Partition {
             local_log_start: log.local_log_start_offset(),
             last_stable_offset: self.last_stable_offset(),
             log_end: log.log_end_offset(),
+            expiry_limit: self.expiry_limit(),
             highest_remote_offset: log.highest_remote_offset(),
             epochs: log.leader_epochs().to_vec(),
             segments: log.local_segments().collect(),

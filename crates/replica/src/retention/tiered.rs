@@ -74,7 +74,7 @@ fn delete_expired(partition: &Arc<Partition>, storage: &Storage, replicas: &Repl
     let high_watermark = partition.high_watermark();
     let (due, mut log) =
         partition.read_optimistically(Log::view_of_all, |view| view.due_segments(high_watermark, now_ms));
-    let due = log.exclude_damaged(unless_copied(partition, due?));
+    let due = log.exclude_damaged(unless_copied(partition, &log, due?));
     // The active segment may have grown since.
     let Some(end) = end_of(&log, due.count()).filter(|end| *end <= high_watermark.min(partition.high_watermark()))
     else {
