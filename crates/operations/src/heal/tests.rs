@@ -507,7 +507,7 @@ fn a_cancelled_move_waits_for_its_next_destination() {
     assert_eq!(world.run(35), ["cancel t-0", "t-0: destination"]);
 
     world.dir(5).cordoned = false;
-    assert_eq!(world.run(30), ["t-0 to [1, 2, 5]"]);
+    assert_eq!(world.run(30), ["t-0 to [1, 2, 5]", "t-1: outage"]);
 }
 
 #[test]
