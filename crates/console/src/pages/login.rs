@@ -32,6 +32,7 @@ struct LoginPage<'a> {
     token: &'a str,
     has_passwords: bool,
     provider_login: Option<String>,
+    /// A redirect keeps its ID token out of the page, but one with many claims does not fit into a header.
     provider_logout: Option<String>,
     has_ended: bool,
     error: Option<PageError>,
@@ -87,7 +88,7 @@ impl Login<'_> {
             token: self.sessions.login_token.as_str(),
             has_passwords: !password_mechanisms(self.options).is_empty(),
             provider_login: provider.map(|_| url(START, &[("next", next)])),
-            provider_logout: self.logout_link().filter(|_| self.params.has("out")),
+            provider_logout: self.logout_url().filter(|_| self.params.has("out")),
             has_ended: error.is_none() && !id.is_empty() && self.sessions.find(id).is_none(),
             error,
         };

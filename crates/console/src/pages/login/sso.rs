@@ -5,7 +5,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use milena_http::{Response, StatusCode};
 
-use super::{Login, MAX_REDIRECT_BYTES, PROVIDER_LOGOUT};
+use super::Login;
 use crate::audit::FailedLogin;
 use crate::context::redirect;
 use crate::error::{PageError, Result};
@@ -65,12 +65,6 @@ impl Login<'_> {
         let session_id = cookie::get(self.request, &cookie::session_name(self.request));
         let id_token = self.sessions.logouts.id_token(session_id);
         self.options.oidc.as_ref()?.logout_url(id_token.as_deref()).map(String::from)
-    }
-
-    /// A redirect keeps the ID token out of the page, but one with many claims does not fit into a header.
-    pub(super) fn logout_link(&self) -> Option<String> {
-        let url = self.logout_url()?;
-        Some(if url.len() > MAX_REDIRECT_BYTES { url } else { format!("{}{PROVIDER_LOGOUT}", self.place.base) })
     }
 
     fn code(&self, provider: &OidcProvider) -> Result<&str> {

@@ -76,7 +76,8 @@ fn every_page_links_and_redirects_under_the_prefix() {
 #[test]
 fn every_url_in_a_template_starts_with_the_base() {
     let attribute = Regex::new(URL_ATTRIBUTE).unwrap();
-    let allowed = Regex::new(r"^([#?]|\{\{ (\w+\.)?base \}\})").unwrap();
+    // Only the logout page of the identity provider is outside the console.
+    let allowed = Regex::new(r"^([#?]|\{\{ (\w+\.)?base \}\}|\{\{ provider_url \}\}$)").unwrap();
     let templates = milena_testkit::cache::repository().join("crates/console/templates");
     let entries = [templates.join("parts"), templates].into_iter().flat_map(|dir| dir.read_dir().unwrap());
     let mut count = 0;
