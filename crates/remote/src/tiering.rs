@@ -8,6 +8,7 @@ mod snapshots;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use milena_metadata::Image;
 use milena_peers::controller_channel::ControllerChannel;
@@ -19,6 +20,7 @@ use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;
 use milena_runtime::Task;
 use tokio::sync::{SetOnce, watch};
+use tokio::time::Instant;
 
 use crate::backup::shutdown::LastState;
 use crate::backup_writer::{BackupWriter, write_snapshot};
@@ -42,6 +44,8 @@ pub struct Tiering {
     listening: Arc<SetOnce<()>>,
     tasks: Vec<Task>,
     backups: Option<Task>,
+    /// How long a clean stop has waited for its backup.
+    last_backup_time: Option<Duration>,
 }
 
 impl Tiering {
@@ -80,6 +84,7 @@ impl Tiering {
             listening: Arc::default(),
             tasks: Vec::new(),
             backups: None,
+            last_backup_time: None,
         }))
     }
 
@@ -107,7 +112,9 @@ impl Tiering {
     pub async fn finish_backups(&mut self) {
         if let Some(task) = self.backups.take() {
             self.manager.backups.wants_last.store(true, Ordering::Relaxed);
+            let started = Instant::now();
             task.stop().await;
+            self.last_backup_time = Some(started.elapsed());
         }
     }
 
@@ -120,8 +127,8 @@ impl Tiering {
             }
         };
         let store_commits = async {
-            if self.manager.backups.wants_last.load(Ordering::Relaxed) {
-                write_snapshot(&self.manager, &self.client.metadata, coordinators).await;
+            if let Some(waited) = self.last_backup_time {
+                write_snapshot(&self.manager, &self.client.metadata, coordinators, waited).await;
             }
         };
         tokio::join!(biased; stop_tasks, store_commits);

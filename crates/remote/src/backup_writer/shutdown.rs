@@ -19,15 +19,24 @@ use crate::retry::retry;
 
 /// Limit on the retries, because a store that is down should not delay a restart.
 const PATIENCE: Duration = Duration::from_millis(500);
+/// It gets this time beyond what the last backup has left of its own, so a hung store delays a stop only once.
+const EXTRA_TIME: Duration = Duration::from_secs(1);
 
-pub(crate) async fn write_snapshot(remote: &RemoteLogManager, metadata: &MetadataCache, coordinators: Vec<LastState>) {
+/// `waited` is the time that the last backup has taken.
+pub(crate) async fn write_snapshot(
+    remote: &RemoteLogManager,
+    metadata: &MetadataCache,
+    coordinators: Vec<LastState>,
+    waited: Duration,
+) {
     let image = Image::clone(&metadata.image());
     let snapshot = snapshot(metadata.node.id, &image, &remote.host().replicas.topics(), coordinators);
     let Some(cluster) = incarnation(&image).filter(|_| !snapshot.topics.is_empty()) else { return };
 
     let backups = Backups::new(Arc::clone(remote.store().objects()), remote.store().prefix());
     let write = retry(PATIENCE, async |_| backups.write_snapshot(cluster, &snapshot).await);
-    if let Err(error) = timeout(STOP_TIMEOUT, write).await.unwrap_or_else(|late| Err(late.into())) {
+    let limit = STOP_TIMEOUT.saturating_sub(waited) + EXTRA_TIME;
+    if let Err(error) = timeout(limit, write).await.unwrap_or_else(|late| Err(late.into())) {
         tracing::warn!(%error, "the commits during the stop are not in the store, so a restore may have earlier offsets");
     }
 }
