@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 
 use crate::Overrides;
+pub use crate::change::{Change, apply};
 use crate::definition::{self, ConfigType, Definition};
 use crate::error::AlterError;
 use crate::policy;
@@ -110,15 +111,6 @@ pub struct Edit<'a> {
     pub value: Option<&'a str>,
 }
 
-/// A change, written as one ConfigRecord.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
-    /// The key.
-    pub name: String,
-    /// The new value; `None` removes the override.
-    pub value: Option<String>,
-}
-
 /// The changes that `edits` make to a resource with the overrides `existing`.
 ///
 /// No-op edits are dropped, except for brokers, which reload files on every record.
@@ -151,18 +143,6 @@ pub fn replace(kind: Resource, existing: &Overrides, new: &Overrides) -> Vec<Cha
     set.map(|(name, value)| Change { name: name.clone(), value: Some(value.clone()) })
         .chain(removed.map(|name| Change { name: name.clone(), value: None }))
         .collect()
-}
-
-/// Returns `existing` with `changes` applied.
-pub fn apply(existing: &Overrides, changes: &[Change]) -> Overrides {
-    let mut result = existing.clone();
-    for change in changes {
-        match &change.value {
-            Some(value) => result.insert(change.name.clone(), value.clone()),
-            None => result.remove(&change.name),
-        };
-    }
-    result
 }
 
 /// Rejects duplicate keys and missing values. Kafka checks this first for every resource.

@@ -21,6 +21,7 @@
 pub mod alter;
 pub mod broker;
 mod broker_key;
+mod change;
 pub mod client_metrics;
 pub mod definition;
 pub mod describe;
@@ -34,6 +35,7 @@ pub mod group_key;
 pub mod hidden;
 pub mod logger;
 pub mod mirror;
+mod name_filter;
 pub mod policy;
 pub mod properties;
 pub mod providers;

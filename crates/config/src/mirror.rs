@@ -8,12 +8,12 @@ mod settings;
 mod topic;
 mod vendor;
 
+pub use crate::name_filter::NameFilter;
 pub use checkpoint::{Checkpoint, SourceEpoch};
 pub use client::{CLIENT_KEYS, check_client};
 pub use configs::{COPIED_CONFIGS, ConfigOwner, CopyConfigs, TIMESTAMP_DIFFERENCE};
 pub use retention::{KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Retention, is_kept};
-pub(crate) use settings::matches;
-pub use settings::{Mirror, NameFilter, key};
+pub use settings::{Mirror, key};
 pub use topic::{Cut, Origin, Promotion, State, TOPIC_KEY, TRUNCATED_AT, TopicMirror, cut_key, cuts, halt_key, halts};
 pub use vendor::Adjustment;
 

@@ -15,7 +15,7 @@ use self::bound::Bound;
 use self::selection::Selection;
 use crate::Overrides;
 use crate::error::ConfigError;
-use crate::mirror::NameFilter;
+use crate::name_filter::NameFilter;
 
 /// Limit on the policies of a cluster. A set of them fits into a `u128`.
 const MAX_POLICIES: usize = 100;

@@ -5,7 +5,7 @@ use milena_ordered::CollectOrdered;
 use super::bound::Bound;
 use super::{MAX_POLICIES, Policy, entries};
 use crate::Overrides;
-use crate::alter::{self, Change};
+use crate::change::{self, Change};
 use crate::definition::{self, ConfigType, Definition};
 use crate::error::ConfigError;
 use crate::suggest;
@@ -177,7 +177,7 @@ pub fn check_changes(
     }
 
     let Some(added) = added else { return Ok(()) };
-    let new = alter::apply(existing, changes);
+    let new = change::apply(existing, changes);
     let names = entries(statics).chain(entries(&new)).filter_map(|(key, _)| Some(split_key(key).ok()?.0));
     if names.collect_set().len() > MAX_POLICIES { Err(too_many(added)) } else { Ok(()) }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::mirror::{NameFilter, matches};
+use crate::name_filter::{NameFilter, matches};
 
 /// One bit for the position of each policy.
 type PolicySet = u128;
