@@ -67,7 +67,7 @@ impl Selection {
     pub(crate) fn tools(&self) -> BTreeSet<Tool> {
         // An `#[ignore]` names its tools only as text.
         let of_crates: &[Tool] = match self.part {
-            Some(Part::Default) => &[Tool::Chromium, Tool::Clippy, Tool::Nginx, Tool::OidcProvider],
+            Some(Part::Default) => &[Tool::Azurite, Tool::Chromium, Tool::Clippy, Tool::Nginx, Tool::OidcProvider],
             Some(Part::Compatibility) => &[Tool::Avro, Tool::KafkaShell, Tool::Minio, Tool::OidcProvider],
             _ => &[],
         };
