@@ -18,10 +18,14 @@ use serde::{Deserialize, Serialize};
 use super::{Backup, CommittedEnd, GroupKind, GroupOffsets};
 use crate::document;
 
+/// How far the clocks of two brokers may differ.
+const MAX_CLOCK_SKEW_MS: i64 = 10_000;
+
 /// A broker's state after its last clean stop.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Snapshot {
     pub(crate) broker: i32,
+    pub(crate) time_ms: i64,
     /// The epochs of all registered brokers. Each start changes one.
     pub(crate) broker_epochs: BTreeMap<i32, i64>,
     pub(crate) metadata_offset: i64,
@@ -99,7 +103,7 @@ impl Backup {
     /// Takes the offsets from those coordinators of the snapshots that have ended after this backup read them.
     pub fn add_snapshots(&mut self, snapshots: &[Snapshot]) -> Decisions {
         let states = snapshots.iter().flat_map(|snapshot| snapshot.coordinators.iter().map(move |it| (snapshot, it)));
-        let mut states = Vec::from_iter(states.filter(|(_, state)| self.precedes(state)));
+        let mut states = Vec::from_iter(states.filter(|(snapshot, state)| self.precedes(snapshot, state)));
         states.sort_indirect_by_key(|(_, state)| state.end.position());
 
         let epochs = snapshots.iter().flat_map(|snapshot| {
@@ -146,10 +150,18 @@ impl Backup {
     }
 
     /// Whether it has no later offsets than this coordinator had. The backup of an earlier release may.
-    fn precedes(&self, state: &LastState) -> bool {
+    fn precedes(&self, snapshot: &Snapshot, state: &LastState) -> bool {
         let Some(reads) = &self.coordinator_reads else { return false };
         let read = reads.get(&state.topic).and_then(|ends| ends.get(&state.partition));
-        read.is_none_or(|read| read.topic_id == state.end.topic_id && read.position() <= state.end.position())
+        read.is_none_or(|read| {
+            read.topic_id == state.end.topic_id && read.position() <= state.end.position() && !self.outdates(snapshot)
+        })
+    }
+
+    /// Whether all its offsets were read after the snapshot. Positions cannot show that once a disk has been rolled back,
+    /// because the cluster then uses its epochs and offsets again.
+    fn outdates(&self, snapshot: &Snapshot) -> bool {
+        !self.has_stale_offsets && self.time_ms - snapshot.time_ms > MAX_CLOCK_SKEW_MS
     }
 
     /// The snapshots by broker, if all brokers have stopped and none has started in between or since. Otherwise none:
@@ -159,7 +171,8 @@ impl Backup {
         let agreeing = snapshots.iter().filter(|it| it.broker_epochs == last.broker_epochs);
         let stopped = agreeing.map(|it| (it.broker, it)).collect_map();
 
-        let is_last_backup = self.coordinator_reads.is_some() && self.metadata_offset <= last.metadata_offset;
+        let is_last_backup =
+            self.coordinator_reads.is_some() && self.metadata_offset <= last.metadata_offset && !self.outdates(last);
         if is_last_backup && stopped.keys().eq(last.broker_epochs.keys()) { stopped } else { BTreeMap::new() }
     }
 }

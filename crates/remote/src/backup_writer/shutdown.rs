@@ -30,7 +30,8 @@ pub(crate) async fn write_snapshot(
     waited: Duration,
 ) {
     let image = Image::clone(&metadata.image());
-    let snapshot = snapshot(metadata.node.id, &image, &remote.host().replicas.topics(), coordinators);
+    let now_ms = remote.host().storage.env().now_ms();
+    let snapshot = snapshot(metadata.node.id, now_ms, &image, &remote.host().replicas.topics(), coordinators);
     let Some(cluster) = incarnation(&image).filter(|_| !snapshot.topics.is_empty()) else { return };
 
     let backups = Backups::new(Arc::clone(remote.store().objects()), remote.store().prefix());
@@ -41,7 +42,13 @@ pub(crate) async fn write_snapshot(
     }
 }
 
-fn snapshot(broker: BrokerId, image: &Image, hosted: &Topics, mut coordinators: Vec<LastState>) -> Snapshot {
+fn snapshot(
+    broker: BrokerId,
+    time_ms: i64,
+    image: &Image,
+    hosted: &Topics,
+    mut coordinators: Vec<LastState>,
+) -> Snapshot {
     let tiered = image.topics().iter().filter(|topic| is_tiered(image, &topic.name));
     let topics = Vec::from_iter(tiered.map(|topic| ends(topic, hosted)));
 
@@ -55,6 +62,7 @@ fn snapshot(broker: BrokerId, image: &Image, hosted: &Topics, mut coordinators: 
 
     Snapshot {
         broker: broker.0,
+        time_ms,
         broker_epochs: image.cluster().brokers().map(|broker| (broker.id.0, broker.epoch.0)).collect_map(),
         metadata_offset: Offset::to_wire(image.provenance().last_contained_offset),
         coordinators,

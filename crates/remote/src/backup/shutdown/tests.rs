@@ -37,6 +37,7 @@ impl Stop {
 
         let snapshot = |broker: i32, coordinators| Snapshot {
             broker,
+            time_ms: 0,
             broker_epochs: [(1, 10), (2, 20), (3, 30)].into(),
             metadata_offset: 100 + i64::from(broker),
             coordinators,
@@ -58,6 +59,12 @@ impl Stop {
         self.backup.coordinator_reads = Some([("groups".to_owned(), [(0, end)].into())].into());
     }
 
+    /// Makes the backup one that has read all offsets at this time.
+    fn renew(&mut self, time_ms: i64) {
+        self.backup.time_ms = time_ms;
+        self.backup.has_stale_offsets = false;
+    }
+
     fn succeed(&mut self, topic: &str, commits: Option<Commits>) {
         self.snapshots[2].coordinators.push(state(topic, 6, commits));
     }
@@ -67,7 +74,7 @@ impl Stop {
 fn a_snapshot_counts_unless_something_later_is_known_or_possible() {
     type Change = fn(&mut Stop);
     // The group's offset, whether the transaction is committed, and whether offsets may be stale.
-    let cases: [(&str, Change, _); 12] = [
+    let cases: [(&str, Change, _); _] = [
         ("all have stopped", |_| {}, (130, true, false)),
         ("one has crashed", |it| it.snapshots.truncate(2), (120, false, true)),
         ("one has restarted", |it| _ = it.snapshots[2].broker_epochs.insert(1, 40), (120, false, true)),
@@ -76,6 +83,8 @@ fn a_snapshot_counts_unless_something_later_is_known_or_possible() {
         ("it has read a later epoch", |it| it.read(end("groups", 6, 0)), (100, true, false)),
         ("it has read later records", |it| it.read(end("groups", 5, 51)), (100, true, false)),
         ("it has read a new topic", |it| it.read(end("new", 0, 0)), (100, true, false)),
+        ("its writer's clock is ahead", |it| it.renew(5_000), (130, true, false)),
+        ("it has read a disk that was rolled back", |it| it.renew(60_000), (100, false, false)),
         ("the group was reset", |it| it.succeed("groups", Some(offsets(&[(3, None)]))), (3, true, false)),
         ("its successor ended early", |it| it.succeed("groups", None), (120, true, true)),
         ("the next one is open", |it| it.succeed("transactions", Some(Commits::default())), (120, false, false)),
