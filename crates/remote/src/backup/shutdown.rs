@@ -28,6 +28,7 @@ pub struct Snapshot {
     pub(crate) time_ms: i64,
     /// The epochs of all registered brokers. Each start changes one.
     pub(crate) broker_epochs: BTreeMap<i32, i64>,
+    pub(crate) fenced_brokers: BTreeSet<i32>,
     pub(crate) metadata_offset: i64,
     pub(crate) coordinators: Vec<LastState>,
     /// The tiered ones.
@@ -164,7 +165,7 @@ impl Backup {
         !self.has_stale_offsets && self.time_ms - snapshot.time_ms > MAX_CLOCK_SKEW_MS
     }
 
-    /// The snapshots by broker, if all brokers have stopped and none has started in between or since. Otherwise none:
+    /// The snapshots by broker, if all running brokers have stopped and none has started in between or since. Otherwise none:
     /// a coordinator without a snapshot may have ended a transaction and begun the next.
     fn whole_stop<'s>(&self, snapshots: &'s [Snapshot]) -> BTreeMap<i32, &'s Snapshot> {
         let Some(last) = snapshots.iter().max_by_key(|it| it.metadata_offset) else { return BTreeMap::new() };
@@ -173,7 +174,11 @@ impl Backup {
 
         let is_last_backup =
             self.coordinator_reads.is_some() && self.metadata_offset <= last.metadata_offset && !self.outdates(last);
-        if is_last_backup && stopped.keys().eq(last.broker_epochs.keys()) { stopped } else { BTreeMap::new() }
+
+        // A broker that was down before the first one stopped had handed its coordinators over.
+        let was_down = |id: &i32| stopped.values().all(|snapshot| snapshot.fenced_brokers.contains(id));
+        let is_whole = last.broker_epochs.keys().all(|id| stopped.contains_key(id) || was_down(id));
+        if is_last_backup && is_whole { stopped } else { BTreeMap::new() }
     }
 }
 

@@ -64,6 +64,12 @@ fn snapshot(
         broker: broker.0,
         time_ms,
         broker_epochs: image.cluster().brokers().map(|broker| (broker.id.0, broker.epoch.0)).collect_map(),
+        fenced_brokers: image
+            .cluster()
+            .brokers()
+            .filter(|broker| broker.fenced)
+            .map(|broker| broker.id.0)
+            .collect_set(),
         metadata_offset: Offset::to_wire(image.provenance().last_contained_offset),
         coordinators,
         topics,

@@ -39,6 +39,7 @@ impl Stop {
             broker,
             time_ms: 0,
             broker_epochs: [(1, 10), (2, 20), (3, 30)].into(),
+            fenced_brokers: BTreeSet::new(),
             metadata_offset: 100 + i64::from(broker),
             coordinators,
             topics: vec![TopicEnds { id: TOPIC, leader_epochs: vec![4], high_watermarks: [(0, broker.into())].into() }],
@@ -65,6 +66,14 @@ impl Stop {
         self.backup.has_stale_offsets = false;
     }
 
+    /// Broker 3 is dead, and these snapshots show it as fenced.
+    fn kill(&mut self, witnesses: std::ops::Range<usize>) {
+        self.snapshots.truncate(2);
+        for snapshot in &mut self.snapshots[witnesses] {
+            snapshot.fenced_brokers.insert(3);
+        }
+    }
+
     fn succeed(&mut self, topic: &str, commits: Option<Commits>) {
         self.snapshots[2].coordinators.push(state(topic, 6, commits));
     }
@@ -77,6 +86,8 @@ fn a_snapshot_counts_unless_something_later_is_known_or_possible() {
     let cases: [(&str, Change, _); _] = [
         ("all have stopped", |_| {}, (130, true, false)),
         ("one has crashed", |it| it.snapshots.truncate(2), (120, false, true)),
+        ("one was dead before", |it| it.kill(0..2), (130, true, false)),
+        ("one has died in between", |it| it.kill(1..2), (120, false, true)),
         ("one has restarted", |it| _ = it.snapshots[2].broker_epochs.insert(1, 40), (120, false, true)),
         ("a backup has followed", |it| it.backup.metadata_offset = 200, (120, false, true)),
         ("an earlier release wrote it", |it| it.backup.coordinator_reads = None, (100, false, true)),
