@@ -19,7 +19,7 @@ use milena_peers::single_partition::SinglePartition;
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;
 use milena_runtime::Task;
-use tokio::sync::{SetOnce, watch};
+use tokio::sync::{Notify, SetOnce, watch};
 use tokio::time::Instant;
 
 use crate::backup::shutdown::LastState;
@@ -121,14 +121,16 @@ impl Tiering {
     /// Cancels all requests to the store, and writes the catalog's snapshot. After a last backup, it also stores
     /// what the coordinators have committed since.
     pub async fn stop(self, coordinators: Vec<LastState>) {
+        let stopped = Notify::new();
         let stop_tasks = async {
             for task in self.tasks.into_iter().chain(self.backups).rev() {
                 task.stop().await;
             }
+            stopped.notify_one();
         };
         let store_commits = async {
             if let Some(waited) = self.last_backup_time {
-                write_snapshot(&self.manager, &self.client.metadata, coordinators, waited).await;
+                write_snapshot(&self.manager, &self.client.metadata, coordinators, waited, stopped.notified()).await;
             }
         };
         tokio::join!(biased; stop_tasks, store_commits);

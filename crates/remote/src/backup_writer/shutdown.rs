@@ -1,5 +1,6 @@
 //! Writes the [shutdown snapshot](crate::backup::shutdown) of a broker that has stopped serving.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use milena_ordered::CollectOrdered;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_replica::replicas::Topics;
 use milena_types::{BrokerId, Offset};
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use super::STOP_TIMEOUT;
 use crate::backup::shutdown::{LastState, Snapshot, TopicEnds};
@@ -19,15 +20,16 @@ use crate::retry::retry;
 
 /// Limit on the retries, because a store that is down should not delay a restart.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// It gets this time beyond what the last backup has left of its own, so a hung store delays a stop only once.
+/// The write gets this time beyond the stop's other waits for the store, so a hung store delays a stop only once.
 const EXTRA_TIME: Duration = Duration::from_secs(1);
 
-/// `waited` is the time that the last backup has taken.
+/// `waited` is the time that the last backup has taken, and `last_uploads` ends with those of the relay.
 pub(crate) async fn write_snapshot(
     remote: &RemoteLogManager,
     metadata: &MetadataCache,
     coordinators: Vec<LastState>,
     waited: Duration,
+    last_uploads: impl Future,
 ) {
     let image = Image::clone(&metadata.image());
     let now_ms = remote.host().storage.env().now_ms();
@@ -36,8 +38,17 @@ pub(crate) async fn write_snapshot(
 
     let backups = Backups::new(Arc::clone(remote.store().objects()), remote.store().prefix());
     let write = retry(PATIENCE, async |_| backups.write_snapshot(cluster, &snapshot).await);
-    let limit = STOP_TIMEOUT.saturating_sub(waited) + EXTRA_TIME;
-    if let Err(error) = timeout(limit, write).await.unwrap_or_else(|late| Err(late.into())) {
+    let deadline = async {
+        tokio::join!(biased; sleep(STOP_TIMEOUT.saturating_sub(waited)), last_uploads);
+        sleep(EXTRA_TIME).await;
+    };
+    let written = tokio::select! {
+        biased;
+        written = write => written,
+        () = deadline => Err(io::ErrorKind::TimedOut.into()),
+    };
+
+    if let Err(error) = written {
         tracing::warn!(%error, "the commits during the stop are not in the store, so a restore may have earlier offsets");
     }
 }

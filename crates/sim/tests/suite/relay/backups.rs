@@ -121,6 +121,19 @@ fn the_shutdown_snapshots_have_the_offsets_that_were_set_during_the_last_backups
 }
 
 #[test]
+fn a_store_that_takes_the_last_records_of_a_stop_also_gets_its_snapshots() {
+    with_backups(|zones| {
+        zones.disturb_store(zones.brokers, &Faults::delay(3 * SECOND / 2));
+        let _writer = zones.write(TOPIC, 3, "all");
+        zones.brokers.iter().for_each(|broker| zones.sim.request_stop(broker));
+        zones.sim.run_until("all are down", |sim| zones.brokers.iter().all(|broker| sim.is_down(broker)));
+
+        let snapshots = zones.sim.store().keys().into_iter().filter(|key| key.contains("/shutdowns/"));
+        assert_eq!(snapshots.count(), 3);
+    });
+}
+
+#[test]
 fn stale_offsets_are_reported_for_their_duration_and_not_for_their_number() {
     with_backups(|zones| {
         let problem = |zones: &mut Zones<'_>| {
