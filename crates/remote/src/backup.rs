@@ -94,6 +94,14 @@ impl Backups {
         Ok(Newest { backup: None, damaged })
     }
 
+    /// Lists a cluster's backups and reads the newest. Only the last attempt settles for an older one after an error that
+    /// may pass.
+    pub async fn read_newest(&self, cluster: Uuid, is_last_attempt: bool) -> io::Result<Newest> {
+        let mut newest = self.read(cluster, &self.list(cluster).await?).await?;
+        let may_pass = !is_last_attempt && newest.damaged.first().is_some_and(|error| !is_lasting(error));
+        if may_pass { Err(newest.damaged.remove(0)) } else { Ok(newest) }
+    }
+
     /// Writes the backup that follows `listed`, and then thins those out.
     pub async fn write(&self, backup: &Backup, writer: BrokerId, listed: &[BackupId]) -> io::Result<()> {
         let id = BackupId { number: next_number(listed), writer, modified_ms: backup.time_ms };
@@ -159,14 +167,18 @@ impl Backups {
         self.objects.put(&key, Body::Bytes(document::encode(snapshot)?)).await
     }
 
-    /// The intact shutdown snapshots of a cluster, and the faults of the others.
-    pub async fn read_snapshots(&self, cluster: Uuid) -> io::Result<(Vec<Snapshot>, Vec<io::Error>)> {
+    /// The intact shutdown snapshots of a cluster, and the faults of the others. In the last attempt, any error is one.
+    pub async fn read_snapshots(
+        &self,
+        cluster: Uuid,
+        is_last_attempt: bool,
+    ) -> io::Result<(Vec<Snapshot>, Vec<io::Error>)> {
         let listed: Vec<_> = self.objects.list(&self.snapshots_directory(cluster)).try_collect().await?;
         let mut snapshots = Vec::new();
         let mut damaged = Vec::new();
         for object in listed {
             match document::read::<Snapshot>(&*self.objects, &object.key).await {
-                Err(error) if is_lasting(&error) => damaged.push(error),
+                Err(error) if is_last_attempt || is_lasting(&error) => damaged.push(error),
                 snapshot => snapshots.extend(snapshot?),
             }
         }

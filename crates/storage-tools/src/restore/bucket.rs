@@ -13,7 +13,7 @@ use milena_operations::abbreviate;
 use milena_protocol::Uuid;
 use milena_remote::backup::shutdown::Decisions;
 use milena_remote::backup::{Backup, Backups, Newest, TopicBackup};
-use milena_remote::layout::{Layout, SegmentStore, is_lasting};
+use milena_remote::layout::{Layout, SegmentStore};
 use milena_remote::ownership::{Claim, Ownership};
 use milena_remote::retry::retry;
 use milena_runtime::Env;
@@ -75,12 +75,7 @@ impl Bucket {
         let mut unreadable = Vec::new();
         for cluster in retry(timeout, async |_| backups.list_all().await).await?.into_keys() {
             // A running cluster may have replaced its backups since the first listing.
-            let read = async |is_last: bool| {
-                let mut newest = backups.read(cluster, &backups.list(cluster).await?).await?;
-                let may_pass = !is_last && newest.damaged.first().is_some_and(|error| !is_lasting(error));
-                if may_pass { Err(newest.damaged.remove(0)) } else { Ok(newest) }
-            };
-            match retry(timeout, read).await {
+            match retry(timeout, async |is_last| backups.read_newest(cluster, is_last).await).await {
                 Ok(newest) => {
                     others.extend(newest.backup.map(|backup| (cluster, backup)));
                     unreadable.extend(newest.damaged);
@@ -193,7 +188,8 @@ impl Bucket {
 
     /// Adds what the cluster has committed while its brokers stopped.
     pub(crate) async fn add_last_commits(&self, backup: &mut Backup) -> Result<LastCommits> {
-        let read = retry(self.patience, async |_| self.backups.read_snapshots(backup.incarnation).await).await;
+        let read =
+            retry(self.patience, async |is_last| self.backups.read_snapshots(backup.incarnation, is_last).await).await;
         let (snapshots, damaged) = read.context("reading the shutdown snapshots")?;
         let warnings = damaged.iter().map(|error| format!("groups may lack their commits during a stop: {error}"));
         Ok(LastCommits { decisions: backup.add_snapshots(&snapshots), warnings: warnings.collect() })

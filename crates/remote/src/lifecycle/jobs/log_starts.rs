@@ -15,10 +15,13 @@ use tokio::time::Instant;
 use crate::backup::Backups;
 use crate::lifecycle::Lifecycle;
 use crate::ownership::incarnation;
+use crate::retry::retry;
 use crate::segment::TopicIdPartition;
 
 /// The partitions of one disk share a read, because a backup grows with their number.
 const MAX_AGE: Duration = Duration::from_secs(5);
+/// How long the newest backup may fail before an older one serves, which may lack a purge.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct LogStarts(Mutex<Option<Reading>>);
@@ -45,7 +48,8 @@ impl LogStarts {
 
 async fn read(parts: &Lifecycle, cluster: Uuid) -> io::Result<Reading> {
     let backups = Backups::new(Arc::clone(parts.store.objects()), parts.store.prefix());
-    let newest = backups.read(cluster, &backups.list(cluster).await?).await?.backup.unwrap_or_default();
+    let newest = retry(PATIENCE, async |is_last| backups.read_newest(cluster, is_last).await).await?;
+    let newest = newest.backup.unwrap_or_default();
     let by_topic = newest.topics.into_values().map(|topic| (topic.id, topic.log_start_offsets)).collect_map();
     Ok(Reading { time: Instant::now(), by_topic })
 }

@@ -78,6 +78,27 @@ fn a_lost_disk_brings_back_no_records_that_a_backup_shows_to_be_deleted() {
 }
 
 #[test]
+fn a_passing_error_of_the_newest_backup_brings_back_no_deleted_records() {
+    simulate(async {
+        let world = Node::offloaded().await.lose_disk().await;
+        let backups = Backups::new(Arc::new(world.objects.clone()), "");
+        for start in [0, 5] {
+            let topic = TopicBackup { id: id(1), log_start_offsets: vec![start, 0], ..TopicBackup::default() };
+            let backup = Backup { incarnation: id(9), topics: [("t".to_owned(), topic)].into(), ..Backup::default() };
+            backups.write(&backup, NODE, &backups.list(id(9)).await.unwrap()).await.unwrap();
+        }
+        let newest = world.objects.keys().into_iter().rfind(|key| key.contains("/backups/")).unwrap();
+        world.objects.set_faults(Faults { key_contains: newest, ..Faults::outage() });
+
+        let node = world.start(1, &[]);
+        pass(3).await;
+        node.world.objects.set_faults(Faults::default());
+        pass(3).await;
+        assert_eq!(node.offsets(), [5, 6, 6]);
+    });
+}
+
+#[test]
 fn a_log_that_agrees_with_the_catalog_leads_without_the_store() {
     simulate(async {
         let node = Node::offloaded().await;

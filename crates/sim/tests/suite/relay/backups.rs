@@ -113,7 +113,8 @@ fn the_shutdown_snapshots_have_the_offsets_that_were_set_during_the_last_backups
 
             let backups = Backups::new(bucket(zones.sim), "");
             let cluster = backup.incarnation;
-            let (snapshots, _) = zones.sim.block_on(async move |_| backups.read_snapshots(cluster).await).unwrap();
+            let (snapshots, _) =
+                zones.sim.block_on(async move |_| backups.read_snapshots(cluster, false).await).unwrap();
             backup.add_snapshots(&snapshots);
             assert!(offset(&backup) >= acknowledged.get(), "{kind:?}");
         });
