@@ -144,6 +144,12 @@ impl Engine {
             self.calm_since = None;
         }
 
+        // The brokers of a rack do not return in the same instant, and the last one must not count as the only loss.
+        let is_outage = self.obstacles.values().any(|obstacle| matches!(obstacle, Obstacle::Outage(_)));
+        if is_outage && !lost.is_disjoint(&self.brokers.active) {
+            self.brokers.interrupt();
+        }
+
         for (_, moving) in overview.moving.iter().filter(|(name, _)| !self.running.contains_key(name)) {
             // The operator may be draining the broker.
             self.brokers.owed.retain(|id| !(moving.removing.contains(id) && self.brokers.active.contains(id)));

@@ -237,6 +237,17 @@ fn nothing_starts_while_too_many_brokers_with_replicas_are_down() {
 }
 
 #[test]
+fn the_last_broker_of_an_outage_gets_a_new_count() {
+    let mut world = World::new("-----", &[&[1, 2, 3]]);
+    world.fence(2, true);
+    assert_eq!(world.lose(3), ["t-0: outage"]);
+
+    world.fence(2, false);
+    assert_eq!(world.run(AFTER - 1), NOTHING);
+    assert_eq!(world.run(1), ["t-0 to [1, 2, 4]"]);
+}
+
+#[test]
 fn blocked_partitions_are_reported_once_and_the_others_heal_by_urgency() {
     let mut world = World::new("----", &[&[2, 3], &[3], &[1, 2, 3, 4], &[1, 2, 3], &[1, 3]]);
     world.reports = fixtures::reports("damaged");

@@ -266,9 +266,11 @@ fn a_rolling_restart_a_rack_outage_and_a_decommission_cause_no_move() {
         let restart = |sim: &mut Simulation, ids: &[i32], downtime| {
             ids.iter().for_each(|id| sim.stop_node(node(*id)));
             sim.run_for(downtime);
-            ids.iter().for_each(|id| sim.start_node(node(*id)));
-            ids.iter().for_each(|id| sim.await_running(node(*id)));
-            sim.run_for(5 * SECOND);
+            for id in ids {
+                sim.start_node(node(*id));
+                sim.await_running(node(*id));
+                sim.run_for(10 * SECOND);
+            }
         };
         for id in 1..=6 {
             restart(sim, &[id], AFTER / 2);
