@@ -93,6 +93,8 @@ pub(super) struct Engine {
     refused: BTreeMap<TopicPartition, Vec<i32>>,
     /// Those of the last survey, which have been reported.
     obstacles: Obstacles,
+    /// The number of partitions in the last survey that had an obstacle or a lost replica.
+    unhealed: usize,
     /// The brokers that had replicas in the last survey, apart from those that were being healed away.
     loaded: BTreeSet<i32>,
     filling: BTreeSet<i32>,
@@ -123,10 +125,10 @@ impl Engine {
         self.running.values().map(|it| &it.planned)
     }
 
-    /// The number of blocked partitions, once no move is left that may complete.
+    /// The number of unhealed partitions, once no move is left that may complete.
     pub(super) fn outcome(&self) -> Option<usize> {
         let is_over = self.surveyed_at.is_some() && self.running.keys().all(|name| self.obstacles.contains_key(name));
-        is_over.then_some(self.obstacles.len())
+        is_over.then_some(self.unhealed)
     }
 
     /// Neither the brokers nor the controller could be observed.
@@ -225,9 +227,10 @@ impl Engine {
         let cancel = self.supervise(survey, &planner, now, &mut obstacles);
         let mut start = self.heal(survey, &mut planner, &mut obstacles);
 
-        let lost = &self.brokers.lost;
+        // A broker that is down is not lost while its count starts again.
+        let active = &self.brokers.active;
         let is_short = |name: &TopicPartition| {
-            survey.partitions.get(name).is_some_and(|it| it.replicas.iter().any(|id| lost.contains(id)))
+            survey.partitions.get(name).is_some_and(|it| it.replicas.iter().any(|id| !active.contains(id)))
         };
         self.cancelled.retain(is_short);
         self.refused.retain(|name, _| is_short(name));
@@ -239,6 +242,11 @@ impl Engine {
             self.calm_since = None;
         }
 
+        // Stalled moves may fill the batch, and the partitions that wait for it have no obstacle of their own.
+        let unhealed = survey.partitions.iter().filter(|(name, partition)| {
+            obstacles.contains_key(name) || partition.replicas.iter().any(|id| self.brokers.lost.contains(id))
+        });
+        self.unhealed = unhealed.count();
         self.report(obstacles);
         Steps { cancel, start }
     }
@@ -331,6 +339,9 @@ impl Engine {
         let holders = replicated.flat_map(|(name, it)| survey.holders(name, it));
         let down = holders.filter(|id| !self.brokers.active.contains(id)).collect_set();
         let has_last_copy = survey.reports.last_copy();
+
+        // A move without a leader copies nothing, and leaves its place in the batch to another.
+        let copying = self.running.keys().filter(|name| obstacles.get(name) != Some(&Obstacle::Offline)).count();
         let mut moves = Vec::new();
         for (name, partition) in short {
             let lost = Vec::from_iter(partition.replicas.iter().copied().filter(is_lost));
@@ -345,7 +356,7 @@ impl Engine {
                 Err(Obstacle::LastCopy)
             } else if let Some((error, _)) = self.rejected.get(name) {
                 Err(Obstacle::Rejected(error.clone()))
-            } else if self.running.len() + moves.len() < self.max_moving {
+            } else if copying + moves.len() < self.max_moving {
                 let is_urgent = survey.min_isrs.get(&*name.topic).is_some_and(|min| partition.in_sync.len() < *min);
                 let refused = self.refused.get(name).map(Vec::as_slice).unwrap_or_default();
                 planner.replace(name, &lost, refused, self.options.cross_racks || is_urgent)

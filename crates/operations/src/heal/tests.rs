@@ -342,6 +342,25 @@ fn each_batch_is_planned_from_the_present_state() {
 }
 
 #[test]
+fn a_full_batch_of_blocked_moves_hides_no_partition() {
+    let start = || {
+        let mut world = World::new("----", &[&[1, 3], &[2, 3]]);
+        world.engine = Engine::new(Options { max_lost: 2, ..Options::default() }, None, 1);
+        world.fence(3, true);
+        assert_eq!(world.run(0), ["t-0 to [1, 4]"]);
+        world
+    };
+
+    let mut world = start();
+    assert_eq!(world.run(320), ["t-0: stalled"]);
+    assert_eq!(world.engine.outcome(), Some(2));
+
+    let mut world = start();
+    world.fence(1, true);
+    assert_eq!(world.run(320), ["t-1 to [2, 4]", "t-0: offline"]);
+}
+
+#[test]
 fn a_new_partition_on_a_lost_broker_heals_too() {
     let mut world = World::new("----", &[]);
     assert_eq!(world.lose(3), NOTHING);
@@ -519,6 +538,16 @@ fn a_cancelled_move_waits_for_its_next_destination() {
 
     world.dir(5).cordoned = false;
     assert_eq!(world.run(30), ["t-0 to [1, 2, 5]", "t-1: outage"]);
+}
+
+#[test]
+fn a_dead_destination_is_replaced_also_after_an_interruption() {
+    let mut world = World::new("-----", &[&[1, 2, 3], &[4, 5]]);
+    assert_eq!(world.lose(3), ["t-0 to [1, 2, 4]"]);
+    world.run(290);
+    world.fence(4, true);
+    world.engine.on_interruption();
+    assert_eq!(world.run(AFTER + 5), ["cancel t-0", "t-0 to [1, 2, 5]", "t-1: outage"]);
 }
 
 #[test]
