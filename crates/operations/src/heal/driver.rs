@@ -187,6 +187,9 @@ impl<'a> Driver<'a> {
         let moves = Vec::from_iter(self.engine.moves().chain(&start));
         let admin = self.admin();
         let rejected = self.throttles.update(&admin, &moves, &survey, &self.engine.active_brokers()).await?;
+        for (topic, error) in rejected.iter().filter(|(topic, _)| start.iter().all(|it| *it.name.topic != ***topic)) {
+            self.engine.events.push(Event::ThrottleKept(topic.clone(), error.to_string()));
+        }
         for planned in start.extract_if(.., |it| rejected.contains_key(&*it.name.topic)) {
             let error = format!("setting its throttle: {}", rejected[&*planned.name.topic]);
             self.engine.on_rejection(planned.name, error, Instant::now());

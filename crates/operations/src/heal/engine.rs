@@ -98,6 +98,8 @@ pub(super) struct Engine {
     /// The brokers that had replicas in the last survey, apart from those that were being healed away.
     loaded: BTreeSet<i32>,
     filling: BTreeSet<i32>,
+    /// The brokers whose fill cannot begin, which have been reported.
+    unfit: BTreeMap<i32, Unfit>,
     /// Since when the cluster has been healthy, with the same brokers and without moves other than those of a fill.
     calm_since: Option<Instant>,
     /// `None` if a survey is due.
@@ -159,7 +161,7 @@ impl Engine {
         }
 
         let is_batch_over = !self.running.is_empty() && !self.running.keys().any(|it| overview.moving.contains_key(it));
-        let starts_fill = self.filling.is_empty() && self.is_fill_due(now);
+        let starts_fill = self.filling.is_empty() && self.unfit.is_empty() && self.is_fill_due(now);
         if active != self.brokers.active || lost != self.brokers.lost || is_batch_over || starts_fill {
             self.request_survey();
         }
@@ -402,7 +404,19 @@ impl Engine {
         now: Instant,
         obstacles: &mut Obstacles,
     ) -> Vec<Move> {
-        let brokers = if self.is_fill_due(now) { self.to_fill() } else { BTreeSet::new() };
+        let mut brokers = if self.is_fill_due(now) { self.to_fill() } else { BTreeSet::new() };
+
+        // A broker that returns may be full of its strays. A cordon, however, is the way to keep one empty.
+        let reported = take(&mut self.unfit);
+        for &id in brokers.difference(&self.filling) {
+            let Some(why) = planner.unfit(id, 0).filter(|why| *why != Unfit::Cordoned) else { continue };
+            if reported.get(&id) != Some(&why) {
+                self.events.push(Event::Unfit(id, why));
+            }
+            self.unfit.insert(id, why);
+        }
+        brokers.retain(|id| !self.unfit.contains_key(id));
+
         self.events.extend(brokers.difference(&self.filling).copied().map(Event::Filling));
         self.filling = brokers;
         if self.filling.is_empty() || !self.running.is_empty() {

@@ -19,6 +19,8 @@ pub enum Event {
     Watching(Duration),
     /// A round has failed with this error, and will be repeated.
     Failed(String),
+    /// The throttled replicas of this topic stay as they are, because of this error.
+    ThrottleKept(String, String),
     /// A broker is fenced or unregistered.
     Down(i32),
     /// A broker is active again, or for the first time.
@@ -29,6 +31,8 @@ pub enum Event {
     Healed(i32),
     /// A broker begins to get its share.
     Filling(i32),
+    /// It waits for its share, because it can take no replica.
+    Unfit(i32, Unfit),
     /// It gets no more, and has this many replicas.
     Filled(i32, usize),
     /// A move starts.
@@ -48,12 +52,13 @@ impl Event {
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Watching(_) => "watching",
-            Self::Failed(_) => "failed",
+            Self::Failed(_) | Self::ThrottleKept(..) => "failed",
             Self::Down(_) => "down",
             Self::Up(_) => "up",
             Self::Lost(_) => "lost",
             Self::Healed(_) => "healed",
             Self::Filling(_) => "filling",
+            Self::Unfit(..) => "unfit",
             Self::Filled(..) => "filled",
             Self::Move(_) => "move",
             Self::Resumed(_) => "resumed",
@@ -71,6 +76,7 @@ impl Event {
             | Self::Lost(id)
             | Self::Healed(id)
             | Self::Filling(id)
+            | Self::Unfit(id, _)
             | Self::Filled(id, _) => Some(*id),
             _ => None,
         }
@@ -95,11 +101,13 @@ impl fmt::Display for Event {
                 write!(f, "watching the cluster: a broker is lost once it has been down for {after:#}")
             }
             Self::Failed(error) => write!(f, "retrying after an error: {error}"),
+            Self::ThrottleKept(topic, error) => write!(f, "the throttle of topic {topic} cannot be changed: {error}"),
             Self::Down(id) => write!(f, "broker {id} is down"),
             Self::Up(id) => write!(f, "broker {id} is up"),
             Self::Lost(id) => write!(f, "broker {id} is lost"),
             Self::Healed(id) => write!(f, "all replicas of broker {id} are replaced"),
             Self::Filling(id) => write!(f, "filling broker {id}"),
+            Self::Unfit(id, why) => write!(f, "filling must wait: broker {id} {}", why.phrase()),
             Self::Filled(id, replicas) => write!(f, "filling broker {id} has ended; replicas on it: {replicas}"),
             Self::Move(Move { name, old, new, bytes }) => {
                 write!(f, "move {name} from {old:?} to {new:?} ({})", HumanBytes(bytes.unsigned_abs()))

@@ -181,6 +181,8 @@ impl World {
         for event in self.engine.events.drain(..) {
             if let Event::Blocked(names, obstacle) = event {
                 lines.extend(names.iter().map(|name| format!("{name}: {}", obstacle.kind())));
+            } else if let Event::Unfit(id, _) = event {
+                lines.push(format!("broker {id}: unfit"));
             }
         }
         lines
@@ -471,6 +473,17 @@ fn a_lost_broker_is_filled_after_its_return() {
     world.fence(3, false);
     assert_eq!(world.run(AFTER - 1), NOTHING);
     assert_eq!(world.run(1), ["t-0 to [3, 2]", "t-1 to [1, 3]"]);
+}
+
+#[test]
+fn the_fill_of_a_full_broker_waits_for_space() {
+    let mut world = World::new("-", &[&[1], &[1]]);
+    world.join(2, '-');
+    world.dir(2).usable_bytes = Some(0);
+    assert_eq!(world.run(5 * AFTER), ["broker 2: unfit"]);
+
+    world.dir(2).usable_bytes = Some(1_000_000);
+    assert_eq!(world.run(30), ["t-0 to [2]"]);
 }
 
 #[test]
