@@ -41,6 +41,14 @@ impl Logouts {
         }
     }
 
+    pub(crate) fn remove(&self, session_id: &str) {
+        let mut logouts = self.0.lock();
+        let position = logouts.iter().position(|logout| logout.session_id.matches(session_id));
+        if let Some(logout) = position.and_then(|position| logouts.remove(position)) {
+            logout.expiry.abort();
+        }
+    }
+
     pub(crate) fn id_token(&self, session_id: &str) -> Option<String> {
         self.0.lock().iter().find(|logout| logout.session_id.matches(session_id)).map(|logout| logout.id_token.clone())
     }

@@ -275,10 +275,16 @@ impl OidcProvider {
 
         let has_scope = fields.iter().any(|(name, _)| *name == "scope");
         match response.success(&Vec::from_iter(secrets.iter().map(String::as_str))).map_err(failure) {
-            Err(error) if json["error"] == "invalid_grant" => Err(PageError::new(StatusCode::UNAUTHORIZED, error)),
-            Err(error) if has_scope && matches!(json["error"].as_str(), Some("invalid_scope" | "invalid_request")) => {
+            Err(error)
+                if has_scope
+                    && matches!(
+                        json["error"].as_str(),
+                        Some("invalid_grant" | "invalid_request" | "invalid_scope")
+                    ) =>
+            {
                 Err(PageError::invalid(error))
             }
+            Err(error) if json["error"] == "invalid_grant" => Err(PageError::new(StatusCode::UNAUTHORIZED, error)),
             Err(error) if json["error"] == "invalid_client" && secret.is_empty() => {
                 Err(PageError::new(error.status, format!("{error}. No secret is set with --oidc-client-secret-file.")))
             }

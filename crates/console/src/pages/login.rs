@@ -64,7 +64,10 @@ impl Login<'_> {
                 (&Method::GET, START, Some(provider)) => self.leave_for(provider).await,
                 (&Method::GET, CALLBACK, Some(provider)) => self.return_from(provider).await,
                 (&Method::GET, PROVIDER_LOGOUT, Some(_)) => {
-                    redirect(self.logout_url().as_deref().unwrap_or("/login"), &[])
+                    let url = self.logout_url();
+                    // An ID token may also be a credential, so the dead cookie gets it only once.
+                    self.sessions.logouts.remove(cookie::get(self.request, &cookie::session_name(self.request)));
+                    redirect(url.as_deref().unwrap_or("/login"), &[])
                 }
                 _ => self.form(next, None),
             }

@@ -93,7 +93,7 @@ impl State {
         let account = self.accounts.get_mut(user).unwrap();
         if is_refresh {
             if form.get("scope").map(String::as_str) != account.accepted_scope {
-                return json!({ "error": "invalid_scope" });
+                return json!({ "error": if account.accepted_scope.is_some() { "invalid_scope" } else { "invalid_grant" } });
             }
             account.refreshes += 1;
             self.key += 1;
@@ -219,7 +219,7 @@ fn only_a_browser_that_has_logged_out_gets_its_id_token() {
 
     let link = log_out(&ann);
     assert_eq!(ann.get(&link).header("location"), fixture.logout_url("ann"));
-    for other in [&bob, &fixture.site] {
+    for other in [&ann, &bob, &fixture.site] {
         assert!(other.get(&link).header("location").ends_with("client_id=console"));
     }
 
