@@ -116,7 +116,7 @@ fn a_protected_copy_outlives_mistakes_at_its_source() {
     let source = server();
     let target = target_options().start().unwrap();
     set_policy(&target, "topics=* protect=true allow.create=false");
-    for name in ["t", "u", "app-repartition"] {
+    for name in ["t", "u", "table", "app-repartition"] {
         topic(&source, name, 1, "one\ntwo\n");
     }
     run(&target, &format!("mirror create m --from {} --execute", source.addr()));
@@ -126,6 +126,11 @@ fn a_protected_copy_outlives_mistakes_at_its_source() {
     await_output(&target, "mirror describe m", 0, "config-protected t: Policy p");
     await_output(&target, "topic describe t", 0, "max.message.bytes=54321");
     assert_output(&target, "topic describe t", 0, "retention.ms=604800000");
+
+    // The source neither expires the records of a table, nor may the copy begin to compact them.
+    run(&source, "config set topic table cleanup.policy=compact");
+    await_output(&target, "mirror describe m", 0, "config-protected table: Policy p");
+    wait_until("the common policy", || run_json(&target, "topic describe table")[0]["configs"]["cleanup.policy"] == "");
 
     run(&source, "topic delete-records t:0:1 app-repartition:0:1");
     produce(&source, "t", "three\n");

@@ -55,6 +55,14 @@ fn protection(broker: &BrokerConfig, topic: &LocalTopic, key: &str, value: &str)
     broker.policies().check_protected_config(&topic.name, key, &before, &config.parse(value).ok()?).err()
 }
 
+/// The entries of a refused `cleanup.policy` that the copy has already, unless that is its value. With its old policy, the
+/// copy of a topic that changes from `delete` to `compact` would expire records that the source keeps.
+fn common_cleanup(broker: &BrokerConfig, topic: &LocalTopic, key: &str, value: &str) -> Option<String> {
+    let entries = value.split(',').map(str::trim).filter(|entry| protection(broker, topic, key, entry).is_none());
+    let common = (key == "cleanup.policy").then(|| Vec::from_iter(entries).join(","))?;
+    (topic.configs.get(key) != Some(&common)).then_some(common)
+}
+
 /// Compares some of the topics in each round.
 #[derive(Default)]
 pub(super) struct Rotation {
@@ -105,10 +113,13 @@ impl Rotation {
             let different = followed.filter(|(key, value)| topic.configs.get(key) != Some(value));
             let mut configs = Vec::new();
             for (key, value) in different {
-                match protection(&target.context.host.metadata.config(), topic, &key, &value) {
-                    Some(violation) => self.skipped.entry(Arc::clone(&topic.name)).or_default().push(violation),
-                    None => configs.push(CopiedConfig { name: key.into(), value: Some(value.into()) }),
+                let broker = target.context.host.metadata.config();
+                let mut allowed = Some(value.clone());
+                if let Some(violation) = protection(&broker, topic, &key, &value) {
+                    self.skipped.entry(Arc::clone(&topic.name)).or_default().push(violation);
+                    allowed = common_cleanup(&broker, topic, &key, &value);
                 }
+                configs.extend(allowed.map(|value| CopiedConfig { name: key.into(), value: Some(value.into()) }));
             }
             if !configs.is_empty() {
                 changes.push(TopicChange { configs, ..topic.change() });
