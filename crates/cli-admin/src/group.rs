@@ -143,7 +143,7 @@ async fn lag(admin: &Admin, output: Output, ids: &[String]) -> Result<ExitCode> 
             let topic = lags.first().map(|it| &*it.partition.topic);
             let total = groups::total_lag(lags);
             let max = total.and(lags.iter().filter_map(|it| it.lag).max());
-            incomplete.extend(lags.iter().find(|it| it.end.is_none()).map(|it| it.partition.topic.to_string()));
+            incomplete.extend(lags.iter().find(|it| it.lacks_end()).map(|it| it.partition.topic.to_string()));
             table.row([json!(group.id), json!(group.kind), json!(group.state), json!(topic), json!(total), json!(max)]);
         };
         match lags {

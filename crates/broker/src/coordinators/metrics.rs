@@ -108,19 +108,24 @@ impl Coordinators {
             let ends = ends.get(topic.as_str());
             let mut offset_sum = 0_i64;
             let mut lag_sum = None::<i64>;
+            let mut is_beyond_end = false;
             for &(index, offset) in offsets.iter().filter(|(_, offset)| *offset >= 0) {
                 let labels = labels.with("partition", index);
                 out.gauge("kafka_consumergroup_current_offset", "Committed offset.").sample(&labels, offset);
                 offset_sum = offset_sum.saturating_add(offset);
+                let Some(end) = ends.and_then(|ends| ends.get(&index)) else { continue };
                 // A group beyond the end has not caught up: its position is unknown.
-                let Some(end) = ends.and_then(|ends| ends.get(&index)).filter(|end| **end >= offset) else { continue };
+                if offset > *end {
+                    is_beyond_end = true;
+                    continue;
+                }
                 let lag = end - offset;
                 out.gauge("kafka_consumergroup_lag", "High watermark minus committed offset.").sample(&labels, lag);
                 lag_sum = Some(lag.saturating_add(lag_sum.unwrap_or(0)));
             }
             out.gauge("kafka_consumergroup_current_offset_sum", "Sum of the committed offsets.")
                 .sample(labels, offset_sum);
-            if let Some(lag) = lag_sum {
+            if let Some(lag) = lag_sum.filter(|lag| *lag > 0 || !is_beyond_end) {
                 out.gauge("kafka_consumergroup_lag_sum", "Lag in the partitions of a topic.").sample(labels, lag);
             }
         }

@@ -76,3 +76,22 @@ fn an_offset_outside_the_log_gets_a_warning() {
         assert_output(&server, line, 0, "group g has an offset beyond the end of the log in t-0");
     }
 }
+
+#[test]
+fn the_assignment_of_a_hidden_topic_fails_no_list_of_lags() {
+    let options = Options::new(Kind::Milena(binary().into()))
+        .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .set("allow.everyone.if.no.acl.found", "true");
+    let server = options.start().unwrap();
+    topic(&server, "t", 1, "a\n");
+    let line = "kafka-console-consumer {at} --topic t --group g --from-beginning";
+    let mut member = command(&server, &format!("{line} --consumer-property group.protocol=classic")).spawn().unwrap();
+    assert_eq!(lines(&mut member, 1), ["a"]);
+
+    // The group keeps the assignment of a killed member for its session timeout.
+    member.kill().unwrap();
+    member.wait().unwrap();
+    run(&server, "acl add User:other all --topic t");
+    wait_until("the topic is hidden", || !run(&server, "topic list").contains('t'));
+    assert_eq!(run_json(&server, "group lag")[0]["topic"], "t");
+}

@@ -132,7 +132,7 @@ fn a_quota_is_reported_under_the_entity_that_shares_it() {
 #[test]
 fn an_offset_beyond_the_log_has_no_lag_sample() {
     let (server, address) = monitored(&[]);
-    topic(&server, "t", 1, "a\n");
+    topic(&server, "t", 2, "a\n");
     run(&server, "group reset g --topic t --to-earliest --execute");
     lag::commit(&server, "g", "t", 5);
 

@@ -92,7 +92,7 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
             Err(error) => unknown.push(format!("{}: {error}", group.id)),
             Ok(lag) if lag > 0 && group.state == "Empty" => inactive.push(format!("{} ({lag} records)", group.id)),
             Ok(lag) if lag >= HIGH_LAG => slow.push(format!("{} ({lag} records)", group.id)),
-            Ok(_) if partitions.iter().flatten().any(|it| it.end.is_none()) => {
+            Ok(_) if partitions.iter().flatten().any(|it| it.lacks_end()) => {
                 unknown.push(format!("{}: some end offsets are unavailable", group.id));
             }
             Ok(_) => {}

@@ -50,6 +50,11 @@ impl PartitionLag {
         }
     }
 
+    /// Whether a committed offset lacks its end. A partition without one may be that of a topic which the user cannot describe.
+    pub fn lacks_end(&self) -> bool {
+        self.committed.is_some() && self.end.is_none()
+    }
+
     /// Whether the partition may have unread records that its lag does not count.
     pub fn is_unknown(&self) -> bool {
         match self.problem() {
