@@ -67,7 +67,7 @@ impl Arguments {
         let text = |text: OsString| properties::utf8_or_latin1(text.as_encoded_bytes()).into_owned();
         let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
         let variables = variables.filter(|(name, _)| !self.ignored_variables.contains(name));
-        match std::env::var_os(IN_IMAGE).is_some_and(|value| value == "1") {
+        match is_in_image() {
             true => settings.image_environment(variables),
             false => settings.environment(variables),
         }
@@ -83,6 +83,11 @@ impl Arguments {
         settings.resolve()?;
         Ok(settings)
     }
+}
+
+/// Whether the container image has started this process.
+pub fn is_in_image() -> bool {
+    std::env::var_os(IN_IMAGE).is_some_and(|value| value == "1")
 }
 
 /// Converts the unit in `KEY=VALUE`. An invalid value is kept, so that validation reports it with its origin.

@@ -126,6 +126,21 @@ fn variables_that_name_its_own_address_apply() {
 }
 
 #[test]
+fn the_variables_of_a_container_may_name_a_port_of_its_host() {
+    let [inside, outside] = [(); 2].map(|()| format!("127.0.0.1:{}", milena_testkit::ports::free()));
+    let variables = [
+        ("MILENA_IN_IMAGE", "1".to_owned()),
+        ("KAFKA_LISTENERS", format!("PLAINTEXT://{inside}")),
+        ("KAFKA_ADVERTISED_LISTENERS", format!("PLAINTEXT://{outside}")),
+    ];
+
+    let (child, _) = start(ephemeral(&["--no-registry"]).envs(variables));
+    let connected = std::net::TcpStream::connect(&inside);
+    terminate(child);
+    connected.unwrap();
+}
+
+#[test]
 fn it_may_advertise_a_proxy_but_not_another_broker() {
     let mut other = server();
     let listener = format!("PLAINTEXT://{}", other.addr());

@@ -57,7 +57,10 @@ impl Drop for TemporaryDir {
 pub(super) fn prepare(sources: &mut settings::Arguments, is_cluster: bool) -> Result<Option<TemporaryDir>> {
     let parent = getppid();
     let needs_dir = (is_cluster || sources.config.is_none()) && sources.data_dir.is_none();
-    ignore_foreign_variables(sources, needs_dir)?;
+    // A container has only the variables that were given to it, and advertises a port of its host.
+    if !settings::is_in_image() {
+        ignore_foreign_variables(sources, needs_dir)?;
+    }
 
     let given = sources.settings()?;
     ensure!(
