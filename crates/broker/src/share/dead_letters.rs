@@ -64,6 +64,7 @@ pub(super) async fn serve(share: &Arc<HostedShare>) {
                     let count = letters.len();
                     let offset = letters[0].offset;
                     tracing::error!(?group, %partition, %offset, count, %error, "records are archived without reaching the dead-letter queue");
+                    share.context.discarded.0.add(count as u64);
                     break count;
                 }
             }

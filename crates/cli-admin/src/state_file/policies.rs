@@ -2,7 +2,9 @@
 
 use anyhow::Result;
 use milena_client::Admin;
+use milena_client::admin::ConfigChange;
 use milena_config::policy::{self, Policies, Violation};
+use milena_operations::abbreviate;
 use milena_operations::cluster_state::running_brokers;
 use milena_operations::policies::{self, BrokerKeys};
 
@@ -11,6 +13,8 @@ use super::replicas;
 
 /// Both the present policies and those of the file count, so one run never lifts a protection and deletes the topic.
 pub(super) async fn validate(admin: &Admin, plan: &mut Plan) -> Result<()> {
+    warn_of_lost_protection(admin, plan).await;
+
     let changes = Vec::from_iter(plan.changes.iter().filter_map(|change| Some((affected_topic(change)?, change))));
     if changes.is_empty() {
         return Ok(());
@@ -37,6 +41,19 @@ pub(super) async fn validate(admin: &Admin, plan: &mut Plan) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// A typo in a policy's list of topics would otherwise show only as a changed value.
+async fn warn_of_lost_protection(admin: &Admin, plan: &mut Plan) {
+    let defaults = plan.changes.iter().filter(|change| change.step() == Step::BrokerDefaults);
+    let fields = defaults.flat_map(|change| &change.fields);
+    let changes = Vec::from_iter(fields.filter_map(|it| Some(ConfigChange::Set(it.name.clone(), it.new.clone()?))));
+
+    // A user who may not read the policies can still change them.
+    let topics = policies::unprotected_by(admin, &changes).await.unwrap_or_default();
+    if !topics.is_empty() {
+        plan.warnings.push(format!("these topics lose their protection: {}", abbreviate(&topics)));
+    }
 }
 
 fn affected_topic(change: &Change) -> Option<&String> {

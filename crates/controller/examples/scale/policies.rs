@@ -4,7 +4,7 @@ use crate::cluster::Cluster;
 use crate::{Step, measure};
 
 /// Topics, and partitions per topic.
-const SIZES: [(i32, i32); 2] = [(1000, 100), (10_000, 10)];
+const SIZES: [(i32, i32); 3] = [(1000, 100), (10_000, 10), (100_000, 1)];
 
 const STEPS: [(&str, Step); 4] = [
     // With policies, it counts the partitions of all topics.

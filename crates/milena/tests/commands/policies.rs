@@ -106,6 +106,7 @@ fn apply_prunes_no_policy_and_plans_no_protected_deletion() {
     apply("brokers: {}", 0, "--prune spares milena.policy.p.protect");
     apply("brokers: {}\ntopics: {new: {}}", 1, refusal);
     apply("brokers: {default: {milena.policy.p.protect: false}}\ntopics: {new: {}}", 1, refusal);
+    apply("brokers: {default: {milena.policy.p.topics: typo}}", 0, "these topics lose their protection: t");
 
     assert!(!run(&server, "topic list").contains("new"));
     assert_eq!(records(&server, "t"), "one\n");
