@@ -49,6 +49,14 @@ pub struct Policy {
     bounds: BTreeMap<&'static str, Bound>,
 }
 
+impl Policy {
+    /// The patterns with which it protects none of these topics, as after a typo.
+    pub fn unmatched_patterns(&self, topics: &[&str]) -> Vec<&str> {
+        let patterns = self.topics.included.iter().map(String::as_str).filter(|_| self.protects);
+        patterns.filter(|pattern| !topics.iter().any(|topic| crate::name_filter::matches(pattern, topic))).collect()
+    }
+}
+
 /// The policies of a cluster. All that select a topic apply to it.
 #[derive(Debug, Default)]
 pub struct Policies {

@@ -143,7 +143,10 @@ fn effects(report: &Report, mirror: &MirrorReport, settings: &Settings) -> Vec<S
         warnings.push(warning.to_owned());
     }
     if old.has_own_retention && !new.has_own_retention {
-        warnings.push("the records that the source no longer has will be deleted here".to_owned());
+        warnings.push(
+            "the records that the source no longer has will be deleted here, unless a policy protects their topic"
+                .to_owned(),
+        );
     }
     if new.has_own_retention && !old.has_own_retention && !new.topic_configs.contains_key("retention.ms") {
         let warning = "the copies keep the retention that they have; choose another with --set retention.ms=…";

@@ -110,6 +110,7 @@ fn apply_prunes_no_policy_and_plans_no_protected_deletion() {
 
     assert!(!run(&server, "topic list").contains("new"));
     assert_eq!(records(&server, "t"), "one\n");
+    await_output(&server, "doctor", 0, "policy p protects no topic with: typo");
 }
 
 #[test]

@@ -55,6 +55,7 @@ async fn check_cluster(
     let policies = keys.policies();
     check_stored_keys(&policies, &by_broker, findings);
     check_static_keys(broker, &by_broker, findings);
+    check_patterns(&policies, topics, findings);
 
     let bounded = Vec::from_iter(policies.all().iter().flat_map(Policy::bounded_configs).collect_set());
     let has_bounds = |name: &&String| policies.bounding(name).any(|policy| policy.bounded_configs().next().is_some());
@@ -95,6 +96,17 @@ fn check_static_keys(reference: i32, by_broker: &BTreeMap<i32, BrokerKeys>, find
         findings.add(Level::Warning, CHECK, message, advice);
     } else if !statics.is_empty() {
         findings.add(Level::Note, CHECK, "static policies hold only if the controllers have them too", advice);
+    }
+}
+
+fn check_patterns(policies: &Policies, topics: &[TopicDescription], findings: &mut Findings) {
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
+    for policy in policies.all() {
+        let unmatched = abbreviate(policy.unmatched_patterns(&names));
+        if !unmatched.is_empty() {
+            let message = format!("policy {} protects no topic with: {unmatched}", policy.name);
+            findings.add(Level::Note, CHECK, message, "Check the spelling, unless these topics are yet to be created.");
+        }
     }
 }
 
