@@ -1,4 +1,6 @@
-//! Limits on the length of functions and files.
+//! Limits on the length of functions and files. Blank lines and comments are free, so that no limit rewards packing.
+
+use std::ops::Range;
 
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
@@ -16,14 +18,19 @@ fn exception(tidy: &toml::Table, kind: &str, name: &str) -> Option<usize> {
     entry.get("lines").and_then(toml::Value::as_integer).and_then(|n| usize::try_from(n).ok())
 }
 
+fn count_code(lines: &[&str]) -> usize {
+    lines.iter().map(|line| line.trim()).filter(|line| !line.is_empty() && !line.starts_with("//")).count()
+}
+
 #[derive(Default)]
 struct Functions {
-    found: Vec<(String, usize)>,
+    /// Each with the indexes of its lines.
+    found: Vec<(String, Range<usize>)>,
 }
 
 impl Functions {
     fn add(&mut self, signature: &syn::Signature, block: &syn::Block) {
-        let lines = block.span().end().line - signature.span().start().line + 1;
+        let lines = signature.span().start().line - 1..block.span().end().line;
         self.found.push((signature.ident.to_string(), lines));
     }
 }
@@ -56,7 +63,10 @@ fn functions_have_at_most_a_hundred_lines() {
         let parsed = syn::parse_file(&text).unwrap_or_else(|e| panic!("{file}: {e}"));
         let mut functions = Functions::default();
         functions.visit_file(&parsed);
-        for (name, lines) in functions.found {
+
+        let all_lines = Vec::from_iter(text.lines());
+        for (name, span) in functions.found {
+            let lines = count_code(&all_lines[span]);
             let limit = exception(&tidy, "functions", &format!("{file}::{name}")).unwrap_or(FUNCTION_LIMIT);
             if lines > limit {
                 long.push(format!("{file}::{name} has {lines} lines"));
@@ -71,7 +81,7 @@ fn files_have_at_most_eight_hundred_lines() {
     let tidy = table("tidy.toml");
     let mut long = Vec::new();
     for (file, text) in sources() {
-        let lines = text.lines().count();
+        let lines = count_code(&Vec::from_iter(text.lines()));
         if lines > exception(&tidy, "files", &file).unwrap_or(FILE_LIMIT) {
             long.push(format!("{file} has {lines} lines"));
         }
