@@ -269,7 +269,7 @@ fn deny(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError
         logged.responded(&|visit| visit(code.0));
     }
     out.note_error(key.0, code.0);
-    call.relay(out, &body)
+    call.forward_response(out, &body)
 }
 
 /// Responds to an unsupported version of ApiVersions with a v0 response that lists only that API, so that the client can

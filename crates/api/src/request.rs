@@ -60,7 +60,7 @@ impl<'a> Call<'a> {
     ///
     /// # Errors
     /// [`RequestError::Encode`] when the header can't be encoded.
-    pub fn relay(&self, out: &mut Outgoing, body: &[u8]) -> Result<(), RequestError> {
+    pub fn forward_response(&self, out: &mut Outgoing, body: &[u8]) -> Result<(), RequestError> {
         let Header { key, version, correlation_id, throttle_ms, .. } = self.header;
         let mut head = Writer::new();
         ResponseHeader { correlation_id }.encode(&mut head, response_header_version(key, version).unwrap_or(0))?;

@@ -212,7 +212,7 @@ fn submit(mut request: OwnedRequest, controller: GuardedController) -> HandlerFu
         }
         frame(|out| {
             note_top_level_error(request.call().header.key, &body, out);
-            request.call().relay(out, &body)
+            request.call().forward_response(out, &body)
         })
     })
 }

@@ -16,7 +16,7 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{ApiKey, ErrorCode};
 
-use super::forwarded::relay;
+use super::forwarded::forward_response;
 use crate::forwarder::{Forwarder, RequestKind};
 use crate::handlers::services::Readers;
 
@@ -82,7 +82,7 @@ fn create(request: OwnedRequest, forwarder: Arc<Forwarder>) -> HandlerFuture {
         check_codes(
             creations.map(|it| [it.resource_type, it.resource_pattern_type, it.operation, it.permission_type]),
         )?;
-        relay::<CreateAclsResponse<'_>>(&call, &forwarder.forward(&call, RequestKind::Write).await?)
+        forward_response::<CreateAclsResponse<'_>>(&call, &forwarder.forward(&call, RequestKind::Write).await?)
     })
 }
 
@@ -90,7 +90,7 @@ fn delete(request: OwnedRequest, forwarder: Arc<Forwarder>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         check_codes(call.request::<DeleteAclsRequest<'_>>()?.filters.iter().map(|it| AclFilter::from(it).codes))?;
-        relay::<DeleteAclsResponse<'_>>(&call, &forwarder.forward(&call, RequestKind::Write).await?)
+        forward_response::<DeleteAclsResponse<'_>>(&call, &forwarder.forward(&call, RequestKind::Write).await?)
     })
 }
 

@@ -20,7 +20,7 @@ use milena_protocol::messages::{
 use milena_protocol::{ApiKey, ErrorCode, Message, Reader, Writer, extended};
 use milena_types::BrokerId;
 
-use super::forwarded::relay;
+use super::forwarded::forward_response;
 use crate::forwarder::{Forwarder, RequestKind};
 use crate::guarded::{GuardedEnv, GuardedImage, GuardedMetadata};
 use crate::handlers::services::{Readers, Schemas};
@@ -71,7 +71,7 @@ pub fn merge_config_results(
     response: Option<&[u8]>,
 ) -> Result<Outgoing, RequestError> {
     if let Some(body) = response.filter(|_| outcomes.is_empty()) {
-        return relay::<extended::IncrementalAlterConfigsResponse<'_>>(call, body);
+        return forward_response::<extended::IncrementalAlterConfigsResponse<'_>>(call, body);
     }
     let respond = if call.header.key == ApiKey::ALTER_CONFIGS { legacy::respond } else { incremental::respond };
     frame(|out| respond(call, outcomes, response, out))

@@ -23,7 +23,7 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{ApiKey, ErrorCode};
 
-use super::forwarded::relay;
+use super::forwarded::forward_response;
 use crate::forwarder::{Forwarder, RequestKind};
 use crate::guarded::{GuardedImage, GuardedMetadata};
 
@@ -55,9 +55,9 @@ fn forward(request: OwnedRequest, forwarder: Arc<Forwarder>) -> HandlerFuture {
         }
         let body = forwarder.forward(&call, RequestKind::Write).await?;
         match call.header.key {
-            ApiKey::CREATE_DELEGATION_TOKEN => relay::<CreateDelegationTokenResponse<'_>>(&call, &body),
-            ApiKey::RENEW_DELEGATION_TOKEN => relay::<RenewDelegationTokenResponse>(&call, &body),
-            _ => relay::<ExpireDelegationTokenResponse>(&call, &body),
+            ApiKey::CREATE_DELEGATION_TOKEN => forward_response::<CreateDelegationTokenResponse<'_>>(&call, &body),
+            ApiKey::RENEW_DELEGATION_TOKEN => forward_response::<RenewDelegationTokenResponse>(&call, &body),
+            _ => forward_response::<ExpireDelegationTokenResponse>(&call, &body),
         }
     })
 }

@@ -18,7 +18,7 @@ macro_rules! forwarded {
             ApiKey::$key,
             $versions,
             Handler::Later(|request, forwarder| {
-                forward(request, forwarder, RequestKind::$kind, |call, response| relay::<messages::$response>(call, response))
+                forward(request, forwarder, RequestKind::$kind, |call, response| forward_response::<messages::$response>(call, response))
             }),
         );
     )*};
@@ -54,7 +54,7 @@ fn create_topics(request: OwnedRequest, (forwarder, metadata): (Arc<Forwarder>, 
             await_created(&metadata, &response, call.header.version).await;
             forwarder.await_metadata().await;
         }
-        relay::<CreateTopicsResponse<'_>>(&call, &response)
+        forward_response::<CreateTopicsResponse<'_>>(&call, &response)
     })
 }
 
@@ -70,16 +70,16 @@ fn forward(
     request: OwnedRequest,
     forwarder: Arc<Forwarder>,
     kind: RequestKind,
-    relay: fn(&Call<'_>, &[u8]) -> Result<Outgoing, RequestError>,
+    forward_response: fn(&Call<'_>, &[u8]) -> Result<Outgoing, RequestError>,
 ) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
-        relay(&call, &forwarder.forward(&call, kind).await?)
+        forward_response(&call, &forwarder.forward(&call, kind).await?)
     })
 }
 
 /// Frames the controller's response body, and passes its error codes to the metrics and the request log.
-pub(super) fn relay<'r, M: Message<'r>>(call: &Call<'_>, body: &'r [u8]) -> Result<Outgoing, RequestError> {
+pub(super) fn forward_response<'r, M: Message<'r>>(call: &Call<'_>, body: &'r [u8]) -> Result<Outgoing, RequestError> {
     /// Decoding a larger response only to count its errors would stall the reactor.
     const MAX_COUNTED_BYTES: usize = 256 << 10;
     frame(|out| {
@@ -88,7 +88,7 @@ pub(super) fn relay<'r, M: Message<'r>>(call: &Call<'_>, body: &'r [u8]) -> Resu
         {
             milena_api::note_errors(&call.header, out, &response);
         }
-        call.relay(out, body)
+        call.forward_response(out, body)
     })
 }
 

@@ -12,7 +12,7 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
 
-use super::forwarded::relay;
+use super::forwarded::forward_response;
 use crate::forwarder::{Forwarder, RequestKind};
 use crate::guarded::GuardedMetadata;
 use crate::handlers::services::Schemas;
@@ -49,7 +49,7 @@ fn delete_topics(request: OwnedRequest, (forwarder, metadata, Schemas(registry))
                 return frame(|out| call.respond(out, &response));
             }
         }
-        relay::<DeleteTopicsResponse<'_>>(&call, &forwarder.forward(&call, RequestKind::Write).await?)
+        forward_response::<DeleteTopicsResponse<'_>>(&call, &forwarder.forward(&call, RequestKind::Write).await?)
     })
 }
 
@@ -69,7 +69,7 @@ fn create_partitions(request: OwnedRequest, (forwarder, metadata, Schemas(regist
                 return frame(|out| call.respond(out, &response));
             }
         }
-        relay::<CreatePartitionsResponse<'_>>(&call, &forwarder.forward(&call, RequestKind::Write).await?)
+        forward_response::<CreatePartitionsResponse<'_>>(&call, &forwarder.forward(&call, RequestKind::Write).await?)
     })
 }
 
