@@ -107,7 +107,7 @@ impl Rounds<'_> {
         }
         let started_ms = context.host.env.now_ms();
         let source = Source::new(context)?;
-        let copies = !mirror.is_promoted || target.view().values().any(|topic| topic.state.is_copied());
+        let copies = !mirror.is_promoted || target.view().values().any(|topic| topic.state.is_mirrored());
         // In this order, the topics and their ends cover all that a job has written before it committed its offsets.
         let groups = match self.memory.pending {
             None if copies => Some(source.groups(&mirror.groups, self.memory.groups.known()).await?),
@@ -143,7 +143,7 @@ impl Rounds<'_> {
         let Self { context, target, notices, .. } = *self;
         let Memory { progress, pending, groups, held_back_by, .. } = &mut self.memory;
         let view = target.view();
-        let logs = target.logs(&view, State::is_copied).await;
+        let logs = target.logs(&view, State::is_mirrored).await;
         if let Some((reading, offsets)) = pending.take() {
             match progress.check(&reading, &view, &logs) {
                 Ok(limits) => {
@@ -173,7 +173,7 @@ impl Rounds<'_> {
     fn publish(&self) {
         let view = self.target.view();
         let Memory { progress, stranded, groups, acls, held_back_by, .. } = &self.memory;
-        let is_over = !view.is_empty() && !view.values().any(|topic| topic.state.is_copied());
+        let is_over = !view.is_empty() && !view.values().any(|topic| topic.state.is_mirrored());
         let cause = self.target.denial(&view).or_else(|| (!is_over).then(|| notices::clipped(held_back_by)));
         let topics = view.values().map(|topic| SyncedTopic {
             name: topic.name.to_string().into(),

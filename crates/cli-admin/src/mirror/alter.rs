@@ -132,7 +132,7 @@ fn effects(report: &Report, mirror: &MirrorReport, settings: &Settings) -> Vec<S
     }
 
     let mut warnings = Vec::new();
-    let copied = report.topics_of(mirror).filter(|topic| topic.state.is_copied()).map(|topic| &topic.name);
+    let copied = report.topics_of(mirror).filter(|topic| topic.state.is_mirrored()).map(|topic| &topic.name);
     let dropped = abbreviate(copied.filter(|name| old.topics.matches(name) && !new.topics.matches(name)));
     if !dropped.is_empty() {
         warnings.push(format!("these topics are still copied until you promote or delete them: {dropped}"));

@@ -37,7 +37,7 @@ pub(super) async fn list(admin: &Admin, output: Output) -> Result<()> {
             json!(mirror.address()),
             json!(report.state_of(mirror)),
             json!(report.topics_of(mirror).count()),
-            lag(output, report.lag_of(mirror), report.topics_of(mirror).any(|topic| topic.state.is_copied())),
+            lag(output, report.lag_of(mirror), report.topics_of(mirror).any(|topic| topic.state.is_mirrored())),
             json!(complete_ms.map(time::format)),
             json!(complete_ms),
         ]);
@@ -73,7 +73,7 @@ impl Describe {
         for (key, value) in settings(mirror) {
             output.note(&format!("  {key}={}", value.replace('\n', ",")));
         }
-        if topics.iter().any(|topic| topic.state.is_copied() || topic.state == State::Promoting) {
+        if topics.iter().any(|topic| topic.state.is_mirrored() || topic.state == State::Promoting) {
             output.note(&completeness(mirror, mirror.sync.as_ref().and_then(|sync| sync.complete_as_of_ms)));
         }
         output.table(&topic_table(output, &topics));
@@ -122,7 +122,7 @@ fn topic_table(output: Output, topics: &[&TopicReport]) -> Table {
             json!(topic.name),
             state(output, topic),
             json!(topic.partitions.len()),
-            lag(output, topic.lag(), topic.state.is_copied()),
+            lag(output, topic.lag(), topic.state.is_mirrored()),
             json!(topic.halts().count()),
             json!(topic.partitions.iter().map(|partition| partition.skipped_offsets).sum::<i64>()),
             json!(topic.sync.stranded_offsets),
@@ -135,7 +135,7 @@ fn topic_table(output: Output, topics: &[&TopicReport]) -> Table {
 fn partition_table(output: Output, topics: &[&TopicReport]) -> Table {
     let columns = ["topic", "partition", "leader", "end", "source_end", "lag"];
     let mut table = Table::new(columns).with_hidden_columns(&["halt", "problem"]);
-    for topic in topics.iter().filter(|topic| topic.state.is_copied()) {
+    for topic in topics.iter().filter(|topic| topic.state.is_mirrored()) {
         for (index, it) in topic.partitions.iter().enumerate() {
             table.row([
                 json!(topic.name),
@@ -202,8 +202,8 @@ pub(super) fn state(output: Output, topic: &TopicReport) -> Value {
 }
 
 /// In a table, a dash could be read as no lag.
-pub(super) fn lag(output: Output, lag: Option<i64>, is_copied: bool) -> Value {
-    if lag.is_none() && is_copied && output.is_table() { json!("unknown") } else { json!(lag) }
+pub(super) fn lag(output: Output, lag: Option<i64>, is_mirrored: bool) -> Value {
+    if lag.is_none() && is_mirrored && output.is_table() { json!("unknown") } else { json!(lag) }
 }
 
 fn warn_of_silent_brokers(report: &Report) {

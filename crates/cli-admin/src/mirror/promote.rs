@@ -39,13 +39,13 @@ impl Promote {
         let topics = promotion.select(&report)?;
         let mut table = Table::new(["topic", "state", "partitions", "last_known_lag"]);
         for it in &topics {
-            let lag = lag(output, it.last_known_lag(), it.state.is_copied());
+            let lag = lag(output, it.last_known_lag(), it.state.is_mirrored());
             table.row([json!(it.name), state(output, it), json!(it.partitions.len()), lag]);
         }
-        let given_up = Vec::from_iter(topics.iter().copied().filter(|topic| self.force && topic.state.is_copied()));
+        let given_up = Vec::from_iter(topics.iter().copied().filter(|topic| self.force && topic.state.is_mirrored()));
         let aborted = transactions(&given_up);
         // The mirror's own time leaves out halted partitions.
-        let complete_ms = topics.iter().filter(|it| it.state.is_copied()).map(|it| it.sync.complete_as_of_ms).min();
+        let complete_ms = topics.iter().filter(|it| it.state.is_mirrored()).map(|it| it.sync.complete_as_of_ms).min();
         if output.is_table() {
             output.table(&table);
             if let Some(ms) = complete_ms {
@@ -64,7 +64,7 @@ impl Promote {
             promoted = promotion.select(&report)?.iter().filter(|topic| topic.state == State::Promoted).count();
             pending.clear();
             let began_ms = mirror.sync.as_ref().map_or(report.now_ms, |sync| sync.now_ms);
-            if !self.force && topics.iter().any(|topic| topic.state.is_copied()) {
+            if !self.force && topics.iter().any(|topic| topic.state.is_mirrored()) {
                 warn_of_old_offsets(&report, report.mirror(&self.mirror)?, began_ms);
             }
         }
@@ -86,7 +86,7 @@ impl Promote {
 
 /// An application that reads another topic of the mirror from an old offset writes its output again.
 fn warn_of_old_offsets(report: &Report, mirror: &MirrorReport, began_ms: i64) {
-    let copied = report.topics_of(mirror).filter(|topic| topic.state.is_copied());
+    let copied = report.topics_of(mirror).filter(|topic| topic.state.is_mirrored());
     let behind = abbreviate(copied.filter(|it| it.sync.complete_as_of_ms < Some(began_ms)).map(|it| &it.name));
     if !behind.is_empty() {
         warn(&format!("the group offsets are not current in {behind}; run `describe --wait` before you move a reader"));

@@ -47,7 +47,7 @@ impl State {
     }
 
     /// Whether the records come from the source.
-    pub fn is_copied(self) -> bool {
+    pub fn is_mirrored(self) -> bool {
         matches!(self, Self::Copying | Self::Following)
     }
 }

@@ -112,7 +112,7 @@ fn raise_producer_ids(view: View<'_>, rng: &mut dyn Rng) -> Result<Records, ApiE
 fn check_ended(image: &Image, change: &MirrorChange<'_>) -> Result<(), ApiError> {
     let name = &*change.name;
     let is_left = |topic: &TopicMirror| {
-        (topic.state.is_copied() || (change.is_deleted && topic.state == State::Promoting))
+        (topic.state.is_mirrored() || (change.is_deleted && topic.state == State::Promoting))
             && topic.origin.as_ref().is_some_and(|origin| origin.mirror == name)
     };
     let Some((topic, _)) = support::topics(image).find(|(_, topic)| is_left(topic)) else { return Ok(()) };

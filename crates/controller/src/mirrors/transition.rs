@@ -91,7 +91,7 @@ fn rejoin(current: Current, mirror: &Mirror, change: &TopicChange<'_>) -> Result
         return Err(invalid("a rejoin needs a mirror."));
     }
     let unused = epoch_after(current.epoch)?;
-    let copied = current.value.filter(|value| value.state.is_copied()).and_then(|value| value.origin);
+    let copied = current.value.filter(|value| value.state.is_mirrored()).and_then(|value| value.origin);
     // The source's consumers still come with the epochs of that range.
     let kept = copied.filter(|it| it.cluster_id == mirror.cluster_id && change.source_epoch < it.foreign_epochs.end.0);
     let foreign = match kept {

@@ -106,7 +106,7 @@ impl Groups {
                 FetchedOffset::none(partition, ErrorCode::UNSTABLE_OFFSET_COMMIT)
             } else {
                 match self.offsets.get(id, topic, partition).filter(|committed| !committed.is_orphan(metadata)) {
-                    Some(committed) if committed.is_copied && group.member_epoch == MIRROR_EPOCH => {
+                    Some(committed) if committed.is_mirrored && group.member_epoch == MIRROR_EPOCH => {
                         FetchedOffset { leader_epoch: MIRROR_EPOCH, ..FetchedOffset::some(partition, committed) }
                     }
                     Some(committed) => FetchedOffset::some(partition, committed),

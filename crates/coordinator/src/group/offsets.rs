@@ -24,7 +24,7 @@ pub(super) struct CommittedOffset {
     /// The topic id, or zero if unknown.
     pub(super) topic_id: Uuid,
     /// Whether a mirror has committed it.
-    pub(super) is_copied: bool,
+    pub(super) is_mirrored: bool,
     /// Log offset of the commit record.
     pub(super) record_offset: Offset,
 }
@@ -38,7 +38,7 @@ impl CommittedOffset {
             commit_timestamp: value.commit_timestamp,
             expire_timestamp: (value.expire_timestamp != -1).then_some(value.expire_timestamp),
             topic_id: value.topic_id,
-            is_copied: value.is_copied,
+            is_mirrored: value.is_copied,
             record_offset,
         }
     }

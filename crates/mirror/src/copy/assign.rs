@@ -23,7 +23,7 @@ pub(super) fn update(Context { host, name, status, .. }: &Context) -> Vec<Arc<As
         let Some(topic) = image.topics().get_by_id(hosted.identity.id) else { continue };
         let Some(configs) = image.configs().topic(&topic.name) else { continue };
         let Some(TopicMirror { state, origin: Some(origin) }) = TopicMirror::of(configs) else { continue };
-        if origin.mirror != *name || !(state.is_copied() || state == State::Promoting) {
+        if origin.mirror != *name || !(state.is_mirrored() || state == State::Promoting) {
             continue;
         }
         let total = status.totals.lock().get(&*topic.name).cloned().unwrap_or_default();

@@ -73,7 +73,7 @@ impl Families {
             self.skipped.push((labels().with("topic", topic), totals.skipped_offsets.get().cast_signed()));
         }
         // After the promotion, the source is expected to go away.
-        let needs_source = !mirror.is_promoted || states.values().any(|state| state.is_copied());
+        let needs_source = !mirror.is_promoted || states.values().any(|state| state.is_mirrored());
         self.down.push((labels(), (needs_source && status.source_problem().is_some()).into()));
         self.paused.push((labels(), (needs_source && mirror.is_paused).into()));
         let Some(started_ms) = syncs_since else { return };

@@ -89,7 +89,7 @@ impl Rotation {
         // After a halt this may be the last copy, and the source's topic another one with a shorter retention.
         let follows = |name: &Arc<str>| {
             view.get(name)
-                .is_some_and(|it| it.state.is_copied() && it.halted.is_empty() && cluster.original(it).is_some())
+                .is_some_and(|it| it.state.is_mirrored() && it.halted.is_empty() && cluster.original(it).is_some())
         };
         let is_altered = self.overrides != mirror.topic_configs;
         if is_altered || self.due.is_empty() {

@@ -123,7 +123,7 @@ impl<'a> Target<'a> {
 
     /// Why a leader's partitions have no report, if only the user can end that.
     pub(super) fn denial(&self, view: &View) -> Option<String> {
-        let read_only = view.values().filter(|it| it.state.is_copied() || it.state == State::Promoting);
+        let read_only = view.values().filter(|it| it.state.is_mirrored() || it.state == State::Promoting);
         let leads =
             |id: &&BrokerId| read_only.clone().flat_map(|it| &it.leaders).any(|(leader, _)| *leader == Some(**id));
         self.deniers.borrow().iter().find(leads).map(|id| format!("broker {id} denies its report; {RIGHT}"))

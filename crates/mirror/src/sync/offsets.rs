@@ -36,7 +36,7 @@ pub(super) struct Position {
     /// Whether a share partition has no lag.
     pub is_drained: bool,
     /// Whether a local offset is recorded as a mirror's. Earlier releases record nothing.
-    pub is_copied: bool,
+    pub is_mirrored: bool,
 }
 
 impl Position {
@@ -46,13 +46,13 @@ impl Position {
             metadata: metadata.unwrap_or_default().to_owned(),
             error: ErrorCode(error_code),
             is_drained: false,
-            is_copied: false,
+            is_mirrored: false,
         }
     }
 
     /// A committed offset. Only the response to [`all_local`] marks copies.
     pub(super) fn committed(offset: i64, leader_epoch: i32, metadata: Option<&str>, error_code: i16) -> Self {
-        Self { is_copied: leader_epoch == MIRROR_EPOCH, ..Self::new(offset, metadata, error_code) }
+        Self { is_mirrored: leader_epoch == MIRROR_EPOCH, ..Self::new(offset, metadata, error_code) }
     }
 
     /// A coordinator keeps the start offset from before the last acknowledgement. Without lag, the true one lies between

@@ -111,7 +111,7 @@ impl Progress {
             if !topic.describes(local) {
                 *topic = TopicProgress { id: local.id, ..Default::default() };
             }
-            topic.state = Some(local.state).filter(|state| state.is_copied());
+            topic.state = Some(local.state).filter(|state| state.is_mirrored());
             topic.is_awaited |= local.state == State::Following;
             topic.growing = pairs(&topic.ends, ends).filter(|(_, old, new)| old != new).map(|it| it.0).collect();
             if *topic.ends != *ends {

@@ -61,7 +61,7 @@ pub(super) async fn copy(
         expected.push(name);
     }
     batch.create(target, notices).await;
-    for topic in target.view().values().filter(|it| it.state.is_copied() && it.halted.len() < it.leaders.len()) {
+    for topic in target.view().values().filter(|it| it.state.is_mirrored() && it.halted.len() < it.leaders.len()) {
         let count = cluster.original(topic).map_or(0, |original| original.leaders.len());
         for count in steps(topic.leaders.len(), count) {
             if let Err(error) = add_partitions(target, &topic.name, count).await {
@@ -96,8 +96,8 @@ fn new_topics(
     }
     let mut names = Vec::new();
     for (name, topic) in &cluster.topics {
-        let is_copied = view.get(name).is_some_and(|it| it.state.is_copied());
-        if is_copied
+        let is_mirrored = view.get(name).is_some_and(|it| it.state.is_mirrored());
+        if is_mirrored
             || topic.is_internal
             || is_internal(name)
             || name.as_ref() == REMOTE_LOG_TOPIC
@@ -119,7 +119,7 @@ fn new_topics(
 }
 
 fn is_copy_of(configs: &Overrides, cluster_id: &str) -> bool {
-    let mirror = TopicMirror::of(configs).filter(|it| it.state.is_copied() || it.state == State::Promoting);
+    let mirror = TopicMirror::of(configs).filter(|it| it.state.is_mirrored() || it.state == State::Promoting);
     mirror.and_then(|it| it.origin).is_some_and(|origin| origin.cluster_id == cluster_id)
 }
 

@@ -31,7 +31,7 @@ pub(super) async fn read(admin: &Admin, findings: &mut Findings) -> Report {
 
 /// Whether a topic's transactions and group offsets are those of a source.
 pub(super) fn is_mirrored(report: &Report, topic: &str) -> bool {
-    report.topics.get(topic).is_some_and(|topic| topic.state.is_copied() || topic.state == State::Promoting)
+    report.topics.get(topic).is_some_and(|topic| topic.state.is_mirrored() || topic.state == State::Promoting)
 }
 
 /// Reports nothing on a cluster without mirrors or frozen topics.
@@ -70,7 +70,8 @@ impl<'a> MirrorCheck<'a> {
         self.missing_records();
         self.promotion();
         // After the promotion of the whole mirror, the source may be gone.
-        let needs_source = self.topics.iter().any(|topic| topic.state.is_copied()) || !self.mirror.settings.is_promoted;
+        let needs_source =
+            self.topics.iter().any(|topic| topic.state.is_mirrored()) || !self.mirror.settings.is_promoted;
         if needs_source {
             self.copying(report);
         } else if self.findings.all.is_empty() {
@@ -158,7 +159,7 @@ impl<'a> MirrorCheck<'a> {
             return self.add(Level::Error, &message, advice);
         }
         let failing =
-            self.affected(|topic, it| it.problem.clone().filter(|_| topic.state.is_copied() && it.halt.is_none()));
+            self.affected(|topic, it| it.problem.clone().filter(|_| topic.state.is_mirrored() && it.halt.is_none()));
         if let Some(failing) = failing {
             let advice = "The leaders retry. Check these partitions on both clusters, and the login's Read permission.";
             self.add(Level::Warning, &format!("cannot copy {failing}"), advice);

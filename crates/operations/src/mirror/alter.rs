@@ -92,7 +92,7 @@ fn overrides(settings: &Settings) -> Overrides {
 
 /// A halted topic may be the last copy, so a value that was meant for the others must not shorten its retention.
 fn takes_overrides(topic: &TopicReport) -> bool {
-    topic.state.is_copied() && topic.halts().next().is_none() && topic.name != SCHEMAS_TOPIC
+    topic.state.is_mirrored() && topic.halts().next().is_none() && topic.name != SCHEMAS_TOPIC
 }
 
 struct Planner<'a> {

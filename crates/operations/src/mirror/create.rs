@@ -149,7 +149,7 @@ pub async fn plan(
     send(target, plan.change(), true).await?;
     let mut own_topics = target.list_topics().await?.into_iter().map(|topic| topic.name).collect_set();
     for topic in report.mirrors.get(name).into_iter().flat_map(|existing| report.topics_of(existing)) {
-        if topic.state.is_copied() {
+        if topic.state.is_mirrored() {
             own_topics.remove(&topic.name);
         }
     }
@@ -198,7 +198,7 @@ async fn add_topics(
     let mut copies = Vec::new();
     for topic in topics {
         let state = states.get(&topic.name).and_then(TopicMirror::of);
-        let skipped = match state.filter(|it| it.state.is_copied()).and_then(|it| it.origin) {
+        let skipped = match state.filter(|it| it.state.is_mirrored()).and_then(|it| it.origin) {
             Some(origin) if origin.cluster_id == own_id => Some("the source copies it from here"),
             _ => own_topics.contains(&topic.name).then_some("it exists here, and needs `rejoin`"),
         };

@@ -120,7 +120,7 @@ pub(super) async fn first_missing(
 ) -> Result<Option<i64>, MirrorError> {
     let topic = &report.topics[&local.description.name];
     let start = local.ranges[index].start;
-    let follows_start = topic.state.is_copied() && retention(mirror, &topic.keys) == Retention::Source;
+    let follows_start = topic.state.is_mirrored() && retention(mirror, &topic.keys) == Retention::Source;
     if !follows_start || start <= remote.ranges[index].start {
         return Ok(None);
     }

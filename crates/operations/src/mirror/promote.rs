@@ -40,11 +40,11 @@ impl Promotion {
 
     fn is_stored(&self, report: &Report) -> Result<bool, MirrorError> {
         let is_ended = !self.topics.is_empty() || report.mirror(&self.mirror)?.settings.is_promoted;
-        Ok(is_ended && !self.select(report)?.iter().any(|topic| topic.state.is_copied()))
+        Ok(is_ended && !self.select(report)?.iter().any(|topic| topic.state.is_mirrored()))
     }
 
     async fn store(&self, target: &Admin, report: &Report) -> Result<i64, MirrorError> {
-        let topics = self.select(report)?.into_iter().filter(|topic| topic.state.is_copied()).map(|topic| {
+        let topics = self.select(report)?.into_iter().filter(|topic| topic.state.is_mirrored()).map(|topic| {
             let change = transition(report, &topic.name, topic.id, State::Promoting.name());
             TopicChange { is_forced: self.is_forced, gap: self.gap, ..change }
         });

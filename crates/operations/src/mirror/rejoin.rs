@@ -59,7 +59,7 @@ pub struct PartitionPlan {
     /// The offsets before the cut that only this cluster has, and that its retention would keep.
     pub history: Range<i64>,
     /// Whether a mirror has written it last.
-    is_copied: bool,
+    is_mirrored: bool,
     /// Whether a local coordinator has a transaction open in it.
     is_in_transaction: bool,
 }

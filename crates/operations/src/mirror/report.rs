@@ -176,7 +176,7 @@ impl Report {
 
     /// The lag of a mirror's copied topics. `None` if it has none, or if that of any partition is unknown.
     pub fn lag_of(&self, mirror: &MirrorReport) -> Option<i64> {
-        total(self.topics_of(mirror).filter(|topic| topic.state.is_copied()).map(TopicReport::lag))
+        total(self.topics_of(mirror).filter(|topic| topic.state.is_mirrored()).map(TopicReport::lag))
     }
 
     /// One word for a mirror: `paused`, `halted`, `unreachable`, `empty`, or the state of its least advanced topic.
@@ -193,7 +193,7 @@ impl Report {
     fn state_among<'a>(mirror: &MirrorReport, topics: impl Iterator<Item = &'a TopicReport> + Clone) -> &'static str {
         let state = |topic: &TopicReport| if topic.state == State::Frozen { State::Promoted } else { topic.state };
         match topics.clone().map(state).min().or(mirror.settings.is_promoted.then_some(State::Promoted)) {
-            Some(state) if !state.is_copied() => state.name(),
+            Some(state) if !state.is_mirrored() => state.name(),
             _ if mirror.settings.is_paused => "paused",
             _ if topics.flat_map(TopicReport::halts).next().is_some() => "halted",
             _ if !mirror.source_problems.is_empty() => "unreachable",
@@ -327,19 +327,19 @@ impl TopicReport {
 
     /// `None` if the topic is not copied, or the lag of any partition is unknown.
     pub fn lag(&self) -> Option<i64> {
-        total(self.partitions.iter().map(PartitionReport::lag)).filter(|_| self.state.is_copied())
+        total(self.partitions.iter().map(PartitionReport::lag)).filter(|_| self.state.is_mirrored())
     }
 
     /// The lag behind the source's last known end offsets. The source may have grown since.
     pub fn last_known_lag(&self) -> Option<i64> {
-        total(self.partitions.iter().map(PartitionReport::last_known_lag)).filter(|_| self.state.is_copied())
+        total(self.partitions.iter().map(PartitionReport::last_known_lag)).filter(|_| self.state.is_mirrored())
     }
 
     /// A sentence, if the copy lacks old records that it should have.
     pub fn missing_history(&self) -> Option<String> {
         let name = &self.name;
         let missing: i64 = self.partitions.iter().filter_map(|partition| partition.missing_offsets).sum();
-        (missing > 0 && self.state.is_copied()).then(|| {
+        (missing > 0 && self.state.is_mirrored()).then(|| {
             format!(
                 "topic {name} lacks {missing} offsets that the source still retains; `rejoin --topic {name}` copies \
                  those partitions anew, and with --keep-history does without them"

@@ -21,8 +21,8 @@ pub(super) fn assemble(ranges: &[AppendedRange], buffers: &Buffers) -> (Vec<Byte
     let mut position = 0;
     for (index, range) in ranges.iter().enumerate() {
         let start = range.offsets.start.max(range.partition.log_start_offset());
-        let is_copied = || range.partition.highest_remote_offset() >= Some(range.offsets.end - 1);
-        if start >= range.offsets.end || (range.followers.is_empty() && is_copied()) {
+        let is_in_remote_tier = || range.partition.highest_remote_offset() >= Some(range.offsets.end - 1);
+        if start >= range.offsets.end || (range.followers.is_empty() && is_in_remote_tier()) {
             continue;
         }
 

@@ -64,8 +64,8 @@ impl Partition {
     }
 
     /// Whether the records come from a mirror's source.
-    pub(crate) fn is_copied(&self) -> bool {
-        self.mirror_state().is_some_and(State::is_copied)
+    pub(crate) fn is_mirrored(&self) -> bool {
+        self.mirror_state().is_some_and(State::is_mirrored)
     }
 
     fn mirror_state(&self) -> Option<State> {
@@ -95,7 +95,7 @@ impl Partition {
 
     /// The ticket for a local coordinator's marker that is not written.
     pub(super) fn skip_marker(&self) -> Option<CommitTicket> {
-        (self.is_read_only() && self.is_copied() && self.is_leader())
+        (self.is_read_only() && self.is_mirrored() && self.is_leader())
             .then(|| CommitTicket { leader_epoch: self.leader_epoch(), end_offset: Offset::ZERO })
     }
 
@@ -116,7 +116,7 @@ impl Partition {
         log_end: Offset,
         now_ms: i64,
     ) -> Result<CommitTicket, AppendError> {
-        let admit = |log: &Log| match self.is_copied() && log.log_end_offset() == log_end {
+        let admit = |log: &Log| match self.is_mirrored() && log.log_end_offset() == log_end {
             true => self.require_epoch(leader_epoch),
             false => Err(AppendError::NotLeader),
         };
@@ -134,7 +134,7 @@ impl Partition {
         }
 
         let mut log = self.log_mut();
-        let copies = self.is_copied() && !self.is_retired();
+        let copies = self.is_mirrored() && !self.is_retired();
         if copies && self.advance_start_of(&mut log, offset, Deletion::Mirrored(leader_epoch)).is_ok() {
             drop(log);
             self.waiters.wake();

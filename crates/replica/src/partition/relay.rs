@@ -60,7 +60,7 @@ impl Partition {
         let queue = &self.flusher.relay;
         let mut spans = self.relay.spans.lock();
         let mut objects = queue.objects.lock();
-        let is_restorable = is_copied(log);
+        let is_restorable = uploads_segments(log);
         if !is_restorable || objects.is_empty() {
             self.note_relay_gap(offsets.end);
         }
@@ -132,7 +132,7 @@ impl Partition {
         let offsets = first..log.log_end_offset();
         let queue = &self.flusher.relay;
         let mut objects = queue.objects.lock();
-        let is_needed = self.has_relay() && is_copied(log) && !offsets.is_empty();
+        let is_needed = self.has_relay() && uploads_segments(log) && !offsets.is_empty();
         let Some(open) = objects.back_mut().filter(|_| is_needed) else { return };
 
         let bytes = offsets.end.0.abs_diff(first.0) as usize * MAX_MARKER_BYTES;
@@ -198,7 +198,7 @@ impl Partition {
     /// The base offset of a tiered leader's active segment, and whether the objects lack some of its records. `None` if
     /// it is empty. It waits for the log's lock.
     pub fn relayed_segment(&self) -> Option<(Offset, bool)> {
-        let log = Some(self.log.lock()).filter(|log| self.is_leader() && is_copied(log))?;
+        let log = Some(self.log.lock()).filter(|log| self.is_leader() && uploads_segments(log))?;
         let base = log.segment_base_offsets().last().filter(|base| *base < log.log_end_offset())?;
         Some((base, base < self.relay.gap_end.load(Ordering::Relaxed)))
     }
@@ -221,6 +221,6 @@ impl Partition {
 }
 
 /// Whether the log's segments are copied to tiered storage.
-fn is_copied(log: &Log) -> bool {
+fn uploads_segments(log: &Log) -> bool {
     log.config().tiering.is_some_and(|tiering| !tiering.copy_disabled)
 }

@@ -108,7 +108,7 @@ impl Partition {
             }
             RemoteCheck::Adopt { log_start, state } => self.adopt(log, &state, log_start),
             // A mirror gets these offsets from its source again.
-            RemoteCheck::StartAt(offset) if offset <= end || self.is_copied() => Ok(None),
+            RemoteCheck::StartAt(offset) if offset <= end || self.is_mirrored() => Ok(None),
             RemoteCheck::StartAt(offset) => {
                 self.truncate(log, Target::Start(offset), Reason::RemoteCheck)
                     .map_err(|error| error.into_log_error(log))?;
@@ -136,7 +136,7 @@ impl Partition {
 
     fn abort_lost_transactions(self: &Arc<Self>, log: &mut Log, remote_end: Offset) -> Result<(), LogError> {
         // A mirror copies the markers again.
-        if self.is_copied() || log.first_unstable_offset().is_none_or(|first| first > remote_end) {
+        if self.is_mirrored() || log.first_unstable_offset().is_none_or(|first| first > remote_end) {
             return Ok(());
         }
         // A marker may be among the records that another replica is about to restore.

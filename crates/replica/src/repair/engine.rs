@@ -32,7 +32,7 @@ pub(super) struct Facts {
     /// The size of the damaged bytes is known.
     pub has_size: bool,
     /// Tiered storage has the range.
-    pub is_copied: bool,
+    pub is_in_remote_tier: bool,
     /// Some range of the log waits for another replica's records.
     pub needs_records: bool,
 }
@@ -169,7 +169,7 @@ impl Round {
     pub(super) fn begin(&self) -> Action {
         let is_due = self.history.rounds >= MAX_ROUNDS || !self.kind().is_pending();
         match self.history.needed_bytes {
-            _ if self.facts.is_copied && is_due => Action::DropLocalCopy,
+            _ if self.facts.is_in_remote_tier && is_due => Action::DropLocalCopy,
             Some(bytes) => Action::Reserve(bytes),
             None => self.repair(),
         }

@@ -186,7 +186,7 @@ impl Job<'_> {
             is_compacted,
             can_delete: log.config().delete || !log.config().compact,
             has_size,
-            is_copied: damage.offsets.end <= log.copied_to(),
+            is_in_remote_tier: damage.offsets.end <= log.copied_to(),
             needs_records: log.damage().any(|other| other.kind.needs_records()),
         }
     }

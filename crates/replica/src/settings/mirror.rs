@@ -25,7 +25,7 @@ impl MirrorSettings {
         let TopicMirror { state, origin } = TopicMirror::of(topic)?;
         let promotion = origin.as_ref().and_then(|origin| origin.promotion);
         let setting = |key: &str| Some(image.configs().cluster()?.get(key)?.as_str());
-        let copied = origin.as_ref().filter(|_| state.is_copied());
+        let copied = origin.as_ref().filter(|_| state.is_mirrored());
         let retention = copied.map_or(Retention::Own, |origin| Retention::of(&origin.mirror, topic, setting));
         let foreign_epochs = origin.map(|origin| origin.foreign_epochs).unwrap_or_default();
         Some(Self { state, foreign_epochs, promotion, retention, cuts: cuts(topic).collect_map() })

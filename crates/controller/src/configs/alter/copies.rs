@@ -40,7 +40,7 @@ impl Copies {
     fn mirror_of(&self, configs: &AlterableConfigs<'_>) -> Option<&Mirror> {
         let stored = configs.overrides().filter(|_| configs.is_existing_topic())?;
         let TopicMirror { state, origin } = TopicMirror::of(stored)?;
-        if !state.is_copied() || halts(stored).next().is_some() {
+        if !state.is_mirrored() || halts(stored).next().is_some() {
             return None;
         }
         self.0.get_or_init(|| configs.mirrors()).get(&origin?.mirror)

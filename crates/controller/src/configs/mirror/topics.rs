@@ -50,8 +50,8 @@ pub(super) fn change(
     if state == Some(State::Frozen) {
         support::check_nodes(view.image, view.voters)?;
     }
-    let is_copied = state.is_some_and(State::is_copied);
-    if !(is_copied || (change.halts.is_empty() && change.configs.is_empty())) {
+    let is_mirrored = state.is_some_and(State::is_mirrored);
+    if !(is_mirrored || (change.halts.is_empty() && change.configs.is_empty())) {
         return Err(stale("it is not being copied."));
     }
     let mut configs = Overrides::clone(&stored);
@@ -67,7 +67,7 @@ pub(super) fn change(
     }
     add_halts(topic, &change.halts, &mut configs)?;
     if !change.cuts.is_empty() {
-        let epoch = epoch.filter(|_| is_copied).ok_or_else(|| invalid("only a rejoin has cuts."))?;
+        let epoch = epoch.filter(|_| is_mirrored).ok_or_else(|| invalid("only a rejoin has cuts."))?;
         check_protected_cuts(view, change)?;
         add_cuts(topic, &change.cuts, epoch, &mut configs)?;
     }
@@ -77,11 +77,11 @@ pub(super) fn change(
             configs.remove(&mirror::halt_key(index));
             raised.extend(with_epoch(view, (topic.id, index), partition, epoch));
         }
-        set(settings, &format!("{}{}", key::PROMOTED_TOPIC, topic.name), (!is_copied).then_some("true"));
+        set(settings, &format!("{}{}", key::PROMOTED_TOPIC, topic.name), (!is_mirrored).then_some("true"));
     }
     // A standby that stayed promoted after a drill would copy the offsets of jobs without their new topics. That includes
     // the topics which the drill has deleted here.
-    if is_copied && settings.remove(key::PROMOTED).is_some() {
+    if is_mirrored && settings.remove(key::PROMOTED).is_some() {
         let exists = |name: &str| view.image.topics().get(name).is_some();
         settings.retain(|setting, _| setting.strip_prefix(key::PROMOTED_TOPIC).is_none_or(exists));
     }

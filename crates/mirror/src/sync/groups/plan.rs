@@ -58,12 +58,12 @@ impl History {
             let offset = source.offset.min(limit);
             let is_needed = local.is_none_or(|local| match local.offset.cmp(&offset) {
                 Ordering::Less => true,
-                Ordering::Equal => (marks && !local.is_copied) || local.metadata != source.metadata,
+                Ordering::Equal => (marks && !local.is_mirrored) || local.metadata != source.metadata,
                 Ordering::Greater if local.offset <= source.offset => false,
                 Ordering::Greater => {
                     // The source was reset. An offset above all copied ones is that of a group that has moved here.
-                    let is_copy =
-                        local.is_copied || self.copied(name, index).is_some_and(|copied| local.offset <= copied.offset);
+                    let is_copy = local.is_mirrored
+                        || self.copied(name, index).is_some_and(|copied| local.offset <= copied.offset);
                     plan.is_ahead |= !is_copy;
                     is_copy
                 }
@@ -85,7 +85,7 @@ impl History {
         unstable.map(|(name, index, ..)| (name, self.copied(name, index).and_then(|it| it.as_of_ms)))
     }
 
-    pub(super) fn record(&mut self, source: &Offsets, limits: &Limits, read_ms: i64, is_copied: bool) {
+    pub(super) fn record(&mut self, source: &Offsets, limits: &Limits, read_ms: i64, is_mirrored: bool) {
         self.offsets.retain(|name, _| limits.contains_key(name));
         for (name, index, position, _) in limited(source, limits).filter(|(_, _, it, _)| it.offset >= 0) {
             let first = Copied { offset: position.offset, as_of_ms: None };
@@ -97,7 +97,7 @@ impl History {
                 copied.as_of_ms = Some(self.read_ms);
             }
             // After a failure, either reading may be the local one, and a reset is still to be copied.
-            copied.offset = if is_copied { position.offset } else { position.offset.max(copied.offset) };
+            copied.offset = if is_mirrored { position.offset } else { position.offset.max(copied.offset) };
         }
         self.read_ms = read_ms;
     }
@@ -129,7 +129,7 @@ mod tests {
     }
 
     fn copied(offset: i64) -> Offsets {
-        [("t".into(), [(0, Position { is_copied: true, ..Position::new(offset, None, 0) })].into())].into()
+        [("t".into(), [(0, Position { is_mirrored: true, ..Position::new(offset, None, 0) })].into())].into()
     }
 
     fn limits() -> Limits {
@@ -138,7 +138,7 @@ mod tests {
 
     fn after(readings: &[(i64, bool)]) -> History {
         let mut history = History::default();
-        readings.iter().for_each(|(offset, is_copied)| history.record(&at(*offset), &limits(), 7, *is_copied));
+        readings.iter().for_each(|(offset, is_mirrored)| history.record(&at(*offset), &limits(), 7, *is_mirrored));
         history
     }
 

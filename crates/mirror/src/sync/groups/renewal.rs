@@ -28,7 +28,7 @@ impl Renewal {
     pub(super) async fn recall(&mut self, target: &Target<'_>, known: &mut BTreeSet<Group>) {
         let now_ms = target.context.host.env.now_ms();
         let view = target.view();
-        if self.has_recalled || now_ms < self.next_recall_ms || !view.values().any(|topic| topic.state.is_copied()) {
+        if self.has_recalled || now_ms < self.next_recall_ms || !view.values().any(|topic| topic.state.is_mirrored()) {
             return;
         }
         self.next_recall_ms = now_ms + interval_ms(target) / RETRIES_PER_INTERVAL;
@@ -80,8 +80,8 @@ fn interval_ms(target: &Target<'_>) -> i64 {
 async fn copied_offsets(target: &Target<'_>, group: &Group, view: &View) -> Result<Offsets, RpcError> {
     let mut offsets = target.offsets(group, view).await?;
     for partitions in offsets.values_mut() {
-        partitions.retain(|_, position| position.is_copied);
+        partitions.retain(|_, position| position.is_mirrored);
     }
-    offsets.retain(|name, it| !it.is_empty() && view.get(name).is_some_and(|topic| topic.state.is_copied()));
+    offsets.retain(|name, it| !it.is_empty() && view.get(name).is_some_and(|topic| topic.state.is_mirrored()));
     Ok(offsets)
 }

@@ -87,9 +87,9 @@ impl Target<'_> {
         if group.is_share {
             let mut offsets = self.start_offsets(group, coordinator, view).await?;
             // A start offset has no mark. Without members, only the mirror or an operator can have set it.
-            let is_copied = !offsets.is_empty() && !self.has_had_members(group, coordinator).await?;
+            let is_mirrored = !offsets.is_empty() && !self.has_had_members(group, coordinator).await?;
             for position in offsets.values_mut().flat_map(|partitions| partitions.values_mut()) {
-                position.is_copied = is_copied;
+                position.is_mirrored = is_mirrored;
             }
             return Ok(offsets);
         }
@@ -161,7 +161,7 @@ impl Target<'_> {
             let mut topics = Vec::new();
             for partitions in part.chunk_by(|(a, _), (b, _)| a.id == b.id) {
                 let (topic, _) = partitions[0];
-                if !current.get(&topic.name).is_some_and(|it| it.id == topic.id && it.state.is_copied()) {
+                if !current.get(&topic.name).is_some_and(|it| it.id == topic.id && it.state.is_mirrored()) {
                     return Err(ErrorCode::FENCED_LEADER_EPOCH.into());
                 }
                 // The source's leader epoch would make a consumer look for a truncation.

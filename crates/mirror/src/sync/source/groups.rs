@@ -43,7 +43,7 @@ impl GroupReading {
     /// Keeps the offsets of the copied topics, and checks the listing against later metadata.
     pub(in crate::sync) fn narrow(&mut self, cluster: &Cluster, view: &View) {
         for offsets in self.groups.values_mut().flatten() {
-            offsets.retain(|name, _| view.get(name).is_some_and(|topic| topic.state.is_copied()));
+            offsets.retain(|name, _| view.get(name).is_some_and(|topic| topic.state.is_mirrored()));
         }
         self.groups.retain(|_, offsets| !offsets.as_ref().is_ok_and(Offsets::is_empty));
         if cluster.brokers != self.brokers {

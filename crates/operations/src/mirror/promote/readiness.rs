@@ -21,7 +21,7 @@ pub(super) fn pending(
     }
     let mirror = report.mirror(&promotion.mirror)?;
     let mut topics = promotion.select(report)?;
-    topics.retain(|topic| topic.state.is_copied());
+    topics.retain(|topic| topic.state.is_mirrored());
     let selection = filter(&promotion.topics);
     let failed = mirror.notices().iter().filter(|it| it.kind == "topic-failed" && selection.matches(&it.resource));
     MirrorError::check(&obstacles(mirror, &topics))?;
@@ -51,7 +51,7 @@ pub(super) fn pending(
 /// Why the state of the source of `elapsed` before the request for the report is not all here.
 pub(super) fn incomplete(report: &Report, name: &str, elapsed: Duration) -> Result<Vec<String>, MirrorError> {
     let mirror = report.mirror(name)?;
-    let topics: Vec<_> = report.topics_of(mirror).filter(|topic| topic.state.is_copied()).collect();
+    let topics: Vec<_> = report.topics_of(mirror).filter(|topic| topic.state.is_mirrored()).collect();
     if topics.is_empty() && mirror.settings.is_promoted {
         return Ok(Vec::new());
     }

@@ -69,7 +69,7 @@ fn highest_offset(plan: &PartitionPlan, at_source: Option<i64>) -> i64 {
     // The log will start where the source's does. Below that, `auto.offset.reset` could skip to the end.
     let cut = plan.cut.offset().max(plan.source.start);
     // A group may have moved to a copied topic, and then its offset at the source is outdated.
-    at_source.filter(|_| !plan.is_copied).map_or(cut, |offset| offset.min(cut))
+    at_source.filter(|_| !plan.is_mirrored).map_or(cut, |offset| offset.min(cut))
 }
 
 async fn source_offsets(source: &Admin, group: &GroupListing) -> Result<BTreeMap<TopicPartition, i64>, MirrorError> {
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn an_offset_goes_down_to_the_cut_and_to_the_sources() {
-        for (restart, is_copied, at_source, expected) in [
+        for (restart, is_mirrored, at_source, expected) in [
             (None, false, None, 10),
             (None, false, Some(15), 10),
             (None, false, Some(7), 7),
@@ -130,7 +130,7 @@ mod tests {
                 local: 0..12,
                 source: 3..20,
                 cut: Cut { common_end: 10, restart, kept_end: None },
-                is_copied,
+                is_mirrored,
                 is_in_transaction: false,
             };
             assert_eq!(highest_offset(&plan, at_source), expected);

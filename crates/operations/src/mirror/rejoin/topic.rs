@@ -43,8 +43,8 @@ impl Rejoined<'_> {
         self.reported().map(|topic| topic.state)
     }
 
-    fn is_copied(&self) -> bool {
-        self.state().is_some_and(State::is_copied)
+    fn is_mirrored(&self) -> bool {
+        self.state().is_some_and(State::is_mirrored)
     }
 
     fn is_halted(&self, index: usize) -> bool {
@@ -101,7 +101,7 @@ impl Rejoined<'_> {
         let is_same = |it: &Origin| {
             it.mirror == self.mirror.settings.name && it.topic_id.as_ref().is_none_or(|id| *id == source_id)
         };
-        let is_followed = self.is_copied() && self.origin().is_some_and(is_same);
+        let is_followed = self.is_mirrored() && self.origin().is_some_and(is_same);
         let is_incomplete = is_followed && self.is_incomplete(index).await?;
         if is_followed && !is_incomplete && !self.is_halted(index) {
             return Ok(None);
@@ -112,7 +112,7 @@ impl Rejoined<'_> {
     async fn search(&self, index: usize, is_incomplete: bool) -> Result<PartitionPlan, MirrorError> {
         let partition = TopicPartition::new(self.name(), index as i32);
         let [local, source] = [self.local, self.remote].map(|topic| topic.ranges[index].clone());
-        let is_copied = self.is_copied();
+        let is_mirrored = self.is_mirrored();
         let is_compacted = self.local.is_compacted() || self.remote.is_compacted();
         let open = open_transaction(self.target, &partition, local.end).await?;
         // A halted partition may have missed a marker, so it copies its open transactions again.
@@ -133,7 +133,7 @@ impl Rejoined<'_> {
         }
 
         let found = search.cut();
-        let local_transaction = open.filter(|_| !is_copied);
+        let local_transaction = open.filter(|_| !is_mirrored);
         let mut cut = Cut {
             common_end: self.first_stranded(&pair.partition, found.common_end, local_transaction).await?,
             ..found
@@ -174,7 +174,7 @@ impl Rejoined<'_> {
             cut,
             shared,
             history,
-            is_copied,
+            is_mirrored,
             is_in_transaction,
         })
     }
@@ -242,7 +242,7 @@ impl Rejoined<'_> {
         }
 
         // A copy has its configs from the source anyway.
-        let keeps_records = plans.iter().any(|plan| plan.cut.offset() > plan.local.start && !plan.is_copied);
+        let keeps_records = plans.iter().any(|plan| plan.cut.offset() > plan.local.start && !plan.is_mirrored);
         self.stricter_config().filter(|_| keeps_records).map(|config| {
             format!("topic {name} would follow the source's configs, and with {config} keep fewer records; {remedy}")
         })

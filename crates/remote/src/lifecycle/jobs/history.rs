@@ -70,8 +70,8 @@ impl Context<'_> {
 
     /// A mirror gets its records from its source again.
     fn may_have_tail(&self) -> bool {
-        let is_copied = matches!(self.role, Role::Replica(policy) if !policy.tiering.copy_disabled);
-        is_copied && self.replica.as_ref().is_some_and(|it| it.has_relay() && !it.awaits_promotion())
+        let uploads_segments = matches!(self.role, Role::Replica(policy) if !policy.tiering.copy_disabled);
+        uploads_segments && self.replica.as_ref().is_some_and(|it| it.has_relay() && !it.awaits_promotion())
     }
 
     async fn store_responds(&self, deadline: Instant) -> bool {

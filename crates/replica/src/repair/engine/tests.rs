@@ -19,7 +19,7 @@ fn plain(kind: DamageKind) -> Facts {
         is_compacted: false,
         can_delete: true,
         has_size: false,
-        is_copied: false,
+        is_in_remote_tier: false,
         needs_records: false,
     }
 }
@@ -82,7 +82,7 @@ fn the_first_action_follows_from_the_kind_of_damage() {
 #[test]
 fn a_range_is_left_to_tiered_storage_after_the_other_replicas_were_tried() {
     for (kind, rounds, is_dropped) in [(Missing, 4, false), (Missing, 5, true), (Lost, 0, true)] {
-        let round = Round::new(Facts { is_copied: true, ..plain(kind) }, history(rounds, 0));
+        let round = Round::new(Facts { is_in_remote_tier: true, ..plain(kind) }, history(rounds, 0));
         assert_eq!(round.begin() == DropLocalCopy, is_dropped, "{kind:?} after {rounds}");
     }
 }
@@ -199,7 +199,7 @@ fn a_round_without_space_does_not_count_and_the_next_one_asks_for_it_first() {
         assert_eq!(round(&plain(kind), 3).on_no_space(700), Action::Wait(waiting));
         assert_eq!(Round::new(plain(kind), waiting).begin(), Action::Reserve(700));
     }
-    assert_eq!(Round::new(Facts { is_copied: true, ..plain(Missing) }, waiting).begin(), DropLocalCopy);
+    assert_eq!(Round::new(Facts { is_in_remote_tier: true, ..plain(Missing) }, waiting).begin(), DropLocalCopy);
     assert_eq!(round(&plain(Files), 3).on_no_space(700), Action::RebuildIndexes(waiting));
     assert_eq!(Round::new(plain(Files), waiting).on_no_space(700), Action::Wait(History { rounds: 102, ..waiting }));
     assert_eq!(round(&compacted(Doubtful), 0).on_no_space(700), Reclassify(Some(Unanswered)));

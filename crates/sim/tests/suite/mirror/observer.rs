@@ -68,7 +68,7 @@ async fn take_samples(client: Client, name: &str, history: &SharedHistory, is_st
         counts.insert(now, history.borrow().acknowledged.len());
         let report = Report::read(&client, Target::Broker(1), name).await.unwrap_or_default();
         assert!(report.halts.is_empty(), "a false halt: {:?}", report.halts);
-        let is_copied = TOPICS.iter().all(|topic| report.state(topic).is_some_and(|state| state.is_copied()));
+        let is_copied = TOPICS.iter().all(|topic| report.state(topic).is_some_and(|state| state.is_mirrored()));
         let promise = report.age.filter(|_| is_copied).and_then(|age| counts.iter().rfind(|(at, _)| now - **at > age));
         let promised: Offsets = history.borrow().acknowledged[..promise.map_or(0, |(_, count)| *count)]
             .iter()
