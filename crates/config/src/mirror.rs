@@ -14,7 +14,10 @@ pub use client::{CLIENT_KEYS, check_client};
 pub use configs::{COPIED_CONFIGS, ConfigOwner, CopyConfigs, TIMESTAMP_DIFFERENCE};
 pub use retention::{KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Retention, is_kept};
 pub use settings::{Mirror, key};
-pub use topic::{Cut, Origin, Promotion, State, TOPIC_KEY, TRUNCATED_AT, TopicMirror, cut_key, cuts, halt_key, halts};
+pub use topic::{
+    Origin, Promotion, RejoinPoint, State, TOPIC_KEY, TRUNCATED_AT, TopicMirror, halt_key, halts, rejoin_points,
+    rejoin_points_key,
+};
 pub use vendor::Adjustment;
 
 use milena_ordered::CollectOrdered;

@@ -1,4 +1,4 @@
-//! A topic's part in mirroring: the key `milena.mirror`, and a key for each partition that has halted or was cut.
+//! A topic's part in mirroring: the key `milena.mirror`, and a key for each partition that has halted or rejoined.
 
 use std::fmt;
 use std::ops::Range;
@@ -11,7 +11,7 @@ use crate::Overrides;
 /// The key of a [`TopicMirror`].
 pub const TOPIC_KEY: &str = "milena.mirror";
 const HALT_PREFIX: &str = "milena.mirror.halt.";
-const CUT_PREFIX: &str = "milena.mirror.cut.";
+const REJOIN_POINTS_PREFIX: &str = "milena.mirror.cut.";
 
 /// Who may append to a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -141,34 +141,35 @@ impl fmt::Display for TopicMirror {
 
 /// What a partition has given up in a rejoin: the records from `offset` on whose leader epochs are below `epoch`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Cut {
+pub struct RejoinPoint {
     /// The first leader epoch after the rejoin.
     pub epoch: LeaderEpoch,
     /// The first offset that is copied again.
     pub offset: Offset,
 }
 
-impl Cut {
+impl RejoinPoint {
     fn parse(text: &str) -> Option<Self> {
         let (epoch, offset) = text.split_once(':')?;
         Some(Self { epoch: LeaderEpoch(epoch.parse().ok()?), offset: Offset(offset.parse().ok()?) })
     }
 }
 
-impl fmt::Display for Cut {
+impl fmt::Display for RejoinPoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.epoch.0, self.offset.0)
     }
 }
 
-/// The key with a partition's cuts, which commas separate. A replica can be offline during several rejoins.
-pub fn cut_key(partition: i32) -> String {
-    format!("{CUT_PREFIX}{partition}")
+/// The key with a partition's rejoin points, which commas separate. A replica can be offline during several rejoins.
+pub fn rejoin_points_key(partition: i32) -> String {
+    format!("{REJOIN_POINTS_PREFIX}{partition}")
 }
 
-/// The partitions in a topic's configs that have cuts, with the oldest cut first.
-pub fn cuts(topic: &Overrides) -> impl Iterator<Item = (i32, Vec<Cut>)> {
-    by_partition(topic, CUT_PREFIX).map(|(index, text)| (index, text.split(',').filter_map(Cut::parse).collect()))
+/// The partitions in a topic's configs that have rejoin points, with the oldest first.
+pub fn rejoin_points(topic: &Overrides) -> impl Iterator<Item = (i32, Vec<RejoinPoint>)> {
+    by_partition(topic, REJOIN_POINTS_PREFIX)
+        .map(|(index, text)| (index, text.split(',').filter_map(RejoinPoint::parse).collect()))
 }
 
 /// The key with the reason why a partition has halted.

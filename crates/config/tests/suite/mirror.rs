@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use milena_config::broker::DynamicConfig;
 use milena_config::describe::{self, Options};
-use milena_config::mirror::{self, Cut, Mirror, NameFilter, State, TopicMirror};
+use milena_config::mirror::{self, Mirror, NameFilter, RejoinPoint, State, TopicMirror};
 use milena_config::{BrokerConfig, Overrides, Settings, dynamic, effect};
 use milena_types::{LeaderEpoch, Offset};
 
@@ -107,8 +107,8 @@ fn a_topics_keys_are_read_as_they_were_written() {
     assert_eq!(TopicMirror::parse("of-a-later-release").state, State::Frozen);
     let topic =
         overrides("milena.mirror=frozen|milena.mirror.cut.10=3:40,5:60|milena.mirror.halt.2=why|retention.ms=1");
-    let cut = |epoch, offset| Cut { epoch: LeaderEpoch(epoch), offset: Offset(offset) };
-    assert_eq!(Vec::from_iter(mirror::cuts(&topic)), [(10, vec![cut(3, 40), cut(5, 60)])]);
+    let cut = |epoch, offset| RejoinPoint { epoch: LeaderEpoch(epoch), offset: Offset(offset) };
+    assert_eq!(Vec::from_iter(mirror::rejoin_points(&topic)), [(10, vec![cut(3, 40), cut(5, 60)])]);
     assert_eq!(Vec::from_iter(mirror::halts(&topic)), [(2, "why")]);
     assert_eq!(mirror::without_keys(&topic), overrides("retention.ms=1"));
 }

@@ -11,7 +11,7 @@
 
 use std::ops::Range;
 
-use milena_config::mirror::{Cut, MAX_GAP, Mirror, Origin, Promotion, State, TopicMirror};
+use milena_config::mirror::{MAX_GAP, Mirror, Origin, Promotion, RejoinPoint, State, TopicMirror};
 use milena_metadata::{is_internal, stepped_epoch};
 use milena_protocol::Uuid;
 use milena_protocol::extended::create_topics_request::MirroredTopic;
@@ -24,7 +24,7 @@ use crate::error::ApiError;
 /// Clients ignore a lower leader epoch than they have seen, so a copy starts this far ahead of its source.
 const EPOCH_LEAD: i32 = 100_000;
 /// Limit on the cuts of one partition.
-const MAX_CUTS: usize = 16;
+const MAX_REJOIN_POINTS: usize = 16;
 
 /// A topic before a change.
 pub(crate) struct Current {
@@ -115,13 +115,19 @@ fn promote(current: &Current, origin: Origin, change: &TopicChange<'_>) -> Resul
 }
 
 /// A partition's cuts after one more. `is_in_sync`: all replicas are in the ISR, so none has yet to apply the oldest cut.
-pub(crate) fn with_cut(mut cuts: Vec<Cut>, new: Cut, is_in_sync: bool) -> Result<Vec<Cut>, ApiError> {
+pub(crate) fn with_rejoin_point(
+    mut cuts: Vec<RejoinPoint>,
+    new: RejoinPoint,
+    is_in_sync: bool,
+) -> Result<Vec<RejoinPoint>, ApiError> {
     // The new cut covers all older epochs, and so every cut at a later offset.
     cuts.retain(|cut| cut.offset < new.offset);
     cuts.push(new);
-    let excess = cuts.len().saturating_sub(MAX_CUTS);
+    let excess = cuts.len().saturating_sub(MAX_REJOIN_POINTS);
     if excess > 0 && !is_in_sync {
-        return Err(refused(format!("after {MAX_CUTS} rejoins, a further one needs all replicas in the ISR.")));
+        return Err(refused(format!(
+            "after {MAX_REJOIN_POINTS} rejoins, a further one needs all replicas in the ISR."
+        )));
     }
     Ok(cuts.split_off(excess))
 }

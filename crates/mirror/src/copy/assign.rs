@@ -29,7 +29,7 @@ pub(super) fn update(Context { host, name, status, .. }: &Context) -> Vec<Arc<As
         let total = status.totals.lock().get(&*topic.name).cloned().unwrap_or_default();
         let halted = mirror::halts(configs).map(|(index, _)| index).collect_set();
         let last_cuts =
-            LazyCell::new(|| mirror::cuts(configs).map(|(index, mut cuts)| (index, cuts.pop())).collect_map());
+            LazyCell::new(|| mirror::rejoin_points(configs).map(|(index, mut cuts)| (index, cuts.pop())).collect_map());
         for partition in hosted.partitions() {
             let led = topic.partition(partition.index).filter(|it| it.leader == Some(host.metadata.node.id));
             let Some(epoch) = led.map(|it| it.leader_epoch) else { continue };

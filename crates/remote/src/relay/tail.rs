@@ -43,7 +43,7 @@ struct Located {
 
 /// The records that continue one partition. It is empty until [`find`] has run.
 #[derive(Default)]
-pub struct Tail {
+pub struct RelayedRecords {
     start: Offset,
     /// That of the newest segment. No earlier leader continues the log.
     last_epoch: Option<LeaderEpoch>,
@@ -57,7 +57,7 @@ pub struct Tail {
     pub has_unknown_successors: bool,
 }
 
-impl Tail {
+impl RelayedRecords {
     /// The tail of a log that starts at `log_start`, and whose newest segment ends in `state`.
     pub fn after(log_start: Offset, state: Option<RemoteState>) -> Self {
         let last_epoch = state.as_ref().and_then(|state| Some(state.epochs().last()?.epoch));
@@ -126,7 +126,7 @@ pub async fn list(store: &SegmentStore, cluster: Uuid, patience: Duration) -> io
 pub async fn find(
     store: &SegmentStore,
     objects: Vec<ObjectInfo>,
-    tails: Vec<(PartitionId, &mut Tail)>,
+    tails: Vec<(PartitionId, &mut RelayedRecords)>,
     patience: Duration,
     mut progress: impl FnMut(),
 ) -> io::Result<Vec<io::Error>> {

@@ -1,7 +1,7 @@
 //! The only code that removes records from a hosted log, besides compaction and repair. `clippy.toml` bans the log's own
 //! methods for that in the rest of this crate, and other crates can only read a log.
 //!
-//! A caller states its target and its reason. [`Tail::fate`] decides what becomes of the records, and
+//! A caller states its target and its reason. [`DivergedRecords::fate`] decides what becomes of the records, and
 //! [`Partition::truncate`] checks them, reserves space, keeps and reports them, and updates what depends on the log.
 
 #![expect(clippy::disallowed_methods, reason = "this is the guard")]
@@ -19,7 +19,7 @@ use milena_types::{LeaderEpoch, Offset};
 use super::Partition;
 use crate::space::{NoSpace, Work};
 pub use start::{Deletion, DeletionError};
-use tail::Tail;
+use tail::DivergedRecords;
 pub(super) use tail::{Fate, Reason};
 
 /// What a log becomes.
@@ -135,11 +135,11 @@ impl Partition {
         Ok(fate)
     }
 
-    fn tail_for(&self, log: &Log, target: Target<'_>, reason: Reason) -> Tail {
+    fn tail_for(&self, log: &Log, target: Target<'_>, reason: Reason) -> DivergedRecords {
         let end = log.log_end_offset();
         let divergence = target.divergence(log);
         let start = divergence.unwrap_or(end);
-        Tail {
+        DivergedRecords {
             reason,
             start,
             end,
@@ -163,7 +163,7 @@ impl Partition {
     }
 
     /// Moves the records from `offset` on to `*.cut` files, and reports them.
-    fn keep_from(&self, log: &mut Log, offset: Offset, tail: Tail) -> Result<(), TruncationError> {
+    fn keep_from(&self, log: &mut Log, offset: Offset, tail: DivergedRecords) -> Result<(), TruncationError> {
         // The producer state at a remote offset is unknown, so the replica begins like a new one.
         let remote = log.log_start_offset()..log.local_log_start_offset();
         let is_remote = remote.contains(&offset) && log.config().tiering.is_some();

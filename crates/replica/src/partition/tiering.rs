@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use milena_config::mirror::Cut;
+use milena_config::mirror::RejoinPoint;
 use milena_log::{AbortedTxn, EpochEntry, LocalSegment, Log, LogError, LogView, SegmentExport};
 use milena_types::{AtomicOffset, LeaderEpoch, Offset};
 use parking_lot::MutexGuard;
@@ -42,7 +42,7 @@ pub struct TieredLog {
     /// See [`Partition::expiry_limit`].
     pub expiry_limit: Option<Offset>,
     /// The cuts of the topic's rejoins.
-    pub cuts: Vec<Cut>,
+    pub cuts: Vec<RejoinPoint>,
 }
 
 impl TieredLog {
@@ -94,7 +94,7 @@ impl Partition {
             highest_remote_offset: log.highest_remote_offset(),
             epochs: log.leader_epochs().to_vec(),
             segments: log.local_segments().collect(),
-            cuts: self.cuts(),
+            cuts: self.rejoin_points(),
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use milena_config::Overrides;
-use milena_config::mirror::{Cut, Promotion, Retention, State, TopicMirror, cuts};
+use milena_config::mirror::{Promotion, RejoinPoint, Retention, State, TopicMirror, rejoin_points};
 use milena_metadata::Image;
 use milena_ordered::CollectOrdered;
 use milena_types::LeaderEpoch;
@@ -17,7 +17,7 @@ pub struct MirrorSettings {
     pub(crate) promotion: Option<Promotion>,
     /// It is [`Retention::Own`] unless the topic is copied.
     pub(crate) retention: Retention,
-    cuts: BTreeMap<i32, Vec<Cut>>,
+    rejoin_points: BTreeMap<i32, Vec<RejoinPoint>>,
 }
 
 impl MirrorSettings {
@@ -28,18 +28,18 @@ impl MirrorSettings {
         let copied = origin.as_ref().filter(|_| state.is_mirrored());
         let retention = copied.map_or(Retention::Own, |origin| Retention::of(&origin.mirror, topic, setting));
         let foreign_epochs = origin.map(|origin| origin.foreign_epochs).unwrap_or_default();
-        Some(Self { state, foreign_epochs, promotion, retention, cuts: cuts(topic).collect_map() })
+        Some(Self { state, foreign_epochs, promotion, retention, rejoin_points: rejoin_points(topic).collect_map() })
     }
 
-    /// A partition's cuts, with the oldest first.
-    pub(crate) fn cuts(&self, index: i32) -> &[Cut] {
-        self.cuts.get(&index).map_or(&[], Vec::as_slice)
+    /// A partition's rejoin points, with the oldest first.
+    pub(crate) fn rejoin_points(&self, index: i32) -> &[RejoinPoint] {
+        self.rejoin_points.get(&index).map_or(&[], Vec::as_slice)
     }
 
     /// The state, if it applies to a partition in this leader epoch. A replica gets a new state before the epoch that
     /// came with it, and appends nothing in between.
     pub(crate) fn state_in(&self, index: i32, epoch: LeaderEpoch) -> Option<State> {
-        let rejoin = self.cuts(index).last().map(|cut| cut.epoch);
+        let rejoin = self.rejoin_points(index).last().map(|point| point.epoch);
         let promotion = self.promotion.map(|promotion| promotion.epoch);
         (epoch >= self.foreign_epochs.end && Some(epoch) >= rejoin.max(promotion)).then_some(self.state)
     }

@@ -306,7 +306,7 @@ fn report_completion(completion: Completion, partition: &Partition) {
     partition.clear_condition(Condition::Incomplete);
     match completion {
         // The replica had its former high watermark before a rejoin, and the source has what the mirror lacks.
-        Completion::Lost(_) if partition.is_mirrored() && !partition.cuts().is_empty() => {}
+        Completion::Lost(_) if partition.is_mirrored() && !partition.rejoin_points().is_empty() => {}
         Completion::Lost(offsets) => partition.report_loss(offsets),
         Completion::Fetched => {
             tracing::info!(%partition, "a replica has fetched its lost records");

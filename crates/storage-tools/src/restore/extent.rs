@@ -13,7 +13,7 @@ use milena_protocol::Uuid;
 use milena_remote::layout::{SegmentStore, is_lasting, is_withheld};
 use milena_remote::lineage::{Lineage, newest};
 use milena_remote::rebuild::{self, Found, Search, Unreadable};
-use milena_remote::relay::tail::Tail;
+use milena_remote::relay::tail::RelayedRecords;
 use milena_remote::segment::{RemoteSegment, TopicIdPartition};
 use milena_types::Offset;
 use tokio::time::{Instant, sleep};
@@ -40,7 +40,7 @@ pub(crate) struct Extent {
     /// See [`aborts`].
     pub aborts: Option<String>,
     /// The records that only the relay's objects have.
-    pub tail: Tail,
+    pub tail: RelayedRecords,
 }
 
 impl Extent {
@@ -99,7 +99,7 @@ impl Extent {
         if let Some(needed) = unreadable.iter().position(|it| !skips(&it.error)) {
             return Err(unreadable.swap_remove(needed).error);
         }
-        let tail = Tail::after(Offset(log_start), None);
+        let tail = RelayedRecords::after(Offset(log_start), None);
         let mut extent = Self { offsets: log_start..log_start, log_start, unreadable, tail, ..Self::default() };
         while let Some(last) = newest(&segments).cloned() {
             match rebuild::state_after(store, &last).await {
@@ -107,7 +107,7 @@ impl Extent {
                     if last.last_offset.0 >= log_start {
                         extent = Self { last_id: last.id, ..extent.follow(&segments, &state) };
                     }
-                    extent.tail = Tail::after(Offset(log_start), Some(state));
+                    extent.tail = RelayedRecords::after(Offset(log_start), Some(state));
                     break;
                 }
                 Err(error) if skips(&error) => {

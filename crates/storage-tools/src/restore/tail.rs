@@ -8,7 +8,7 @@ use milena_cli::output::Progress;
 use milena_log::counted;
 use milena_remote::backup::shutdown::Decisions;
 use milena_remote::layout::is_withheld;
-use milena_remote::relay::tail::{self, Export, Exported, Mode, Tail};
+use milena_remote::relay::tail::{self, Export, Exported, Mode, RelayedRecords};
 use milena_remote::segment::TopicIdPartition;
 
 use super::bucket::Bucket;
@@ -59,7 +59,7 @@ pub(crate) async fn find(plan: &mut Plan, bucket: &Bucket) -> Result<()> {
 /// The tails that a run exports.
 pub(crate) struct Tails {
     /// Each with the position of its topic in the plan.
-    tails: Vec<(usize, TopicIdPartition, Tail)>,
+    tails: Vec<(usize, TopicIdPartition, RelayedRecords)>,
     topic_count: usize,
     decisions: Decisions,
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use milena_config::alter::Resource;
 use milena_config::mirror::{
-    self, Checkpoint, Cut, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Mirror, State, TOPIC_KEY, TopicMirror, key,
+    self, Checkpoint, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Mirror, RejoinPoint, State, TOPIC_KEY, TopicMirror, key,
 };
 use milena_config::{Overrides, topic};
 use milena_metadata::{ConfigResource, Topic};
@@ -160,16 +160,17 @@ fn check_protected_cuts(view: View<'_>, change: &TopicChange<'_>) -> Result<(), 
 }
 
 fn add_cuts(topic: &Topic, cuts: &[PartitionCut], epoch: LeaderEpoch, configs: &mut Overrides) -> Result<(), ApiError> {
-    let mut earlier = mirror::cuts(configs).collect_map();
+    let mut earlier = mirror::rejoin_points(configs).collect_map();
     let mut seen = BTreeSet::new();
     for &PartitionCut { partition: index, offset } in cuts {
         let partition = topic.partition(index).filter(|_| offset >= 0 && seen.insert(index)).ok_or_else(|| {
             invalid(format!("partition {index} does not exist, is cut twice, or is cut at a negative offset."))
         })?;
         let is_in_sync = partition.replicas.iter().all(|replica| partition.isr.contains(replica));
-        let new = Cut { epoch, offset: Offset(offset) };
-        let all = transition::with_cut(earlier.remove(&index).unwrap_or_default(), new, is_in_sync)?;
-        configs.insert(mirror::cut_key(index), Vec::from_iter(all.iter().map(Cut::to_string)).join(","));
+        let new = RejoinPoint { epoch, offset: Offset(offset) };
+        let all = transition::with_rejoin_point(earlier.remove(&index).unwrap_or_default(), new, is_in_sync)?;
+        configs
+            .insert(mirror::rejoin_points_key(index), Vec::from_iter(all.iter().map(RejoinPoint::to_string)).join(","));
     }
     Ok(())
 }

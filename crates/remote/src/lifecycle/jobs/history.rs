@@ -263,7 +263,7 @@ fn predecessor<'s>(log: &TieredLog, segments: impl Iterator<Item = &'s RemoteSeg
 
 #[cfg(test)]
 mod tests {
-    use milena_config::mirror::Cut;
+    use milena_config::mirror::RejoinPoint;
 
     use super::*;
     use crate::lineage::tests::segment;
@@ -271,7 +271,8 @@ mod tests {
     #[test]
     fn a_log_does_not_continue_after_records_that_a_rejoin_has_given_up() {
         let segments = Segments::from_iter([segment(&[(0, 0)], 10), segment(&[(0, 10)], 20)]);
-        let log = TieredLog { cuts: vec![Cut { epoch: LeaderEpoch(9), offset: Offset(15) }], ..TieredLog::default() };
+        let log =
+            TieredLog { cuts: vec![RejoinPoint { epoch: LeaderEpoch(9), offset: Offset(15) }], ..TieredLog::default() };
         assert_eq!(successor(&log, &segments).unwrap().last_offset, Offset(9));
     }
 }

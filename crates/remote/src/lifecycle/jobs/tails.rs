@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::layout::is_withheld;
 use crate::lifecycle::Lifecycle;
-use crate::relay::tail::{self, Export, Exported, Mode, Tail};
+use crate::relay::tail::{self, Export, Exported, Mode, RelayedRecords};
 use crate::segment::TopicIdPartition;
 
 /// A lost disk empties many logs at once. They wait for each other, because a search reads the index of every object.
@@ -92,8 +92,8 @@ async fn store_all(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> 
     Ok(results)
 }
 
-async fn find(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> io::Result<Vec<Tail>> {
-    let mut tails = Vec::from_iter(partitions.iter().map(|it| Tail::after(it.log_start, it.state.clone())));
+async fn find(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> io::Result<Vec<RelayedRecords>> {
+    let mut tails = Vec::from_iter(partitions.iter().map(|it| RelayedRecords::after(it.log_start, it.state.clone())));
 
     let objects = tail::list(&parts.store, cluster, PATIENCE).await?;
     let wanted = partitions.iter().map(|it| (it.id.topic_id, it.id.partition)).zip(&mut tails).collect();

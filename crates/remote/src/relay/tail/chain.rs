@@ -132,7 +132,7 @@ fn cut(ranges: &mut Vec<Located>, end: Offset, is_affected: impl Fn(&Located) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::relay::tail::Tail;
+    use crate::relay::tail::RelayedRecords;
 
     /// A range is `PREVIOUS_EPOCH>EPOCH:START-END`.
     fn parse(text: &str) -> Located {
@@ -195,7 +195,7 @@ mod tests {
             let located = processes.split('|').enumerate().flat_map(|(process, ranges)| {
                 ranges.split_whitespace().map(move |it| Located { process, uploaded_ms: process as i64, ..parse(it) })
             });
-            let mut tail = Tail::after(Offset(10), None);
+            let mut tail = RelayedRecords::after(Offset(10), None);
             located.for_each(|range| tail.add(range));
             tail.choose();
             let left = tail

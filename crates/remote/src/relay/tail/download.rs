@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use milena_types::Offset;
 
-use super::{Located, Tail};
+use super::{Located, RelayedRecords};
 use crate::layout::{SegmentStore, is_lasting};
 use crate::relay::object;
 use crate::retry::retry;
@@ -56,7 +56,7 @@ fn copy(error: &io::Error) -> io::Error {
     io::Error::new(kind, error.to_string())
 }
 
-impl Tail {
+impl RelayedRecords {
     /// Drops the batch that a lowered end falls into. A log is truncated by whole batches, so all of it was discarded.
     pub(super) async fn end_with_whole_batch(&mut self, store: &SegmentStore, patience: Duration) -> io::Result<()> {
         let Some(last) = self.ranges.last_mut().filter(|last| last.may_end_in_batch) else { return Ok(()) };

@@ -17,7 +17,7 @@ use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
 
 use super::download::download;
-use super::{Located, SEGMENT_BYTES, Tail};
+use super::{Located, RelayedRecords, SEGMENT_BYTES};
 use crate::backup::shutdown::Decisions;
 use crate::layout::{SegmentData, SegmentStore, corrupt, is_lasting};
 use crate::read::buffer::Buffer;
@@ -72,7 +72,7 @@ struct Sink<'a> {
 /// The progress of one tail.
 struct Writer<'a> {
     partition: &'a TopicIdPartition,
-    tail: &'a Tail,
+    tail: &'a RelayedRecords,
     /// The number of ranges that it has had.
     done: usize,
     builder: SegmentBuilder,
@@ -87,7 +87,7 @@ impl<'a> Export<'a> {
     pub fn new(
         env: &'a Env,
         store: &'a SegmentStore,
-        tails: Vec<(&'a TopicIdPartition, &'a Tail)>,
+        tails: Vec<(&'a TopicIdPartition, &'a RelayedRecords)>,
         mode: Mode,
         patience: Duration,
     ) -> Self {
@@ -170,7 +170,7 @@ impl<'a> Export<'a> {
 }
 
 /// All ranges with the positions of their tails: each tail's in their order, and those of an object together where possible.
-fn order<'a>(tails: impl Iterator<Item = &'a Tail>, mode: Mode) -> VecDeque<(usize, &'a Located)> {
+fn order<'a>(tails: impl Iterator<Item = &'a RelayedRecords>, mode: Mode) -> VecDeque<(usize, &'a Located)> {
     let mut ranked = Vec::new();
     let mut pass = 0;
     let mut pass_bytes = 0;
@@ -195,7 +195,7 @@ fn order<'a>(tails: impl Iterator<Item = &'a Tail>, mode: Mode) -> VecDeque<(usi
 }
 
 impl<'a> Writer<'a> {
-    fn new(partition: &'a TopicIdPartition, tail: &'a Tail) -> Self {
+    fn new(partition: &'a TopicIdPartition, tail: &'a RelayedRecords) -> Self {
         Self {
             partition,
             tail,

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::Ordering;
 
-use milena_config::mirror::Cut;
+use milena_config::mirror::RejoinPoint;
 use milena_log::{Checkpoint, Log, LogError};
 use milena_types::{LeaderEpoch, Offset};
 
@@ -27,7 +27,7 @@ struct UncutLog {
 
 impl UncutLog {
     /// The offset to truncate it to. The metadata keeps a cut for good, so all evidence of an earlier truncation counts.
-    fn cut_offset(self, cuts: &[Cut]) -> Option<Offset> {
+    fn cut_offset(self, cuts: &[RejoinPoint]) -> Option<Offset> {
         // Kafka may have created this replica after the promotion.
         if self.latest_epoch.is_none() && self.is_promoted_in_sync {
             return None;
@@ -41,7 +41,7 @@ impl Partition {
     /// Applies the cuts that precede a role. Returns whether the locked log was truncated.
     pub(in crate::partition) fn apply_cuts(&self, log: &mut Log, leadership: &Leadership) -> Result<bool, LogError> {
         let Some(mirror) = self.settings().mirror.clone() else { return Ok(false) };
-        let cuts = mirror.cuts(self.index);
+        let cuts = mirror.rejoin_points(self.index);
         let cuts = &cuts[..cuts.partition_point(|cut| cut.epoch <= leadership.leader_epoch)];
         let Some(last) = cuts.last().filter(|last| Some(last.epoch) > self.cut_epoch()) else { return Ok(false) };
         for cut in cuts {
@@ -80,8 +80,8 @@ impl Partition {
     }
 
     /// The partition's cuts, with the oldest first.
-    pub(crate) fn cuts(&self) -> Vec<Cut> {
-        self.settings().mirror.as_ref().map_or_else(Vec::new, |mirror| mirror.cuts(self.index).to_vec())
+    pub(crate) fn rejoin_points(&self) -> Vec<RejoinPoint> {
+        self.settings().mirror.as_ref().map_or_else(Vec::new, |mirror| mirror.rejoin_points(self.index).to_vec())
     }
 
     /// Whether the checkpoints may still cover offsets that a rejoin has given up.
@@ -114,7 +114,8 @@ mod tests {
 
     #[test]
     fn only_the_cuts_that_a_log_has_missed_truncate_it() {
-        let cuts = [(10, 4), (20, 7)].map(|(epoch, offset)| Cut { epoch: LeaderEpoch(epoch), offset: Offset(offset) });
+        let cuts =
+            [(10, 4), (20, 7)].map(|(epoch, offset)| RejoinPoint { epoch: LeaderEpoch(epoch), offset: Offset(offset) });
         for (end, latest_epoch, rejoined_in, is_promoted_in_sync, expected, why) in [
             (9, 9, -1, false, Some(4), "it has missed both"),
             (5, 9, -1, false, Some(4), "one record is given up"),

@@ -24,7 +24,7 @@ impl Reason {
 
 /// The records of a log that its next history may lack.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Tail {
+pub(super) struct DivergedRecords {
     pub reason: Reason,
     /// Equal to `end` if that history has deleted all their offsets, so that they cannot be compared.
     pub start: Offset,
@@ -62,7 +62,7 @@ pub(in crate::partition) enum Fate {
     Refuse,
 }
 
-impl Tail {
+impl DivergedRecords {
     pub(super) fn fate(self) -> Fate {
         // A rejoin precedes the replica's next role.
         if !self.fits || (self.is_leader && self.reason != Reason::Rejoin) {
@@ -113,7 +113,7 @@ mod tests {
             (9, [3, 4, 5], false, ReportLost),
             (9, [3, 4, 1003], true, ReportLost),
         ] {
-            let tail = Tail {
+            let tail = DivergedRecords {
                 start: Offset(start),
                 high_watermark: Offset(10),
                 previous_epoch: LeaderEpoch::from_wire(previous),
@@ -129,16 +129,16 @@ mod tests {
                 rejoined_in: LeaderEpoch::from_wire(last),
             };
             assert_eq!(tail.fate(), fate, "{tail:?}");
-            let acknowledged = Tail { keep_to: Offset(start + 1), ..tail };
+            let acknowledged = DivergedRecords { keep_to: Offset(start + 1), ..tail };
             assert_eq!(acknowledged.fate(), if fate == Drop { Keep } else { fate }, "{acknowledged:?}");
-            assert_eq!(Tail { follows_hole: true, ..tail }.fate(), acknowledged.fate(), "{tail:?}");
-            assert_eq!(Tail { reason: Reason::RemoteCheck, ..tail }.fate(), acknowledged.fate(), "{tail:?}");
-            assert_eq!(Tail { reason: Reason::Rejoin, is_leader: true, ..tail }.fate(), Keep, "{tail:?}");
-            assert_eq!(Tail { is_leader: true, ..tail }.fate(), Refuse, "{tail:?}");
-            assert_eq!(Tail { fits: false, ..tail }.fate(), Refuse, "{tail:?}");
-            assert_eq!(Tail { is_empty: true, start: tail.end, ..tail }.fate(), Drop, "{tail:?}");
-            assert_eq!(Tail { rejoined_in: None, ..tail }.fate(), fate, "{tail:?}");
-            assert_eq!(Tail { rejoined_in: Some(LeaderEpoch(last + 1)), ..tail }.fate(), Keep, "{tail:?}");
+            assert_eq!(DivergedRecords { follows_hole: true, ..tail }.fate(), acknowledged.fate(), "{tail:?}");
+            assert_eq!(DivergedRecords { reason: Reason::RemoteCheck, ..tail }.fate(), acknowledged.fate(), "{tail:?}");
+            assert_eq!(DivergedRecords { reason: Reason::Rejoin, is_leader: true, ..tail }.fate(), Keep, "{tail:?}");
+            assert_eq!(DivergedRecords { is_leader: true, ..tail }.fate(), Refuse, "{tail:?}");
+            assert_eq!(DivergedRecords { fits: false, ..tail }.fate(), Refuse, "{tail:?}");
+            assert_eq!(DivergedRecords { is_empty: true, start: tail.end, ..tail }.fate(), Drop, "{tail:?}");
+            assert_eq!(DivergedRecords { rejoined_in: None, ..tail }.fate(), fate, "{tail:?}");
+            assert_eq!(DivergedRecords { rejoined_in: Some(LeaderEpoch(last + 1)), ..tail }.fate(), Keep, "{tail:?}");
         }
     }
 }

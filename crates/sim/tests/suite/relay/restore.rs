@@ -7,7 +7,7 @@ use milena_objects::MemoryStore;
 use milena_remote::layout::{Layout, SegmentStore};
 use milena_remote::lineage::{Lineage, newest};
 use milena_remote::rebuild::{Search, state_after};
-use milena_remote::relay::tail::{self, Export, Mode, Tail};
+use milena_remote::relay::tail::{self, Export, Mode, RelayedRecords};
 use milena_remote::segment::TopicIdPartition;
 use milena_runtime::Env;
 use milena_sim::{Crash, LinkFault};
@@ -79,7 +79,7 @@ async fn restore(bucket: MemoryStore, partition: &TopicIdPartition, cluster: mil
         let state = state_after(&store, newest(&segments)?).await.unwrap();
         Some((segments, state))
     };
-    let mut tail = Tail::after(Offset::ZERO, search().await.map(|(_, state)| state));
+    let mut tail = RelayedRecords::after(Offset::ZERO, search().await.map(|(_, state)| state));
     let objects = tail::list(&store, cluster, SECOND).await.unwrap();
     let tails = vec![((partition.topic_id, 0), &mut tail)];
     assert!(tail::find(&store, objects, tails, SECOND, || {}).await.unwrap().is_empty());

@@ -95,7 +95,8 @@ fn cuts_come_with_their_epoch_and_outlive_a_promotion() {
         assert_eq!(cluster.change_topic(rejoin(&cluster, &cuts)).code, OK);
     }
     cluster.go_through(&["following", "promoting", "promoted"]);
-    let stored = [0, 1, 2].map(|index| cluster.topic_configs().remove(&mirror::cut_key(index)).unwrap_or_default());
+    let stored =
+        [0, 1, 2].map(|index| cluster.topic_configs().remove(&mirror::rejoin_points_key(index)).unwrap_or_default());
     assert_eq!(stored, ["100008:5,100009:9", "100009:0", ""]);
 }
 

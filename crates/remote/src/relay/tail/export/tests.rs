@@ -60,7 +60,7 @@ impl Bucket {
 
     /// The position and the end offset of each tail, in the order in which they end.
     async fn export(&self, mode: Mode) -> Vec<(usize, i64)> {
-        let mut tails = Vec::from_iter(self.partitions.iter().map(|_| Tail::default()));
+        let mut tails = Vec::from_iter(self.partitions.iter().map(|_| RelayedRecords::default()));
         let objects = tail::list(&self.store, CLUSTER, Duration::ZERO).await.unwrap();
         let wanted = self.partitions.iter().map(|it| (it.topic_id, 0)).zip(&mut tails).collect();
         assert!(tail::find(&self.store, objects, wanted, Duration::ZERO, || {}).await.unwrap().is_empty());
