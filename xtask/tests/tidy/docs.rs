@@ -83,14 +83,29 @@ fn each_dependency_is_used_and_has_one_reason() {
 }
 
 #[test]
-fn the_architecture_page_names_files_that_exist() {
-    let page = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
-    let quoted = page.split('`').skip(1).step_by(2);
+fn the_architecture_pages_name_files_that_exist() {
     let is_file = |text: &&str| text.contains('/') && text.ends_with(".rs") && !text.contains(['<', '*']);
     let handlers = root().join("crates/broker/src/handlers");
     let missing = |text: &&str| !root().join("crates").join(text).exists() && !handlers.join(text).exists();
-    let missing: Vec<_> = quoted.filter(is_file).filter(missing).collect();
-    assert!(missing.is_empty(), "ARCHITECTURE.md names {missing:?}");
+
+    let internals = ["authorization", "code-map", "threads"].map(|name| format!("docs/internals/{name}.md"));
+    for file in internals.iter().map(String::as_str).chain(["ARCHITECTURE.md"]) {
+        let page = fs::read_to_string(root().join(file)).expect(file);
+        let quoted = page.split('`').skip(1).step_by(2);
+        let missing: Vec<_> = quoted.filter(is_file).filter(missing).collect();
+        assert!(missing.is_empty(), "{file} names {missing:?}");
+    }
+}
+
+#[test]
+fn the_architecture_page_is_short_and_names_every_crate() {
+    let page = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
+    let words = page.split_whitespace().count();
+    assert!(words <= 3000, "ARCHITECTURE.md has {words} words; move details to docs/internals");
+
+    for name in members().into_keys() {
+        assert!(page.contains(&format!("`{name}`")) || page.contains(&format!("`{name}/`")), "{name} is missing");
+    }
 }
 
 #[test]
