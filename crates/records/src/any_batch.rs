@@ -140,6 +140,7 @@ impl<'a> Iterator for AnyBatches<'a> {
         if self.failed || rest.is_empty() {
             return None;
         }
+
         let first = AnyBatch::first(rest);
         match &first {
             Ok(entry) => self.position += entry.size(),

@@ -233,7 +233,8 @@ impl<'a> Batch<'a> {
 
     /// Sequence of the last record, wrapping from 2^31-1 to 0. -1 without a base sequence.
     pub fn last_sequence(&self) -> i32 {
-        let (base, delta) = (self.base_sequence(), self.last_offset_delta());
+        let base = self.base_sequence();
+        let delta = self.last_offset_delta();
         if base == -1 { -1 } else { add_sequence(base, delta) }
     }
 
@@ -267,7 +268,8 @@ impl<'a> Batch<'a> {
     /// [`BatchError::Crc`] with both values.
     #[inline]
     pub fn verify_crc(&self) -> Result<(), BatchError> {
-        let (stored, computed) = (self.crc(), self.computed_crc());
+        let stored = self.crc();
+        let computed = self.computed_crc();
         if stored == computed { Ok(()) } else { Err(BatchError::Crc { stored, computed }) }
     }
 }

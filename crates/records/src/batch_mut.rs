@@ -68,6 +68,7 @@ impl<'a> BatchMut<'a> {
         if batch.timestamp_type() == timestamp_type && batch.max_timestamp() == max_timestamp {
             return false;
         }
+
         let attributes = match timestamp_type {
             TimestampType::CreateTime => batch.attributes() & !LOG_APPEND_TIME_BIT,
             TimestampType::LogAppendTime => batch.attributes() | LOG_APPEND_TIME_BIT,

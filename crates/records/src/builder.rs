@@ -79,7 +79,8 @@ impl BatchBuilder {
     /// Codec and level of the body; see [`Compression::levels`].
     #[must_use]
     pub fn compression(mut self, codec: Compression, level: i32) -> BatchBuilder {
-        (self.compression, self.level) = (codec, level);
+        self.compression = codec;
+        self.level = level;
         self
     }
 
@@ -100,7 +101,7 @@ impl BatchBuilder {
     /// Sets the producer id, producer epoch and base sequence of an idempotent producer.
     #[must_use]
     pub fn producer(mut self, id: i64, epoch: i16, base_sequence: i32) -> BatchBuilder {
-        (self.producer_id, self.producer_epoch, self.base_sequence) = (id, epoch, base_sequence);
+        self.set_producer(id, epoch, base_sequence);
         self
     }
 
@@ -140,6 +141,7 @@ impl BatchBuilder {
         {
             self = self.compression(codec, codec.default_level());
         }
+
         self.flags = batch.attributes() & (LOG_APPEND_TIME_BIT | TRANSACTIONAL_BIT | CONTROL_BIT);
         self.append_time = batch.max_timestamp();
         self.base_offset(batch.base_offset()).leader_epoch(batch.partition_leader_epoch()).producer(
@@ -166,7 +168,9 @@ impl BatchBuilder {
 
     /// Sets the producer id, epoch and base sequence of the next batch, without consuming the builder.
     pub fn set_producer(&mut self, id: i64, epoch: i16, base_sequence: i32) {
-        (self.producer_id, self.producer_epoch, self.base_sequence) = (id, epoch, base_sequence);
+        self.producer_id = id;
+        self.producer_epoch = epoch;
+        self.base_sequence = base_sequence;
     }
 
     /// Reserves capacity for at least `bytes` more bytes.
@@ -245,6 +249,7 @@ impl BatchBuilder {
         let headers_size: usize =
             headers.iter().map(|(key, value)| size_of_field(Some(key.as_ref())) + size_of_field(*value)).sum();
         self.begin_record(offset_delta, timestamp, key, value, headers.len(), headers_size);
+
         for (key, value) in headers {
             write_field(&mut self.batch, Some(key.as_ref()));
             write_field(&mut self.batch, *value);
@@ -260,6 +265,7 @@ impl BatchBuilder {
         self
     }
 
+    /// Writes a record up to its header count. The caller appends the headers, which take `headers_size` bytes.
     fn begin_record(
         &mut self,
         offset_delta: i32,
@@ -269,6 +275,7 @@ impl BatchBuilder {
         headers: usize,
         headers_size: usize,
     ) {
+        // The record begins with its length as a varint, which cannot be filled in later, so the size comes first.
         let delta = timestamp.wrapping_sub(*self.base_timestamp.get_or_insert(timestamp));
         let size = 1
             + size_of_varlong(delta)
@@ -277,17 +284,22 @@ impl BatchBuilder {
             + size_of_field(value)
             + size_of_varlong(headers as i64)
             + headers_size;
+
+        // Space for the batch header lets `take` return this buffer without a copy.
         let out = &mut self.batch;
         if out.is_empty() {
             out.resize(BATCH_OVERHEAD, 0);
         }
+
         write_varlong(out, size as i64);
+        // The record's attributes are unused.
         out.push(0);
         write_varlong(out, delta);
         write_varint(out, offset_delta);
         write_field(out, key);
         write_field(out, value);
         write_varlong(out, headers as i64);
+
         self.max_timestamp = if self.count == 0 { timestamp } else { self.max_timestamp.max(timestamp) };
         self.last_offset_delta = offset_delta;
         self.count += 1;
@@ -300,10 +312,12 @@ impl BatchBuilder {
     /// # Errors
     /// [`BuildError`], with `out` unchanged.
     pub fn finish(&mut self, compressor: &mut Compressor, out: &mut Vec<u8>) -> Result<usize, BuildError> {
+        // The header has the length and the checksum of the compressed body, so it is written last.
         let start = out.len();
         out.resize(start + BATCH_OVERHEAD, 0);
         let records = self.batch.get(BATCH_OVERHEAD..).unwrap_or_default();
         let body = compressor.compress(self.compression, self.level, records, out).map_err(BuildError::from);
+
         let length = body.and_then(|()| {
             let length = out.len() - start - LOG_OVERHEAD;
             i32::try_from(length).map_err(|_| BuildError::TooLong)
@@ -315,6 +329,7 @@ impl BatchBuilder {
                 return Err(error);
             }
         }
+
         self.batch.clear();
         self.clear_records();
         Ok(out.len() - start)
@@ -331,6 +346,7 @@ impl BatchBuilder {
             self.finish(compressor, &mut out)?;
             return Ok(out);
         }
+
         let length = i32::try_from(self.batch.len() - LOG_OVERHEAD).map_err(|_| BuildError::TooLong)?;
         let mut batch = std::mem::take(&mut self.batch);
         self.write_header(length, &mut batch);
@@ -339,7 +355,12 @@ impl BatchBuilder {
     }
 
     fn clear_records(&mut self) {
-        (self.base_timestamp, self.max_timestamp, self.last_offset_delta, self.count) = (None, -1, -1, 0);
+        self.base_timestamp = None;
+        self.max_timestamp = -1;
+        self.last_offset_delta = -1;
+        self.count = 0;
+
+        // The delete horizon was the base timestamp, so it does not carry over to the next batch.
         self.flags &= !DELETE_HORIZON_BIT;
     }
 
@@ -356,6 +377,7 @@ impl BatchBuilder {
     fn write_header(&self, length: i32, batch: &mut [u8]) {
         let mut put = |at: usize, field: &[u8]| batch[at..at + field.len()].copy_from_slice(field);
         let max_timestamp = if self.flags & LOG_APPEND_TIME_BIT == 0 { self.max_timestamp } else { self.append_time };
+
         put(0, &self.base_offset.to_be_bytes());
         put(LENGTH_AT, &length.to_be_bytes());
         put(LEADER_EPOCH_AT, &self.leader_epoch.to_be_bytes());
@@ -368,6 +390,7 @@ impl BatchBuilder {
         put(PRODUCER_EPOCH_AT, &self.producer_epoch.to_be_bytes());
         put(BASE_SEQUENCE_AT, &self.base_sequence.to_be_bytes());
         put(COUNT_AT, &self.count.to_be_bytes());
+
         BatchMut::from_checked(batch).update_crc();
     }
 }

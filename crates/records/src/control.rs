@@ -70,6 +70,7 @@ impl EndTransaction {
         if !batch.is_control() || batch.compression() != Some(Compression::None) {
             return None;
         }
+
         let record = batch.plain_records().ok()?.next()?.ok()?;
         let committed = match ControlType::from_key(record.key?)? {
             ControlType::Commit => true,

@@ -114,7 +114,8 @@ impl<'a> LegacyMessage<'a> {
     /// # Errors
     /// [`BatchError::Crc`] with both values.
     pub fn verify_crc(&self) -> Result<(), BatchError> {
-        let (stored, computed) = (self.header().crc, crc_fast::crc32_iso_hdlc(&self.0[CRC_FROM..]));
+        let stored = self.header().crc;
+        let computed = crc_fast::crc32_iso_hdlc(&self.0[CRC_FROM..]);
         if stored == computed { Ok(()) } else { Err(BatchError::Crc { stored, computed }) }
     }
 

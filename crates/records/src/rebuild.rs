@@ -51,10 +51,12 @@ pub fn rebuild(
     if let Some(now) = target.append_time {
         builder = builder.log_append_time(now);
     }
+
     for (offset_delta, record) in (0..).zip(batch.records(decompressor)?) {
         let record = record?;
         builder.push_record(offset_delta, record.timestamp(batch), &record);
     }
+
     Ok(builder.finish(compressor, out)?)
 }
 

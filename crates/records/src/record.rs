@@ -32,12 +32,15 @@ impl<'a> Record<'a> {
         let offset_delta = fields.varint()?;
         let key = fields.nullable()?;
         let value = fields.nullable()?;
+
+        // The headers are checked here, so that iterating over them later needs no error path.
         let count = fields.varint()?;
         let count = usize::try_from(count).map_err(|_| RecordFault::NegativeHeaderCount(count))?;
         let headers = Headers { count, bytes: fields.rest };
         for _ in 0..count {
             fields.header()?;
         }
+
         if !fields.rest.is_empty() {
             return Err(RecordFault::LengthMismatch { length });
         }
@@ -124,7 +127,7 @@ impl<'a> Iterator for HeaderIter<'a> {
 
     fn next(&mut self) -> Option<Header<'a>> {
         self.left = self.left.checked_sub(1)?;
-        // The record iterator has already validated these headers, so this cannot fail.
+        // The headers of a parsed record are valid. Malformed bytes from `Headers::new` end the iteration.
         self.fields.header().ok()
     }
 
@@ -200,6 +203,7 @@ impl<'a> Records<'a> {
         if self.ended || self.index == self.count {
             return;
         }
+
         let size = self.fields.varint().ok().and_then(|length| usize::try_from(length).ok());
         self.ended = size.is_none_or(|size| self.fields.take(size).is_err());
         self.index += 1;
@@ -212,6 +216,7 @@ impl<'a> Records<'a> {
         if length > self.max_size {
             return Err(RecordFault::TooLarge { length, limit: self.max_size });
         }
+
         let available = self.fields.rest.len();
         let bytes = self.fields.take(size).map_err(|_| RecordFault::LengthBeyondBytes { length, available })?;
         Record::parse(bytes, length)
@@ -226,6 +231,8 @@ impl<'a> Iterator for Records<'a> {
         if self.ended {
             return None;
         }
+
+        // The header's count and the bytes must run out together.
         let (index, count) = (self.index, self.count);
         let item = if index == count {
             self.ended = true;
@@ -238,6 +245,8 @@ impl<'a> Iterator for Records<'a> {
         } else {
             self.record().map_err(|fault| fault.at(index))
         };
+
+        // The position of the next record is not reliable after an error.
         self.ended |= item.is_err();
         self.index += 1;
         Some(item)

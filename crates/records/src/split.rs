@@ -43,6 +43,7 @@ impl<'a> Iterator for Batches<'a> {
         if self.failed || rest.is_empty() {
             return None;
         }
+
         let first = first_batch(rest);
         match &first {
             Ok(batch) => self.position += batch.size(),
@@ -70,6 +71,7 @@ pub fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
     if length < MIN_LENGTH_FIELD {
         return Err(BatchError::LengthTooSmall { length });
     }
+
     let Some(magic) = bytes.get(MAGIC_AT) else {
         return Err(BatchError::Truncated { needed: MAGIC_AT + 1, available: bytes.len() });
     };
@@ -77,6 +79,7 @@ pub fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
     if !(0..=MAGIC).contains(&magic) {
         return Err(BatchError::UnknownMagic(magic));
     }
+
     Ok(LOG_OVERHEAD + length.unsigned_abs() as usize)
 }
 
@@ -87,6 +90,8 @@ pub(crate) fn first_batch(bytes: &[u8]) -> Result<Batch<'_>, BatchError> {
     let Some(whole) = bytes.get(..size) else {
         return Err(BatchError::Truncated { needed: size, available: bytes.len() });
     };
+
+    // The magic is checked before the size, because a legacy message may be shorter than a batch header.
     let magic = whole[MAGIC_AT].cast_signed();
     if magic != MAGIC {
         return Err(BatchError::LegacyMagic(magic));

@@ -73,7 +73,7 @@ pub fn walk_each(
     visit_all(batch, decompressor, visit).map(|(records_size, _)| records_size)
 }
 
-/// A record visitor. It is passed and returned by value.
+/// A record visitor, which is passed and returned by value.
 trait Visit {
     fn record(&mut self, record: &RecordShape);
 }
@@ -129,6 +129,8 @@ fn visit_all<V: Visit>(batch: &Batch<'_>, decompressor: &mut Decompressor, visit
     }
 }
 
+/// Walks over an uncompressed body. The fast path takes as many records as it can, `read_shape` takes the one at
+/// which it has stopped, and so on in turn.
 fn walk_plain<V: Visit>(body: &[u8], count: i32, mut visit: V) -> Result<(u64, V), RecordError> {
     let (mut bytes, mut index) = (SliceSource { rest: body }, 0);
     loop {
@@ -139,6 +141,7 @@ fn walk_plain<V: Visit>(body: &[u8], count: i32, mut visit: V) -> Result<(u64, V
             (false, false) => return Err(RecordError::LeftOver { count }),
             (false, true) => return Ok((body.len() as u64, visit)),
         }
+
         visit.record(&read_shape::<_, true>(&mut bytes, index, i32::MAX).map_err(|stop| stop.at(index))?);
         index += 1;
     }
@@ -157,12 +160,16 @@ fn walk_compressed<V: Visit>(
         if window.at_end()? {
             return Err(RecordError::Missing { index, count });
         }
+
         let mut piece = SliceSource { rest: &window.pieces.current()[window.at..] };
         (piece.rest, index, visit) = fast_path::walk(piece.rest, index, count, max_size, visit);
         window.at = window.pieces.current().len() - piece.rest.len();
         if index == count || piece.rest.is_empty() {
             continue;
         }
+
+        // The fast path has stopped before a record. If that reaches past the piece, the window is still at its
+        // start, and reads it again across pieces.
         let mut shape = read_shape::<_, false>(&mut piece, index, max_size);
         match shape {
             Err(Stop::Fault(RecordFault::Truncated)) => shape = read_shape::<_, false>(&mut window, index, max_size),
@@ -171,6 +178,7 @@ fn walk_compressed<V: Visit>(
         visit.record(&shape.map_err(|stop| stop.at(index))?);
         index += 1;
     }
+
     if window.at_end()? { Ok((window.mark(), visit)) } else { Err(RecordError::LeftOver { count }) }
 }
 
@@ -229,17 +237,20 @@ fn read_shape<S: Source, const STRICT: bool>(source: &mut S, index: i32, max_siz
     if length > max_size {
         return Err(RecordFault::TooLarge { length, limit: max_size }.into());
     }
+
     let size = u64::from(length.unsigned_abs());
     let available = source.available();
     if STRICT && size > available as u64 {
         return Err(RecordFault::LengthBeyondBytes { length, available }.into());
     }
+
     let start = source.mark();
     let attributes = source.byte()?.cast_signed();
     let timestamp_delta = source.varlong()?;
     let offset_delta = source.varint()?;
     let key_length = source.field()?;
     let value_length = source.field()?;
+
     let header_count = source.varint()?;
     if header_count < 0 {
         return Err(RecordFault::NegativeHeaderCount(header_count).into());
@@ -248,10 +259,13 @@ fn read_shape<S: Source, const STRICT: bool>(source: &mut S, index: i32, max_siz
         source.field()?.ok_or(RecordFault::NullHeaderKey)?;
         source.field()?;
     }
+
+    // Kafka accepts a wrong length field in a compressed batch, so there the mismatch is only reported.
     let length_fits = source.read_since(start) == size;
     if STRICT && !length_fits {
         return Err(RecordFault::LengthMismatch { length }.into());
     }
+
     Ok(RecordShape {
         index,
         attributes,
@@ -336,6 +350,7 @@ impl<'a> Window<'a> {
         self.pieces.next_piece()
     }
 
+    /// Collects the bytes of a varint, which may span pieces. Returns them with their count.
     fn number(&mut self, max_bytes: usize) -> Result<([u8; varint::MAX_VARLONG], usize), Stop> {
         let mut bytes = [0; varint::MAX_VARLONG];
         for at in 0..max_bytes {

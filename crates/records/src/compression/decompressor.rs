@@ -99,7 +99,9 @@ impl Decompressor {
         body: &[u8],
         output: &mut Output,
     ) -> Result<(), CompressionError> {
-        (output.produced, output.limit) = (0, self.limit);
+        output.produced = 0;
+        output.limit = self.limit;
+
         match stream(mode, codec, body, &mut self.gzip, &mut self.snappy, &mut self.zstd) {
             Some(mut stream) => stream.append_all(output),
             None => output.copy(body),
@@ -214,7 +216,9 @@ impl<'a> Stream<'a> {
 #[derive(Debug, Default)]
 pub struct Output {
     buffer: Vec<u8>,
+    /// Leading bytes of `buffer` that hold output.
     filled: usize,
+    /// Bytes of the current body that count against `limit`, including pieces that are not in `buffer`.
     produced: usize,
     limit: usize,
     /// Bytes produced by earlier bodies.
@@ -224,12 +228,17 @@ pub struct Output {
 }
 
 impl Output {
+    /// Empties the buffer for a new body of at most `limit` bytes.
     fn start(&mut self, limit: usize) {
-        (self.before, self.given) = (self.total(), 0);
+        self.before = self.total();
+        self.given = 0;
+
         if self.buffer.len() > RETAINED_BUFFER {
             self.buffer = Vec::new();
         }
-        (self.filled, self.produced, self.limit) = (0, 0, limit);
+        self.filled = 0;
+        self.produced = 0;
+        self.limit = limit;
     }
 
     fn total(&self) -> u64 {
@@ -266,9 +275,11 @@ impl Output {
     pub(super) fn space(&mut self, requested: usize) -> &mut [u8] {
         let end = self.filled + requested.min(self.spare_capacity().saturating_add(1));
         if self.buffer.len() < end {
+            // The buffer doubles, but not beyond the size that the limit can need.
             let len = end.max(FIRST_BUFFER).max(self.buffer.len().saturating_mul(2).min(self.limit.saturating_add(1)));
             self.buffer.resize(len, 0);
         }
+
         self.given = end - self.filled;
         &mut self.buffer[self.filled..end]
     }

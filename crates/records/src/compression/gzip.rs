@@ -48,8 +48,11 @@ pub(crate) struct GzipStream<'a> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
+    /// No header has been read yet.
     Start,
+    /// The input continues inside a member's deflate stream.
     Member,
+    /// No further member follows.
     End,
 }
 
@@ -62,6 +65,7 @@ impl<'a> GzipStream<'a> {
         GzipStream { member, input, state: State::Start }
     }
 
+    /// Appends the next piece to `output`. Returns false at the end of the body.
     pub(super) fn next_piece(&mut self, output: &mut Output) -> Result<bool, CompressionError> {
         if self.state == State::Start {
             let length = header_length(self.input).ok_or(malformed("no gzip header"))?;
@@ -70,17 +74,21 @@ impl<'a> GzipStream<'a> {
         if self.state == State::End {
             return Ok(false);
         }
+
+        // The inflater reports only running totals, so its progress is their difference.
         let Member { inflate, crc } = &mut *self.member;
         let (read, written) = (inflate.total_in(), inflate.total_out());
         let space = output.space(PIECE);
         let status = inflate
             .decompress(self.input, space, FlushDecompress::None)
             .map_err(|_| malformed("deflate stream is corrupt"))?;
+
         // Both counts are bounded by slice lengths, so they fit a usize.
         let (read, written) = ((inflate.total_in() - read) as usize, (inflate.total_out() - written) as usize);
         self.input = &self.input[read..];
         crc.update(&space[..written]);
         output.advance(written)?;
+
         match status {
             Status::StreamEnd => self.end_member()?,
             _ if read == 0 && written == 0 => return Err(malformed("deflate stream is truncated")),
@@ -96,6 +104,7 @@ impl<'a> GzipStream<'a> {
         self.state = State::Member;
     }
 
+    /// Checks a member's trailer, and begins the next member if there is one.
     fn end_member(&mut self) -> Result<(), CompressionError> {
         let (Some(crc), Some(size)) = (four_bytes(self.input, 0), four_bytes(self.input, 4)) else {
             return Err(malformed("trailer is truncated"));
@@ -103,9 +112,11 @@ impl<'a> GzipStream<'a> {
         if u64::from(u32::from_le_bytes(crc)) != self.member.crc.finalize() {
             return Err(malformed("checksum mismatch"));
         }
+        // The trailer has the length modulo 2^32 (RFC 1952).
         if u32::from_le_bytes(size) != self.member.inflate.total_out() as u32 {
             return Err(malformed("length in the trailer does not match"));
         }
+
         self.input = &self.input[TRAILER..];
         match header_length(self.input).filter(|_| self.input.len() > IGNORED_TAIL) {
             Some(length) => self.begin_member(length),
@@ -120,15 +131,21 @@ fn header_length(bytes: &[u8]) -> Option<usize> {
     if bytes.get(..3)? != MAGIC {
         return None;
     }
+
+    // The optional fields follow the fixed header in this order (RFC 1952).
     let flags = *bytes.get(3)?;
     let mut length = HEADER;
     if flags & EXTRA != 0 {
         let field = bytes.get(length..length + 2)?;
         length += 2 + usize::from(u16::from_le_bytes([field[0], field[1]]));
     }
+
+    // The name and the comment each end with a zero byte.
     for _ in 0..(flags & NAME).count_ones() + (flags & COMMENT).count_ones() {
         length += 1 + bytes.get(length..)?.iter().position(|byte| *byte == 0)?;
     }
+
+    // The header's checksum is the low half of a CRC-32.
     if flags & HEADER_CRC != 0 {
         let stored = bytes.get(length..length + 2)?;
         let computed = crc_fast::crc32_iso_hdlc(&bytes[..length]).to_le_bytes();
@@ -137,6 +154,7 @@ fn header_length(bytes: &[u8]) -> Option<usize> {
         }
         length += 2;
     }
+
     (bytes.len() >= length).then_some(length)
 }
 
@@ -149,8 +167,11 @@ impl Deflater {
     pub(super) fn compress(&mut self, input: &[u8], level: i32, out: &mut Vec<u8>) -> Result<(), CompressionError> {
         let failed = CompressionError::Failed { codec: Compression::Gzip };
         let deflate = self.at_level(level);
+
+        // The header has no flags and no modification time.
         out.extend_from_slice(&MAGIC);
         out.extend_from_slice(&[0, 0, 0, 0, 0, 0, OS_UNKNOWN]);
+
         let start = out.len();
         out.resize(start + deflate_bound(input.len()), 0);
         let status = deflate.compress(input, &mut out[start..], FlushCompress::Finish).map_err(|_| failed)?;
@@ -159,6 +180,7 @@ impl Deflater {
         }
         let length = usize::try_from(deflate.total_out()).map_err(|_| failed)?;
         out.truncate(start + length);
+
         out.extend_from_slice(&crc_fast::crc32_iso_hdlc(input).to_le_bytes());
         out.extend_from_slice(&(input.len() as u32).to_le_bytes());
         Ok(())
@@ -169,6 +191,7 @@ impl Deflater {
             let zlib = u32::try_from(level).unwrap_or(ZLIB_DEFAULT).min(9);
             self.0 = Some((level, Compress::new(flate2::Compression::new(zlib), false)));
         }
+
         let (_, deflate) = self.0.as_mut().expect("initialized above");
         deflate.reset();
         deflate

@@ -55,6 +55,7 @@ impl<'a> Lz4Stream<'a> {
 
     pub(super) fn next_piece(&mut self, output: &mut Output) -> Result<Option<Piece<'a>>, CompressionError> {
         let after_empty_block = self.after_empty_block;
+        // Kafka's reader ends at an empty block, so it never sees a defect or any data after one.
         match self.block(output) {
             Err(CompressionError::Malformed { .. }) if after_empty_block => Ok(None),
             Ok(Some(_)) if after_empty_block && !self.after_empty_block && self.mode == Mode::Produced => {
@@ -64,6 +65,7 @@ impl<'a> Lz4Stream<'a> {
         }
     }
 
+    /// Reads the next block, and the frame header before the first one. Returns `None` at the end mark.
     fn block(&mut self, output: &mut Output) -> Result<Option<Piece<'a>>, CompressionError> {
         let frame = match self.frame {
             Some(frame) => frame,
@@ -72,6 +74,8 @@ impl<'a> Lz4Stream<'a> {
                 *self.frame.insert(frame)
             }
         };
+
+        // A length of zero is the end mark.
         let size = u32::from_le_bytes(four_bytes(self.input, 0).ok_or(malformed("end mark is missing"))?);
         let length = (size & !STORED) as usize;
         if length == 0 {
@@ -80,11 +84,14 @@ impl<'a> Lz4Stream<'a> {
             }
             return Ok(None);
         }
+
         if length > frame.max_block {
             return Err(malformed("block is larger than the frame's maximum"));
         }
         let block = self.input[4..].get(..length).ok_or(malformed("block is truncated"))?;
         self.input = &self.input[4 + length..];
+
+        // A block's checksum covers its bytes as they are in the frame, before decompression.
         if frame.block_checksums {
             let stored = four_bytes(self.input, 0).ok_or(malformed("block checksum is truncated"))?;
             if XxHash32::oneshot(0, block) != u32::from_le_bytes(stored) {
@@ -92,6 +99,7 @@ impl<'a> Lz4Stream<'a> {
             }
             self.input = &self.input[CHECKSUM..];
         }
+
         let (piece, is_empty) = match size & STORED {
             0 => (Piece::Appended, decompress_block(block, frame.max_block, output)? == 0),
             _ => (Piece::Stored(block), false),
@@ -105,6 +113,7 @@ impl<'a> Lz4Stream<'a> {
         if self.input.get(..4).ok_or(truncated)? != MAGIC {
             return Err(malformed("no frame magic"));
         }
+
         let flags = *self.input.get(4).ok_or(truncated)?;
         let descriptor = *self.input.get(5).ok_or(truncated)?;
         if flags & VERSION_MASK != VERSION || flags & RESERVED_OR_DICTIONARY != 0 {
@@ -113,6 +122,7 @@ impl<'a> Lz4Stream<'a> {
         if flags & INDEPENDENT_BLOCKS == 0 {
             return Err(malformed("linked blocks are not supported"));
         }
+
         let max_block = match descriptor {
             0x40 => 64 << 10,
             0x50 => 256 << 10,
@@ -120,11 +130,14 @@ impl<'a> Lz4Stream<'a> {
             0x70 => 4 << 20,
             _ => return Err(malformed("unsupported block maximum")),
         };
+
+        // The checksum follows the two descriptor bytes and the optional 8-byte content size, and covers them.
         let end = if flags & CONTENT_SIZE == 0 { 6 } else { 14 };
         let checksum = *self.input.get(end).ok_or(truncated)?;
         if self.mode != Mode::Format0 && header_checksum(&self.input[4..end]) != checksum {
             return Err(malformed("header checksum mismatch"));
         }
+
         self.input = &self.input[end + 1..];
         Ok(Frame {
             max_block,
@@ -143,10 +156,14 @@ fn header_checksum(descriptor: &[u8]) -> u8 {
 fn decompress_block(block: &[u8], max_block: usize, output: &mut Output) -> Result<usize, CompressionError> {
     let exceeded = output.exceeded();
     let space = output.space(max_block);
-    let (whole, size) = (space.len() == max_block, space.len() as i32);
+    let is_whole = space.len() == max_block;
+    let size = space.len() as i32;
+
+    // The library has one error for corrupt input and for too little space. If the limit has shortened the space, the
+    // error is attributed to the limit.
     match lz4::block::decompress_to_buffer(block, Some(size), space) {
         Ok(length) => output.advance(length).map(|()| length),
-        Err(_) if whole => Err(malformed("block cannot be decompressed")),
+        Err(_) if is_whole => Err(malformed("block cannot be decompressed")),
         Err(_) => Err(exceeded),
     }
 }
@@ -159,16 +176,20 @@ pub(super) fn compress(input: &[u8], level: i32, out: &mut Vec<u8>) -> Result<()
     } else {
         CompressionMode::HIGHCOMPRESSION(level.clamp(1, 12))
     };
+
     let descriptor = [VERSION | INDEPENDENT_BLOCKS, DESCRIPTOR_64_KIB];
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&descriptor);
     out.push(header_checksum(&descriptor));
+
     for block in input.chunks(WRITTEN_BLOCK) {
         let at = out.len();
         let bound = lz4::block::compress_bound(block.len()).map_err(|_| failed)?;
         out.resize(at + 4 + bound, 0);
         let length =
             lz4::block::compress_to_buffer(block, Some(mode), false, &mut out[at + 4..]).map_err(|_| failed)?;
+
+        // A block that does not shrink is stored, so that none exceeds the frame's maximum.
         let size = if length < block.len() {
             out.truncate(at + 4 + length);
             length as u32
@@ -179,6 +200,8 @@ pub(super) fn compress(input: &[u8], level: i32, out: &mut Vec<u8>) -> Result<()
         };
         out[at..at + 4].copy_from_slice(&size.to_le_bytes());
     }
+
+    // A length of zero is the end mark.
     out.extend_from_slice(&[0; 4]);
     Ok(())
 }

@@ -37,10 +37,12 @@ impl<'a> SnappyStream<'a> {
         SnappyStream { decoder, input, mode, state: State::Start }
     }
 
+    /// Appends the next piece to `output`. Returns false at the end of the body.
     pub(super) fn next_piece(&mut self, output: &mut Output) -> Result<bool, CompressionError> {
         if self.state == State::Start {
             self.state = if self.take_xerial_header() { State::Chunks } else { State::End };
             if self.state == State::End {
+                // Without the xerial header, the whole body is one raw block.
                 let whole = std::mem::take(&mut self.input);
                 self.decompress_block(whole, output)?;
                 return Ok(true);
@@ -49,11 +51,13 @@ impl<'a> SnappyStream<'a> {
         if self.state == State::End {
             return Ok(false);
         }
+
         // The xerial library ignores fewer than four bytes after the last chunk.
         let Some(length) = four_bytes(self.input, 0) else { return Ok(false) };
         if length == XERIAL_MAGIC[..4] {
             return self.next_stream();
         }
+
         let length = usize::try_from(i32::from_be_bytes(length)).map_err(|_| malformed("chunk length is negative"))?;
         let chunk = self.input[4..].get(..length).ok_or(malformed("chunk is truncated"))?;
         self.input = &self.input[4 + length..];
@@ -67,6 +71,7 @@ impl<'a> SnappyStream<'a> {
         let (header, rest) =
             self.input.split_at_checked(XERIAL_HEADER).ok_or(malformed("header within the chunks is truncated"))?;
         self.input = rest;
+
         let version = four_bytes(header, XERIAL_MAGIC.len()).map(i32::from_be_bytes);
         if self.mode == Mode::Produced && header.starts_with(&XERIAL_MAGIC) && version < Some(XERIAL_VERSION) {
             return Err(malformed("unsupported version in a concatenated stream"));
@@ -88,12 +93,15 @@ impl<'a> SnappyStream<'a> {
     fn decompress_block(&mut self, block: &[u8], output: &mut Output) -> Result<(), CompressionError> {
         let broken = malformed("block cannot be decompressed");
         let length = snap::raw::decompress_len(block).map_err(|_| broken)?;
+
+        // The declared length sizes the output buffer, so it is checked before anything is allocated.
         if length > block.len().saturating_mul(MAX_EXPANSION) {
             return Err(malformed("block declares an impossible uncompressed length"));
         }
         if length > output.spare_capacity() {
             return Err(output.exceeded());
         }
+
         let written = self.decoder.decompress(block, output.space(length)).map_err(|_| broken)?;
         output.advance(written)
     }
@@ -106,9 +114,11 @@ pub(super) fn compress(
     out: &mut Vec<u8>,
 ) -> Result<(), CompressionError> {
     let failed = CompressionError::Failed { codec: Compression::Snappy };
+    // The header has the writer's version and the oldest compatible one.
     out.extend_from_slice(&XERIAL_MAGIC);
     out.extend_from_slice(&XERIAL_VERSION.to_be_bytes());
     out.extend_from_slice(&XERIAL_VERSION.to_be_bytes());
+
     for chunk in input.chunks(WRITTEN_CHUNK) {
         let at = out.len();
         out.resize(at + 4 + snap::raw::max_compress_len(chunk.len()), 0);

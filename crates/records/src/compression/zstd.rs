@@ -61,7 +61,9 @@ impl ZstdContext {
 
     /// Decompresses `input` straight into `space`, with the checks of the streaming decoder. Returns the decompressed length.
     fn stream_in_place(&mut self, input: &[u8], space: &mut [u8]) -> Result<usize, CompressionError> {
-        let (decoder, mut space) = (self.reset(true)?, OutBuffer::around(space));
+        let decoder = self.reset(true)?;
+        let mut space = OutBuffer::around(space);
+
         // Given a whole frame at once, the decoder would skip its checks.
         let (first, rest) = input.split_at(input.len().min(1));
         let mut missing = 0;
@@ -71,6 +73,7 @@ impl ZstdContext {
                 missing = decoder.decompress_stream(&mut space, &mut part).map_err(|_| CORRUPT_FRAME)?;
             }
         }
+
         if missing == 0 { Ok(space.pos()) } else { Err(malformed("frame is truncated")) }
     }
 }
@@ -127,10 +130,13 @@ impl<'a> ZstdStream<'a> {
         }
     }
 
+    /// Decompresses the whole body if it is small enough, and otherwise prepares to read it in pieces.
     fn start(&mut self, output: &mut Output) -> Result<bool, CompressionError> {
         if self.context.decoder.as_ref().is_some_and(|decoder| decoder.sizeof() > RETAINED_CONTEXT) {
             *self.context = ZstdContext::default();
         }
+
+        // A single call needs space for the largest size that the frames can have.
         let bound = zstd_safe::decompress_bound(self.input).ok().and_then(|bound| usize::try_from(bound).ok());
         let written = match (bound.filter(|bound| *bound <= ONE_CALL.min(output.spare_capacity())), self.mode) {
             (Some(bound), Mode::Produced) if can_check_in_place(self.input, bound) => {
@@ -146,6 +152,7 @@ impl<'a> ZstdStream<'a> {
             }
             _ => return self.start_pieces(bound).map(|()| true),
         };
+
         output.advance(written)?;
         self.state = State::End;
         Ok(true)
@@ -159,6 +166,7 @@ impl<'a> ZstdStream<'a> {
             *self.context = ZstdContext::default();
         }
         self.context.largest_window = self.context.largest_window.max(window.min(size));
+
         self.state = State::Pieces { within_frame: false };
         self.context.reset(false).map(drop)
     }
@@ -167,14 +175,19 @@ impl<'a> ZstdStream<'a> {
         if self.input.is_empty() && !within_frame {
             return Ok(false);
         }
+
         let decoder = self.context.decoder.as_mut().expect("initialized by start");
         let mut input = InBuffer::around(self.input);
         let size = if self.mode == Mode::Produced && !within_frame { KAFKA_PIECE } else { PIECE };
         let mut space = OutBuffer::around(output.space(size));
         let hint = decoder.decompress_stream(&mut space, &mut input).map_err(|_| CORRUPT_FRAME)?;
-        let (read, written) = (input.pos(), space.pos());
+
+        let read = input.pos();
+        let written = space.pos();
         self.input = &self.input[read..];
         output.advance(written)?;
+
+        // The hint is 0 exactly at the end of a frame. No progress within a frame means that its input is missing.
         if read == 0 && written == 0 && hint != 0 {
             return if self.may_be_truncated { Ok(false) } else { Err(malformed("frame is truncated")) };
         }
@@ -204,6 +217,7 @@ impl ZstdCompressor {
             self.0 = Some((level, context));
         }
         let (_, context) = self.0.as_mut().expect("initialized above");
+
         // Reserve without zeroing, because most of the space is never touched.
         out.reserve(zstd_safe::compress_bound(input.len()));
         let at = out.len() as u64;

@@ -12,15 +12,15 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LegacyRecord<'a> {
-    /// Its offset in the log.
+    /// The record's offset in the log.
     pub offset: i64,
     /// Ms since 1970: the wrapper's append time, or else its own timestamp; -1 in format 0.
     pub timestamp: i64,
-    /// Its key.
+    /// The record's key.
     pub key: Option<&'a [u8]>,
-    /// Its value; `None` in a tombstone.
+    /// The record's value; `None` in a tombstone.
     pub value: Option<&'a [u8]>,
-    /// The message that holds it, with its own checksum.
+    /// The message that holds the record, with its own checksum.
     pub message: LegacyMessage<'a>,
 }
 
@@ -67,7 +67,10 @@ impl<'a> LegacyMessage<'a> {
         if header.timestamp_type() == Some(TimestampType::LogAppendTime) {
             builder = builder.log_append_time(header.timestamp);
         }
-        let (mut first, mut last_delta) = (None, -1);
+
+        // A wrapper's header has only its last offset, so the first record supplies the base offset.
+        let mut first = None;
+        let mut last_delta = -1;
         for record in self.records(decompressor)? {
             let record = record?;
             let base_offset = *first.get_or_insert(record.offset);
@@ -118,7 +121,10 @@ impl<'a> LegacyRecords<'a> {
         if !outer.is_wrapper() {
             return Ok(LegacyRecords { outer, base_offset: 0, index: 0, rest: body });
         }
-        let (mut end, mut index, mut last) = (0, 0, None);
+
+        let mut end = 0;
+        let mut index = 0;
+        let mut last = None;
         loop {
             let message = match LegacyMessage::first(&body[end..]) {
                 Ok(message) => message,
@@ -129,22 +135,29 @@ impl<'a> LegacyRecords<'a> {
             if length > max_size {
                 return Err(RecordFault::TooLarge { length, limit: max_size }.at(index));
             }
-            (end, index, last) = (end + message.bytes().len(), index + 1, Some(message.header().offset));
+
+            end += message.bytes().len();
+            index += 1;
+            last = Some(message.header().offset);
         }
         let last = last.ok_or(malformed(&outer, "the wrapper holds no message"))?;
-        // Some versions of librdkafka left the wrapper's offset at 0.
-        let base_offset = match outer.magic == 0 || outer.offset == 0 {
-            true => 0,
-            false if outer.offset < last => return Err(malformed(&outer, "an inner offset is above the wrapper's")),
-            false => outer.offset.wrapping_sub(last),
+
+        // Format 0 has absolute inner offsets. Some versions of librdkafka left the wrapper's offset at 0.
+        let base_offset = if outer.magic == 0 || outer.offset == 0 {
+            0
+        } else if outer.offset < last {
+            return Err(malformed(&outer, "an inner offset is above the wrapper's"));
+        } else {
+            outer.offset.wrapping_sub(last)
         };
         Ok(LegacyRecords { outer, base_offset, index: 0, rest: &body[..end] })
     }
 
     fn record(&mut self) -> Result<LegacyRecord<'a>, RecordError> {
-        let message = match self.outer.is_wrapper() {
-            true => LegacyMessage::first(self.rest).ok(),
-            false => LegacyMessage::unchecked(self.rest),
+        let message = if self.outer.is_wrapper() {
+            LegacyMessage::first(self.rest).ok()
+        } else {
+            LegacyMessage::unchecked(self.rest)
         };
         let message = message.ok_or(RecordFault::Truncated.at(self.index))?;
         let inner = message.header();
@@ -152,9 +165,11 @@ impl<'a> LegacyRecords<'a> {
             return Err(malformed(&self.outer, "an inner message is compressed"));
         }
         let (key, value) = message.key_value().map_err(|fault| fault.at(self.index))?;
+
         // The inner magic can differ from the wrapper's: the cleaner of Kafka 0.10.0 wrote such wrappers (KAFKA-4298).
         let has_append_time = inner.magic != 0 && self.outer.timestamp_type() == Some(TimestampType::LogAppendTime);
         let timestamp = if has_append_time { self.outer.timestamp } else { inner.timestamp };
+
         self.rest = &self.rest[message.bytes().len()..];
         self.index += 1;
         Ok(LegacyRecord { offset: self.base_offset.wrapping_add(inner.offset), timestamp, key, value, message })

@@ -18,13 +18,16 @@ pub fn walk_contents(
         summing.record(&shape(index, record));
         visit(index, record);
     };
+
     let max_size = decompressor.max_record_size();
     let Some(pieces) = decompressor.open(Mode::Produced, batch.codec()?, batch.body()) else {
+        // The body is not compressed, so the records are read in place.
         for (record, index) in batch.plain_records()?.zip(0..) {
             add(index, &record?);
         }
         return Ok(WalkSummary { records_size: batch.body().len() as u64, ..summing.summary });
     };
+
     let count = batch.checked_count()?;
     let mut window = Window::new(pieces);
     let mut joined = Vec::new();
@@ -34,21 +37,25 @@ pub fn walk_contents(
         }
         add(index, &next_record(&mut window, max_size, &mut joined).map_err(|stop| stop.at(index))?);
     }
+
     if !window.at_end()? {
         return Err(RecordError::LeftOver { count });
     }
     Ok(WalkSummary { records_size: window.mark(), ..summing.summary })
 }
 
+/// Parses the next record in place, or from a copy in `joined` if it spans pieces.
 fn next_record<'r>(window: &'r mut Window<'_>, limit: i32, joined: &'r mut Vec<u8>) -> Result<Record<'r>, Stop> {
     let length = window.varint()?;
     let size = usize::try_from(length).map_err(|_| RecordFault::NegativeLength(length))?;
     if length > limit {
         return Err(RecordFault::TooLarge { length, limit }.into());
     }
+
     let bytes = if size <= window.available() {
         take(window, size)
     } else {
+        // The copy grows only as bytes arrive, so a false length field cannot cause a large allocation.
         joined.clear();
         while joined.len() < size {
             if window.at_end().map_err(Stop::Compression)? {

@@ -37,15 +37,21 @@ pub(super) fn walk<V: Visit>(
 /// can start on the next record while it checks this one.
 #[inline(always)]
 fn record(bytes: &[u8], index: i32, max_size: i32) -> Option<(RecordShape, &[u8])> {
+    // One length check covers all fields before the key. A record that begins in the last `HEAD - 1` bytes is left
+    // to the general path.
     let head = bytes.first_chunk::<HEAD>()?;
     let mut at = 0;
     let length = number(head, &mut at)?.filter(|length| *length as i32 <= max_size)?;
     let (record, after) = bytes.split_at_checked(at + length)?;
+
+    // A second `?` leaves a negative number to the general path. Only the key and the values may be null.
     let attributes = head[at].cast_signed();
     at += 1;
     let timestamp_delta = unzigzag64(bits(head, &mut at, MAX_TIMESTAMP_BYTES)?);
     let offset_delta = number(head, &mut at)?? as i32;
     let key_length = number(head, &mut at)?;
+
+    // From here on the reads are bounded by the record, so they also catch a field that reaches past its end.
     at += key_length.unwrap_or(0);
     let value_length = field(record, &mut at)?;
     let header_count = number(record, &mut at)?? as i32;
@@ -53,6 +59,7 @@ fn record(bytes: &[u8], index: i32, max_size: i32) -> Option<(RecordShape, &[u8]
         field(record, &mut at)??;
         field(record, &mut at)?;
     }
+
     let length_fits = at == record.len();
     let shape = RecordShape {
         index,
