@@ -4,6 +4,18 @@
 //! A cleaning reads the dirty section once to build the map. It then rewrites all segments up to the map's last offset,
 //! swapping in one new segment per group. It needs memory for the map, two buffers and any single batch larger than a
 //! buffer.
+//!
+//! A log has a clean section below the first dirty offset, a dirty section up to the task's end, and a rest that
+//! the cleaner must not touch. With a first dirty offset of 2 and an end of 5:
+//!
+//! ```text
+//! offset   0     1    | 2     3        4    | 5
+//! before   a=1   b=1  | a=2   b=null   a=3  | a=4
+//! after               |       b=null   a=3  | a=4
+//! ```
+//!
+//! The map has offset 4 for `a` and offset 3 for `b`, so the records at 0, 1 and 2 are superseded. The tombstone at
+//! 3 gets a delete horizon, and a cleaning after that time removes it. The new first dirty offset is 5.
 
 mod filter;
 mod group;
@@ -149,7 +161,7 @@ pub enum CleanError {
     NoSpace {
         /// The cleaned size of the smallest one.
         bytes: u64,
-        /// Its present size.
+        /// The present size of that segment.
         replaced: u64,
     },
     /// File corruption or a disk failure.
@@ -188,11 +200,18 @@ struct Round<'c> {
     transactions: Transactions,
     /// Tombstones of formats 0 and 1 have no delete horizon. They stay if their segment was modified after this, ms since 1970.
     legacy_horizon_ms: i64,
-    /// The cleaned and the present size of the smallest segment that did not fit so far.
-    skipped: Option<(u64, u64)>,
+    /// The smallest segment that did not fit so far.
+    skipped: Option<SkippedSegment>,
     /// Space is short, so the cleaning may remain partial.
     may_skip: bool,
     stats: CleanStats,
+}
+
+/// A segment that stays uncleaned for lack of disk space. Ordered by its cleaned size.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SkippedSegment {
+    cleaned_bytes: u64,
+    present_bytes: u64,
 }
 
 impl Round<'_> {
@@ -249,11 +268,16 @@ impl Cleaner {
     ) -> Result<Cleaned, CleanError> {
         let version = log.lock().version();
         let mut cleaned = self.clean_version(log, task, host, &version);
+
+        // Each retry begins at a lower offset than the last, so the loop ends.
         while let Err(CleanError::Dirty(first_dirty)) = cleaned {
             cleaned = self.clean_version(log, CleanTask { first_dirty, ..task }, host, &version);
         }
+
+        // Either buffer may have grown for a large batch.
         self.chunk = Vec::new();
         self.rewritten = Vec::new();
+
         cleaned.map_err(|error| if log.lock().is_version(&version) { error } else { CleanError::Aborted })
     }
 
@@ -267,7 +291,8 @@ impl Cleaner {
         let begun = host.monotonic_time();
         let config = std::sync::Arc::clone(log.lock().config());
         let segments = read_optimistically(log, |log| log.view_below(task.end), LogView::sizes).0?;
-        let first = segments.partition_point(|segment| segment.base_offset <= task.first_dirty).saturating_sub(1);
+        let first_dirty_segment =
+            segments.partition_point(|segment| segment.base_offset <= task.first_dirty).saturating_sub(1);
         let mut round = Round {
             log,
             task,
@@ -280,26 +305,35 @@ impl Cleaner {
             may_skip: false,
             stats: CleanStats::default(),
         };
+
         if let Some(last_clean) = segments.iter().rfind(|segment| segment.base_offset < task.first_dirty) {
             let modified_ms = round.modified_ms(&round.source(last_clean.base_offset)?)?;
             round.legacy_horizon_ms = modified_ms.saturating_sub(task.delete_retention_ms);
         }
+
+        // The first pass maps each key of the dirty section to its latest offset.
         self.chunk = vec![0; self.config.buffer_bytes.max(MIN_BUFFER_BYTES)];
         self.scratch.decompressor.set_max_record_size(task.max_record_bytes);
-        self.build_map(&mut round, &segments[first..])?;
+        self.build_map(&mut round, &segments[first_dirty_segment..])?;
         round.stats.map_time = round.host.monotonic_time().saturating_sub(begun);
         round.stats.map_utilization = round.map.utilization();
+
+        // A map that has filled up ends early, and leaves the rest of the dirty section to the next cleaning.
         let end = round.map.latest_offset() + 1;
         if end <= task.first_dirty && task.first_dirty < task.end {
             return Err(CleanError::MapTooSmall { offset: task.first_dirty });
         }
+
+        // The second pass begins again at the first segment, so it needs the transactions from there on.
         let reached = segments.partition_point(|segment| segment.base_offset < end);
         let from = segments.first().map_or(end, |segment| segment.base_offset);
         // The map may end inside a segment, but that segment is still rewritten in full.
         let to = segments.get(reached).map_or(task.end, |segment| segment.base_offset);
         round.transactions = Transactions::new(aborted_between(log, from, to)?);
+
         let groups = group(&segments[..reached], config.segment_bytes, config.segment_index_bytes, task.end);
         self.clean_groups(&mut round, &groups)?;
+
         round.stats.time = round.host.monotonic_time().saturating_sub(begun);
         Ok(Cleaned { end, stats: round.stats })
     }
@@ -316,7 +350,9 @@ impl Cleaner {
                 }
                 round.stats.map_bytes_read += len as u64;
                 round.should_continue(len)?;
-                let (mut position, mut converted) = (start, Vec::new());
+
+                let mut position = start;
+                let mut converted = Vec::new();
                 for entry in any_batches(&self.chunk[..len]) {
                     let entry = entry.map_err(|error| source.corrupt(position, error))?;
                     let batch = source.check(&entry, position, &mut self.scratch.decompressor, &mut converted)?;
@@ -324,10 +360,13 @@ impl Cleaner {
                     if !mapped.map_err(|fault| source.corrupt(position, fault))? {
                         return Ok(());
                     }
+
                     position += entry.size() as u64;
                     background::yield_after(entry.size());
                 }
             }
+
+            // The map also covers any gap between the segment's last batch and the next segment.
             let next = dirty.get(at + 1).map_or(round.task.end, |next| next.base_offset);
             round.map.cover(next - 1);
         }
@@ -346,6 +385,7 @@ fn map_batch(round: &mut Round<'_>, scratch: &mut Scratch, batch: &Batch<'_>) ->
         round.transactions.marker(batch, control_kind(batch)?);
         round.stats.map_messages_read += 1;
     } else if round.transactions.batch(batch) {
+        // An aborted record must not supersede a committed one, so its key stays out of the map.
         round.stats.map_messages_read += u64::try_from(batch.count()).unwrap_or(0);
     } else {
         let records = batch.records(&mut scratch.decompressor)?;
@@ -353,6 +393,7 @@ fn map_batch(round: &mut Round<'_>, scratch: &mut Scratch, batch: &Batch<'_>) ->
             return Ok(false);
         }
     }
+
     if Offset(batch.last_offset()) >= round.task.first_dirty {
         round.map.cover(Offset(batch.last_offset()));
     }

@@ -18,16 +18,16 @@ use crate::log::LastWritten;
 #[derive(Debug)]
 pub(super) struct Rules<'c> {
     pub(super) map: &'c OffsetMap,
-    /// Where the map begins.
+    /// The offset at which the map begins.
     pub(super) first_dirty: Offset,
     /// When the cleaning began, ms since 1970.
     pub(super) now_ms: i64,
     /// `delete.retention.ms`.
     pub(super) delete_retention_ms: i64,
-    /// As of the start of the segment being cleaned.
+    /// The high watermark when the cleaner reached this segment.
     pub(super) high_watermark: Offset,
     /// The batch that ends here keeps its header.
-    pub(super) kept_end: Option<Offset>,
+    pub(super) retained_end: Option<Offset>,
     /// No tombstone or marker expires.
     pub(super) has_absent_replica: bool,
     /// An earlier segment keeps its superseded records, so no tombstone's retention begins or ends.
@@ -40,14 +40,15 @@ pub(super) struct Rules<'c> {
 
 /// The output for a batch.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Kept {
+pub(super) enum Retained {
     /// The batch is dropped.
     Nothing,
     /// The batch is copied unchanged.
     Verbatim,
     /// The bytes in this range of the output.
     Rewritten(Range<usize>),
-    /// The batch must be in the map. Otherwise its tombstones would expire, and leave the earlier values of their keys.
+    /// The batch counts as clean but was never cleaned, so the map must begin at it. Otherwise its tombstones would
+    /// expire, and leave the earlier values of their keys.
     Dirty,
 }
 
@@ -81,7 +82,7 @@ pub(super) fn control_kind(batch: &Batch<'_>) -> Result<Option<ControlType>, Rew
 }
 
 /// Adds the retained records to a batch that spans these offset deltas of `batch`.
-fn push_kept(
+fn push_retained(
     builder: &mut BatchBuilder,
     batch: &Batch<'_>,
     mut records: Records<'_>,
@@ -89,6 +90,7 @@ fn push_kept(
     deltas: &RangeInclusive<i32>,
 ) -> Result<(), RewriteError> {
     builder.set_base_offset(batch.base_offset() + i64::from(*deltas.start()));
+
     for is_retained in is_retained {
         if !is_retained {
             records.pass_over();
@@ -96,6 +98,7 @@ fn push_kept(
             builder.push_record(record.offset_delta - deltas.start(), record.timestamp(batch), &record);
         }
     }
+
     builder.set_last_offset_delta(deltas.end() - deltas.start());
     Ok(())
 }
@@ -103,8 +106,8 @@ fn push_kept(
 impl Rules<'_> {
     /// Filters one batch whose offsets and checksum are already checked. A rewritten batch is appended to `out`.
     ///
-    /// `legacy_codec` is set if the batch was converted from a message of format 0 or 1. Such a batch is always rewritten, in format 2 with that
-    /// codec (KIP-724).
+    /// `legacy_codec` is set if the batch was converted from a message of format 0 or 1. Such a batch is always
+    /// rewritten, in format 2 with that codec (KIP-724).
     pub(super) fn filter(
         &self,
         batch: &Batch<'_>,
@@ -113,31 +116,41 @@ impl Rules<'_> {
         scratch: &mut Scratch,
         stats: &mut CleanStats,
         out: &mut Vec<u8>,
-    ) -> Result<Kept, RewriteError> {
-        let control = batch.is_control();
-        // A marker whose transaction has no batches left, or records of an aborted transaction.
-        let dead = match control {
-            true => transactions.marker(batch, control_kind(batch)?),
-            false => transactions.batch(batch),
-        };
+    ) -> Result<Retained, RewriteError> {
+        let is_control = batch.is_control();
+        // A marker is obsolete once its transaction has no batches left, and records are if theirs was aborted.
+        let is_obsolete =
+            if is_control { transactions.marker(batch, control_kind(batch)?) } else { transactions.batch(batch) };
+
+        // Aborted records go at once, but a marker waits for its delete horizon, as a tombstone does.
         let may_expire = !self.has_absent_replica && !self.follows_skipped;
         let is_expired = may_expire && batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms);
-        let discard = dead && (!control || is_expired);
+        let discard = is_obsolete && (!is_control || is_expired);
+
+        // A batch without records still carries its producer's state and its end offset.
         let end = Offset(batch.next_offset());
-        let keeps_header = self.is_last_of_producer(batch) || end == self.high_watermark || Some(end) == self.kept_end;
-        if discard && control && batch.count() > 0 {
+        let keeps_header =
+            self.is_last_of_producer(batch) || end == self.high_watermark || Some(end) == self.retained_end;
+
+        if discard && is_control && batch.count() > 0 {
             stats.expired_to = end;
         }
         if discard && !keeps_header {
-            return Ok(Kept::Nothing);
+            return Ok(Retained::Nothing);
         }
+
+        // The bitmap can rule out a whole batch, which then needs no decompression.
         if self.map.supersedes_all(batch) {
             stats.messages_read += u64::try_from(batch.count()).unwrap_or(0);
-            return if keeps_header { self.header_only(batch, scratch, out) } else { Ok(Kept::Nothing) };
+            return if keeps_header { self.header_only(batch, scratch, out) } else { Ok(Retained::Nothing) };
         }
+
+        // The first pass over the records decides which of them stay.
         let records = batch.records(&mut scratch.decompressor)?;
-        let (mut kept, mut tombstones) = (0, false);
-        let (mut first_delta, mut last_delta) = (None, 0);
+        let mut retained_count = 0;
+        let mut has_tombstones = false;
+        let mut first_delta = None;
+        let mut last_delta = 0;
         let keeps_tombstones = match legacy_codec {
             Some(_) => self.keeps_legacy_tombstones || !may_expire,
             None => !is_expired,
@@ -145,48 +158,59 @@ impl Rules<'_> {
         scratch.is_retained.clear();
         self.map.look_up(batch, records.clone(), |record, superseded| {
             let is_retained =
-                !discard && (control || self.is_retained(batch, record, superseded, keeps_tombstones, stats));
+                !discard && (is_control || self.is_retained(batch, record, superseded, keeps_tombstones, stats));
             scratch.is_retained.push(is_retained);
             if is_retained {
-                kept += 1;
-                tombstones |= record.value.is_none();
-                (first_delta, last_delta) = (first_delta.or(Some(record.offset_delta)), record.offset_delta);
+                retained_count += 1;
+                has_tombstones |= record.value.is_none();
+                first_delta = first_delta.or(Some(record.offset_delta));
+                last_delta = record.offset_delta;
             }
         })?;
         stats.messages_read += scratch.is_retained.len() as u64;
-        stats.messages_written += kept as u64;
+        stats.messages_written += retained_count as u64;
+
         let Some(first_delta) = first_delta else {
-            return if keeps_header { self.header_only(batch, scratch, out) } else { Ok(Kept::Nothing) };
+            return if keeps_header { self.header_only(batch, scratch, out) } else { Ok(Retained::Nothing) };
         };
-        let horizon = match batch.delete_horizon() {
-            None if !self.follows_skipped && (tombstones || (dead && control)) => {
-                // A tombstone that was ever cleaned has a horizon, so the cleaner's checkpoint is too high.
-                if tombstones && legacy_codec.is_none() && Offset(batch.base_offset()) < self.first_dirty {
-                    return Ok(Kept::Dirty);
-                }
-                Some(self.now_ms.saturating_add(self.delete_retention_ms))
+
+        // The delete horizon is in the header, so setting it takes a rewrite even if every record stays.
+        let mut horizon = batch.delete_horizon();
+        let has_expiring_records = has_tombstones || (is_obsolete && is_control);
+        if horizon.is_none() && !self.follows_skipped && has_expiring_records {
+            // A tombstone that was ever cleaned has a horizon, so the cleaner's checkpoint is too high.
+            if has_tombstones && legacy_codec.is_none() && Offset(batch.base_offset()) < self.first_dirty {
+                return Ok(Retained::Dirty);
             }
-            horizon if kept < scratch.is_retained.len() || legacy_codec.is_some() => horizon,
-            _ => return Ok(Kept::Verbatim),
-        };
+            horizon = Some(self.now_ms.saturating_add(self.delete_retention_ms));
+        } else if retained_count == scratch.is_retained.len() && legacy_codec.is_none() {
+            return Ok(Retained::Verbatim);
+        }
+
         let mut builder = std::mem::take(&mut scratch.builder).like(batch);
         if let Some(horizon) = horizon {
             builder = builder.delete_horizon(horizon);
         }
+
+        // The new batch spans the offsets of the old one, because its last sequence follows from its last offset delta.
         let mut deltas = 0..=batch.last_offset_delta();
         if let Some(codec) = legacy_codec {
-            // There are no sequence numbers to preserve, so the batch spans only the records that stay.
+            // A legacy message has no sequence numbers to preserve, so the batch spans only the records that stay.
             deltas = first_delta..=if keeps_header { *deltas.end() } else { last_delta };
             builder = builder.compression(codec, codec.default_level());
         }
-        push_kept(&mut builder, batch, records, &scratch.is_retained, &deltas)?;
-        assert_eq!(usize::try_from(builder.count()), Ok(kept), "both passes must see the same records");
+
+        // The second pass copies the records that stay.
+        push_retained(&mut builder, batch, records, &scratch.is_retained, &deltas)?;
+        assert_eq!(usize::try_from(builder.count()), Ok(retained_count), "both passes must see the same records");
+
         let start = out.len();
         let size = builder.finish(&mut scratch.compressor, out)?;
         scratch.builder = builder;
-        Ok(Kept::Rewritten(start..start + size))
+        Ok(Retained::Rewritten(start..start + size))
     }
 
+    /// Whether a data record stays. Notes in `stats` a record without a key, and a tombstone that expires.
     fn is_retained(
         &self,
         batch: &Batch<'_>,
@@ -195,6 +219,7 @@ impl Rules<'_> {
         keeps_tombstones: bool,
         stats: &mut CleanStats,
     ) -> bool {
+        // A record beyond the map has not superseded the earlier values of its key yet.
         if Offset(record.offset(batch)) > self.map.latest_offset() {
             return true;
         }
@@ -202,6 +227,7 @@ impl Rules<'_> {
             stats.invalid_messages += 1;
             return false;
         }
+
         let is_live = record.value.is_some() || keeps_tombstones;
         if !is_live && !superseded {
             stats.expired_to = Offset(record.offset(batch)) + 1;
@@ -220,14 +246,22 @@ impl Rules<'_> {
         }
     }
 
-    fn header_only(&self, batch: &Batch<'_>, scratch: &mut Scratch, out: &mut Vec<u8>) -> Result<Kept, RewriteError> {
+    /// Appends the batch to `out` without its records.
+    fn header_only(
+        &self,
+        batch: &Batch<'_>,
+        scratch: &mut Scratch,
+        out: &mut Vec<u8>,
+    ) -> Result<Retained, RewriteError> {
         let mut builder = std::mem::take(&mut scratch.builder).like(batch).compression(Compression::None, 0);
         builder.set_last_offset_delta(batch.last_offset_delta());
         let start = out.len();
         builder.finish(&mut scratch.compressor, out)?;
         scratch.builder = builder;
+
+        // The builder takes the max timestamp from the records, and there are none.
         BatchMut::parse(&mut out[start..])?.set_max_timestamp(batch.timestamp_type(), batch.max_timestamp());
-        Ok(Kept::Rewritten(start..out.len()))
+        Ok(Retained::Rewritten(start..out.len()))
     }
 }
 
@@ -257,7 +291,7 @@ mod tests {
             keeps_legacy_tombstones: true,
             has_absent_replica: false,
             follows_skipped: false,
-            kept_end: None,
+            retained_end: None,
             producers: &HashMap::new(),
         };
         let (mut no_decompression, mut stats) = (Scratch::new(0), CleanStats::default());
@@ -271,7 +305,7 @@ mod tests {
                 &mut Vec::new(),
             )
         };
-        assert_eq!(filter(&old).unwrap(), Kept::Nothing);
+        assert_eq!(filter(&old).unwrap(), Retained::Nothing);
         assert!(filter(&new).is_err());
         assert_eq!(stats.messages_read, 2);
     }

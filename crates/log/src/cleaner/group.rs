@@ -16,20 +16,25 @@ pub(super) fn group(
     let mut groups = Vec::new();
     let mut rest = segments;
     while let Some(first) = rest.first() {
-        let (mut size, mut index, mut time_index) = (first.size, first.index, first.time_index);
+        let mut size = first.size;
+        let mut index = first.index;
+        let mut time_index = first.time_index;
         let mut count = 1;
         while let Some(next) = rest.get(count) {
             size += next.size;
             index += next.index;
             time_index += next.time_index;
+
+            // Index entries hold offsets as 32-bit distances from the base offset. An empty segment has no offset
+            // that could be too far away.
             let next_end = rest.get(count + 1).map_or(end, |after| after.base_offset);
-            // An empty segment has no offset that could be too far away.
-            let near = next.size == 0 || next_end - 1 - first.base_offset <= i64::from(i32::MAX);
-            if size > segment_bytes || index > index_bytes || time_index > index_bytes || !near {
+            let offsets_fit = next.size == 0 || next_end - 1 - first.base_offset <= i64::from(i32::MAX);
+            if size > segment_bytes || index > index_bytes || time_index > index_bytes || !offsets_fit {
                 break;
             }
             count += 1;
         }
+
         let (group, others) = rest.split_at(count);
         groups.push(group);
         rest = others;

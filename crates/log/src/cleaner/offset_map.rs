@@ -8,7 +8,8 @@ use siphasher::sip128::{Hash128, SipHasher13};
 use super::RewriteError;
 use super::superseded::Superseded;
 
-/// Bytes of an entry: a 128-bit hash and an offset. Kafka's entries have the same size, so that the same memory holds as many keys.
+/// Bytes of an entry: a 128-bit hash and an offset. Kafka's entries have the same size, so that the same memory
+/// holds as many keys.
 const ENTRY: usize = 24;
 /// Kafka's table is a Java array.
 const MAX_MEMORY: u64 = i32::MAX as u64;
@@ -56,6 +57,7 @@ impl OffsetMap {
         let max_slots = (memory / ENTRY as u64) as usize;
         // Probing stops at an empty slot, so one must remain.
         let max_keys = ((max_slots as f64 * load_factor) as usize).min(max_slots.saturating_sub(1));
+
         let secret = std::hash::RandomState::new();
         let half = |number: u8| std::hash::BuildHasher::hash_one(&secret, number);
         Self {
@@ -82,6 +84,8 @@ impl OffsetMap {
             for (record, key) in &run {
                 let offset = Offset(record.offset(batch));
                 self.superseded.check_order(batch, offset);
+
+                // The dirty section can begin inside a batch.
                 if let Some(key) = *key
                     && offset >= self.first_offset
                     && !self.put(key, offset)
@@ -107,7 +111,7 @@ impl OffsetMap {
         mut records: Records<'r>,
         mut each: impl FnMut(&Record<'r>, bool),
     ) -> Result<(), RewriteError> {
-        // Record order was not checked beyond the map's range.
+        // The bitmap saves the key lookups. It is valid only within the map's range, where record order was checked.
         if Offset(batch.last_offset()) <= self.latest_offset && self.superseded.spans(batch) {
             for record in records {
                 let record = record?;
@@ -115,6 +119,7 @@ impl OffsetMap {
             }
             return Ok(());
         }
+
         let mut run = Vec::with_capacity(RUN);
         while self.next_run(&mut records, &mut run)? {
             for (record, key) in &run {
@@ -137,12 +142,15 @@ impl OffsetMap {
         if run.len() == RUN {
             background::yield_if_due();
         }
+
         run.clear();
         for record in records.take(RUN) {
             let record = record?;
             let key = record.key.map(|key| self.hash(key));
             run.push((record, key));
         }
+
+        // Nothing uses the loaded words, so `black_box` must keep the compiler from removing the loads.
         let keys = run.iter().filter_map(|(_, key)| *key);
         std::hint::black_box(keys.flat_map(|key| self.slots[self.first_slot(key)]).fold(0, |all, word| all ^ word));
         Ok(!run.is_empty())
@@ -171,15 +179,23 @@ impl OffsetMap {
         if self.keys >= self.max_keys {
             return false;
         }
+
         if self.keys >= self.slots.len() / 4 * 3 && self.slots.len() < self.max_slots {
             self.grow();
         }
+
         let at = self.slot_of(key);
         match self.offset_in(at) {
             Some(earlier) => self.superseded.insert(earlier),
             None => self.keys += 1,
         }
         self.slots[at] = [h1, h2, offset.0.cast_unsigned() + 1];
+        debug_assert!(
+            self.keys < self.slots.len(),
+            "{} keys leave none of {} slots empty",
+            self.keys,
+            self.slots.len()
+        );
         true
     }
 
@@ -193,6 +209,7 @@ impl OffsetMap {
                 self.slots[at] = slot;
             }
             background::yield_after(ENTRY);
+
             // Both tables are processed from the end, so together they use little more memory than the new one.
             if old.len().is_multiple_of(SHRINK_STEP) {
                 old.shrink_to_fit();
@@ -214,7 +231,7 @@ impl OffsetMap {
         self.latest_offset
     }
 
-    /// The map covers everything up to `offset` now.
+    /// Records that the map covers all offsets up to `offset`.
     pub(super) fn cover(&mut self, offset: Offset) {
         self.latest_offset = self.latest_offset.max(offset);
     }

@@ -10,9 +10,9 @@ use milena_io::background;
 use milena_records::{AnyBatch, Batch, any_batches};
 use milena_types::Offset;
 
-use super::filter::{Kept, Rules};
+use super::filter::{Retained, Rules};
 use super::transactions::Transactions;
-use super::{CleanError, CleanStats, Cleaner, Round};
+use super::{CleanError, CleanStats, Cleaner, Round, SkippedSegment};
 use crate::error::IoContext;
 use crate::log::{SegmentSizes, Source, Target, record_cleaning};
 
@@ -23,7 +23,7 @@ pub(super) enum Piece {
     Rewritten(Range<usize>),
 }
 
-/// What the filter leaves of a group.
+/// The result of filtering a group.
 #[derive(Default)]
 struct Filtered {
     bytes: u64,
@@ -37,9 +37,11 @@ fn size(group: &[SegmentSizes]) -> u64 {
 }
 
 impl Cleaner {
+    /// Cleans the groups in offset order. Fails with [`CleanError::NoSpace`] only after all groups that fit are done.
     pub(super) fn clean_groups(&mut self, round: &mut Round<'_>, groups: &[&[SegmentSizes]]) -> Result<(), CleanError> {
         let total = groups.iter().copied().map(size).sum();
         let all_fit = round.host.reserve_space(total, total);
+
         for group in groups {
             if all_fit && round.host.reserve_space(size(group), size(group)) {
                 self.clean_group(round, group)?;
@@ -47,26 +49,45 @@ impl Cleaner {
                 self.clean_sparingly(round, group)?;
             }
         }
-        round.skipped.map_or(Ok(()), |(bytes, replaced)| Err(CleanError::NoSpace { bytes, replaced }))
+
+        match round.skipped {
+            Some(skipped) => Err(CleanError::NoSpace { bytes: skipped.cleaned_bytes, replaced: skipped.present_bytes }),
+            None => Ok(()),
+        }
     }
 
+    /// Cleans a group while disk space is short. A dry run finds the cleaned size, and only that is reserved.
     fn clean_sparingly(&mut self, round: &mut Round<'_>, group: &[SegmentSizes]) -> Result<(), CleanError> {
         round.may_skip = true;
-        let before = (round.transactions.clone(), round.stats);
+
+        // The dry run advances the transactions and the statistics, so a repetition must begin with these copies.
+        let transactions_before = round.transactions.clone();
+        let stats_before = round.stats;
         let Filtered { bytes, is_changed, .. } = self.filter_group(round, group, None)?;
+
         if (is_changed || group.len() > 1) && round.host.reserve_space(bytes, size(group)) {
-            (round.transactions, round.stats) = before;
+            round.transactions = transactions_before;
+            round.stats = stats_before;
             return self.clean_group(round, group);
         }
+
+        // The whole group does not fit, but single segments may.
         if is_changed && group.len() > 1 {
-            (round.transactions, round.stats) = before;
-            return group.chunks(1).try_for_each(|segment| self.clean_sparingly(round, segment));
+            round.transactions = transactions_before;
+            round.stats = stats_before;
+            for segment in group.chunks(1) {
+                self.clean_sparingly(round, segment)?;
+            }
+            return Ok(());
         }
+
         if is_changed {
-            round.skipped = round.skipped.into_iter().chain([(bytes, size(group))]).min();
+            let skipped = SkippedSegment { cleaned_bytes: bytes, present_bytes: size(group) };
+            round.skipped = Some(round.skipped.map_or(skipped, |smallest| smallest.min(skipped)));
         }
-        // The segments keep their own transaction indexes.
-        round.transactions.take_kept();
+
+        // The segments stay as they are, with their own transaction indexes.
+        round.transactions.take_retained();
         round.stats.bytes_read += size(group);
         round.stats.bytes_written += size(group);
         Ok(())
@@ -79,20 +100,16 @@ impl Cleaner {
         background::yield_if_due();
         let target = round.log.lock().create_target(round.version, base_offset)?;
         let mut target = target.ok_or(CleanError::Aborted)?;
-        let written = self.write_group(round, group, &mut target);
-        let swapped = written.and_then(|()| {
-            let mut deleted = Vec::new();
-            background::yield_if_due();
-            let swapped = round.log.lock().swap_in(round.version, &target, group, &mut deleted);
-            round.host.remove_later(deleted);
-            if swapped? { Ok(()) } else { Err(CleanError::Aborted) }
-        });
+
+        let swapped = self.write_group(round, group, &mut target).and_then(|()| swap_in(round, group, &target));
         if swapped.is_err() {
             round.log.lock().discard_target(round.version, &target);
             return swapped;
         }
         round.stats.bytes_read += size(group);
         round.stats.bytes_written += target.size();
+
+        // The fsync that makes the swap durable runs without the log's lock.
         let (disk, dir) = {
             let log = round.log.lock();
             (std::sync::Arc::clone(log.disk()), log.dir().to_owned())
@@ -106,6 +123,7 @@ impl Cleaner {
         Ok(synced?)
     }
 
+    /// Completes the files of `target`, and records the cleaning ahead of the swap.
     fn write_group(
         &mut self,
         round: &mut Round<'_>,
@@ -115,9 +133,10 @@ impl Cleaner {
         let last = group[group.len() - 1].base_offset;
         let expired_before = round.stats.expired_to;
         let Filtered { modified_ms, .. } = self.filter_group(round, group, Some(target))?;
-        let kept = round.transactions.take_kept();
-        if !kept.is_empty() {
-            round.log.lock().add_aborted(round.version, target, last, &kept)?;
+
+        let aborted = round.transactions.take_retained();
+        if !aborted.is_empty() {
+            round.log.lock().add_aborted(round.version, target, last, &aborted)?;
         }
         target.finish(modified_ms)?;
 
@@ -125,6 +144,7 @@ impl Cleaner {
         if !record_cleaning(round.log, round.version, last, expired_to)? {
             return Err(CleanError::Aborted);
         }
+
         // A replica that has left the ISR meanwhile may rely on the previous record.
         if expired_to > expired_before && round.host.has_absent_replica() {
             return Err(CleanError::Aborted);
@@ -146,13 +166,15 @@ impl Cleaner {
             let high_watermark = round.host.high_watermark();
             filtered.modified_ms = round.modified_ms(&source)?;
             // Above the cleaner's checkpoint, earlier releases take a gap between segments for a loss.
-            let kept_end = Some(source.offsets.end).filter(|end| round.may_skip && *end > round.task.first_dirty);
+            let retained_end = Some(source.offsets.end).filter(|end| round.may_skip && *end > round.task.first_dirty);
+
             loop {
                 let start = source.position;
                 let len = source.read(&mut self.chunk)?;
                 if len == 0 {
                     break;
                 }
+
                 let rules = Rules {
                     map: &round.map,
                     first_dirty: round.task.first_dirty,
@@ -160,7 +182,7 @@ impl Cleaner {
                     delete_retention_ms: round.task.delete_retention_ms,
                     high_watermark,
                     has_absent_replica: round.host.has_absent_replica(),
-                    kept_end,
+                    retained_end,
                     follows_skipped: round.skipped.is_some(),
                     keeps_legacy_tombstones: filtered.modified_ms > round.legacy_horizon_ms,
                     producers: &producers,
@@ -173,10 +195,12 @@ impl Cleaner {
                     (&mut round.transactions, &mut round.stats),
                     target.as_deref_mut(),
                 )?;
+
                 let retained =
                     self.pieces.iter().map(|(Piece::Read(range) | Piece::Rewritten(range))| range.len() as u64).sum();
                 filtered.bytes += retained;
                 filtered.is_changed |= self.pieces != [Piece::Read(0..len)];
+
                 let written = match &mut target {
                     Some(_) if !round.host.spend_space(retained) => return Err(CleanError::Aborted),
                     Some(target) => self.write_pieces(target)?,
@@ -200,29 +224,37 @@ impl Cleaner {
     ) -> Result<(), CleanError> {
         self.rewritten.clear();
         self.pieces.clear();
-        let mut note = |batch: &Batch<'_>| target.as_mut().map_or(Ok(()), |target| target.note(batch));
+
         let mut at = 0;
         let mut converted = Vec::new();
         for entry in any_batches(&self.chunk[..len]) {
             let position = start + at as u64;
             let entry = entry.map_err(|error| source.corrupt(position, error))?;
             let batch = source.check(&entry, position, &mut self.scratch.decompressor, &mut converted)?;
+
             let legacy_codec = match entry {
                 AnyBatch::Batch(_) => None,
                 AnyBatch::Legacy(message) => message.header().compression(),
             };
-            let kept = rules.filter(&batch, legacy_codec, transactions, &mut self.scratch, stats, &mut self.rewritten);
-            match kept.map_err(|fault| source.corrupt(position, fault))? {
-                Kept::Nothing => {}
-                Kept::Dirty => return Err(CleanError::Dirty(Offset(batch.base_offset()))),
-                Kept::Verbatim => {
-                    note(&batch)?;
+            let retained =
+                rules.filter(&batch, legacy_codec, transactions, &mut self.scratch, stats, &mut self.rewritten);
+            match retained.map_err(|fault| source.corrupt(position, fault))? {
+                Retained::Nothing => {}
+                Retained::Dirty => return Err(CleanError::Dirty(Offset(batch.base_offset()))),
+                Retained::Verbatim => {
+                    if let Some(target) = &mut target {
+                        target.note(&batch)?;
+                    }
                     push(&mut self.pieces, Piece::Read(at..at + batch.size()));
                 }
-                Kept::Rewritten(range) => {
+                Retained::Rewritten(range) => {
                     let bytes = &self.rewritten[range.clone()];
-                    note(&Batch::parse(bytes).map_err(|error| source.corrupt(position, error))?)?;
-                    // A batch without records is rebuilt by every cleaning.
+                    let rewritten = Batch::parse(bytes).map_err(|error| source.corrupt(position, error))?;
+                    if let Some(target) = &mut target {
+                        target.note(&rewritten)?;
+                    }
+
+                    // Every cleaning rebuilds a batch without records. The same bytes must not count as a change.
                     let piece = if bytes == entry.bytes() {
                         Piece::Read(at..at + bytes.len())
                     } else {
@@ -231,6 +263,7 @@ impl Cleaner {
                     push(&mut self.pieces, piece);
                 }
             }
+
             at += entry.size();
             background::yield_after(entry.size());
         }
@@ -242,6 +275,7 @@ impl Cleaner {
         if self.pieces.is_empty() {
             return Ok(0);
         }
+
         let bytes = |piece: &Piece| match piece {
             Piece::Read(range) => IoSlice::new(&self.chunk[range.clone()]),
             Piece::Rewritten(range) => IoSlice::new(&self.rewritten[range.clone()]),
@@ -250,6 +284,17 @@ impl Cleaner {
         target.write(&slices)?;
         Ok(slices.iter().map(|slice| slice.len()).sum())
     }
+}
+
+/// Replaces the segments of `group` with `target`.
+fn swap_in(round: &mut Round<'_>, group: &[SegmentSizes], target: &Target) -> Result<(), CleanError> {
+    let mut deleted = Vec::new();
+    background::yield_if_due();
+    let swapped = round.log.lock().swap_in(round.version, target, group, &mut deleted);
+
+    // A swap that fails may have renamed some files already.
+    round.host.remove_later(deleted);
+    if swapped? { Ok(()) } else { Err(CleanError::Aborted) }
 }
 
 /// Adds a piece, merging it with the previous one if they are adjacent.

@@ -32,8 +32,8 @@ impl Superseded {
     /// batches, so any violation disables the bitmap. `milena.produce.validation=headers` lets such records into a
     /// topic that is not compacted yet.
     pub(super) fn check_order(&mut self, batch: &Batch<'_>, offset: Offset) {
-        if offset <= self.last_checked || !(Offset(batch.base_offset())..=Offset(batch.last_offset())).contains(&offset)
-        {
+        let batch_offsets = Offset(batch.base_offset())..=Offset(batch.last_offset());
+        if offset <= self.last_checked || !batch_offsets.contains(&offset) {
             self.end = self.first;
         }
         self.last_checked = offset;

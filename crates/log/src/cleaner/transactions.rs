@@ -1,4 +1,11 @@
 //! Tracks transactions during a cleaner pass: which batches are aborted, and which markers have no batches left.
+//!
+//! An aborted transaction is `ahead` until the scan reaches its first offset, and then `aborted` until its marker.
+//! It is `retained` after that if the scan has seen one of its batches.
+//!
+//! For example, a producer writes offsets 10 to 12 and aborts at 13. One cleaning drops the records, but has seen
+//! them, so it retains the marker and its index entry. A later cleaning that sees no batch before offset 13 gives
+//! the marker a delete horizon, and a cleaning after that time removes it.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -18,7 +25,7 @@ pub(super) struct Transactions {
     /// Aborted transactions not yet reached, the nearest one last.
     ahead: Vec<AbortedTxn>,
     /// Aborted transactions whose markers are retained because their batches were seen.
-    kept: Vec<AbortedTxn>,
+    retained: Vec<AbortedTxn>,
 }
 
 impl Transactions {
@@ -28,6 +35,7 @@ impl Transactions {
         Self { ahead: aborted, ..Self::default() }
     }
 
+    /// Opens the aborted transactions that begin at or below `offset`.
     fn begin_up_to(&mut self, offset: Offset) {
         while let Some(aborted) = self.ahead.pop_if(|next| next.first_offset <= offset) {
             self.aborted.entry(aborted.producer_id).or_insert((aborted, false));
@@ -40,8 +48,9 @@ impl Transactions {
         if !batch.is_transactional() {
             return false;
         }
-        if let Some((_, met)) = self.aborted.get_mut(&batch.producer_id()) {
-            *met = true;
+
+        if let Some((_, is_seen)) = self.aborted.get_mut(&batch.producer_id()) {
+            *is_seen = true;
             return true;
         }
         self.committed.insert(batch.producer_id());
@@ -56,7 +65,7 @@ impl Transactions {
             None => true,
             Some(ControlType::Abort) => match self.aborted.remove(&batch.producer_id()) {
                 Some((aborted, true)) => {
-                    self.kept.push(aborted);
+                    self.retained.push(aborted);
                     false
                 }
                 _ => true,
@@ -67,7 +76,7 @@ impl Transactions {
     }
 
     /// Takes the aborted transactions retained since the last call, for the cleaned segment's transaction index.
-    pub(super) fn take_kept(&mut self) -> Vec<AbortedTxn> {
-        std::mem::take(&mut self.kept)
+    pub(super) fn take_retained(&mut self) -> Vec<AbortedTxn> {
+        std::mem::take(&mut self.retained)
     }
 }
