@@ -1,7 +1,18 @@
 //! The leader epoch cache and its file, `leader-epoch-checkpoint`.
 //!
-//! Changes stay in memory until the next flush, roll or close. That loses nothing: entries at and above the recovery point are rebuilt from
-//! the batches, and the recovery point only passes an entry after the file has it.
+//! Each entry has an epoch and its first offset, and an epoch ends where the next entry begins. With the entries
+//! (2, 10), (4, 20) and (7, 30) and a log end offset of 44, a follower that asks for the end of an epoch gets:
+//!
+//! ```text
+//! requested   epoch   end offset
+//! 1           1       10           older than all entries
+//! 3           2       20           epoch 3 wrote nothing to this log
+//! 7           7       44           the latest epoch ends at the log end
+//! 8           none                 newer than all entries
+//! ```
+//!
+//! Changes stay in memory until the next flush, roll or close. That loses nothing: entries at and above the recovery
+//! point are rebuilt from the batches, and the recovery point only passes an entry after the file has it.
 
 mod reconcile;
 
@@ -52,6 +63,7 @@ impl EpochCache {
             let &[epoch, start_offset] = fields else { return None };
             Some(EpochEntry { epoch: epoch.parse().ok()?, start_offset: start_offset.parse().ok()? })
         })?;
+
         let mut cache = Self::default();
         for entry in entries {
             cache.assign(entry.epoch, entry.start_offset);
@@ -97,12 +109,15 @@ impl EpochCache {
         if epoch < LeaderEpoch(0) || start_offset < Offset::ZERO {
             return;
         }
+
+        // A further batch of the latest epoch does not move its start.
         if let Some(last) = self.entries.last()
             && last.epoch == epoch
             && start_offset >= last.start_offset
         {
             return;
         }
+
         self.entries.retain(|entry| entry.epoch < epoch && entry.start_offset < start_offset);
         self.entries.push(EpochEntry { epoch, start_offset });
         self.changed(true);
@@ -119,8 +134,11 @@ impl EpochCache {
     pub(crate) fn merge(&mut self, other: &Self) {
         let mut all = [&self.entries[..], &other.entries].concat();
         all.sort_indirect_by_key(|entry| (entry.start_offset, entry.epoch));
+
         let mut merged = Self::default();
-        all.iter().for_each(|entry| merged.assign_if_newer(Some(entry.epoch), entry.start_offset));
+        for entry in &all {
+            merged.assign_if_newer(Some(entry.epoch), entry.start_offset);
+        }
         self.replace(merged);
     }
 
@@ -137,7 +155,7 @@ impl EpochCache {
         self.replace(new);
     }
 
-    /// Returns whether the entries have changed.
+    /// Takes over the entries of `other`. Returns whether they differ from the previous ones.
     pub(crate) fn replace(&mut self, other: Self) -> bool {
         let changed = self.entries != other.entries;
         self.entries = other.entries;
@@ -191,13 +209,15 @@ impl EpochCache {
         if epoch == UNDEFINED_EPOCH {
             return None;
         }
+
         if self.latest() == Some(epoch) {
             return Some(EpochEnd { epoch, end_offset: log_end_offset });
         }
+
         let higher = self.entries.partition_point(|entry| entry.epoch <= epoch);
         let next = self.entries.get(higher)?;
-        let floor = higher.checked_sub(1).map_or(epoch, |at| self.entries[at].epoch);
-        Some(EpochEnd { epoch: floor, end_offset: next.start_offset })
+        let known_epoch = higher.checked_sub(1).map_or(epoch, |at| self.entries[at].epoch);
+        Some(EpochEnd { epoch: known_epoch, end_offset: next.start_offset })
     }
 }
 

@@ -1,5 +1,26 @@
 //! Producer state of a partition, used by the log: each idempotent producer's last writes, sequence and duplicate
 //! checks, and open transactions. `restore` and `snapshot` handle persistence.
+//!
+//! A producer is in one of three states:
+//!
+//! - *Unknown*: it has written nothing, or has expired. Its first batch may have any epoch and sequence.
+//! - *Known*: the log remembers its epoch and its last five batches.
+//! - *In a transaction*: it is known, and has written a transactional batch that no marker has followed yet.
+//!
+//! For example, these batches of a new producer reach a log that ends at offset 10:
+//!
+//! ```text
+//! epoch   sequences   result
+//! 0       0 to 2      written at offsets 10 to 12
+//! 0       3 to 4      written at offsets 13 to 14
+//! 0       0 to 2      Duplicate, with the first offset 10
+//! 0       7           OutOfOrderSequence, because 5 is next
+//! 1       0           written at offset 15; a new epoch begins at sequence 0
+//! 0       5           InvalidProducerEpoch
+//! ```
+//!
+//! An append [validates](Producers::validate) all its batches, writes them, and only then
+//! [applies](Producers::apply) them. Followers and recovery apply batches without validation.
 
 mod producer;
 mod restore;
@@ -24,24 +45,25 @@ use crate::aborted::AbortedTxn;
 use crate::fields::{Reader, Writer};
 use crate::scan::Header;
 
-/// Maximum capacity of [`Producers::ahead`] kept between appends.
+/// Maximum capacity of [`Producers::pending`] kept between appends.
 const MAX_PENDING_CAPACITY: usize = 32;
 
 /// Why an append skipped a batch of an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProducerAppendError {
-    /// Its sequence numbers match one of its producer's last five batches.
+    /// The batch's sequence numbers match one of its producer's last five batches.
     Duplicate {
         /// Offset of the first record of the batch that was written.
         first_offset: Offset,
         /// Largest timestamp of that batch, ms.
         timestamp: i64,
     },
-    /// Its base sequence is not the expected one.
+    /// The batch's base sequence is not the expected one.
     OutOfOrderSequence,
-    /// Its producer has written with a higher epoch.
+    /// The producer has written with a higher epoch.
     InvalidProducerEpoch,
-    /// Its transaction is not known to be open, or it is non-transactional while its producer has an open transaction.
+    /// The batch's transaction is not known to be open, or the batch is non-transactional while its producer has an
+    /// open transaction.
     InvalidTransactionState,
     /// A newer coordinator epoch has already written a marker.
     CoordinatorFenced,
@@ -153,7 +175,7 @@ impl ProducerBatch {
 pub(crate) struct Producers {
     all: BTreeMap<i64, Box<Producer>>,
     /// Producer state as it will be once the current append's batches are written.
-    ahead: Vec<(i64, Producer)>,
+    pending: Vec<(i64, Producer)>,
     transactions: Transactions,
     verifications: Verifications,
 }
@@ -166,10 +188,10 @@ impl Producers {
 
     /// Resets the pending state before an append validates its batches.
     pub(crate) fn begin_append(&mut self) {
-        if self.ahead.capacity() > MAX_PENDING_CAPACITY {
-            self.ahead = Vec::new();
+        if self.pending.capacity() > MAX_PENDING_CAPACITY {
+            self.pending = Vec::new();
         }
-        self.ahead.clear();
+        self.pending.clear();
     }
 
     /// Validates a batch against the written and [admitted](Self::admit) batches. With `verify`, a batch that starts a
@@ -180,16 +202,22 @@ impl Producers {
         verify: bool,
         guard: Option<VerificationGuard>,
     ) -> Result<(), ProducerAppendError> {
-        let ahead = self.ahead.iter().find(|(id, _)| *id == batch.producer_id).map(|(_, producer)| producer);
-        let known = ahead.or_else(|| self.all.get(&batch.producer_id).map(|producer| &**producer));
+        let pending = self.pending.iter().find(|(id, _)| *id == batch.producer_id).map(|(_, producer)| producer);
+        let known = pending.or_else(|| self.all.get(&batch.producer_id).map(|producer| &**producer));
         let producer = known.copied().unwrap_or_else(Producer::new);
+
+        // Duplicates come first: a retry of a written batch would fail the checks below.
         producer.check_duplicate(batch)?;
+
+        // A marker ends the verification. A guard that is no longer the current one thus shows that the transaction
+        // may have ended since the coordinator confirmed it.
         let is_open = producer.has_open_transaction(batch.epoch);
         let verification = if is_open { None } else { self.verifications.get(batch.producer_id) };
         let begins = batch.content == Content::Transactional && !is_open;
         if verify && begins && !verification.is_some_and(|verification| Some(verification.guard) == guard) {
             return Err(ProducerAppendError::InvalidTransactionState);
         }
+
         producer.validate(batch, verification)
     }
 
@@ -201,8 +229,8 @@ impl Producers {
         end: EndTransaction,
         transaction_version: i16,
     ) -> Result<(), ProducerAppendError> {
-        let known = self.all.get(&producer_id);
-        known.map_or(Ok(()), |producer| producer.validate_marker(epoch, end.coordinator_epoch, transaction_version))
+        let Some(producer) = self.all.get(&producer_id) else { return Ok(()) };
+        producer.validate_marker(epoch, end.coordinator_epoch, transaction_version)
     }
 
     /// Whether a producer has an open transaction in this epoch, which implies that the coordinator knows of it.
@@ -218,8 +246,11 @@ impl Producers {
         if self.all.get(&start.producer_id).is_some_and(|producer| producer.has_newer_epoch(start.epoch)) {
             return Err(ProducerAppendError::InvalidProducerEpoch);
         }
-        let is_open = self.has_open_transaction(start.producer_id, start.epoch);
-        Ok((!is_open).then(|| self.verifications.begin(start)))
+        if self.has_open_transaction(start.producer_id, start.epoch) {
+            return Ok(None);
+        }
+
+        Ok(Some(self.verifications.begin(start)))
     }
 
     /// Remembers a batch that its producer will retry.
@@ -238,37 +269,39 @@ impl Producers {
 
     /// Counts the batch as written when later batches of this append are validated.
     pub(crate) fn admit(&mut self, batch: &ProducerBatch) {
-        if let Some((_, producer)) = self.ahead.iter_mut().find(|(id, _)| *id == batch.producer_id) {
+        if let Some((_, producer)) = self.pending.iter_mut().find(|(id, _)| *id == batch.producer_id) {
             return producer.apply(batch);
         }
+
+        // The batch is applied to a copy, because the write may still fail.
         let mut producer = self.all.get(&batch.producer_id).map_or_else(Producer::new, |producer| **producer);
         producer.apply(batch);
-        self.ahead.push((batch.producer_id, producer));
+        self.pending.push((batch.producer_id, producer));
     }
 
     /// Applies a batch that is in the log. Returns the transaction index entry if it aborts a transaction.
     pub(crate) fn apply(&mut self, batch: &ProducerBatch) -> Option<AbortedTxn> {
         let producer = self.all.entry(batch.producer_id).or_insert_with(|| Box::new(Producer::new()));
-        let before = producer.open_transaction();
+        let open_before = producer.open_transaction();
         producer.apply(batch);
-        let after = producer.open_transaction();
+        let open_after = producer.open_transaction();
+
         if batch.content == Content::Plain {
             self.verifications.end_postponed(batch.producer_id);
         } else {
             let marker_epoch = matches!(batch.content, Content::End(_)).then_some(batch.epoch);
             self.verifications.end(batch.producer_id, marker_epoch);
         }
-        match (before, after, batch.content) {
+
+        // A marker without an open transaction has no records to abort, and gets no index entry.
+        match (open_before, open_after, batch.content) {
             (None, Some(first_offset), _) => self.transactions.begin(first_offset),
             (Some(first_offset), None, Content::End(end)) => {
                 let last_stable_offset = self.transactions.end(first_offset, batch.last_offset);
-                let (producer_id, last_offset) = (batch.producer_id, batch.last_offset);
-                return (!end.committed).then_some(AbortedTxn {
-                    producer_id,
-                    first_offset,
-                    last_offset,
-                    last_stable_offset,
-                });
+                if !end.committed {
+                    let ProducerBatch { producer_id, last_offset, .. } = *batch;
+                    return Some(AbortedTxn { producer_id, first_offset, last_offset, last_stable_offset });
+                }
             }
             _ => {}
         }
@@ -305,7 +338,8 @@ impl Producers {
         self.all.len()
     }
 
-    /// For a resume point. Unlike a snapshot, it has all retained batches, and the transactions with unreplicated markers.
+    /// Encodes the state for a resume point. Unlike a snapshot, that has all retained batches, and the transactions
+    /// with unreplicated markers.
     pub(crate) fn encode(&self, out: &mut Writer) {
         out.count(self.all.len());
         for (id, producer) in &self.all {

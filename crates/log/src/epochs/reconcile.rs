@@ -1,5 +1,13 @@
 //! Decides between the epoch checkpoint and the epochs in the batch headers. No checksum covers either, so an epoch needs
 //! two witnesses: two adjacent batches, or a batch and the checkpoint.
+//!
+//! With one batch for each of the offsets 0 to 3, and entries written as (epoch, first offset):
+//!
+//! ```text
+//! headers   checkpoint      result
+//! 1 1 3 3   (1, 0) (9, 2)   (1, 0) (3, 2)   two batches outvote the checkpoint
+//! 1 1 0 3   (1, 0) (3, 2)   (1, 0) (3, 2)   offset 2 is disputed; epoch 0 cannot follow epoch 1
+//! ```
 
 use std::ops::{Range, RangeInclusive};
 
@@ -11,10 +19,11 @@ use super::EpochCache;
 #[derive(Debug, Clone)]
 pub(crate) struct EpochRun {
     pub(crate) offsets: Range<Offset>,
+    /// The epoch in the batch headers.
     pub(crate) stored: Option<LeaderEpoch>,
-    /// `None` where the checkpoint does not reach.
+    /// The epoch in the checkpoint; `None` where that does not reach.
     pub(crate) listed: Option<LeaderEpoch>,
-    /// It is one batch.
+    /// The run has only one batch.
     pub(crate) is_single: bool,
 }
 
@@ -26,40 +35,59 @@ pub(crate) struct Reconciled {
     pub(crate) disputed: Vec<Range<Offset>>,
 }
 
-/// The epochs of a log with these `runs`. The `checkpoint` counts alone where there are no batches, if it fits between them.
+/// The epochs of a log with these `runs`. The `checkpoint` counts alone where there are no batches, if it fits
+/// between them.
 pub(crate) fn reconcile(runs: &[EpochRun], checkpoint: &EpochCache, leader_epoch: LeaderEpoch) -> Reconciled {
-    let is_disputed = |at: usize| {
-        let run = &runs[at];
-        let previous = runs[..at].last().and_then(|previous| previous.stored);
-        let next = runs.get(at + 1).map_or(Some(leader_epoch), |next| next.stored);
-        let is_in_order = (previous..=next).contains(&run.stored);
-        run.is_single && if run.listed.is_some() { run.listed != run.stored } else { !is_in_order }
-    };
-    let fill = |epochs: &mut EpochCache, gap: Range<Offset>, max: Option<LeaderEpoch>| {
-        let entries = &checkpoint.entries_below(gap.end)[checkpoint.entries_below(gap.start.min(gap.end)).len()..];
-        for entry in entries.iter().filter(|entry| Some(entry.epoch) <= max) {
-            epochs.assign_if_newer(Some(entry.epoch), entry.start_offset);
-        }
-    };
     let mut result = Reconciled::default();
     let mut end = Offset::ZERO;
     for (at, run) in runs.iter().enumerate() {
         let mut epoch = run.stored;
-        if is_disputed(at) {
+        if is_disputed(runs, at, leader_epoch) {
+            // The true epoch lies between the one before the batch and that of the next undisputed run.
             let min = result.epochs.latest();
-            let max = (at..runs.len()).find(|at| !is_disputed(*at)).map_or(Some(leader_epoch), |at| runs[at].stored);
+            let next_undisputed = (at..runs.len()).find(|at| !is_disputed(runs, *at, leader_epoch));
+            let max = next_undisputed.map_or(Some(leader_epoch), |at| runs[at].stored);
+
             let candidates = [run.stored, run.listed].into_iter().flatten();
             epoch = candidates.filter(|epoch| (min..=max).contains(&Some(*epoch))).min().or(min);
             result.disputed.push(run.offsets.clone());
         }
-        fill(&mut result.epochs, end..run.offsets.start, epoch);
+
+        fill_gap(&mut result.epochs, checkpoint, end..run.offsets.start, epoch);
         if let Some(epoch) = epoch {
             result.epochs.assign(epoch, run.offsets.start);
         }
         end = run.offsets.end;
     }
-    fill(&mut result.epochs, end..Offset::MAX, Some(leader_epoch));
+
+    fill_gap(&mut result.epochs, checkpoint, end..Offset::MAX, Some(leader_epoch));
     result
+}
+
+/// Whether the epoch of the run at index `at` is in doubt.
+fn is_disputed(runs: &[EpochRun], at: usize, leader_epoch: LeaderEpoch) -> bool {
+    let run = &runs[at];
+    if !run.is_single {
+        return false;
+    }
+    if run.listed.is_some() {
+        return run.listed != run.stored;
+    }
+
+    // Where the checkpoint does not reach, only the order of the epochs can show a wrong one.
+    let previous = runs[..at].last().and_then(|previous| previous.stored);
+    let next = runs.get(at + 1).map_or(Some(leader_epoch), |next| next.stored);
+    !(previous..=next).contains(&run.stored)
+}
+
+/// Adds the checkpoint's epochs that start within `gap`, up to the epoch `max`.
+fn fill_gap(epochs: &mut EpochCache, checkpoint: &EpochCache, gap: Range<Offset>, max: Option<LeaderEpoch>) {
+    let before_gap = checkpoint.entries_below(gap.start.min(gap.end)).len();
+    for entry in &checkpoint.entries_below(gap.end)[before_gap..] {
+        if Some(entry.epoch) <= max {
+            epochs.assign_if_newer(Some(entry.epoch), entry.start_offset);
+        }
+    }
 }
 
 /// The epoch of a disputed batch, given those of its `copies`; `None` if none is `possible` between its neighbours. A copy

@@ -41,7 +41,7 @@ pub(crate) struct Producer {
     coordinator_epoch: i32,
     current_txn_first_offset: Option<Offset>,
     last_timestamp: i64,
-    /// The first `count` of them, oldest first.
+    /// The retained batches are the first `count` entries, oldest first.
     batches: [Written; MAX_RETAINED_BATCHES],
 }
 
@@ -62,7 +62,7 @@ impl Producer {
         &self.batches[..usize::from(self.count)]
     }
 
-    /// Whether it has written in a later epoch than this one.
+    /// Whether the producer has written in a later epoch than this one.
     pub(super) fn has_newer_epoch(&self, epoch: i16) -> bool {
         epoch < self.epoch
     }
@@ -120,6 +120,8 @@ impl Producer {
                 return false;
             }
         }
+
+        // Sequences restart at 0 in each epoch. An unknown producer may have expired, so it may continue anywhere.
         let expected = match self.batches().last() {
             Some(last) if batch.epoch == self.epoch => add_sequence(last.last_sequence, 1),
             _ => 0,
@@ -147,16 +149,20 @@ impl Producer {
 
     /// Applies `batch` without [validation](Self::validate), because the log is authoritative.
     pub(crate) fn apply(&mut self, batch: &ProducerBatch) {
+        // Sequences restart in a new epoch, so the retained batches can match no later one.
         if batch.epoch != self.epoch {
             self.epoch = batch.epoch;
             self.count = 0;
         }
         self.last_timestamp = batch.timestamp;
+
+        // A marker has no sequence, and takes no place among the retained batches.
         if let Content::End(end) = batch.content {
             self.coordinator_epoch = end.coordinator_epoch;
             self.current_txn_first_offset = None;
             return;
         }
+
         if usize::from(self.count) == MAX_RETAINED_BATCHES {
             self.batches.copy_within(1.., 0);
             self.count -= 1;
@@ -168,6 +174,7 @@ impl Producer {
             timestamp: batch.timestamp,
         };
         self.count += 1;
+
         if batch.content == Content::Transactional && self.current_txn_first_offset.is_none() {
             self.current_txn_first_offset = Some(batch.base_offset);
         }
@@ -200,6 +207,7 @@ impl Producer {
             self.last_timestamp,
             self.count.into(),
         ]);
+
         for batch in self.batches() {
             out.numbers([batch.last_sequence.into(), batch.offset_delta.into(), batch.last_offset.0, batch.timestamp]);
         }
@@ -215,6 +223,8 @@ impl Producer {
             last_timestamp,
             ..Self::new()
         };
+
+        // The count comes from a file, so one above the maximum must fail and not panic.
         for batch in producer.batches.get_mut(..usize::from(producer.count))? {
             let [last_sequence, offset_delta, last_offset, timestamp] = fields.numbers()?;
             *batch = Written {
@@ -227,7 +237,7 @@ impl Producer {
         Some(producer)
     }
 
-    /// A snapshot has only the last batch.
+    /// Restores a producer from a snapshot, which has only its last batch.
     pub(crate) fn from_state(state: &ProducerState) -> Self {
         let mut producer = Self {
             epoch: state.epoch,
@@ -236,6 +246,7 @@ impl Producer {
             last_timestamp: state.timestamp,
             ..Self::new()
         };
+
         if let Some(last_offset) = state.last_offset {
             producer.count = 1;
             producer.batches[0] = Written {

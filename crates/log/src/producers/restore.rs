@@ -48,8 +48,11 @@ pub(crate) fn restore(
     if source.clean && snapshots.is_empty() {
         return Ok(Restored::default());
     }
+
     let (restored, useless) = read_state(source, snapshots, known)?;
-    let (disk, dir) = (&*source.files.disk, &source.files.dir);
+
+    let disk = &*source.files.disk;
+    let dir = &source.files.dir;
     if !useless.is_empty() {
         for offset in useless {
             remove(disk, &source.files.segment_file(offset, SNAPSHOT))?;
@@ -73,11 +76,14 @@ fn read_state(
     known: Option<(Offset, Producers)>,
 ) -> Result<(Restored, Vec<Offset>)> {
     let (useful, mut useless) = sorted(source, snapshots);
+
+    // Load the newest valid snapshot, which leaves the fewest batches to replay.
     let mut restored = Restored::default();
     let disk = &*source.files.disk;
     for &offset in useful.iter().rev() {
         let bytes = match read_file(disk, &source.files.segment_file(offset, SNAPSHOT)) {
             Ok(bytes) => bytes,
+            // A lack of descriptors says nothing about the file, and the caller can retry.
             Err(error) if error.is_out_of_files() => return Err(error),
             Err(_) => continue,
         };
@@ -88,13 +94,16 @@ fn read_state(
         }
         useless.push(offset);
     }
+
     if let Some((now_ms, expiration_ms)) = source.expire {
         restored.producers.expire(now_ms, expiration_ms);
     }
+
     let first = source.segments.first().map_or(source.end, |first| first.base_offset);
     let mut from = restored.snapshot.unwrap_or(first);
-    if let Some(known) = known.filter(|(offset, _)| *offset > from) {
-        (from, restored.producers) = known;
+    if let Some((offset, producers)) = known.filter(|(offset, _)| *offset > from) {
+        from = offset;
+        restored.producers = producers;
     }
     replay(source, from, &mut restored.producers, |_| Ok(()))?;
     Ok((restored, useless))
@@ -126,24 +135,22 @@ pub(crate) fn replay(
         if end <= from || segment.base_offset >= end || segment.size == 0 {
             continue;
         }
-        let start = match segment.base_offset < from {
-            true => match segment.locate(source.files, from) {
-                Err(error @ LogError::Io { .. }) => return Err(error),
-                located => located.ok().flatten(),
-            },
-            false => None,
-        };
-        let mut scan = segment.scan(source.files, start.map_or(0, |header| header.position))?;
+
+        let mut scan = segment.scan(source.files, replay_position(segment, source.files, from)?)?;
         loop {
             match scan.next() {
                 Ok(Some(mut header)) if header.base_offset >= from => {
                     let marker = scan.end_transaction(&header).context_at("reading", || segment.path(source.files))?;
                     if marker.is_some() && header.last_offset >= end {
                         // The offset is damaged, and would hold back the last stable offset until the log reaches it.
-                        (header.base_offset, header.last_offset) = (end - 1, end - 1);
+                        header.base_offset = end - 1;
+                        header.last_offset = end - 1;
                     }
-                    if let Some(batch) = ProducerBatch::of_header(&header, marker) {
-                        producers.apply(&batch).map_or(Ok(()), &mut aborted)?;
+
+                    if let Some(batch) = ProducerBatch::of_header(&header, marker)
+                        && let Some(transaction) = producers.apply(&batch)
+                    {
+                        aborted(transaction)?;
                     }
                 }
                 Ok(Some(_)) => {}
@@ -153,6 +160,20 @@ pub(crate) fn replay(
         }
     }
     Ok(())
+}
+
+/// The position in `segment` at which a replay from the offset `from` begins.
+fn replay_position(segment: &Segment, files: &PartitionFiles, from: Offset) -> Result<u64> {
+    if segment.base_offset >= from {
+        return Ok(0);
+    }
+
+    match segment.locate(files, from) {
+        Ok(Some(header)) => Ok(header.position),
+        Err(error @ LogError::Io { .. }) => Err(error),
+        // The replay skips the batches below `from`, so it can also begin at the start.
+        Ok(None) | Err(_) => Ok(0),
+    }
 }
 
 /// Writes a snapshot at `offset` without an fsync. The checksum detects a torn file.

@@ -27,10 +27,13 @@ pub(crate) fn format(states: impl Iterator<Item = ProducerState>) -> Vec<u8> {
         bytes.extend_from_slice(&state.coordinator_epoch.to_be_bytes());
         bytes.extend_from_slice(&Offset::to_wire(state.current_txn_first_offset).to_be_bytes());
     }
+
     let count = (bytes.len() - HEADER) / ENTRY;
     bytes[..2].copy_from_slice(&VERSION.to_be_bytes());
     // A partition's producers fit into memory; 2^31 of them would not.
     bytes[CRC_FROM..HEADER].copy_from_slice(&i32::try_from(count).unwrap_or(i32::MAX).to_be_bytes());
+
+    // The checksum covers the count, so it is written last.
     let crc = crc32c(&bytes[CRC_FROM..]);
     bytes[2..CRC_FROM].copy_from_slice(&crc.to_be_bytes());
     bytes
@@ -42,6 +45,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Option<impl Iterator<Item = ProducerState>>
     let crc = u32::from_be_bytes(*bytes.get(2..)?.first_chunk()?);
     let count = i32::from_be_bytes(*bytes.get(CRC_FROM..)?.first_chunk()?);
     let entries = bytes.get(HEADER..)?;
+
     let complete = usize::try_from(count).ok()?.checked_mul(ENTRY)? == entries.len();
     let valid = version == VERSION && complete && crc == crc32c(&bytes[CRC_FROM..]);
     valid.then(|| entries.chunks_exact(ENTRY).map(parse_entry))

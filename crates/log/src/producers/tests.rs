@@ -128,7 +128,7 @@ fn a_snapshot_holds_the_last_batch_of_each_producer() {
 #[test]
 fn nothing_is_allocated_while_there_are_no_producers() {
     let producers = Producers::default();
-    assert_eq!((producers.all.len(), producers.ahead.capacity()), (0, 0));
+    assert_eq!((producers.all.len(), producers.pending.capacity()), (0, 0));
     assert!(size_of::<Producers>() <= 120 && size_of::<Producer>() <= 152);
 }
 

@@ -1,4 +1,10 @@
 //! The transactions that hold back the last stable offset.
+//!
+//! A transaction is *open* from its first batch, and *ended* from its marker until the high watermark passes that.
+//! An ended one still counts, because a new leader may lack an unreplicated marker.
+//!
+//! For example, transactions begin at offsets 10 and 12, and the first one's marker is at 15. The first unstable
+//! offset stays 10 until the high watermark reaches 16, and is 12 from then on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +42,9 @@ impl Transactions {
 
     pub(super) fn encode_ended(&self, out: &mut Writer) {
         out.count(self.ended.len());
-        self.ended.iter().for_each(|(first_offset, marker)| out.numbers([first_offset.0, marker.0]));
+        for (first_offset, marker) in &self.ended {
+            out.numbers([first_offset.0, marker.0]);
+        }
     }
 
     pub(super) fn decode_ended(&mut self, fields: &mut Reader<'_>) -> Option<()> {

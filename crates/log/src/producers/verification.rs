@@ -1,5 +1,15 @@
 //! Verifies that the coordinator knows of a transaction before its first batch is written (KIP-890). Otherwise a late
 //! batch could open a hanging transaction.
+//!
+//! A producer has at most one verification, in one of two states:
+//!
+//! - *Postponed*: the log has rejected a batch that the producer will retry. No coordinator is involved, and the
+//!   entry only keeps later batches from overtaking the retry.
+//! - *Pending*: its guard has been handed out. The transaction's first batch, a marker or expiration ends it.
+//!
+//! For example, with transaction version 1 a batch gets a guard, and the coordinator confirms its transaction. Before
+//! the batch is appended, an abort marker is written at offset 20 and ends the verification. The guard no longer
+//! matches, so the batch is rejected. At offset 21 it would have opened a transaction that no marker ends.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,11 +28,11 @@ impl VerificationGuard {
 /// The batch that starts a verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerificationStart {
-    /// Its producer.
+    /// The batch's producer.
     pub producer_id: i64,
-    /// Its producer's epoch.
+    /// The producer's epoch.
     pub epoch: i16,
-    /// Its first sequence.
+    /// The batch's first sequence.
     pub base_sequence: i32,
     /// The producer's epoch is bumped for every transaction, so each starts at sequence 0 (transaction version 2).
     pub epoch_bumps: bool,
@@ -37,7 +47,7 @@ pub(super) struct Verification {
     /// The lowest base sequence of the waiting batches. A later batch must not overtake it.
     pub(super) lowest_sequence: i32,
     pub(super) epoch_bumps: bool,
-    /// It only remembers a rejected batch.
+    /// The entry only remembers a rejected batch.
     is_postponed: bool,
     epoch: i16,
     begun_ms: i64,
@@ -55,7 +65,8 @@ impl Verifications {
     /// Starts a verification or joins the pending one.
     pub(super) fn begin(&mut self, start: &VerificationStart) -> VerificationGuard {
         let verification = self.postpone(start);
-        if std::mem::take(&mut verification.is_postponed) {
+        if verification.is_postponed {
+            verification.is_postponed = false;
             verification.epoch_bumps = start.epoch_bumps;
         }
         verification.guard
@@ -71,15 +82,18 @@ impl Verifications {
             epoch: start.epoch,
             begun_ms: start.now_ms,
         });
+
+        // Sequences restart in each epoch, so only those of the newest epoch are compared.
         if start.epoch > verification.epoch {
-            (verification.epoch, verification.lowest_sequence) = (start.epoch, start.base_sequence);
+            verification.epoch = start.epoch;
+            verification.lowest_sequence = start.base_sequence;
         } else if start.epoch == verification.epoch {
             verification.lowest_sequence = verification.lowest_sequence.min(start.base_sequence);
         }
         verification
     }
 
-    /// A batch outside of a transaction has been written.
+    /// Forgets a postponed batch, once its producer has written a batch outside of a transaction.
     #[inline]
     pub(super) fn end_postponed(&mut self, producer_id: i64) {
         if !self.0.is_empty() && self.get(producer_id).is_some_and(|known| known.is_postponed) {
@@ -87,10 +101,13 @@ impl Verifications {
         }
     }
 
-    /// A batch of the transaction, or a marker in `marker_epoch`, has been written. With transaction version 2, the
-    /// next transaction has the marker's epoch and may be waiting for it, so that verification goes on.
+    /// Ends the verification, once a batch of the transaction or a marker in `marker_epoch` is written. With
+    /// transaction version 2, the next transaction has the marker's epoch and may be waiting for it, so that
+    /// verification goes on.
     pub(super) fn end(&mut self, producer_id: i64, marker_epoch: Option<i16>) {
-        if !self.get(producer_id).is_some_and(|next| next.epoch_bumps && marker_epoch == Some(next.epoch)) {
+        let is_for_next_transaction =
+            self.get(producer_id).is_some_and(|next| next.epoch_bumps && marker_epoch == Some(next.epoch));
+        if !is_for_next_transaction {
             self.0.remove(&producer_id);
         }
     }
