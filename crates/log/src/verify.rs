@@ -98,7 +98,8 @@ pub fn log_bytes(disk: &dyn Disk, dir: &Path) -> Result<u64> {
     Ok(bytes)
 }
 
-/// Checks a partition: batches and their checksums, offsets, indexes, aborted transactions, epochs, producer snapshots, the topic's id.
+/// Checks a partition: batches and their checksums, offsets, indexes, aborted transactions, epochs, producer
+/// snapshots, the topic's id.
 ///
 /// With `only` it checks just the segment with this base offset. Returns what was read, and the log end offset.
 ///
@@ -117,37 +118,35 @@ pub fn verify_partition(
     let names: Vec<String> = entries.into_iter().map(|entry| entry.name).collect();
     let mut bases: Vec<Offset> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
     bases.sort_unstable();
+
     let in_transaction = HashSet::new();
     let resume_offset = ResumePoint::read(&files).map(|point| point.boundary.next_offset);
     let mut partition =
         Partition { files: &files, condition, report, names: &names, epochs: None, resume_offset, in_transaction };
+
     if resume_offset.is_none() && names.iter().any(|name| name == RESUME_POINT) {
-        partition.found(
-            &dir.join(RESUME_POINT),
-            None,
-            false,
-            "is damaged; a recovery scans the whole segment".to_owned(),
-        );
+        partition.notice(&dir.join(RESUME_POINT), "is damaged; a recovery scans the whole segment".to_owned());
     }
     partition.epochs = partition.read_epochs();
     partition.small_files(&bases, only);
+
     let mut verified = Verified { partitions: 1, ..Verified::default() };
     let mut end = bases.first().copied().unwrap_or(Offset::ZERO);
     for (at, &base) in bases.iter().enumerate() {
         if only.is_some_and(|only| only != base) {
             continue;
         }
+
+        // Overlaps and gaps show only if the previous segment was read too.
         if only.is_none() && base < end {
             let path = files.segment_file(base, LOG);
-            partition.problem(
-                &path,
-                Some(0),
-                format!("begins at offset {base}, where the segment before ends at {end}"),
-            );
+            let description = format!("begins at offset {base}, where the segment before ends at {end}");
+            partition.problem(&path, Some(0), description);
         }
         if only.is_none() && base > end.max(compacted.rewritten_to) {
             partition.gap(end, base);
         }
+
         let is_last = at + 1 == bases.len();
         let checked = partition.segment(base, bases.get(at + 1).copied(), is_last);
         end = checked.next_offset.max(end);
@@ -179,18 +178,25 @@ impl Partition<'_> {
         self.found(path, position, true, description);
     }
 
+    /// Reports a finding about a whole file that is no problem.
+    fn notice(&mut self, path: &Path, description: String) {
+        self.found(path, None, false, description);
+    }
+
+    /// The partition's entry in the cleaner's checkpoint, if that can be read.
+    fn cleaned_to(&self) -> Option<Offset> {
+        let name = PartitionDirName::parse(self.files.dir.file_name()?.to_str()?)?;
+        let directory = LogDirectory::unlocked(Arc::clone(&self.files.disk), self.files.dir.parent()?);
+        directory.read_checkpoint(Checkpoint::Cleaner).ok()?.get(&name.topic, name.partition)
+    }
+
     /// Reports an offset gap between segments. Compaction leaves such gaps, and the cleaner checkpoint may not account
     /// for all of them.
     fn gap(&mut self, from: Offset, to: Offset) {
-        let cleaned_to = || {
-            let name = PartitionDirName::parse(self.files.dir.file_name()?.to_str()?)?;
-            let directory = LogDirectory::unlocked(Arc::clone(&self.files.disk), self.files.dir.parent()?);
-            directory.read_checkpoint(Checkpoint::Cleaner).ok()?.get(&name.topic, name.partition)
-        };
-        if cleaned_to().is_none_or(|cleaned_to| from >= cleaned_to) {
+        if self.cleaned_to().is_none_or(|cleaned_to| from >= cleaned_to) {
             let description =
                 format!("the offsets {from} to {} before it are lost, unless the log was compacted", to - 1);
-            self.found(&self.files.segment_file(to, LOG), None, false, description);
+            self.notice(&self.files.segment_file(to, LOG), description);
         }
     }
 
@@ -209,12 +215,15 @@ impl Partition<'_> {
 
     fn read_epochs(&mut self) -> Option<EpochCache> {
         let path = self.files.dir.join(EPOCHS);
-        let text =
-            read_text(&*self.files.disk, &path).and_then(|text| text.map(|t| EpochCache::parse(&path, &t)).transpose());
-        text.unwrap_or_else(|error| {
-            self.failed(&path, &error);
-            None
-        })
+        let epochs = read_text(&*self.files.disk, &path)
+            .and_then(|text| text.map(|text| EpochCache::parse(&path, &text)).transpose());
+        match epochs {
+            Ok(epochs) => epochs,
+            Err(error) => {
+                self.failed(&path, &error);
+                None
+            }
+        }
     }
 
     /// Checks the files that are not part of a segment.
@@ -224,6 +233,7 @@ impl Partition<'_> {
         {
             self.failed(&self.files.dir.join("partition.metadata"), &error);
         }
+
         for name in self.names {
             let path = self.files.dir.join(name);
             if let Some(offset) = segment_offset(name, SNAPSHOT) {
@@ -232,7 +242,7 @@ impl Partition<'_> {
                 }
             } else if let Some(offset) = offset_before(name, "") {
                 if !bases.contains(&offset) && only.is_none() {
-                    self.found(&path, None, false, "belongs to no segment".to_owned());
+                    self.notice(&path, "belongs to no segment".to_owned());
                 }
             } else if only.is_none() {
                 self.leftover(&path, name);
@@ -241,16 +251,18 @@ impl Partition<'_> {
     }
 
     fn leftover(&mut self, path: &Path, name: &str) {
-        let description = match () {
-            () if offset_before(name, DELETED).is_some() => "is pending deletion",
-            () if offset_before(name, CLEANED).is_some() => {
-                "is left from an unfinished compaction; the next startup removes it"
-            }
-            () if offset_before(name, SWAP).is_some() => "is the result of a compaction; the next startup swaps it in",
-            () if name.ends_with(".tmp") => "is a temporary file; the next write replaces it",
-            () => return,
+        let description = if offset_before(name, DELETED).is_some() {
+            "is pending deletion"
+        } else if offset_before(name, CLEANED).is_some() {
+            "is left from an unfinished compaction; the next startup removes it"
+        } else if offset_before(name, SWAP).is_some() {
+            "is the result of a compaction; the next startup swaps it in"
+        } else if name.ends_with(".tmp") {
+            "is a temporary file; the next write replaces it"
+        } else {
+            return;
         };
-        self.found(path, None, false, description.to_owned());
+        self.notice(path, description.to_owned());
     }
 
     /// Checks a producer snapshot. The next startup skips one that a crash has torn.
@@ -259,12 +271,8 @@ impl Partition<'_> {
             Err(error) => self.failed(path, &error),
             Ok(Some(bytes)) if snapshot::parse(&bytes).is_none() => {
                 let is_problem = self.condition == BrokerCondition::Stopped;
-                self.found(
-                    path,
-                    None,
-                    is_problem,
-                    "is not a valid producer snapshot; the next startup skips it".to_owned(),
-                );
+                let description = "is not a valid producer snapshot; the next startup skips it";
+                self.found(path, None, is_problem, description.to_owned());
             }
             Ok(_) => {}
         }

@@ -50,11 +50,14 @@ impl<E: IndexEntry> Cursor<E> {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             read => read.context("reading", path)?,
         };
+
         let rest = bytes.len() % E::SIZE;
-        let mut fault = (rest > 0).then(|| {
+        let mut fault = None;
+        if rest > 0 {
             let left = counted(rest as u64, "byte is", "bytes are");
-            ((bytes.len() - rest) as u64, format!("{left} left after the entries of {} bytes", E::SIZE))
-        });
+            fault = Some(((bytes.len() - rest) as u64, format!("{left} left after the entries of {} bytes", E::SIZE)));
+        }
+
         // Preallocated zeros follow the entries.
         let used = without_zeros(&bytes).len().div_ceil(E::SIZE);
         let mut entries: Vec<E> = Vec::new();
@@ -68,6 +71,7 @@ impl<E: IndexEntry> Cursor<E> {
             }
             entries.push(entry);
         }
+
         let reserved = bytes.len().saturating_sub(used * E::SIZE + rest) as u64;
         Ok(Some((Self { path: path.to_owned(), entries, at: 0, reserved }, fault)))
     }

@@ -27,6 +27,7 @@ pub fn verify_directory(
     if let Err(error) = directory.meta_properties() {
         problem(report, &dir.join("meta.properties"), &error);
     }
+
     let mut verified = Verified::default();
     let mut ends = BTreeMap::new();
     for entry in disk.list(dir).context("listing", dir)?.into_iter().filter(|entry| entry.is_dir) {
@@ -38,12 +39,15 @@ pub fn verify_directory(
             }
             continue;
         };
+
+        // A directory of any kind shows that the partition is not missing, but only the current one has its log end.
         ends.entry((name.topic.clone(), name.partition)).or_insert(None);
         if name.kind == DirKind::Delete {
             let description = "is pending deletion and was not checked".to_owned();
             report.found(Finding { path, position: None, is_problem: false, description });
             continue;
         }
+
         match verify_partition(disk, &path, condition, None, report) {
             Ok((one, end)) => {
                 verified += one;
@@ -55,10 +59,12 @@ pub fn verify_directory(
             Err(_) if condition == BrokerCondition::Running && !matches!(disk.metadata(&path), Ok(Some(_))) => {}
             Err(error) => problem(report, &path, &error),
         }
+
         if name.topic == "__cluster_metadata" {
             snapshots(disk, &path, report)?;
         }
     }
+
     for checkpoint in Checkpoint::ALL {
         checkpoint_fits(&directory, checkpoint, condition, &ends, report);
     }
@@ -89,6 +95,7 @@ fn checkpoint_fits(
         Ok(offsets) => offsets,
         Err(error) => return problem(report, &path, &error),
     };
+
     for (topic, partition, offset) in offsets.iter() {
         let end = ends.get(&(topic.to_owned(), partition));
         if end.is_none()
@@ -105,6 +112,7 @@ fn checkpoint_fits(
                 description,
             });
         }
+
         let Some(&Some(end)) = end else { continue };
         if offset > end && condition != BrokerCondition::Running {
             // The high watermark is not synced with its log, and startup clamps it to the log end.
@@ -141,15 +149,22 @@ pub fn verify_snapshot(disk: &Arc<dyn Disk>, path: &Path) -> Result<Option<(u64,
     let file = disk.open(path, OpenMode::Read).context("opening", path)?;
     let size = file.len().context("checking the size of", path)?;
     let mut window = Window::new(&*file, size);
-    let (mut position, mut last_is_control) = (0, false);
+
+    // The header and the footer are control batches.
+    let mut position = 0;
+    let mut last_is_control = false;
     while position < size {
         match check_batch(&mut window, position, size).context("reading", path)? {
             Ok(batch) if position == 0 && !batch.is_control() => {
                 return Ok(Some((0, "does not begin with a snapshot's header".to_owned())));
             }
-            Ok(batch) => (position, last_is_control) = (batch.end(), batch.is_control()),
+            Ok(batch) => {
+                position = batch.end();
+                last_is_control = batch.is_control();
+            }
             Err(reason) => return Ok(Some((position, reason))),
         }
     }
+
     Ok((!last_is_control).then(|| (size, "does not end with a snapshot's footer".to_owned())))
 }
