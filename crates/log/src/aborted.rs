@@ -65,17 +65,23 @@ impl IndexEntry for AbortedTxn {
 impl AbortedTxn {
     /// The entries of the transaction index of a segment with these offsets; `None` if one is invalid.
     pub fn parse_index(index: &[u8], offsets: Range<Offset>) -> Option<Vec<Self>> {
+        let mut entries = Vec::new();
         let mut previous = offsets.start.saturating_add(-1);
-        let parse = |bytes: &[u8]| {
+        for bytes in index.chunks(Self::SIZE) {
             let mut entry = Self::decode(offsets.start, bytes.get(..Self::SIZE)?);
             // A Kafka follower that appends several batches at once can record the start of a transaction after the
             // marker. Such a value must not end a search.
             if entry.last_stable_offset > entry.last_offset.saturating_add(1) {
                 entry.last_stable_offset = Offset::ZERO;
             }
-            entry.is_valid(std::mem::replace(&mut previous, entry.last_offset), offsets.end).then_some(entry)
-        };
-        index.chunks(Self::SIZE).map(parse).collect()
+
+            if !entry.is_valid(previous, offsets.end) {
+                return None;
+            }
+            previous = entry.last_offset;
+            entries.push(entry);
+        }
+        Some(entries)
     }
 
     /// Whether this entry is valid after one with last offset `previous`, in a segment that ends at `end`.
@@ -95,7 +101,9 @@ impl Index<AbortedTxn> {
             .file(files)?
             .len()
             .context_at("checking the size of", || files.segment_file(base_offset, TXN_INDEX))?;
-        Ok((len == index.len() * Self::ENTRY && index.is_valid(files, base_offset, end)?).then_some(index))
+
+        let is_whole = len == index.len() * Self::ENTRY;
+        Ok((is_whole && index.is_valid(files, base_offset, end)?).then_some(index))
     }
 
     /// Whether all entries are valid in a segment with these offsets.
@@ -120,21 +128,21 @@ impl Index<AbortedTxn> {
         upper: Offset,
         found: &mut Vec<AbortedTxn>,
     ) -> Result<bool> {
-        let mut more = true;
-        self.for_each_after(
-            files,
-            |entry| entry.last_offset < from,
-            |entry| {
-                if entry.first_offset < upper {
-                    found.push(entry);
-                }
-                // Later aborted transactions start at or after this last stable offset, so the scan can stop once it
-                // reaches `upper`.
-                more = entry.last_stable_offset < upper;
-                more
-            },
-        )?;
-        Ok(more)
+        // The index is in marker order, so the transactions that ended before `from` come first.
+        let ended_before = |entry: &AbortedTxn| entry.last_offset < from;
+
+        let mut may_have_more = true;
+        self.for_each_after(files, ended_before, |entry| {
+            if entry.first_offset < upper {
+                found.push(entry);
+            }
+
+            // Later aborted transactions start at or after this last stable offset, so the scan can stop once it
+            // reaches `upper`.
+            may_have_more = entry.last_stable_offset < upper;
+            may_have_more
+        })?;
+        Ok(may_have_more)
     }
 }
 

@@ -30,10 +30,12 @@ pub fn write_cleaned_segments(
     write_list(&PartitionFiles { disk, dir: dir.to_owned() }, sizes, ListEnd::Cleaned(cleaned_to))
 }
 
-/// What a list belongs to. It is outdated once that offset has changed.
+/// The offset at which a list ends. The list is outdated once that offset has changed.
 #[derive(Clone, Copy)]
 pub(crate) enum ListEnd {
+    /// The cleaner's checkpoint.
     Cleaned(Offset),
+    /// The `rewritten-to` of the record of compaction.
     Rewritten(Offset),
 }
 
@@ -71,5 +73,6 @@ pub(crate) fn read_cleaned_segments(files: &PartitionFiles, end: ListEnd) -> Opt
     let text = read_text(&*files.disk, &path).ok()??;
     let lines = parse_checkpoint(&path, &text, |fields| fields.first()?.parse().ok().zip(fields.get(1)?.parse().ok()));
     let mut sizes = lines.ok()?.into_iter().collect_map();
+
     (sizes.pop_last() == Some(end.line())).then_some(sizes)
 }

@@ -21,7 +21,8 @@ pub struct Compacted {
     pub rewritten_to: Offset,
     /// Tombstones and transaction markers may have expired.
     pub expired_to: Offset,
-    /// It is unknown whether any have, because the records come from Kafka or an earlier release.
+    /// Whether tombstones or markers have expired is unknown, because the records come from Kafka or an earlier
+    /// release.
     pub unrecorded_to: Offset,
     /// The logs that this one was copied from had no value that a tombstone below this offset deletes.
     pub copied_clean_to: Offset,
@@ -79,6 +80,7 @@ impl CompactionRecord {
         else {
             return None;
         };
+
         let compacted = Compacted {
             sparse_to: Offset(sparse),
             rewritten_to: Offset(rewritten),
@@ -89,7 +91,7 @@ impl CompactionRecord {
         };
         let record = Self { compacted, caught_up: CaughtUp { time_ms, log_end: Offset(log_end) }, is_complete: false };
 
-        // This compares the names and the checksum.
+        // Comparing the whole text checks the names and the checksum.
         (record.format() == text).then_some(record)
     }
 

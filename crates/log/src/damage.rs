@@ -13,7 +13,7 @@ use crate::text::{format_checkpoint, parse_checkpoint, read_file, replace_file};
 
 pub(crate) const DAMAGE: &str = "damage-checkpoint";
 
-/// What is wrong with a range, in the order of repair.
+/// The kind of damage in a range, in the order of repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DamageKind {
     /// Records whose tombstones or markers may have been removed before this replica copied them.
@@ -59,11 +59,12 @@ impl DamageKind {
         !matches!(self, Self::Unanswered | Self::Lost)
     }
 
-    /// Whether it is repaired without another replica.
+    /// Whether the range is repaired without another replica.
     pub fn is_local(self) -> bool {
         matches!(self, Self::Files | Self::Restored)
     }
 
+    /// Whether the log lacks intact batches for the range.
     pub(crate) fn is_hole(self) -> bool {
         !self.is_local() && !matches!(self, Self::Stale | Self::Disputed)
     }
@@ -74,7 +75,7 @@ impl DamageKind {
 pub struct Damage {
     /// Both ends are batch boundaries.
     pub offsets: Range<Offset>,
-    /// What is wrong.
+    /// The kind of damage.
     pub kind: DamageKind,
 }
 
@@ -96,7 +97,7 @@ pub(crate) fn overlap(one: &Range<Offset>, other: &Range<Offset>) -> bool {
     one.start.max(other.start) < one.end.min(other.end)
 }
 
-/// The damaged ranges of a log. They may overlap, and none is empty.
+/// The damaged ranges of a log. Ranges may overlap, and none is empty.
 #[derive(Debug, Default)]
 pub(crate) struct DamageList {
     ranges: Vec<Damage>,
@@ -114,6 +115,7 @@ impl DamageList {
             let (kind, _) = DamageKind::NAMES.into_iter().find(|(_, known)| *known == name)?;
             Some(Damage { offsets: start.parse().ok()?..end.parse().ok()?, kind })
         });
+
         let saved = ranges.unwrap_or_default();
         Ok(Self { ranges: saved.iter().filter(|damage| !damage.offsets.is_empty()).cloned().collect(), saved })
     }
@@ -146,6 +148,7 @@ impl DamageList {
             Some(format!("{} {} {name}", offsets.start, offsets.end))
         };
         let lines = Vec::from_iter(self.ranges.iter().filter_map(line));
+
         if lines.is_empty() {
             remove_if_exists(files, &path)?;
             return files.disk.sync_dir(&files.dir).context("syncing", &files.dir);
@@ -153,7 +156,7 @@ impl DamageList {
         replace_file(&*files.disk, &path, format_checkpoint(lines.len(), lines.into_iter()).as_bytes())
     }
 
-    /// Returns whether the range is new.
+    /// Adds a range, unless it is empty, a known one covers it, or its kind is at the limit. Returns whether it did.
     pub(crate) fn add(&mut self, offsets: Range<Offset>, kind: DamageKind) -> bool {
         let covers = |known: &Damage| {
             let is_alike = known.kind == kind || (known.kind.is_hole() && kind.is_hole());
@@ -161,6 +164,7 @@ impl DamageList {
         };
         let is_full = self.ranges.iter().filter(|known| known.kind == kind).count() >= MAX_RANGES;
         let is_new = !offsets.is_empty() && !is_full && !self.ranges.iter().any(covers);
+
         if is_new {
             self.ranges.push(Damage { offsets, kind });
         }
@@ -195,6 +199,7 @@ impl DamageList {
     pub(crate) fn subtract(&mut self, offsets: &Range<Offset>, applies: impl Fn(DamageKind) -> bool) {
         let affected =
             Vec::from_iter(self.ranges.extract_if(.., |it| applies(it.kind) && overlap(&it.offsets, offsets)));
+        // `add` ignores the part before or after the offsets if it is empty.
         for Damage { offsets: old, kind } in affected {
             self.add(old.start..offsets.start, kind);
             self.add(offsets.end..old.end, kind);

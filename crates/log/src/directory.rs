@@ -158,7 +158,7 @@ impl LogDirectory {
         &self.path
     }
 
-    /// The disk it is on.
+    /// The disk that holds the directory.
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.disk
     }
@@ -208,8 +208,8 @@ impl LogDirectory {
     /// [`LogError::BadFile`], [`LogError::Io`]. At startup, Kafka continues with an empty checkpoint.
     pub fn read_checkpoint(&self, checkpoint: Checkpoint) -> Result<CheckpointOffsets> {
         let path = self.path.join(checkpoint.file_name());
-        read_text(&*self.disk, &path)?
-            .map_or(Ok(CheckpointOffsets::default()), |text| CheckpointOffsets::parse(&path, &text))
+        let Some(text) = read_text(&*self.disk, &path)? else { return Ok(CheckpointOffsets::default()) };
+        CheckpointOffsets::parse(&path, &text)
     }
 
     /// The offsets that [`write_checkpoint`](Self::write_checkpoint) has last written. Kafka and earlier releases may
@@ -237,6 +237,7 @@ impl LogDirectory {
     pub fn write_checkpoint(&self, checkpoint: Checkpoint, offsets: &CheckpointOffsets) -> Result<()> {
         let disk = &*self.disk;
         let content = offsets.format().into_bytes();
+
         let copy = self.copy_path(checkpoint);
         if read_file(disk, &copy).ok().flatten().as_ref() != Some(&content) {
             // The fsync of the directory below covers both renames.
@@ -244,6 +245,7 @@ impl LogDirectory {
             replacement.sync(disk)?;
             replacement.rename(disk)?;
         }
+
         replace_file(disk, &self.path.join(checkpoint.file_name()), &content)
     }
 
@@ -265,7 +267,8 @@ impl LogDirectory {
     pub fn create_checkpoints(&self, which: &[Checkpoint]) -> Result<()> {
         for checkpoint in which {
             let path = self.path.join(checkpoint.file_name());
-            if self.disk.open(&path, OpenMode::Create).and_then(|file| file.len()).context("creating", &path)? == 0 {
+            let len = self.disk.open(&path, OpenMode::Create).and_then(|file| file.len()).context("creating", &path)?;
+            if len == 0 {
                 let copy = self.copy_path(*checkpoint);
                 self.disk.open(&copy, OpenMode::Create).context("creating", &copy)?;
             }
@@ -283,6 +286,7 @@ impl LogDirectory {
             if !entry.is_dir || entry.name == REMOTE_INDEX_CACHE || entry.name == METADATA_PARTITION {
                 continue;
             }
+
             let path = self.path.join(&entry.name);
             let Some(name) = PartitionDirName::parse(&entry.name) else {
                 return Err(bad(
@@ -302,18 +306,26 @@ impl LogDirectory {
     /// # Errors
     /// The first failure. The caller must then not write the clean-shutdown marker.
     pub fn close_logs(&self, logs: &mut [&mut Log], threads: usize) -> Result<()> {
-        let begin = |log: &mut &mut Log| match log.syncs_with(&self.path) {
-            true => log.begin_close(),
-            false => log.close().map(|()| None),
-        };
+        let begun = map_on_threads(logs, threads, |log| {
+            if log.syncs_with(&self.path) { log.begin_close() } else { log.close().map(|()| None) }
+        });
+
         let mut result = Ok(());
         let mut closing = Vec::new();
-        for (begun, log) in map_on_threads(logs, threads, begin).into_iter().zip(logs) {
-            result = result.and(begun.map(|begun| closing.extend(begun.map(|begun| (log, begun)))));
+        for (begun, log) in begun.into_iter().zip(logs) {
+            match begun {
+                Ok(Some(begun)) => closing.push((log, begun)),
+                // The log is closed already.
+                Ok(None) => {}
+                Err(error) => result = result.and(Err(error)),
+            }
         }
         if closing.is_empty() {
             return result;
         }
+
+        // The first sync covers the data and the temporary files, which must be durable before they are renamed. The
+        // second covers the renames.
         let synced = self.sync_file_system();
         let renamed = match &synced {
             Ok(()) => map_on_threads(&mut closing, threads, |(log, begun)| log.rename_closing(begun)),
@@ -321,9 +333,12 @@ impl LogDirectory {
         };
         let synced = synced.and_then(|()| self.sync_file_system());
         if let Err(error) = synced {
-            closing.iter().for_each(|(log, _)| log.poison());
+            for (log, _) in &closing {
+                log.poison();
+            }
             return result.and(Err(error));
         }
+
         for ((log, _), renamed) in closing.into_iter().zip(renamed) {
             result = result.and(log.end_close(renamed));
         }
@@ -356,25 +371,35 @@ impl LogDirectory {
     /// # Errors
     /// [`LogError::Io`].
     pub fn unlock(&self) -> Result<()> {
-        let lock = self.lock.lock().take();
-        lock.map_or(Ok(()), |lock| lock.release().context("unlocking", &self.path))
+        let Some(lock) = self.lock.lock().take() else { return Ok(()) };
+        lock.release().context("unlocking", &self.path)
     }
 }
 
-/// Divides the logs among up to `threads` threads. The results have their order.
+/// Divides the logs among up to `threads` threads. The results are in the order of the logs.
 fn map_on_threads<L: Send, T: Send>(logs: &mut [L], threads: usize, work: impl Fn(&mut L) -> T + Sync) -> Vec<T> {
     let share = logs.len().div_ceil(threads).max(MIN_LOGS_PER_THREAD);
     let run = |logs: &mut [L]| Vec::from_iter(logs.iter_mut().map(&work));
     if logs.len() <= share {
         return run(logs);
     }
+
     let mut results = Vec::from_iter(logs.chunks(share).map(|_| Vec::new()));
     let helpers = results.len() - 1;
     let queue = Mutex::new(logs.chunks_mut(share).zip(&mut results));
-    let drain = || std::iter::from_fn(|| queue.lock().next()).for_each(|(logs, results)| *results = run(logs));
+    let drain = || {
+        loop {
+            // A `while let` would hold the lock during the work.
+            let Some((logs, results)) = queue.lock().next() else { break };
+            *results = run(logs);
+        }
+    };
+
     std::thread::scope(|scope| {
-        // If a thread cannot be started, the others take its share.
-        (0..helpers).for_each(|_| _ = std::thread::Builder::new().spawn_scoped(scope, drain));
+        for _ in 0..helpers {
+            // If a thread cannot be started, the others take its share.
+            _ = std::thread::Builder::new().spawn_scoped(scope, drain);
+        }
         drain();
     });
     results.into_iter().flatten().collect()

@@ -147,6 +147,7 @@ impl<E: IndexEntry> Index<E> {
         let mut index = Self::new(base_offset);
         let path = files.segment_file(base_offset, E::SUFFIX);
         let len = files.disk.metadata(&path).context("checking", &path)?.map_or(0, |found| found.len);
+
         index.written = len / E::SIZE as u64;
         index.skip_padding(files)?;
         index.last = index.written.checked_sub(1).map(|last| index.entry(files, last)).transpose()?;
@@ -205,12 +206,14 @@ impl<E: IndexEntry> Index<E> {
         if self.pending.is_empty() {
             return Ok(());
         }
+
         let mut bytes = Vec::with_capacity(self.pending.len() * E::SIZE);
         for entry in &self.pending {
             entry.encode(self.base_offset, &mut bytes);
         }
         let path = files.segment_file(self.base_offset, E::SUFFIX);
         self.file(files)?.write_at(&bytes, self.written * E::SIZE as u64).context("writing", &path)?;
+
         self.written += self.pending.len() as u64;
         self.pending = Vec::new();
         Ok(())
@@ -265,30 +268,43 @@ impl<E: IndexEntry> Index<E> {
         near: Option<Offset>,
         before: impl Fn(&E) -> bool,
     ) -> Result<(u64, Option<E>)> {
+        // If the result is among the buffered entries, the file is not read.
         if self.pending.first().is_some_and(&before) {
             let count = self.pending.partition_point(before);
             return Ok((self.written + count as u64, self.pending[..count].last().copied()));
         }
+
+        // Entries below `low` satisfy `before`, and those from `high` on do not.
         let (mut low, mut high) = (0, self.written);
         // The entries that bound the remaining range. `above` is used only for interpolation.
-        let (mut below, mut above) = (None, self.pending.first().copied().or(self.last));
+        let mut below = None;
+        let mut above = self.pending.first().copied().or(self.last);
+        // Interpolation finds evenly spread offsets in one read. Bisection bounds the reads for any others.
         let mut guesses = near.into_iter().cycle().take(GUESSES);
         let mut bytes = [0; WINDOW];
+
         while low < high {
+            // Read a window around the guess, without leaving the remaining range.
             let offset = |entry: Option<E>| entry.map_or(self.base_offset, |entry| entry.offset());
             let fraction = guesses.next().map_or(0.5, |near| share(near, offset(below), offset(above)));
             let count = (high - low).min(Self::WINDOW);
             let guess = low + ((high - low) as f64 * fraction) as u64;
             let first = guess.saturating_sub(count / 2).clamp(low, high - count);
             self.read(files, &mut bytes[..count as usize * E::SIZE], first)?;
+
+            // Bisect the window in memory. Each step narrows the remaining range too.
             let (mut from, mut to) = (first, first + count);
             while from < to {
                 let number = from.midpoint(to);
                 let entry = E::decode(self.base_offset, &bytes[(number - first) as usize * E::SIZE..]);
                 if before(&entry) {
-                    (from, low, below) = (number + 1, number + 1, Some(entry));
+                    from = number + 1;
+                    low = number + 1;
+                    below = Some(entry);
                 } else {
-                    (to, high, above) = (number, number, Some(entry));
+                    to = number;
+                    high = number;
+                    above = Some(entry);
                 }
             }
         }
@@ -304,17 +320,26 @@ impl<E: IndexEntry> Index<E> {
         mut each: impl FnMut(E) -> bool,
     ) -> Result<()> {
         let mut number = self.partition_point(files, before)?;
+
         let mut bytes = [0; WINDOW];
         while number < self.written {
             let count = (self.written - number).min(Self::WINDOW);
             let bytes = &mut bytes[..count as usize * E::SIZE];
             self.read(files, bytes, number)?;
-            if !bytes.chunks_exact(E::SIZE).all(|entry| each(E::decode(self.base_offset, entry))) {
-                return Ok(());
+            for entry in bytes.chunks_exact(E::SIZE) {
+                if !each(E::decode(self.base_offset, entry)) {
+                    return Ok(());
+                }
             }
             number += count;
         }
-        self.pending[(number - self.written) as usize..].iter().all(|entry| each(*entry));
+
+        // The buffered entries follow those of the file.
+        for entry in &self.pending[(number - self.written) as usize..] {
+            if !each(*entry) {
+                break;
+            }
+        }
         Ok(())
     }
 
@@ -341,6 +366,7 @@ impl<E: IndexEntry> Index<E> {
         if keep < self.written {
             self.written = keep;
         }
+
         self.trim(files)?;
         self.last = last;
         Ok(())

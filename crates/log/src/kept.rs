@@ -1,5 +1,5 @@
-//! Saves possibly valid data that recovery truncates. It goes into `.cut` files in the partition's directory, which
-//! both Kafka and Milena ignore.
+//! Quarantines possibly valid records that recovery truncates. These *kept* records go into `.cut` files in the
+//! partition's directory, which both Kafka and Milena ignore.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -29,9 +29,12 @@ pub fn kept_bytes(disk: &dyn Disk, dir: &Path) -> Result<u64> {
 /// # Errors
 /// Any I/O error.
 pub fn remove_all_but_kept(disk: &dyn Disk, dir: &Path) -> std::io::Result<()> {
-    let mut entries = disk.list(dir)?;
-    entries.retain(|entry| !entry.is_dir && !entry.name.ends_with(CUT) && entry.name != "partition.metadata");
-    entries.iter().try_for_each(|entry| disk.remove_file(&dir.join(&entry.name)))
+    for entry in disk.list(dir)? {
+        if !entry.is_dir && !entry.name.ends_with(CUT) && entry.name != "partition.metadata" {
+            disk.remove_file(&dir.join(&entry.name))?;
+        }
+    }
+    Ok(())
 }
 
 fn kept_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>> {
@@ -74,10 +77,12 @@ pub fn copy_kept_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<u64> {
     let path = from.join(&name);
     let file = disk.open(&path, OpenMode::Read).context("opening", &path)?;
     let len = file.len().context("checking", &path)?;
+
     // Startup removes a partial copy. That of a failed attempt may still exist.
     let partial = to.join(format!("{name}{CLEANED}"));
     _ = disk.remove_file(&partial);
     copy_bytes(disk, &*file, &path, 0..len, &partial)?;
+
     disk.rename(&partial, &to.join(name)).context("renaming", &partial)?;
     disk.sync_dir(to).context("syncing", to)?;
     Ok(len)
@@ -117,7 +122,8 @@ pub(crate) fn keep_tail(
     end: Offset,
     force: bool,
 ) -> Result<Option<PathBuf>> {
-    let (from, path) = (segment.size, segment.path(files));
+    let from = segment.size;
+    let path = segment.path(files);
     let file = segment.file(files)?;
     if from >= len || !(force || has_valid_batch_after(&**file, from, len, end).context("reading", &path)?) {
         return Ok(None);
@@ -140,20 +146,25 @@ pub(crate) fn keep_bytes(
 
 /// Writes bytes of `file`, which is at `path`, to a new file, and fsyncs that.
 fn copy_bytes(disk: &dyn Disk, file: &dyn File, path: &Path, bytes: Range<u64>, to: &Path) -> Result<()> {
-    let Range { start: from, end: len } = bytes;
+    let Range { start: from, end } = bytes;
     let copy = disk.open(to, OpenMode::CreateNew).context("creating", to)?;
+
     let mut at = from;
-    let mut chunk = vec![0; CHUNK.min(len - from) as usize];
-    while at < len {
-        let limit = CHUNK.min(len - at) as usize;
+    let mut chunk = vec![0; CHUNK.min(end - from) as usize];
+    while at < end {
+        let limit = CHUNK.min(end - at) as usize;
         let read = file.read_at(&mut chunk[..limit], at).context("reading", path)?;
         if read == 0 {
             break;
         }
-        // On a full disk, each retry would otherwise leave another partial copy.
-        let written = copy.write_at(&chunk[..read], at - from).inspect_err(|_| _ = disk.remove_file(to));
-        written.context("writing", to)?;
+
+        if let Err(error) = copy.write_at(&chunk[..read], at - from) {
+            // On a full disk, each retry would otherwise leave another partial copy.
+            _ = disk.remove_file(to);
+            return Err(error).context("writing", to);
+        }
         at += read as u64;
     }
+
     copy.sync_data().context("syncing", to)
 }

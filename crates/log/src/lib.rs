@@ -26,7 +26,7 @@ mod error;
 mod fields;
 /// Offset index, time index and transaction index of a segment.
 mod index;
-/// Saves the data that recovery truncates.
+/// Quarantines the records that recovery truncates.
 mod kept;
 /// A partition's log: an ordered sequence of segments.
 mod log;

@@ -37,6 +37,7 @@ pub fn first_missing_offset(
 ) -> Result<Option<Offset>> {
     let files = PartitionFiles { disk, dir: dir.to_owned() };
     let survey = Survey::of(&files, config, params)?;
+
     let gaps = survey.gaps.iter().filter(|gap| gap.kind == DamageKind::Missing).map(|gap| gap.offsets.start);
     let tail = survey.unexpected_end.filter(|end| *end < survey.durable_end);
     Ok(gaps.chain(survey.corrupt).chain(tail).min())
@@ -55,6 +56,7 @@ pub(crate) struct Survey {
     pub(crate) unexpected_end: Option<Offset>,
     /// The segments could not be compared.
     pub(crate) is_skipped: bool,
+    /// The log is known to have reached this offset durably.
     durable_end: Offset,
 }
 
@@ -66,6 +68,7 @@ impl Survey {
             // The segments do not join until opening the log has completed the compaction.
             return Ok(Self { is_skipped: true, ..survey });
         }
+
         let offsets_of = |suffix| entries.iter().filter_map(move |entry| segment_offset(&entry.name, suffix));
         let logs = offsets_of(LOG).collect_set();
         let mut orphans = BTreeSet::new();
@@ -75,16 +78,24 @@ impl Survey {
                 orphans.insert(base);
             }
         }
+
         // A clean shutdown leaves both the recovery point and a snapshot at the log end.
         survey.durable_end = offsets_of(SNAPSHOT).filter(|_| params.clean).fold(params.recovery_point, Offset::max);
+
+        // Records may be lost before the first segment. A tiered log's epochs prove nothing there, because they also
+        // cover its remote segments.
         if let Some(&first) = logs.first().filter(|first| **first > params.log_start_offset) {
-            survey.lost_head = offsets_of(FIRST_SEGMENT)
-                .chain(orphans.first().copied())
-                .min()
+            let oldest_named = offsets_of(FIRST_SEGMENT).chain(orphans.first().copied()).min();
+            survey.lost_head = oldest_named
                 .filter(|base| params.clean && *base < first)
                 .or_else(|| former_start(files, params, first).filter(|_| !config.tiered && !config.was_tiered));
-            survey.gaps.extend(survey.lost_head.map(|base| Damage { offsets: base..first, kind: DamageKind::Missing }));
+            if let Some(base) = survey.lost_head {
+                survey.gaps.push(Damage { offsets: base..first, kind: DamageKind::Missing });
+            }
         }
+
+        // Compaction leaves gaps between segments too. The list of the segments that it has left tells those from a
+        // loss, and is read only if there is a gap.
         let compaction = CompactionRecord::read(files, &entries)?.unwrap_or_default();
         let cleaned = LazyCell::new(|| {
             // Kafka changes the segments without changing the record.
@@ -92,16 +103,20 @@ impl Survey {
             let mut ends = [ListEnd::Cleaned(params.cleaned_to)].into_iter().chain(rewritten);
             ends.find_map(|end| read_cleaned_segments(files, end)).unwrap_or_default()
         });
+
         for (&base, &next) in logs.iter().zip(logs.iter().skip(1)) {
+            // Deleted records are no loss, and after a crash recovery scans the segments from the recovery point on.
             if next <= params.log_start_offset || (!params.clean && next > survey.durable_end) {
                 continue;
             }
+
             let segment = Segment::load(files, base)?;
             let end = SegmentEnd::of(files, &segment)?;
             let offsets = end.offset..next;
             if offsets.is_empty() {
                 continue;
             }
+
             let has_orphan = orphans.range(offsets.clone()).next().is_some();
             let is_removed = cleaned.range(offsets.clone()).any(|(listed, _)| *listed > base);
             let is_shortened = cleaned.get(&base).is_some_and(|size| segment.size < *size);
@@ -121,15 +136,22 @@ impl Survey {
                 survey.gaps.push(Damage { offsets, kind: DamageKind::Doubtful });
             }
         }
-        let (end, is_unexpected) = match logs.last() {
-            _ if !params.clean => return Ok(survey),
-            Some(&base) => {
-                let end = SegmentEnd::of(files, &Segment::load(files, base)?)?;
-                (end.offset, end.is_torn || (survey.durable_end > base && end.offset > survey.durable_end))
-            }
-            None => (params.log_start_offset, false),
-        };
-        survey.unexpected_end = (is_unexpected || end < survey.durable_end).then_some(end);
+
+        // Only a clean shutdown guarantees where the last segment ends.
+        if !params.clean {
+            return Ok(survey);
+        }
+
+        let mut end = params.log_start_offset;
+        let mut is_unexpected = false;
+        if let Some(&base) = logs.last() {
+            let last = SegmentEnd::of(files, &Segment::load(files, base)?)?;
+            end = last.offset;
+            is_unexpected = last.is_torn || (survey.durable_end > base && end > survey.durable_end);
+        }
+        if is_unexpected || end < survey.durable_end {
+            survey.unexpected_end = Some(end);
+        }
         Ok(survey)
     }
 }
@@ -139,6 +161,7 @@ impl Survey {
 fn former_start(files: &PartitionFiles, params: OpenParams, first: Offset) -> Option<Offset> {
     let epochs = EpochCache::read(files)?;
     let start = epochs.entries().first().map(|entry| entry.start_offset).filter(|start| *start < first)?;
+
     // A checkpointed log start offset can lie inside a batch.
     Some(if start > params.log_start_offset {
         start
@@ -157,7 +180,7 @@ fn is_indexed(files: &PartitionFiles, segment: &Segment, offsets: &Range<Offset>
 /// Where the valid batches of a segment end.
 struct SegmentEnd {
     offset: Offset,
-    /// Other bytes follow them.
+    /// Other bytes follow the valid batches.
     is_torn: bool,
 }
 
@@ -173,6 +196,8 @@ impl SegmentEnd {
             Err(LogError::Corrupt { .. }) => None,
             Err(error) => return Err(error),
         };
+
+        // Only a segment whose last batch is not intact is read from its start.
         match intact_end {
             Some(offset) => Ok(Self { offset, is_torn: false }),
             None => Ok(Self { offset: valid_prefix(segment, files, Offset::MAX)?.1, is_torn: true }),

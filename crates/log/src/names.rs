@@ -54,7 +54,11 @@ impl PartitionFiles {
         let to = self.dir.join(segment_name(base_offset, suffix) + DELETED);
         match self.disk.rename(&from, &to) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            renamed => renamed.context("renaming to", &to).map(|()| deleted.push(to)),
+            renamed => {
+                renamed.context("renaming to", &to)?;
+                deleted.push(to);
+                Ok(())
+            }
         }
     }
 
@@ -131,6 +135,8 @@ impl PartitionDirName {
                 (!unique.is_empty()).then_some(base)?
             }
         };
+
+        // A topic's name may contain dashes itself.
         let (topic, partition) = base.rsplit_once('-')?;
         let partition = partition.parse().ok().filter(|partition| *partition >= 0)?;
         (!topic.is_empty()).then(|| PartitionDirName { topic: topic.to_owned(), partition, kind })
@@ -147,6 +153,7 @@ impl PartitionDirName {
         if kind == DirKind::Current {
             return format!("{topic}-{partition}");
         }
+
         let tail = format!("-{partition}.{unique:032x}{}", kind.suffix());
         let mut keep = topic.len().min(NAME_MAX - tail.len());
         while !topic.is_char_boundary(keep) {

@@ -19,13 +19,13 @@ const MAX_DAMAGED_BYTES: usize = 2;
 /// How a partition's file compares with the id of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TopicIdMatch {
-    /// It has that id.
+    /// The file has that id.
     Same,
-    /// It is too similar to be another topic's.
+    /// The file differs, but is too similar to be another topic's.
     Damaged,
-    /// It has no id.
+    /// The file is absent or torn.
     Missing,
-    /// It has another id.
+    /// The file has another id.
     Other,
 }
 
@@ -40,6 +40,8 @@ pub fn match_topic_id(disk: &dyn Disk, dir: &Path, topic_id: &str) -> Result<Top
         Ok(Some(id)) if id == topic_id => return Ok(TopicIdMatch::Same),
         _ => {}
     }
+
+    // Compare the raw bytes, because damage may have made the file unparsable.
     let path = dir.join(FILE);
     let expected = content(&path, topic_id)?;
     let found = read_file(disk, &path)?.unwrap_or_default();
@@ -47,6 +49,7 @@ pub fn match_topic_id(disk: &dyn Disk, dir: &Path, topic_id: &str) -> Result<Top
     if expected.len().max(found.len()) - equal <= MAX_DAMAGED_BYTES {
         return Ok(TopicIdMatch::Damaged);
     }
+
     stored.map(|_| TopicIdMatch::Other)
 }
 
@@ -58,6 +61,7 @@ pub fn match_topic_id(disk: &dyn Disk, dir: &Path, topic_id: &str) -> Result<Top
 pub fn read_topic_id(disk: &dyn Disk, dir: &Path) -> Result<Option<String>> {
     let path = dir.join(FILE);
     let Some(text) = read_text(disk, &path)?.filter(|text| !is_torn(text)) else { return Ok(None) };
+
     let mut lines = text.lines().map(|line| line.split_once(':').map(|(key, value)| (key.trim(), value.trim())));
     match (lines.next().flatten(), lines.next().flatten(), lines.next()) {
         // Like Kafka, ignore the keys before the colons.

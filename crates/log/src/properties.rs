@@ -31,18 +31,22 @@ impl MetaProperties {
     pub fn parse(path: &Path, bytes: &[u8]) -> Result<MetaProperties> {
         let text = properties::decode(bytes).map_err(|error| bad(path, error.to_string()))?;
         let pairs = properties::parse(&text).map_err(|error| bad(path, error.to_string()))?;
+
+        // As in Java's `Properties`, the last of several values counts.
         let get = |name: &str| pairs.iter().rfind(|pair| pair.name == name).map(|pair| pair.value.trim().to_owned());
         let number = |name: &str| {
             let parse =
                 |text: String| text.parse::<i32>().map_err(|_| bad(path, format!("{name} is `{text}`, not a number")));
             get(name).map(parse).transpose()
         };
+
         let version = number("version")?.unwrap_or(0);
         let node_id = match version {
             0 => number("broker.id")?.map(BrokerId),
             1 => number("node.id")?.map(BrokerId),
             _ => return Err(bad(path, format!("unknown version {version}"))),
         };
+
         let found =
             MetaProperties { version, cluster_id: get("cluster.id"), node_id, directory_id: get("directory.id") };
         match (version, &found.cluster_id, found.node_id) {
@@ -52,8 +56,8 @@ impl MetaProperties {
         }
     }
 
-    /// The file's text as Kafka writes it: two comment lines, the second with the time (`now_ms`, ms since 1970), then the keys in the order of
-    /// its hash table.
+    /// The file's text as Kafka writes it: two comment lines, the second with the time (`now_ms`, ms since 1970),
+    /// then the keys in the order of its hash table.
     pub fn format(&self, now_ms: i64) -> String {
         let node_key = if self.version == 0 { "broker.id" } else { "node.id" };
         let pairs = [
@@ -62,6 +66,7 @@ impl MetaProperties {
             ("version", Some(self.version.to_string())),
             ("cluster.id", self.cluster_id.clone()),
         ];
+
         let mut text = format!("#\n#{}\n", java_date(now_ms));
         for (key, value) in pairs {
             if let Some(value) = value {
@@ -72,6 +77,7 @@ impl MetaProperties {
     }
 }
 
+/// Escapes a value for Java's properties format. A space needs a backslash only at the start.
 fn escape(value: &str) -> String {
     let mut out = String::new();
     for (at, char) in value.chars().enumerate() {

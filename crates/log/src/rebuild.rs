@@ -20,7 +20,7 @@ use crate::text::{read_file, replace_file};
 pub struct RebuiltIndex {
     /// The file.
     pub path: PathBuf,
-    /// Entries it has now.
+    /// The number of entries that the file has now.
     pub entries: usize,
     /// The content changed. Otherwise the file was left untouched.
     pub changed: bool,
@@ -34,7 +34,7 @@ pub struct UnreadableSegment {
     pub path: PathBuf,
     /// Byte position in the file.
     pub position: u64,
-    /// Why it can't be read.
+    /// Why the segment can't be read.
     pub reason: String,
 }
 
@@ -56,19 +56,27 @@ pub trait RebuildReport {
 pub fn rebuild_indexes(disk: &Arc<dyn Disk>, dir: &Path, interval: u64, report: &mut dyn RebuildReport) -> Result<()> {
     let files = PartitionFiles { disk: Arc::clone(disk), dir: dir.to_owned() };
     let names: Vec<String> = disk.list(dir).context("listing", dir)?.into_iter().map(|entry| entry.name).collect();
+
     if names.iter().any(|name| name == RESUME_POINT) {
-        // Recovery would return to the indexes that it describes.
+        // Recovery would return to the indexes that the resume point describes.
         let path = dir.join(RESUME_POINT);
         disk.remove_file(&path).and_then(|()| disk.sync_dir(dir)).context("removing", &path)?;
     }
+
     let mut bases: Vec<Offset> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
     bases.sort_unstable();
-    // Tracks the open transactions at the start of each segment. Unknown after unreadable data.
-    let mut producers = Some(bases.first().map_or(Ok(Producers::default()), |first| producers_at(&files, *first))?);
+
+    // The producer state tracks the open transactions from segment to segment. It is unknown after unreadable data.
+    let mut producers = match bases.first() {
+        Some(&first) => Some(producers_at(&files, first)?),
+        None => Some(Producers::default()),
+    };
     for base in bases {
         let path = files.segment_file(base, LOG);
         let file = disk.open(&path, OpenMode::Read).context("opening", &path)?;
         let contents = Contents::read(&*file, &path, base, interval, &mut producers, report)?;
+
+        // An existing index may point to valid batches after the unreadable data, so a partial one must not replace it.
         let is_retained = |suffix| contents.is_partial && names.contains(&segment_name(base, suffix));
         if !is_retained(OffsetEntry::SUFFIX) {
             replace::<OffsetEntry>(&files, base, &contents.offsets, report)?;
@@ -98,20 +106,25 @@ fn replace_aborted(
     report: &mut dyn RebuildReport,
 ) -> Result<()> {
     let found = read_file(&*files.disk, &files.segment_file(base, AbortedTxn::SUFFIX))?;
-    let is_known = |bytes: &[u8], entry: &AbortedTxn| {
-        let known = AbortedTxn::decode(base, bytes);
-        known.is_valid(base - 1, Offset::MAX)
-            && (known.producer_id, known.last_offset) == (entry.producer_id, entry.last_offset)
-            && known.first_offset <= entry.first_offset
-    };
     let bytes = found.unwrap_or_default();
     let is_whole = bytes.len() == aborted.len() * AbortedTxn::SIZE;
-    if is_whole && bytes.chunks_exact(AbortedTxn::SIZE).zip(aborted).all(|(bytes, entry)| is_known(bytes, entry)) {
+    let mut pairs = bytes.chunks_exact(AbortedTxn::SIZE).zip(aborted);
+    if is_whole && pairs.all(|(bytes, entry)| is_same_transaction(AbortedTxn::decode(base, bytes), entry, base)) {
         return Ok(());
     }
+
     let mut bytes = Vec::new();
-    aborted.iter().for_each(|entry| entry.encode(base, &mut bytes));
+    for entry in aborted {
+        entry.encode(base, &mut bytes);
+    }
     replace::<AbortedTxn>(files, base, &bytes, report)
+}
+
+/// Whether the `indexed` entry of the segment at `base` is valid, and covers a transaction `scanned` from the log.
+fn is_same_transaction(indexed: AbortedTxn, scanned: &AbortedTxn, base: Offset) -> bool {
+    indexed.is_valid(base - 1, Offset::MAX)
+        && (indexed.producer_id, indexed.last_offset) == (scanned.producer_id, scanned.last_offset)
+        && indexed.first_offset <= scanned.first_offset
 }
 
 /// Replaces an index file unless it already has these entries.
@@ -153,35 +166,47 @@ impl Contents {
         let mut window = Window::new(file, size);
         let mut contents = Contents::default();
         let mut newest = TimeEntry { timestamp: -1, offset: base };
-        let (mut position, mut last_entry, mut last_time) = (0, 0, -1);
+        let mut position = 0;
+        let mut indexed_position = 0;
+        let mut indexed_timestamp = -1;
+
         while position < size {
-            let batch =
-                match check_batch(&mut window, position, size).context("reading", path)?.and_then(|b| fits(b, base)) {
-                    Ok(batch) => batch,
-                    Err(reason) => {
-                        report.unreadable(UnreadableSegment { path: path.to_owned(), position, reason });
-                        (*producers, contents.is_partial) = (None, true);
-                        break;
-                    }
-                };
+            let checked = check_batch(&mut window, position, size).context("reading", path)?;
+            let batch = match checked.and_then(|batch| fits(batch, base)) {
+                Ok(batch) => batch,
+                Err(reason) => {
+                    report.unreadable(UnreadableSegment { path: path.to_owned(), position, reason });
+                    // The unreadable data may begin or end transactions.
+                    *producers = None;
+                    contents.is_partial = true;
+                    break;
+                }
+            };
+
             if let Some(producers) = producers {
                 let end = end_transaction(&mut window, &batch).context("reading", path)?;
-                let batch = ProducerBatch::of_header(&batch, end);
-                contents.aborted.extend(batch.and_then(|batch| producers.apply(&batch)));
+                if let Some(batch) = ProducerBatch::of_header(&batch, end)
+                    && let Some(aborted) = producers.apply(&batch)
+                {
+                    contents.aborted.push(aborted);
+                }
             }
+
             if batch.max_timestamp > newest.timestamp {
                 newest = TimeEntry { timestamp: batch.max_timestamp, offset: batch.last_offset };
             }
-            if position - last_entry > interval {
+            if position - indexed_position > interval {
                 OffsetEntry { offset: batch.last_offset, position }.encode(base, &mut contents.offsets);
-                contents.push_time(base, newest, &mut last_time);
-                last_entry = position;
+                contents.push_time(base, newest, &mut indexed_timestamp);
+                indexed_position = position;
             }
+
             position = batch.end();
             report.progress(batch.size);
         }
+
         // A finished segment ends with its largest timestamp.
-        contents.push_time(base, newest, &mut last_time);
+        contents.push_time(base, newest, &mut indexed_timestamp);
         Ok(contents)
     }
 

@@ -1,5 +1,12 @@
 //! Segment recovery: validates every batch and rebuilds the indexes. Uses one bounded buffer, whatever the length
 //! fields claim.
+//!
+//! Without a [`Tolerance`], a segment ends before its first invalid batch. With one, recovery passes damage that
+//! begins among the committed records, because another replica can repair it.
+//!
+//! For example, the last segment has batches at offsets 0, 10 and 20, and the second fails its checksum. If the
+//! offsets below 30 are committed, 10 to 19 become a hole and the third batch stays. If only those below 10 are, the
+//! segment ends at offset 10.
 
 use milena_types::Offset;
 
@@ -69,6 +76,7 @@ pub(crate) struct Tolerance {
 
 impl Tolerance {
     fn walk<'w>(&self, file: &'w dyn milena_io::File, segment: &Segment) -> Walk<'w> {
+        // Index entries hold offsets as 32-bit distances from the base offset.
         let limit = segment.base_offset.saturating_add(1 << 31);
         let offsets = segment.base_offset..self.next_segment.map_or(limit, |next| next.min(limit));
         Walk::new(Window::new(file, segment.size), segment.size, offsets)
@@ -114,6 +122,8 @@ pub(crate) fn rebuild(
     let path = segment.path(files);
     let base = segment.base_offset;
     let last_batch = prefix.as_ref().map(|prefix| prefix.last_batch);
+
+    // Begin with the indexes of the resume point, or else with empty ones.
     let mut indexes = Indexes { offsets: Index::new(base), times: Index::new(base) };
     let mut newest = TimeEntry { timestamp: -1, offset: base };
     if let Some(prefix) = prefix {
@@ -123,18 +133,25 @@ pub(crate) fn rebuild(
     } else if producers.is_some() {
         segment.reset_aborted(files)?;
     }
+
     let mut rebuilt = RecoveredSegment::after(segment, last_batch);
-    let mut last_entry = indexes.offsets.last().map_or(0, |entry| entry.position);
+    let mut indexed_position = indexes.offsets.last().map_or(0, |entry| entry.position);
     let file = std::sync::Arc::clone(segment.file(files)?);
     let mut window = Window::new(&*file, segment.size);
     let mut walk = tolerance.map(|tolerance| (tolerance, tolerance.walk(&*file, segment)));
-    if let Some(((_, walk), last_batch)) = walk.as_mut().zip(last_batch) {
+    if let Some((_, walk)) = &mut walk
+        && let Some(last_batch) = last_batch
+    {
         walk.pass(last_batch);
     }
+
     while rebuilt.valid < segment.size {
         let step = if let Some((tolerance, walk)) = &mut walk {
             let step = walk.next().context("reading", &path)?.expect("bytes are left");
-            if matches!(&step, Step::Batch(batch) if batch.end() == segment.size && batch.base_offset > rebuilt.next_offset)
+            // A gap before the last batch is acceptable in a compacted segment, which the skipped batches may show.
+            if let Step::Batch(batch) = &step
+                && batch.end() == segment.size
+                && batch.base_offset > rebuilt.next_offset
             {
                 rebuilt.find_skipped_gaps(segment, files)?;
             }
@@ -143,6 +160,7 @@ pub(crate) fn rebuild(
             let batch = check_batch(&mut window, rebuilt.valid, segment.size).context("reading", &path)?;
             batch.and_then(|batch| check_offsets(batch, base, rebuilt.next_offset)).map(Step::Batch)
         };
+
         let batch = match step {
             Ok(Step::Batch(batch)) => batch,
             Ok(Step::Hole(hole)) => {
@@ -158,14 +176,16 @@ pub(crate) fn rebuild(
                 break;
             }
         };
+
         if batch.max_timestamp > newest.timestamp {
             newest = TimeEntry { timestamp: batch.max_timestamp, offset: batch.last_offset };
         }
-        if rebuilt.valid - last_entry > interval {
+        if rebuilt.valid - indexed_position > interval {
             indexes.note(OffsetEntry { offset: batch.last_offset, position: rebuilt.valid }, newest);
             indexes.write_out_if_many(files)?;
-            last_entry = rebuilt.valid;
+            indexed_position = rebuilt.valid;
         }
+
         epochs.assign_if_newer(batch.leader_epoch, batch.base_offset);
         if let Some(producers) = &mut producers {
             let end = end_transaction(&mut window, &batch).context("reading", &path)?;
@@ -174,11 +194,13 @@ pub(crate) fn rebuild(
                 segment.write_out_if_many(files)?;
             }
         }
+
         rebuilt.has_gaps |= batch.base_offset > rebuilt.next_offset || batch.has_gap();
         rebuilt.ends_with_legacy = batch.is_legacy();
         rebuilt.next_offset = batch.last_offset + 1;
         rebuilt.valid = batch.end();
     }
+
     segment.size = rebuilt.valid;
     segment.set_indexes(indexes, newest);
     Ok(rebuilt)
@@ -198,11 +220,15 @@ fn check_offsets(batch: Header, base: Offset, min: Offset) -> std::result::Resul
 /// The size and the end offset of the segment's leading valid batches below `limit`.
 pub(crate) fn valid_prefix(segment: &Segment, files: &PartitionFiles, limit: Offset) -> Result<(u64, Offset)> {
     let mut window = Window::new(&**segment.file(files)?, segment.size);
-    let (mut size, mut end) = (0, segment.base_offset);
+    let mut size = 0;
+    let mut end = segment.base_offset;
     while size < segment.size {
         let checked = check_batch(&mut window, size, segment.size).context_at("reading", || segment.path(files))?;
         match checked.and_then(|batch| check_offsets(batch, segment.base_offset, end)) {
-            Ok(batch) if batch.last_offset < limit => (size, end) = (batch.end(), batch.last_offset + 1),
+            Ok(batch) if batch.last_offset < limit => {
+                size = batch.end();
+                end = batch.last_offset + 1;
+            }
             _ => break,
         }
     }
@@ -222,14 +248,17 @@ pub(crate) fn has_gaps(segments: &[Segment], files: &PartitionFiles) -> Result<b
     for segment in segments.iter().filter(|segment| segment.size > 0) {
         let file = segment.file(files)?;
         let mut window = Window::new(&**file, segment.size);
-        let (mut position, mut next_offset) = (0, segment.base_offset);
+
+        let mut position = 0;
+        let mut next_offset = segment.base_offset;
         while position < segment.size {
             let checked = check_batch(&mut window, position, segment.size);
             let Ok(batch) = checked.context_at("reading", || segment.path(files))? else { break };
             if batch.base_offset > next_offset || batch.has_gap() {
                 return Ok(true);
             }
-            (position, next_offset) = (batch.end(), batch.last_offset + 1);
+            position = batch.end();
+            next_offset = batch.last_offset + 1;
         }
     }
     Ok(false)

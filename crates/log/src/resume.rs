@@ -58,9 +58,12 @@ impl ResumePoint {
         let path = segment.path(files);
         let modified_ms = files.disk.modified_ms(&path).context("reading the modification time of", &path)?;
         let newest = segment.newest(files)?;
+
+        // `read` decodes these fields, and leaves the others to `resume`.
         let mut body = Writer::default();
         body.numbers([segment.base_offset.0, last.end().cast_signed(), last.last_offset.0 + 1, modified_ms]);
         body.bytes(cache_id.as_bytes());
+
         body.numbers(fingerprint(last));
         body.numbers([newest.timestamp, newest.offset.0]);
         let indexes = segment.indexes(files)?;
@@ -68,6 +71,8 @@ impl ResumePoint {
         indexes.times.encode(files, &mut body)?;
         segment.aborted().unwrap_or(&Index::new(segment.base_offset)).encode(files, &mut body)?;
         body.0.extend_from_slice(&producers.0);
+
+        // The body carries its length, because the rest of an older, longer content may follow it.
         let mut file = Writer::default();
         file.numbers([VERSION, crc32c(&body.0).into()]);
         file.bytes(&body.0);
@@ -85,7 +90,12 @@ impl ResumePoint {
         let content = read_file(&*files.disk, &files.dir.join(RESUME_POINT)).ok()??;
         let mut file = Reader(&content);
         let [version, crc] = file.numbers()?;
-        let mut body = Reader(file.bytes().filter(|body| version == VERSION && crc == i64::from(crc32c(body)))?);
+        let body = file.bytes()?;
+        if version != VERSION || crc != i64::from(crc32c(body)) {
+            return None;
+        }
+
+        let mut body = Reader(body);
         let [segment, position, next_offset, modified_ms] = body.numbers()?;
         let boundary = Boundary {
             segment: Offset(segment),
@@ -110,6 +120,8 @@ impl ResumePoint {
         if segment.base_offset != base || segment.size < position {
             return None;
         }
+
+        // Another program may have changed the log, so the batch before the point must still be the recorded one.
         let mut state = Reader(&self.state);
         let expected @ [size, ..] = state.numbers::<4>()?;
         let size = size.cast_unsigned();
@@ -118,16 +130,20 @@ impl ResumePoint {
         if fingerprint(&last_batch) != expected {
             return None;
         }
+
         let [timestamp, offset] = state.numbers()?;
         let newest = TimeEntry { timestamp, offset: Offset(offset) };
         let offsets = Index::decode(files, base, &mut state)?;
         let times = Index::decode(files, base, &mut state)?;
         let aborted = Index::<AbortedTxn>::decode(files, base, &mut state)?;
-        // The file had lost entries when the point was taken, and has been rebuilt since.
+
+        // A further entry below the point means that the transaction index had lost entries when the point was taken,
+        // and has been rebuilt since.
         let is_rebuilt = aborted.next_in_file(files).is_some_and(|next| next.is_valid(base - 1, next_offset));
         if is_rebuilt || !aborted.is_valid(files, base, next_offset).ok()? {
             return None;
         }
+
         let prefix = Prefix { last_batch, newest, indexes: Indexes { offsets, times }, aborted };
         Some((prefix, Producers::decode(&mut state)?))
     }

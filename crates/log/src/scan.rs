@@ -33,8 +33,8 @@ const SHORT_READ: usize = 192;
 /// Longest control batch that may be a transaction marker, bytes; Kafka's has 78.
 pub(crate) const MAX_MARKER: usize = 512;
 
-/// The fields of a batch's header that a log needs, and where the batch is. A message of format 0 or 1 counts as a batch without producer
-/// and leader epoch.
+/// The fields of a batch's header that a log needs, and where the batch is. A message of format 0 or 1 counts as a
+/// batch without producer and leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Header {
     /// Where the batch begins in the file, bytes.
@@ -77,7 +77,8 @@ impl Header {
         !self.is_filler() && i64::from(self.count) <= self.last_offset - self.base_offset
     }
 
-    /// A mirror has written it for offsets that its source lacks. A batch that compaction has emptied keeps its time.
+    /// Whether a mirror has written the batch for offsets that its source lacks. A batch that compaction has emptied
+    /// keeps its time.
     pub(crate) fn is_filler(&self) -> bool {
         self.count == 0 && self.producer_id < 0 && self.max_timestamp < 0
     }
@@ -97,11 +98,13 @@ impl Header {
         self.is_control() && self.producer_id >= 0 && self.size <= MAX_MARKER as u64
     }
 
-    /// Reads a header whose batch must end at or before `end`, the end of the file. `bytes` hold [`BATCH_OVERHEAD`] bytes or all that are left.
-    /// The error says what is wrong.
+    /// Reads a header whose batch must end at or before `end`, the end of the file. `bytes` hold [`BATCH_OVERHEAD`]
+    /// bytes or all that are left. The error describes the defect.
     pub(crate) fn parse(bytes: &[u8], position: u64, end: u64) -> Result<Header, String> {
         let too_few =
             || format!("{} left, less than a batch header", counted(bytes.len() as u64, "byte is", "bytes are"));
+
+        // The length and the magic are at the same positions in every format.
         let start: &[u8; legacy::HEADER_SIZE] = bytes.first_chunk().ok_or_else(too_few)?;
         let length = i32::from_be_bytes(field(start, LENGTH_AT));
         let magic = start[MAGIC_AT].cast_signed();
@@ -109,25 +112,31 @@ impl Header {
         if !is_legacy && bytes.len() < BATCH_OVERHEAD {
             return Err(too_few());
         }
+
         let size = i64::from(length) + LOG_OVERHEAD as i64;
-        if size < if is_legacy { legacy::HEADER_SIZE } else { BATCH_OVERHEAD } as i64 {
+        let min_size = if is_legacy { legacy::HEADER_SIZE } else { BATCH_OVERHEAD };
+        if size < min_size as i64 {
             return Err(format!("batch length field {length} is too small"));
         }
         if size as u64 > end - position {
             return Err(format!("a batch of {size} bytes where {} are left", end - position));
         }
+
         if is_legacy {
             return Header::of_legacy(LegacyHeader::read(start), position, size as u64);
         }
         if magic != MAGIC {
             return Err(format!("magic {magic}"));
         }
+
+        // Callers compute the offset after the batch, so that must not overflow either.
         let base_offset = i64::from_be_bytes(field(bytes, 0));
         let delta = i32::from_be_bytes(field(bytes, LAST_OFFSET_DELTA_AT));
         let last_offset = base_offset.checked_add(i64::from(delta)).filter(|last| *last < i64::MAX);
         let (0.., 0.., Some(last_offset)) = (base_offset, delta, last_offset) else {
             return Err(format!("base offset {base_offset} and last offset delta {delta}"));
         };
+
         Ok(Header {
             position,
             size: size as u64,
@@ -149,6 +158,7 @@ impl Header {
         if !(0..i64::MAX).contains(&message.offset) {
             return Err(format!("offset {}", message.offset));
         }
+
         Ok(Header {
             position,
             size,
@@ -212,23 +222,30 @@ impl<'f> HeaderScan<'f> {
         if self.position >= self.end {
             return Ok(None);
         }
+
+        // Among short batches, one read serves many headers. Among long ones it reaches no further batch, so it is
+        // kept short.
         let left = self.end - self.position;
         let ahead = (self.position - self.chunk_at) as usize;
         let within = if ahead + left.min(BATCH_OVERHEAD as u64) as usize <= self.chunk_len {
             ahead
         } else {
-            let want =
-                left.min(if self.expected_size >= LONG_BATCH_BYTES { SHORT_READ } else { CHUNK } as u64) as usize;
+            let read_size = if self.expected_size >= LONG_BATCH_BYTES { SHORT_READ } else { CHUNK };
+            let want = left.min(read_size as u64) as usize;
             self.chunk_len = self.file.read_at(&mut self.chunk[..want], self.position).map_err(ScanError::Io)?;
             self.chunk_at = self.position;
             0
         };
+
         let header = Header::parse(&self.chunk[within..self.chunk_len], self.position, self.end).map_err(corrupt)?;
-        // Most likely a record batch whose magic is damaged. Its offsets would be wrong, so the checksum decides.
+        // A legacy message with unknown attributes is most likely a record batch whose magic is damaged. Its offsets
+        // would be wrong, so the checksum decides.
         if header.is_legacy() && header.attributes & !LEGACY_ATTRIBUTES != 0 {
             self.check(&header).map_err(ScanError::Io)?.map_err(corrupt)?;
         }
-        (self.position, self.expected_size) = (header.end(), header.size);
+
+        self.position = header.end();
+        self.expected_size = header.size;
         Ok(Some(header))
     }
 
@@ -241,13 +258,14 @@ impl<'f> HeaderScan<'f> {
         if !header.is_wrapper() || self.check(header)?.is_err() {
             return Ok(header.base_offset);
         }
+
         let mut bytes = vec![0; header.size as usize];
         self.file.read_exact_at(&mut bytes, header.position)?;
         Ok(AnyBatch::first(&bytes).map_or(header.base_offset, |wrapper| Offset(wrapper.base_offset())))
     }
 
-    /// Whether an index entry for `offset` may point at this batch, so that no earlier batch holds that offset. In formats 0 and 1 Kafka
-    /// indexed whole appends, by their first offset or, in later versions, by their last.
+    /// Whether an index entry for `offset` may point at this batch, so that no earlier batch holds that offset. In
+    /// formats 0 and 1 Kafka indexed whole appends, by their first offset or, in later versions, by their last.
     pub(crate) fn fits_index_entry(&self, header: &Header, offset: Offset) -> bool {
         if header.last_offset == offset || !header.is_legacy() {
             return header.last_offset == offset;
@@ -260,6 +278,7 @@ impl<'f> HeaderScan<'f> {
         if !header.may_be_marker() {
             return Ok(None);
         }
+
         let mut bytes = [0; MAX_MARKER];
         let bytes = &mut bytes[..header.size as usize];
         let read = self.file.read_at(bytes, header.position)?;

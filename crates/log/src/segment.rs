@@ -101,7 +101,9 @@ impl Segment {
         segment.file = OnceLock::from(Arc::clone(file));
         let indexes = Indexes { offsets: Index::new(base_offset), times: Index::new(base_offset) };
         segment.set_indexes(indexes, newest);
-        aborted.iter().for_each(|aborted| segment.record_aborted(*aborted));
+        for aborted in aborted {
+            segment.record_aborted(*aborted);
+        }
         segment
     }
 
@@ -116,6 +118,7 @@ impl Segment {
         if length > 0 {
             file.truncate(length).context("extending", &path)?;
         }
+
         let indexes = Indexes { offsets: Index::reset(files, base_offset)?, times: Index::reset(files, base_offset)? };
         let mut segment = Self::existing(base_offset, 0);
         segment.file = OnceLock::from(file);
@@ -247,7 +250,7 @@ impl Segment {
 
     /// Caches the largest timestamp that a clone has loaded.
     pub(crate) fn cache_newest(&self, newest: TimeEntry) {
-        // It may already be set.
+        // The timestamp may already be cached.
         let _ = self.newest.set(newest);
     }
 
@@ -257,6 +260,7 @@ impl Segment {
             Err(LogError::Corrupt { .. }) => None,
             located => located?,
         };
+
         // A wrapper's header has only its last offset.
         let batch = batch.filter(|batch| batch.is_wrapper() || batch.base_offset <= entry.offset);
         Ok(batch.is_some_and(|batch| batch.max_timestamp == entry.timestamp))
@@ -269,7 +273,7 @@ impl Segment {
 
     /// Caches the state that a clone has loaded. The clone must have the same files and size.
     pub(crate) fn cache_from(&self, clone: &Segment) {
-        // These may already be set.
+        // Each value may already be cached, and then stays.
         if let Some(file) = clone.file.get() {
             let _ = self.file.set(Arc::clone(file));
         }
@@ -283,11 +287,12 @@ impl Segment {
         }
     }
 
-    /// Largest timestamp of the first batch; `None` in an empty segment. That of a finished segment is no filler's.
+    /// Largest timestamp of the first batch; `None` in an empty segment. In a finished segment, fillers are skipped.
     pub(crate) fn first_timestamp(&self, files: &PartitionFiles) -> Result<Option<i64>> {
         if let Some(tail) = &self.tail {
             return Ok(tail.first_timestamp);
         }
+
         let mut scan = self.scan(files, 0)?;
         while let Some(header) = self.next_header(files, &mut scan)? {
             if !header.is_filler() {
@@ -315,6 +320,7 @@ impl Segment {
     /// If the index entry does not match the batch it points to, the index is ignored and the scan starts at the
     /// beginning of the segment, or after the last hole.
     pub(crate) fn locate(&self, files: &PartitionFiles, offset: Offset) -> Result<Option<Header>> {
+        // A scan cannot cross a hole, so an index entry before the last one below `offset` is of no use.
         let start = self.after_holes(offset);
         if let Some(offsets) = self.offset_index(files)?
             && let Ok(Some(entry)) = offsets.floor(files, offset)
@@ -329,6 +335,7 @@ impl Segment {
                 return self.walk_to(files, &mut scan, first, offset);
             }
         }
+
         let mut scan = self.scan(files, start)?;
         match self.next_header(files, &mut scan)? {
             Some(first) => self.walk_to(files, &mut scan, first, offset),
@@ -344,6 +351,7 @@ impl Segment {
         (entry.position >= position && header.last_offset == entry.offset).then_some(entry.offset)
     }
 
+    /// Advances from the batch `first` to the first one whose last offset is at or after `offset`.
     fn walk_to(
         &self,
         files: &PartitionFiles,
@@ -379,13 +387,16 @@ impl Segment {
         if self.size == 0 {
             return Ok(None);
         }
-        let is_below = |header: &Header| header.last_offset < end;
-        let mut last = None;
+
+        // Find the last indexed batch below `end`. `locate` checks the entry against the log.
         let last_entry = match self.offset_index(files)? {
             Some(index) if index.last().is_some_and(|last| last.offset >= end) => index.floor(files, end - 1)?,
             index => index.and_then(Index::last),
         };
         let at = last_entry.map(|entry| self.locate(files, entry.offset)).transpose()?.flatten();
+
+        let is_below = |header: &Header| header.last_offset < end;
+        let mut last = None;
         let mut scan = self.scan(files, at.filter(is_below).map_or(0, |header| header.position))?;
         while let Some(header) = self.next_header(files, &mut scan)?.filter(is_below) {
             last = Some(header);
@@ -393,17 +404,18 @@ impl Segment {
         Ok(last)
     }
 
-    /// Loads what appending needs: file, indexes, newest timestamp, tail.
+    /// Loads the state that an append needs: file, indexes, newest timestamp, tail.
     pub(crate) fn prepare_tail(&mut self, files: &PartitionFiles) -> Result<&mut Tail> {
         if self.tail.is_none() {
             self.newest(files)?;
             self.file(files)?;
             let last = self.indexes(files)?.offsets.last();
             let first_timestamp = match self.first_timestamp(files) {
-                // It decides only when the segment rolls.
+                // The timestamp decides only when the segment rolls, so corruption need not stop the appends.
                 Err(LogError::Corrupt { .. }) => None,
                 read => read?,
             };
+
             let tail = Tail {
                 first_timestamp,
                 bytes_since_index: self.size - last.map_or(0, |last| last.position.min(self.size)),
@@ -413,6 +425,7 @@ impl Segment {
             };
             self.tail = Some(tail);
         }
+
         self.indexes_synced = false;
         Ok(self.tail.as_mut().expect("the tail was set in the lines above"))
     }
@@ -452,13 +465,17 @@ impl Segment {
         else {
             panic!("segment {} is appended to without its tail prepared", self.base_offset);
         };
+
         if max_timestamp > newest.timestamp {
             *newest = TimeEntry { timestamp: max_timestamp, offset: last_offset };
         }
+
+        // The entry points to the start of this batch, so it is added before the size grows.
         if tail.bytes_since_index > index_interval {
             indexes.note(OffsetEntry { offset: last_offset, position: self.size }, *newest);
             tail.bytes_since_index = 0;
         }
+
         tail.first_timestamp.get_or_insert(max_timestamp);
         tail.bytes_since_index += size;
         self.size += size;
@@ -469,7 +486,10 @@ impl Segment {
         if let Some(aborted) = self.aborted.as_mut().filter(|aborted| aborted.pending() >= WRITE_OUT) {
             aborted.write_out(files)?;
         }
-        self.indexes.get_mut().map_or(Ok(()), |indexes| indexes.write_out_if_many(files))
+        if let Some(indexes) = self.indexes.get_mut() {
+            indexes.write_out_if_many(files)?;
+        }
+        Ok(())
     }
 
     /// Completes the files for a roll or close: adds the final time index entry, writes all index entries and trims the
@@ -477,22 +497,26 @@ impl Segment {
     ///
     /// Space reserved past the end stays [spare](Self::has_spare), because freeing it can be slow.
     pub(crate) fn finish(&mut self, files: &PartitionFiles) -> Result<bool> {
+        // The next startup takes the segment's largest timestamp from the last time entry.
         let newest = self.newest(files)?;
         let indexes = self.indexes_mut(files)?;
         indexes.push_time(newest);
         indexes.write_out(files)?;
         indexes.offsets.trim(files)?;
         indexes.times.trim(files)?;
+
         if let Some(aborted) = &mut self.aborted {
             aborted.write_out(files)?;
             aborted.trim(files)?;
         }
         self.release_indexes();
+
         let Some(Tail { reserved, length, .. }) = self.tail else { return Ok(false) };
         let shortened = length > self.size;
         if shortened {
             self.file(files)?.truncate(self.size).context("trimming", &self.path(files))?;
         }
+
         // Clear the tail last, so that a retry repeats a failed trim.
         self.tail = None;
         self.spare |= !shortened && reserved > self.size;
@@ -509,15 +533,18 @@ impl Segment {
     /// Adds the suffix `.deleted` to the files, the `.log` first: after a crash, startup removes orphaned indexes. Adds
     /// the new paths to `deleted`, including those renamed before a failure.
     pub(crate) fn rename_deleted(&self, files: &PartitionFiles, deleted: &mut Vec<PathBuf>) -> Result<()> {
-        [LOG, INDEX, TIME_INDEX, TXN_INDEX]
-            .iter()
-            .try_for_each(|suffix| files.rename_deleted(self.base_offset, suffix, deleted))
+        for suffix in [LOG, INDEX, TIME_INDEX, TXN_INDEX] {
+            files.rename_deleted(self.base_offset, suffix, deleted)?;
+        }
+        Ok(())
     }
 
     /// Removes the files.
     pub(crate) fn remove(&self, files: &PartitionFiles) -> Result<()> {
-        let mut suffixes = [LOG, INDEX, TIME_INDEX, TXN_INDEX].into_iter();
-        suffixes.try_for_each(|suffix| remove_if_exists(files, &files.segment_file(self.base_offset, suffix)))
+        for suffix in [LOG, INDEX, TIME_INDEX, TXN_INDEX] {
+            remove_if_exists(files, &files.segment_file(self.base_offset, suffix))?;
+        }
+        Ok(())
     }
 }
 

@@ -91,7 +91,9 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 /// The text of a checkpoint.
 pub(crate) fn format_checkpoint(count: usize, entries: impl Iterator<Item = impl Display>) -> String {
     let mut text = format!("0\n{count}\n");
-    entries.for_each(|entry| writeln!(text, "{entry}").expect("a string takes any text"));
+    for entry in entries {
+        writeln!(text, "{entry}").expect("a string takes any text");
+    }
     text
 }
 
@@ -102,14 +104,17 @@ pub(crate) fn parse_checkpoint<T>(path: &Path, text: &str, entry: impl Fn(&[&str
     if version.trim() != "0" {
         return Err(bad(path, format!("line 1: unknown version `{version}`")));
     }
+
     let count = lines.next().and_then(|line| line.trim().parse::<usize>().ok());
     let count = count.ok_or_else(|| bad(path, "line 2: no count of entries"))?;
+
     let mut entries = Vec::new();
     for (number, line) in lines.enumerate() {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let parsed = entry(&fields).ok_or_else(|| bad(path, format!("line {}: `{line}`", number + 3)))?;
         entries.push(parsed);
     }
+
     if entries.len() != count {
         let announced = counted(count as u64, "entry", "entries");
         return Err(bad(path, format!("{announced} announced, {} found", entries.len())));

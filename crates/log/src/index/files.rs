@@ -34,6 +34,7 @@ impl IndexFiles {
         }
     }
 
+    /// Accounts for the next batch, and indexes it if it begins more than `interval` bytes after the last entry.
     pub(crate) fn add(&mut self, batch: &Header, interval: u64) {
         let Header { last_offset: offset, max_timestamp: timestamp, position, .. } = *batch;
         self.next_offset = offset + 1;
@@ -41,6 +42,7 @@ impl IndexFiles {
         if timestamp > self.newest.timestamp {
             self.newest = TimeEntry { timestamp, offset };
         }
+
         if position - self.indexed_position > interval {
             OffsetEntry { offset, position }.encode(self.base_offset, &mut self.offsets);
             self.indexed_position = position;
@@ -48,6 +50,7 @@ impl IndexFiles {
         }
     }
 
+    /// Adds a time entry if the largest timestamp has risen since the last one.
     pub(crate) fn add_time(&mut self) {
         if self.newest.timestamp > self.indexed_timestamp {
             self.newest.encode(self.base_offset, &mut self.times);

@@ -20,7 +20,9 @@ impl<E: IndexEntry> Index<E> {
     pub(crate) fn encode(&self, files: &PartitionFiles, out: &mut Writer) -> Result<()> {
         out.numbers([self.written.cast_signed(), self.tail_checksum(files)?]);
         out.count(self.pending.len() * E::SIZE);
-        self.pending.iter().for_each(|entry| entry.encode(self.base_offset, &mut out.0));
+        for entry in &self.pending {
+            entry.encode(self.base_offset, &mut out.0);
+        }
         Ok(())
     }
 
@@ -28,6 +30,7 @@ impl<E: IndexEntry> Index<E> {
     pub(crate) fn decode(files: &PartitionFiles, base_offset: Offset, fields: &mut Reader<'_>) -> Option<Self> {
         let [written, checksum] = fields.numbers()?;
         let pending = fields.bytes()?.chunks_exact(E::SIZE).map(|entry| E::decode(base_offset, entry)).collect();
+
         let mut index = Self { written: u32::try_from(written).ok()?.into(), pending, ..Self::new(base_offset) };
         index.last = index.len().checked_sub(1).map(|last| index.entry(files, last)).transpose().ok()?;
         (index.tail_checksum(files).ok()? == checksum).then_some(index)

@@ -1,5 +1,9 @@
 //! Reads a segment's intact batches, and continues after the damage between them. The CRC does not cover the base
 //! offset, so that is compared with the neighbours. A batch with a wrong leader epoch counts as intact.
+//!
+//! Each step is an intact batch or a hole. For example, a segment has batches with the offsets 0 to 4, 5 to 9 and 10
+//! to 14, and the second fails its checksum. The steps are the first batch, a hole with the offsets 5 to 9, and the
+//! third batch. If no intact batch follows, a hole takes all remaining bytes and offsets.
 
 use std::io;
 use std::ops::Range;
@@ -55,10 +59,12 @@ impl<'w> Walk<'w> {
         self.passed = [Some(batch), self.passed[0]];
     }
 
+    /// The next batch or hole; `None` at the end of the segment.
     pub(crate) fn next(&mut self) -> io::Result<Option<Step>> {
         if self.position >= self.size {
             return Ok(None);
         }
+
         let Rejection { reason, last } = match self.check(self.position)? {
             Ok(batch) => {
                 self.pass(batch);
@@ -66,6 +72,7 @@ impl<'w> Walk<'w> {
             }
             Err(rejection) => rejection,
         };
+
         let mut intact = self.intact_after(last)?;
         // A batch that claims the offset of the damaged one has a wrong base offset, and must not take its place.
         if let Some(batch) = intact.filter(|batch| batch.base_offset == self.offsets.start)
@@ -74,6 +81,7 @@ impl<'w> Walk<'w> {
         {
             intact = self.intact_after(batch.position)?;
         }
+
         let (position, offset) = match intact {
             Some(batch) => (batch.position, HeaderScan::new(self.window.file, 0, self.size).first_offset(&batch)?),
             None => (self.size, self.offsets.end),
@@ -87,6 +95,7 @@ impl<'w> Walk<'w> {
         end_transaction(&mut self.window, batch)
     }
 
+    /// The first intact batch after the damaged one at `position`.
     fn intact_after(&mut self, mut position: u64) -> io::Result<Option<Header>> {
         let end = self.size.min(self.window.file.len()?);
         while position < end {
@@ -97,6 +106,9 @@ impl<'w> Walk<'w> {
             {
                 return Ok(Some(batch));
             }
+
+            // The damaged header leads to no successor, so search byte by byte. A search that has run into its limit
+            // returns a candidate that it has not checked.
             let Some(found) = next_valid_batch(self.window.file, position, end, self.offsets.start)? else { break };
             if check_batch(&mut self.window, found, end)?.is_err() {
                 break;
@@ -109,16 +121,19 @@ impl<'w> Walk<'w> {
         Ok(None)
     }
 
+    /// Checks the batch at `position` by its checksum, and its offsets by those of its neighbours.
     fn check(&mut self, position: u64) -> io::Result<Result<Header, Rejection>> {
         let reject = |reason, last| Ok(Err(Rejection { reason, last }));
         let batch = match check_batch(&mut self.window, position, self.size)? {
             Ok(batch) => batch,
             Err(reason) => return reject(reason, position),
         };
+
         let Range { start, end } = self.offsets;
         if batch.base_offset < start || batch.last_offset >= end {
             return reject(format!("base offset {} where {start} is next", batch.base_offset), position);
         }
+
         let Some(next) = peek_header(&mut self.window, batch.end(), self.size)? else { return Ok(Ok(batch)) };
         // Either batch of such a pair may be the damaged one.
         let overlaps = batch.base_offset > start && (start + 1..=batch.last_offset).contains(&next.base_offset);
@@ -138,6 +153,7 @@ impl<'w> Walk<'w> {
             !batch.is_legacy() && epochs.epoch_of(batch.last_offset).is_some_and(|it| Some(it) != batch.leader_epoch)
         };
         let Some(batch) = self.passed[0].filter(differs) else { return Ok(false) };
+
         let neighbours = [self.passed[1], peek_header(&mut self.window, batch.end(), self.size)?];
         Ok(!neighbours.iter().flatten().any(|other| other.leader_epoch == batch.leader_epoch && differs(other)))
     }

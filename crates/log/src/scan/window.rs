@@ -49,6 +49,7 @@ impl<'f> Window<'f> {
             self.len = self.file.read_at(&mut self.buf, position)?;
             self.start = position;
         }
+
         Ok(&self.buf[(position - self.start) as usize..self.len])
     }
 }
@@ -74,17 +75,21 @@ pub(super) fn next_valid_batch(file: &dyn File, from: u64, end: u64, min: Offset
     let mut window = Window::new(file, end - from);
     let mut left_to_sum = (end - from).saturating_mul(MAX_CHECKSUM_FACTOR);
     let Some(mut at) = skip_hole(file, from)? else { return Ok(None) };
+
     while at + legacy::HEADER_SIZE as u64 <= end {
         let bytes = window.at(at, BATCH_OVERHEAD)?;
         let Some(ahead) = find_header(bytes, min) else {
+            // A header may begin in the last bytes and have its magic beyond them, so those are searched again.
             let searched = at + bytes.len().saturating_sub(MAGIC_AT).max(1) as u64;
             let Some(next) = skip_hole(file, searched)? else { return Ok(None) };
             at = next;
             continue;
         };
         at += ahead as u64;
+
         let header = Header::parse(window.at(at, BATCH_OVERHEAD)?, at, end).ok().filter(|_| at > from);
         if let Some(header) = header.filter(|header| header.base_offset >= min) {
+            // Each false candidate can claim the rest of the file, which would make an unlimited search quadratic.
             let Some(left) = left_to_sum.checked_sub(header.size) else { return Ok(Some(at)) };
             left_to_sum = left;
             if check_batch(&mut window, at, end)?.is_ok() {
@@ -96,8 +101,8 @@ pub(super) fn next_valid_batch(file: &dyn File, from: u64, end: u64, min: Offset
     Ok(None)
 }
 
-/// The first position in `bytes` at which a header may begin. A magic of 0 or 1 is too common to go by, so the offset must be near `min`
-/// and the length must not be zero.
+/// The first position in `bytes` at which a header may begin. A magic of 0 or 1 is too common to go by, so the
+/// offset must be near `min` and the length must not be zero.
 fn find_header(bytes: &[u8], min: Offset) -> Option<usize> {
     let near = min..=min.saturating_add(i64::from(i32::MAX));
     let mut rest = bytes;
@@ -133,7 +138,7 @@ pub(super) fn peek_header(window: &mut Window<'_>, position: u64, end: u64) -> i
     Ok(Header::parse(bytes, position, end).ok())
 }
 
-/// Reads the batch at `position` and checks length, magic and checksum. The inner error says what is wrong with it.
+/// Reads the batch at `position` and checks length, magic and checksum. The inner error describes the defect.
 pub(crate) fn check_batch(window: &mut Window<'_>, position: u64, end: u64) -> io::Result<Result<Header, String>> {
     let bytes = window.at(position, BATCH_OVERHEAD)?;
     let header = match Header::parse(bytes, position, end) {
@@ -143,9 +148,12 @@ pub(crate) fn check_batch(window: &mut Window<'_>, position: u64, end: u64) -> i
         }
         Err(reason) => return Ok(Err(reason)),
     };
-    let (algorithm, from) = match header.is_legacy() {
-        true => (CrcAlgorithm::Crc32IsoHdlc, legacy::CRC_FROM),
-        false => (CrcAlgorithm::Crc32Iscsi, ATTRIBUTES_AT),
+
+    // Formats 0 and 1 have a CRC-32 from the magic on, and format 2 has a CRC-32C from the attributes on.
+    let (algorithm, from) = if header.is_legacy() {
+        (CrcAlgorithm::Crc32IsoHdlc, legacy::CRC_FROM)
+    } else {
+        (CrcAlgorithm::Crc32Iscsi, ATTRIBUTES_AT)
     };
     let mut digest = Digest::new(algorithm);
     let mut at = position + from as u64;
@@ -159,6 +167,7 @@ pub(crate) fn check_batch(window: &mut Window<'_>, position: u64, end: u64) -> i
         digest.update(bytes);
         at += bytes.len() as u64;
     }
+
     let computed = digest.finalize() as u32;
     if computed != header.crc {
         let format = if header.is_legacy() { format!(" of magic {}", header.magic) } else { String::new() };

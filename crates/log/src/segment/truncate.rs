@@ -58,15 +58,18 @@ impl Segment {
 
     /// Removes the batch that holds `offset` and all later ones. Returns the base offset of the first one removed.
     pub(crate) fn truncate_to_offset(&mut self, files: &PartitionFiles, offset: Offset) -> Result<Option<Offset>> {
+        // A hole has no known batch boundaries, so all of it goes.
         if let Some(hole) = self.hole_at(offset).cloned() {
             self.truncate_at(files, hole.bytes.start, hole.offsets.start)?;
             return Ok(Some(hole.offsets.start));
         }
+
         let Some(first) = self.locate(files, offset)? else {
             // A retry of an interrupted truncation comes here too.
             self.finish_truncation(files)?;
             return Ok(None);
         };
+
         let base_offset =
             self.scan(files, first.position)?.first_offset(&first).context("reading", &self.path(files))?;
         self.truncate_at(files, first.position, base_offset)?;
@@ -80,6 +83,7 @@ impl Segment {
         indexes.offsets.truncate_to_offset(files, offset)?;
         indexes.times.truncate_to_offset(files, offset)?;
         self.truncate_aborted(files, offset)?;
+
         self.size = position;
         self.holes.retain(|hole| hole.bytes.start < position);
         self.indexes_synced = false;
@@ -110,6 +114,7 @@ impl Segment {
         self.truncate_to_size(files)?;
         // Fsync, so that a power loss cannot mix truncated data with later appends.
         self.file(files)?.sync_data().context("syncing", &self.path(files))?;
+
         let last = self.indexes(files)?.times.last();
         self.newest = OnceLock::from(self.newest_after(files, last)?);
         Ok(())
@@ -118,6 +123,7 @@ impl Segment {
     /// The newest timestamp that a truncation to `offset` would leave.
     pub(crate) fn newest_below(&self, files: &PartitionFiles, offset: Offset) -> Result<TimeEntry> {
         let last = self.indexes(files)?.times.floor(files, offset - 1)?;
+
         let mut rest = self.clone();
         rest.size = self.locate(files, offset)?.map_or(self.size, |first| first.position);
         rest.remove_holes(&(rest.size..u64::MAX));
@@ -127,11 +133,14 @@ impl Segment {
     /// The newest timestamp when the time index ends with `last`.
     pub(crate) fn newest_after(&self, files: &PartitionFiles, last: Option<TimeEntry>) -> Result<TimeEntry> {
         let mut newest = last.unwrap_or(TimeEntry { timestamp: -1, offset: self.base_offset });
+
+        // The index is sparse, so the batches after its last entry may be newer. A scan cannot cross a hole.
         let from = match last {
             _ if !self.holes.is_empty() => self.after_holes(Offset::MAX),
             Some(last) => self.locate(files, last.offset)?.map_or(0, |header| header.position),
             None => 0,
         };
+
         let mut scan = self.scan(files, from)?;
         while let Some(header) = self.next_header(files, &mut scan)? {
             if header.max_timestamp > newest.timestamp {
