@@ -7,11 +7,13 @@ use std::time::Duration;
 /// The time between two ticks.
 pub const TICK: Duration = Duration::from_millis(50);
 
-/// A longer wait than the round trip between regions.
+/// The wait from which a broker is late. It is longer than the round trip between regions.
 pub(crate) const LATE: u32 = ticks(Duration::from_millis(250));
+/// The wait from which a broker is silent.
 pub(crate) const SILENT: u32 = ticks(Duration::from_secs(1));
 /// A wait that has ended counts as no longer than this, so that one long pause does not make a broker slow.
 const MAX_ENDED_WAIT: u32 = ticks(Duration::from_secs(3));
+/// The time over which late ticks are counted.
 const WINDOW: u32 = ticks(Duration::from_secs(10));
 
 pub(crate) const fn ticks(time: Duration) -> u32 {
@@ -40,7 +42,9 @@ impl Symptom {
 /// The waits for one broker during the last 10 s.
 #[derive(Debug, Clone, Default)]
 pub struct Delay {
+    /// The length of the current wait, in ticks.
     waited: u32,
+    /// The number of ticks so far.
     now: u64,
     /// The ticks in the window at which the broker was late.
     late: VecDeque<u64>,
@@ -49,11 +53,14 @@ pub struct Delay {
 impl Delay {
     /// Counts a tick, at which the current wait has lasted `waited` ticks.
     pub fn tick(&mut self, waited: u32) {
+        // The previous wait has ended. Forget its ticks beyond the limit.
         if waited == 0 {
             let excess = self.waited.saturating_sub(MAX_ENDED_WAIT) as usize;
             self.late.truncate(self.late.len().saturating_sub(excess));
         }
         self.waited = waited;
+
+        // The window moves by one tick, so at most one entry leaves it.
         self.now += 1;
         if self.late.front().is_some_and(|oldest| oldest + u64::from(WINDOW) <= self.now) {
             self.late.pop_front();

@@ -1,7 +1,36 @@
-//! A leader's view of its followers during one leader epoch.
+//! A leader's view of its followers during one leader epoch: the ISR, and how far the high watermark may advance.
 //!
-//! Only the controller changes the ISR. The leader proposes one change at a time (KIP-497). Until it knows the outcome,
-//! a record is committed only when the members of both the old and the proposed ISR have it.
+//! # When a write with acks=all is answered
+//!
+//! The write succeeds once the high watermark has passed its last record. `replica` advances the high watermark up
+//! to [`Leader::high_watermark_limit`], as far as its own log waits for no fsync. That limit is the lowest fetch
+//! offset of the awaited followers, because a Fetch from an offset acknowledges every record below it. While the
+//! ISR is smaller than `min.insync.replicas`, the high watermark stands still. The write fails if this broker's
+//! leadership ends first, which its [`CommitTicket`](crate::CommitTicket) detects, or if the request times out.
+//!
+//! # The states of a follower
+//!
+//! | state | meaning | awaited |
+//! |---|---|---|
+//! | out of sync | It is outside the ISR, and lags too far or may not join | no |
+//! | joining | It is outside the ISR, but may join and is within `replica.lag.time.max.ms` | yes |
+//! | proposed | It has fetched all committed records, and the leader has proposed to add it | yes |
+//! | in sync | It is in the ISR that the controller has confirmed | yes |
+//! | leaving | It lags too far, or is silent or slow, and the leader has proposed to remove it | yes |
+//!
+//! Only the controller changes the ISR. The leader proposes one change at a time (KIP-497). Until it knows the
+//! outcome, a record is committed only when the members of both the old and the proposed ISR have it.
+//!
+//! # Example
+//!
+//! Broker 1 leads, the ISR is 1, 2 and 3, `min.insync.replicas` is 2, and all logs end at offset 100.
+//!
+//! 1. A producer appends the offsets 100 to 104. Its write waits for the high watermark 105.
+//! 2. Broker 2 receives the records, and fetches from 105. The limit is still 100, the fetch offset of broker 3.
+//! 3. If broker 3 fetches from 105 too, the limit becomes 105, and the producer gets its response.
+//! 4. If broker 3 has stopped instead, [`Leader::check_lag`] proposes the ISR 1 and 2 after
+//!    `replica.lag.time.max.ms`, or [`Leader::leave_behind`] does so earlier (see `followers.rs`). The limit stays
+//!    at 100, because the controller could still elect broker 3. It becomes 105 once the controller has accepted.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -26,15 +55,15 @@ pub struct LogOffsets {
 pub struct FollowerFetch {
     /// The follower.
     pub id: BrokerId,
-    /// Its broker epoch, which Fetch has from v15 on.
+    /// The follower's broker epoch, which Fetch has from v15 on.
     pub broker_epoch: Option<BrokerEpoch>,
-    /// Whether it may join the ISR: it is registered with that epoch, and neither fenced nor shutting down.
+    /// Whether the follower may join the ISR: it is registered with that epoch, and neither fenced nor shutting down.
     pub is_eligible: bool,
     /// The fetch offset. The follower has every record below it.
     pub offset: Offset,
-    /// Its log start offset.
+    /// The follower's log start offset.
     pub log_start: Offset,
-    /// If it asks for the relay, the offset from which records are still kept from it.
+    /// If the follower asks for the relay, the offset from which the leader still withholds records from it.
     pub released: Option<Offset>,
 }
 
@@ -66,11 +95,11 @@ pub enum AlterPartitionOutcome {
 #[derive(Debug, Clone)]
 struct Follower {
     id: BrokerId,
-    /// `None` until it fetches in this leader epoch.
+    /// `None` until the follower fetches in this leader epoch.
     last_fetch: Option<LastFetch>,
-    /// The last time at which it is known to have had the leader's whole log.
+    /// The last time at which the follower is known to have had the leader's whole log.
     caught_up_at: Option<Duration>,
-    /// Set while its fetches are not recorded, because it has the whole log.
+    /// Set while the follower's fetches are not recorded, because it has the whole log. See [`Leader::park`].
     parked: Option<SessionClock>,
     /// Not in the ISR, but eligible and within the lag limit. The high watermark waits for it, or it might never reach a
     /// busy leader's.
@@ -83,20 +112,27 @@ struct Follower {
 struct LastFetch {
     fetch: FollowerFetch,
     at: Duration,
+    /// The offset that the follower must reach to have caught up with the time `at`.
     leader_end: Offset,
 }
 
 impl Follower {
+    fn new(id: BrokerId) -> Self {
+        Self { id, last_fetch: None, caught_up_at: None, parked: None, is_joining: false, is_lost: false }
+    }
+
     fn log_end(&self) -> Option<Offset> {
         self.last_fetch.map(|last| last.fetch.offset)
     }
 
+    /// Ends the parking. The follower had the whole log until the last request of its session.
     fn unpark(&mut self) {
         if let Some(session) = self.parked.take() {
             self.caught_up_at = self.caught_up_at.max(Some(session.get()));
         }
     }
 
+    /// Whether the follower has the whole log, or had it at most `max_lag` ago.
     fn is_within_lag(&self, leader_end: Offset, now: Duration, max_lag: Duration) -> bool {
         self.log_end() == Some(leader_end) || self.caught_up_at.is_some_and(|at| now.saturating_sub(at) <= max_lag)
     }
@@ -117,11 +153,15 @@ pub struct Leader {
 impl Leader {
     /// Broker `id` leads from `log_end` on.
     pub(crate) fn new(id: BrokerId, leadership: &Leadership, log_end: Offset) -> Self {
-        let Leadership { leader_epoch, partition_epoch, .. } = *leadership;
-        let isr = Vec::new();
-        let followers = Vec::with_capacity(leadership.replicas.len().saturating_sub(1));
-        let mut leader =
-            Self { id, leader_epoch, partition_epoch, epoch_start: log_end, isr, followers, proposal: None };
+        let mut leader = Self {
+            id,
+            leader_epoch: leadership.leader_epoch,
+            partition_epoch: leadership.partition_epoch,
+            epoch_start: log_end,
+            isr: Vec::new(),
+            followers: Vec::with_capacity(leadership.replicas.len().saturating_sub(1)),
+            proposal: None,
+        };
         leader.apply(leadership);
         leader
     }
@@ -131,23 +171,20 @@ impl Leader {
         if leadership.partition_epoch < self.partition_epoch {
             return;
         }
+
+        // A reassignment adds and removes replicas.
         self.followers.retain(|follower| leadership.replicas.contains(&follower.id));
         for &id in &leadership.replicas {
             if id != self.id && !self.has_follower(id) {
-                self.followers.push(Follower {
-                    id,
-                    last_fetch: None,
-                    caught_up_at: None,
-                    parked: None,
-                    is_joining: false,
-                    is_lost: false,
-                });
+                self.followers.push(Follower::new(id));
             }
         }
+
         for follower in &mut self.followers {
             follower.is_lost = leadership.lost.contains(&follower.id);
             follower.is_joining &= !follower.is_lost;
         }
+
         if leadership.partition_epoch > self.partition_epoch {
             // The controller has accepted the proposal by now, or never will.
             self.proposal = None;
@@ -158,7 +195,9 @@ impl Leader {
     fn set_isr(&mut self, partition_epoch: PartitionEpoch, isr: &[BrokerId]) {
         self.partition_epoch = partition_epoch;
         isr.clone_into(&mut self.isr);
-        self.followers.iter_mut().for_each(|follower| follower.is_joining &= !isr.contains(&follower.id));
+        for follower in &mut self.followers {
+            follower.is_joining &= !isr.contains(&follower.id);
+        }
     }
 
     /// Records a follower's progress. Returns whether that has led to a [`proposal`](Self::proposal).
@@ -170,20 +209,33 @@ impl Leader {
         assert!(offset <= log.log_end, "follower {id} is ahead of its leader: {offset} > {}", log.log_end);
         let follower = self.followers.iter_mut().find(|follower| follower.id == id).expect("the caller has checked");
         follower.unpark();
-        // The relay always holds the end of a busy log, but only for members of the ISR.
-        let released = fetch.released.filter(|_| self.isr.contains(&id));
-        let leader_end = released.map_or(log.log_end, |released| released.min(log.log_end));
+
+        // The relay always withholds the end of a busy log, but only from members of the ISR. Such a follower has
+        // caught up when it has all that was released.
+        let leader_end = match fetch.released {
+            Some(released) if self.isr.contains(&id) => released.min(log.log_end),
+            _ => log.log_end,
+        };
+
+        // On a busy partition a follower is always behind. If it has reached the log end as of its previous fetch,
+        // it has caught up with the time of that fetch.
         let previous = follower.last_fetch.replace(LastFetch { fetch, at: now, leader_end });
-        // On a busy partition a follower is always behind, but it has caught up with the time of its previous fetch.
-        let reached = previous.filter(|previous| offset >= previous.leader_end).map(|previous| previous.at);
-        follower.caught_up_at = follower.caught_up_at.max(if offset >= leader_end { Some(now) } else { reached });
+        let caught_up_at = match previous {
+            _ if offset >= leader_end => Some(now),
+            Some(previous) if offset >= previous.leader_end => Some(previous.at),
+            _ => None,
+        };
+        follower.caught_up_at = follower.caught_up_at.max(caught_up_at);
+
         let may_join = fetch.is_eligible && !self.isr.contains(&id) && !follower.is_lost;
         follower.is_joining = may_join && follower.is_within_lag(log.log_end, now, max_lag);
-        // The previous leader may have committed records that are above this one's high watermark.
+
+        // A member of the ISR can be elected, so it needs every committed record. The previous leader may have
+        // committed records that are above this one's high watermark, up to the start of this epoch.
         let has_committed_records = offset >= log.high_watermark.max(self.epoch_start);
         let joins = may_join && has_committed_records && self.proposal.is_none();
         if joins {
-            // It gets the whole lag limit to reach the log end.
+            // The new member gets the whole lag limit to reach the log end.
             follower.caught_up_at = Some(now);
             self.propose(&[&self.isr[..], &[id]].concat());
         }
@@ -195,7 +247,10 @@ impl Leader {
     pub fn park(&mut self, id: BrokerId, log: Range<Offset>, session: &SessionClock) -> bool {
         let is_recorded = |it: &Follower| it.last_fetch.is_some_and(|it| (it.fetch.log_start..it.fetch.offset) == log);
         let follower = self.followers.iter_mut().find(|it| it.id == id && self.isr.contains(&id) && is_recorded(it));
-        follower.map(|it| it.parked = Some(session.clone())).is_some()
+        let Some(follower) = follower else { return false };
+
+        follower.parked = Some(session.clone());
+        true
     }
 
     /// Finds the followers that lag too far. Call it regularly. `is_active` tells whether a broker is neither fenced nor
@@ -209,20 +264,28 @@ impl Leader {
     ) -> bool {
         let mut lagging = Vec::new();
         for follower in &mut self.followers {
+            // The log has grown, so the requests of a parked follower's session no longer show that it has
+            // caught up.
             if follower.log_end() != Some(log_end) {
                 follower.unpark();
             }
+
             if self.isr.contains(&follower.id) {
                 // A member that has not fetched from this leader yet has the whole lag limit to do so.
                 follower.caught_up_at.get_or_insert(now);
-                lagging.extend((!follower.is_within_lag(log_end, now, max_lag)).then_some(follower.id));
+                if !follower.is_within_lag(log_end, now, max_lag) {
+                    lagging.push(follower.id);
+                }
             } else if follower.is_joining {
                 follower.is_joining = follower.is_within_lag(log_end, now, max_lag) && is_active(follower.id);
             }
         }
+
+        // If another proposal is in flight, a later check finds the same followers again.
         let shrinks = !lagging.is_empty() && self.proposal.is_none();
         if shrinks {
-            self.propose(&self.isr.iter().copied().filter(|id| !lagging.contains(id)).collect::<Vec<_>>());
+            let remaining: Vec<_> = self.isr.iter().copied().filter(|id| !lagging.contains(id)).collect();
+            self.propose(&remaining);
         }
         shrinks
     }
@@ -257,14 +320,20 @@ impl Leader {
         if !holds_up || self.proposal.is_some() || !can_spare(&self.isr) {
             return false;
         }
+
+        // A joining follower is awaited only by this leader's choice. A member is awaited until the controller
+        // has removed it.
         follower.is_joining = false;
         if is_in_sync {
-            self.propose(&Vec::from_iter(self.isr.iter().copied().filter(|member| *member != id)));
+            let remaining = Vec::from_iter(self.isr.iter().copied().filter(|member| *member != id));
+            self.propose(&remaining);
         }
         true
     }
 
     fn propose(&mut self, isr: &[BrokerId]) {
+        debug_assert!(self.proposal.is_none(), "the ISR {isr:?} is proposed during {:?}", self.proposal);
+
         let epoch_of = |id| self.follower(id)?.last_fetch?.fetch.broker_epoch;
         let isr = isr.iter().map(|&id| (id, epoch_of(id))).collect();
         self.proposal =
@@ -278,20 +347,28 @@ impl Leader {
 
     /// Applies the response to `sent`, unless newer metadata has settled it already.
     pub fn on_alter_partition(&mut self, sent: &IsrProposal, outcome: &AlterPartitionOutcome) {
-        if self.proposal.take_if(|proposal| proposal == sent).is_some()
-            && let AlterPartitionOutcome::Accepted { partition_epoch, isr } = outcome
-        {
+        if self.proposal.as_ref() != Some(sent) {
+            return;
+        }
+
+        self.proposal = None;
+        if let AlterPartitionOutcome::Accepted { partition_epoch, isr } = outcome {
             self.set_isr(*partition_epoch, isr);
         }
     }
 
-    /// The offset up to which the followers let the high watermark advance. It stands still under min ISR, so that the
-    /// eligible leader replicas keep every committed record (KIP-966).
+    /// The offset up to which the followers let the high watermark advance: the lowest fetch offset of those that
+    /// are in the ISR, in the proposed ISR, or joining. It is `Offset::MAX` if no follower is awaited.
+    ///
+    /// Under min ISR it is `Offset::MIN`. The high watermark then stands still, so that the eligible leader replicas
+    /// keep every committed record (KIP-966).
     #[inline]
     pub fn high_watermark_limit(&self, min_isr: usize) -> Offset {
         if self.is_under_min_isr(min_isr) {
             return Offset::MIN;
         }
+
+        // A follower that has not fetched in this leader epoch has acknowledged nothing.
         let awaited = self.followers.iter().filter(|it| it.is_joining || self.may_be_in_sync(it.id));
         awaited.map(|follower| follower.log_end().unwrap_or(Offset::MIN)).min().unwrap_or(Offset::MAX)
     }
@@ -355,7 +432,7 @@ impl Leader {
         &self.isr
     }
 
-    /// Whether the broker is in that ISR.
+    /// Whether the broker is in the confirmed [ISR](Self::isr).
     #[inline]
     pub fn is_in_sync(&self, id: BrokerId) -> bool {
         self.isr.contains(&id)

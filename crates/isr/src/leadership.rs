@@ -15,7 +15,7 @@ pub struct Leadership {
     pub replicas: Vec<BrokerId>,
     /// The in-sync replicas, including the leader.
     pub isr: Vec<BrokerId>,
-    /// The replicas whose directory is LOST. They may fetch, but not join the ISR.
+    /// The replicas whose directory is LOST. Such a replica may fetch, but not join the ISR.
     pub lost: Vec<BrokerId>,
     /// The leader was elected although it may lack committed records, and has yet to report that it has recovered.
     pub is_recovering: bool,

@@ -4,6 +4,16 @@
 //! contact proves nothing: the message may have waited in a socket, and a successor may exist already. The broker then
 //! needs a *barrier*, a record that the controller commits at its request. Once the broker has applied the metadata up
 //! to that record, it knows every decision from before the request.
+//!
+//! | state | meaning |
+//! |---|---|
+//! | valid | The last contact was less than 1.5 s ago, and the broker needs no barrier |
+//! | expired | The last contact is older. The next contact makes the lease void |
+//! | void | The broker has yet to pass a barrier that it requests after the gap, or after [`Lease::revoke`] |
+//!
+//! For example, a contact at 1 s makes the lease valid until 2.5 s. The next contact comes at 3 s, so the lease is
+//! void. The broker requests a barrier, and the controller responds with the offset 7. The lease is still void
+//! when the broker has applied offset 6. With offset 7 it is valid again, until 4.5 s.
 
 use std::time::Duration;
 
@@ -21,17 +31,20 @@ pub struct Barrier(u64);
 #[derive(Debug, Clone, Copy)]
 struct Pending {
     requested_at: Duration,
-    /// The offset of its record, once the controller has responded.
+    /// The offset of the barrier's record, once the controller has responded.
     offset: Option<Offset>,
 }
 
-/// All times are on the monotonic clock.
+/// A broker's lease. All times are on the monotonic clock.
 #[derive(Debug, Default)]
 pub struct Lease {
+    /// The last contact with the controller.
     contact_at: Duration,
+    /// When the lease expires without further contact.
     contact_until: Duration,
     /// The lease is void until this barrier is passed.
     needed: Barrier,
+    /// The last barrier whose record the broker has applied.
     passed: Barrier,
     /// The barrier after `passed`.
     pending: Option<Pending>,
@@ -40,15 +53,17 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Records the last contact with the controller. It is `Duration::MAX` on the only voter.
+    /// Records the last contact with the controller. The time is `Duration::MAX` on the only voter.
     pub fn on_contact(&mut self, at: Duration) {
         let mut until = at.saturating_add(TERM);
         if self.has_contact(at) {
             // The response may be late, but its request was sent after the previous one had come.
             until = until.min(self.contact_at.saturating_add(MAX_SILENCE));
         } else if at < Duration::MAX {
+            // The controller may have replaced this broker during the gap.
             self.revoke();
         }
+
         self.contact_at = at;
         self.contact_until = until;
     }
@@ -80,7 +95,8 @@ impl Lease {
 
     /// Requests a barrier unless one is under way, and returns for how long that one has been.
     pub fn request_barrier(&mut self, now: Duration) -> Duration {
-        now.saturating_sub(self.pending.get_or_insert(Pending { requested_at: now, offset: None }).requested_at)
+        let pending = self.pending.get_or_insert(Pending { requested_at: now, offset: None });
+        now.saturating_sub(pending.requested_at)
     }
 
     /// The barrier that heartbeats must ask for.
@@ -90,8 +106,11 @@ impl Lease {
 
     /// Records the response to a heartbeat that has asked for `barrier`.
     pub fn on_barrier(&mut self, barrier: Barrier, offset: Offset) {
-        if self.requested() == Some(barrier) {
-            self.pending = self.pending.map(|pending| Pending { offset: Some(offset), ..pending });
+        if self.requested() == Some(barrier)
+            && let Some(pending) = &mut self.pending
+        {
+            pending.offset = Some(offset);
+            // The record may have arrived before the response.
             self.on_applied(self.applied);
         }
     }
@@ -99,7 +118,10 @@ impl Lease {
     /// Records that the broker has applied the metadata up to and including `offset`.
     pub fn on_applied(&mut self, offset: Offset) {
         self.applied = offset;
-        if self.pending.take_if(|pending| pending.offset.is_some_and(|barrier| barrier <= offset)).is_some() {
+        if let Some(Pending { offset: Some(barrier_offset), .. }) = self.pending
+            && barrier_offset <= offset
+        {
+            self.pending = None;
             self.passed.0 += 1;
         }
     }

@@ -25,7 +25,7 @@ impl Default for ReplicationQuota {
 impl ReplicationQuota {
     /// Sets the limit. A new limit does not count earlier traffic.
     pub fn set_rate(&self, bytes_per_second: i64) {
-        // Every fetch calls this, and a write would make the reactors contend for the cache line.
+        // Every fetch calls this, and a write would make the network threads contend for the cache line.
         if self.bytes_per_second.load(Relaxed) != bytes_per_second {
             self.bytes_per_second.store(bytes_per_second, Relaxed);
             self.exceeded_until.store(0, Relaxed);
@@ -34,9 +34,12 @@ impl ReplicationQuota {
 
     /// Counts bytes that were transferred.
     pub fn record(&self, bytes: u64, now: Duration) {
-        let cost = bytes.saturating_mul(1_000_000) / self.bytes_per_second.load(Relaxed).max(1).unsigned_abs();
-        let (earliest, latest) = (micros(now.saturating_sub(MAX_CREDIT)), micros(now + MAX_DEBT));
-        let add = |until: u64| Some(until.max(earliest).saturating_add(cost).min(latest));
+        let cost_micros = bytes.saturating_mul(1_000_000) / self.bytes_per_second.load(Relaxed).max(1).unsigned_abs();
+        let earliest = micros(now.saturating_sub(MAX_CREDIT));
+        let latest = micros(now + MAX_DEBT);
+
+        // The update cannot fail, because `add` always returns a value.
+        let add = |until: u64| Some(until.max(earliest).saturating_add(cost_micros).min(latest));
         _ = self.exceeded_until.fetch_update(Relaxed, Relaxed, add);
     }
 

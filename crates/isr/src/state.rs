@@ -1,4 +1,12 @@
 //! A replica's role, as the controller assigns it.
+//!
+//! A replica starts without a leader epoch. In each epoch that it learns of, it either leads, with a new
+//! [`Leader`], or follows another broker or none.
+//!
+//! For example, broker 1 leads in epoch 4 and appends the offsets 100 to 104. If it also leads in epoch 5, the
+//! ticket of that write is [carried over](ReplicaState::carry_over), and still waits for the high watermark 105.
+//! If the next epoch that broker 1 learns of is 6, the write fails even if broker 1 leads again, because another
+//! broker may have led in epoch 5.
 
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
@@ -52,24 +60,36 @@ impl ReplicaState {
     /// # Panics
     /// If one epoch has two leaders.
     pub fn apply(&mut self, leadership: &Leadership, log_end: Offset) {
-        let (transition, epoch) = (self.transition(leadership), leadership.leader_epoch);
-        if transition != Transition::SameEpoch {
-            // Another broker may have led in an epoch that was skipped.
-            let since = self.leading_since.filter(|_| self.leader_epoch.map(LeaderEpoch::next) == Some(epoch));
-            self.leading_since = (transition == Transition::Leader).then_some(since.unwrap_or(epoch));
-            (self.leader_id, self.leader_epoch) = (leadership.leader, Some(epoch));
-            self.leading =
-                (transition == Transition::Leader).then(|| Box::new(Leader::new(self.id, leadership, log_end)));
-        } else if Some(epoch) == self.leader_epoch {
-            assert_eq!(leadership.leader, self.leader_id, "leader epoch {epoch} has two leaders");
-            self.leading.iter_mut().for_each(|leader| leader.apply(leadership));
+        let epoch = leadership.leader_epoch;
+        match self.transition(leadership) {
+            Transition::Leader => {
+                // Another broker may have led in an epoch that was skipped.
+                let since = self.leading_since.filter(|_| self.leader_epoch.map(LeaderEpoch::next) == Some(epoch));
+                self.leading_since = Some(since.unwrap_or(epoch));
+                self.leading = Some(Box::new(Leader::new(self.id, leadership, log_end)));
+            }
+            Transition::Follower => {
+                self.leading_since = None;
+                self.leading = None;
+            }
+            Transition::SameEpoch if Some(epoch) < self.leader_epoch => return,
+            Transition::SameEpoch => {
+                assert_eq!(leadership.leader, self.leader_id, "leader epoch {epoch} has two leaders");
+                if let Some(leader) = &mut self.leading {
+                    leader.apply(leadership);
+                }
+            }
         }
+
+        self.leader_id = leadership.leader;
+        self.leader_epoch = Some(epoch);
     }
 
     /// Moves the ticket of an earlier epoch into the current one, if this replica has led ever since. A reassignment that
     /// removes a follower begins such an epoch.
     pub fn carry_over(&self, ticket: CommitTicket) -> Option<CommitTicket> {
-        let (since, leader_epoch) = self.leading_since.zip(self.leader_epoch)?;
+        let since = self.leading_since?;
+        let leader_epoch = self.leader_epoch?;
         (since..leader_epoch).contains(&ticket.leader_epoch).then_some(CommitTicket { leader_epoch, ..ticket })
     }
 
