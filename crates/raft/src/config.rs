@@ -57,6 +57,7 @@ impl RaftConfig {
     pub fn other_controllers(&self, local: BrokerId, voters: &VoterSet) -> Vec<Address> {
         let own = self.address(&self.endpoints);
         let voters = voters.iter().filter(|voter| voter.key.id != local).filter_map(|it| self.address(&it.endpoints));
+
         let mut addresses = Vec::new();
         for address in self.bootstrap_servers.iter().cloned().chain(voters) {
             if own.as_ref() != Some(&address) && !addresses.contains(&address) {

@@ -37,6 +37,7 @@ impl ElectionState {
     pub fn to_json(&self, kraft_version: i16, voters: &VoterSet) -> String {
         let leader_id = BrokerId::to_wire(self.leader_id);
         let voted_id = BrokerId::to_wire(self.voted.map(|v| v.id));
+
         let content = if kraft_version == 0 {
             let ids: Vec<Value> = voters.iter().map(|v| json!({ "voterId": v.key.id.0 })).collect();
             json!({
@@ -67,11 +68,13 @@ impl ElectionState {
     pub fn from_json(text: &str) -> Result<Self, ElectionStateError> {
         let value: Value = serde_json::from_str(text).map_err(|e| ElectionStateError::Json(e.to_string()))?;
         let object = value.as_object().ok_or_else(|| ElectionStateError::Json("another kind of value".to_owned()))?;
+
         let version = object.get("data_version").and_then(Value::as_i64);
         let version = version.ok_or(ElectionStateError::Field("data_version"))?;
         if !(0..=1).contains(&version) {
             return Err(ElectionStateError::Version(version));
         }
+
         let epoch =
             LeaderEpoch::from_wire(number(object, "leaderEpoch")?).ok_or(ElectionStateError::Field("leaderEpoch"))?;
         let leader_id = BrokerId::from_wire(number(object, "leaderId")?);

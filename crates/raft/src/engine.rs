@@ -1,4 +1,28 @@
 //! The state machine of one replica: its inputs and effects, and the transitions between its roles.
+//!
+//! | role | activity | next role |
+//! |---|---|---|
+//! | Starting | none | Candidate as the only voter, Resigned as the former leader, else Follower or Unattached |
+//! | Unattached | asks the controllers for the leader | Follower; Prospective after the election timeout |
+//! | Follower | fetches from the leader | Prospective after the fetch timeout |
+//! | Prospective | requests pre-votes | Candidate with a majority, else Follower or Unattached |
+//! | Candidate | requests votes in a new epoch | Leader with a majority; Prospective after the election timeout |
+//! | Leader | serves fetches | Resigned at a shutdown, after its removal, or when no majority fetches |
+//! | Resigned | sends EndQuorumEpoch | Unattached, in the next epoch |
+//!
+//! Any role ends when a peer reports a later epoch. An observer never stands for election.
+//!
+//! # Example
+//!
+//! Voter 3 has led epoch 4, and dies. The log of voter 1 ends at offset 100, that of voter 2 at 98, and their high
+//! watermark is 98.
+//!
+//! 1. Both time out and request pre-votes. Voter 1 rejects the shorter log, and voter 2 grants its pre-vote.
+//! 2. Voter 1 persists epoch 5 with its own vote, and requests votes. Voter 2 persists its vote, and responds.
+//! 3. Voter 1 leads. Its driver appends a LeaderChange record at offset 100, so that the log ends at 101.
+//! 4. Voter 2 fetches from 98. A later Fetch from 100 would commit nothing, although a majority then has the
+//!    offsets 98 and 99: records of earlier epochs are committed only together with one of the leader's own.
+//! 5. Voter 2 fetches from 101, and the high watermark becomes 101.
 
 mod confirmations;
 mod detour;
@@ -110,7 +134,7 @@ enum Role {
     Candidate(Ballot),
     Follower(Follower),
     Leader(Leader),
-    /// Has given up leadership, or was the leader before a restart.
+    /// Has resigned its leadership, or was the leader before a restart.
     Resigned(Resigned),
 }
 
@@ -126,10 +150,12 @@ pub struct Raft {
     local: ReplicaKey,
     config: RaftConfig,
     random: Box<dyn FnMut() -> u64 + Send>,
+
     election: ElectionState,
     /// The content of `quorum-state` at the start.
     stored: ElectionState,
     role: Role,
+
     high_watermark: Offset,
     /// The high watermark before the restart. Records are loaded only once a leader confirms them.
     committed: Offset,
@@ -138,7 +164,9 @@ pub struct Raft {
     unverified: Option<OffsetAndEpoch>,
     /// The lowest epoch to stand in. `None` once this replica has led or has fetched from a leader.
     first_epoch: Option<LeaderEpoch>,
+    /// Set while this voter may lack records that it has acknowledged.
     incomplete: Option<Incomplete>,
+
     outbound: Outbound,
     /// The earliest time that the last poll found to be in the future.
     deadline: Option<Duration>,
@@ -256,8 +284,11 @@ impl Raft {
     /// If the log has lost committed records.
     pub fn poll(&mut self, now: Duration, log: &dyn LogView, effects: &mut Vec<Effect>) {
         let step = &mut Step { now, log, effects };
+        // Each timer that is checked and has not expired sets the deadline again.
         self.deadline = None;
+        // A snapshot has only committed records.
         self.high_watermark = self.high_watermark.max(log.latest_snapshot().unwrap_or_default().end_offset);
+
         let before = std::mem::discriminant(&self.role);
         match self.role {
             Role::Starting => self.start(step),
@@ -268,10 +299,14 @@ impl Raft {
             Role::Resigned(_) => self.poll_resigned(step),
         }
         self.poll_incomplete(step);
+
+        // A new role sends its first requests and sets its timers in the next poll.
         if std::mem::discriminant(&self.role) != before {
             self.deadline = Some(now);
         }
-        let (high_watermark, end) = (self.high_watermark, log.end().end_offset);
+
+        let high_watermark = self.high_watermark;
+        let end = log.end().end_offset;
         assert!(high_watermark <= end, "the high watermark {high_watermark} is past the log end {end}");
         // A poll follows the effects of every other call.
         self.assert_invariants(log);
@@ -291,6 +326,7 @@ impl Raft {
             self.start(step);
         }
         self.observe_log_end(&request, step);
+
         let result = match request {
             _ if request.epoch() < self.epoch() => Err(ErrorCode::FENCED_LEADER_EPOCH),
             Request::Fetch(fetch) => self.on_fetch(id, fetch, step),
@@ -299,6 +335,8 @@ impl Raft {
             Request::BeginQuorumEpoch(begin) => self.on_begin_epoch(&begin, step).map(|()| Some(Reply::Acknowledged)),
             Request::EndQuorumEpoch(end) => self.on_end_epoch(&end, step).map(|()| Some(Reply::Acknowledged)),
         };
+
+        // A fetch that was accepted has no reply yet. An effect of its own responds, now or in a later poll.
         if let Some(result) = result.transpose() {
             step.effects.push(Effect::Respond(id, Response { leader: self.reported_leader(), result }));
         }
@@ -319,22 +357,29 @@ impl Raft {
     ) {
         let step = &mut Step { now, log, effects };
         let request = self.outbound.complete(from, result.err(), now);
+
+        // Any response, also an error, may name a later epoch or its leader.
         let responder_epoch = leader.epoch;
         self.reconcile_leaders(&mut leader, step);
         if let Err(error) = self.observe(leader, step) {
             return step.effects.push(Effect::Fail(error));
         }
+
+        // The outcome counts only if the request and the responder are both of the current epoch.
         if request.epoch() != self.epoch() {
             return;
         }
         let result = result.and_then(|reply| {
             if responder_epoch == self.epoch() { Ok(reply) } else { Err(ErrorCode::UNKNOWN_LEADER_EPOCH) }
         });
+
+        // Any controller serves a repair, so only the other fetches show where the leader responds.
         if let Request::Fetch(Fetch { replica, .. }) | Request::FetchSnapshot(FetchSnapshot { replica, .. }) = request
             && replica.id != REPAIR_ID
         {
             self.track_detour(from, result.is_ok());
         }
+
         match request {
             Request::Fetch(fetch) if fetch.replica.id == REPAIR_ID && responder_epoch == self.epoch() => {
                 self.on_repair_response(from, fetch, result, step);
@@ -353,7 +398,7 @@ impl Raft {
         self.outbound.back_off(address, ErrorCode::CORRUPT_MESSAGE, now);
     }
 
-    /// Gives up leadership, and starts no more elections.
+    /// Resigns leadership, and starts no more elections.
     pub fn shut_down(&mut self, now: Duration, log: &dyn LogView, effects: &mut Vec<Effect>) {
         self.shutting_down = true;
         self.resign(&mut Step { now, log, effects });
@@ -365,6 +410,7 @@ impl Raft {
         if epoch < self.epoch() {
             return Ok(());
         }
+
         if id == Some(self.local.id) && !self.config.is_controller {
             return Err(RaftError::DuplicateNodeId(self.local.id));
         }
@@ -374,12 +420,16 @@ impl Raft {
         {
             return Err(RaftError::TwoLeaders { epoch, known, reported });
         }
+
         // A static voter is reached as configured, because the name that it reports may not resolve here. A dynamic
         // voter's reported address is at least as recent as the one in the log.
         let voter = id.and_then(|id| step.log.voters().get(id));
         let address = address.filter(|_| voter.is_none_or(|voter| !voter.key.directory_id.is_zero()));
-        // A replica that has lost its disk may be told that it leads.
+
+        // A replica that has lost its disk may be reported as the leader.
         let leader_id = id.filter(|id| *id != self.local.id);
+
+        // In the current epoch, only the leader's id or address can be new.
         let is_news = match &mut self.role {
             _ if epoch > self.election.epoch => true,
             _ if leader_id.is_none() => false,
@@ -409,8 +459,10 @@ impl Raft {
         self.transition(election, role, step);
     }
 
+    /// Enters a role, and persists the election if it has changed. A leader fails the fetches that it holds.
     fn transition(&mut self, election: ElectionState, role: Role, step: &mut Step<'_>) {
         assert!(election.epoch >= self.epoch(), "epoch {} follows epoch {}", election.epoch, self.epoch());
+
         if election != self.election {
             self.election = election;
             self.outbound.clear_backoffs();
@@ -418,15 +470,19 @@ impl Raft {
             step.effects.pop_if(|last| matches!(last, Effect::Persist(ElectionState { voted: None, .. })));
             step.effects.push(Effect::Persist(election));
         }
+
         self.is_hastened = false;
         if let Role::Leader(leader) = std::mem::replace(&mut self.role, role) {
             step.effects.push(Effect::StopLeading);
             let response = Response { leader: self.reported_leader(), result: Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) };
-            step.effects.extend(leader.into_waiting().map(|id| Effect::Respond(id, response.clone())));
+            for id in leader.into_waiting() {
+                step.effects.push(Effect::Respond(id, response.clone()));
+            }
         }
     }
 
-    /// A voter whose removal may be uncommitted still stands, because no other may have a log that can win.
+    /// Whether this replica may stand for election. A voter whose removal may be uncommitted still stands, because
+    /// no other may have a log that can win.
     fn may_start_election(&self, step: &Step<'_>) -> bool {
         self.config.is_controller
             && !self.shutting_down
@@ -468,7 +524,7 @@ impl Raft {
         time <= now
     }
 
-    /// Sends a request, unless one is in flight to that address or it is backing off.
+    /// Sends a request, unless one is in flight to that address or it is backing off. Returns whether it was sent.
     fn try_send(&mut self, address: &Address, request: Request, step: &mut Step<'_>) -> bool {
         let is_ready = self.outbound.ready_at(address).is_some_and(|time| self.is_due(time, step.now));
         if is_ready {

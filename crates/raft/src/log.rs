@@ -37,7 +37,7 @@ pub trait LogView {
     fn end(&self) -> OffsetAndEpoch;
 
     /// The end of the largest epoch with records that is not above `epoch`, or [`OffsetAndEpoch::ZERO`] if there is no
-    /// such epoch. `None` if the answer lies in the deleted part of the log.
+    /// such epoch. `None` if that end lies in the deleted part of the log.
     fn epoch_end(&self, epoch: LeaderEpoch) -> Option<OffsetAndEpoch>;
 
     /// The newest snapshot, other than the bootstrap snapshot.

@@ -101,9 +101,9 @@ pub struct BeginQuorumEpoch {
     pub leader_id: BrokerId,
     /// The intended recipient; `None` in version 0.
     pub voter: Option<ReplicaKey>,
-    /// The epoch that it leads.
+    /// The epoch that the sender leads.
     pub epoch: LeaderEpoch,
-    /// Its listeners.
+    /// The sender's listeners.
     pub endpoints: Vec<VoterEndpoint>,
 }
 
@@ -112,11 +112,11 @@ pub struct BeginQuorumEpoch {
 pub struct EndQuorumEpoch {
     /// The sender.
     pub leader_id: BrokerId,
-    /// The epoch that it led.
+    /// The epoch that the sender led.
     pub epoch: LeaderEpoch,
     /// The voters in the order in which they should start an election: longest log first.
     pub successors: Vec<ReplicaKey>,
-    /// Its listeners.
+    /// The sender's listeners.
     pub endpoints: Vec<VoterEndpoint>,
 }
 

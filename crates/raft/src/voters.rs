@@ -62,11 +62,11 @@ pub struct VoterEndpoint {
 /// One voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// Its key; a zero directory id matches any directory.
+    /// The voter's key; a zero directory id matches any directory.
     pub key: ReplicaKey,
-    /// Its listeners.
+    /// The voter's listeners.
     pub endpoints: Vec<VoterEndpoint>,
-    /// Lowest and highest `kraft.version` it supports.
+    /// Lowest and highest `kraft.version` that the voter supports.
     pub kraft_versions: (i16, i16),
 }
 

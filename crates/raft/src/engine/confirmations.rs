@@ -40,6 +40,7 @@ impl Confirmations {
         if peers.iter().all(|id| *id == empty.id || self.has_confirmed(*id, round)) {
             return 0;
         }
+
         // A voter that has confirmed the epoch may have been emptied too.
         peers.iter().filter(|id| !self.has_confirmed(**id, round) || self.intact.get(id) < Some(&round)).count()
     }
@@ -63,6 +64,8 @@ impl Confirmations {
     }
 
     pub(super) fn on_acknowledged(&mut self, voter: BrokerId) {
-        self.confirmed.extend(self.sent.remove_entry(&voter));
+        if let Some(round) = self.sent.remove(&voter) {
+            self.confirmed.insert(voter, round);
+        }
     }
 }

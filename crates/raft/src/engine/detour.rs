@@ -14,8 +14,14 @@ impl Raft {
 
     /// Records the outcome of a fetch in the current epoch. Only the leader serves one.
     pub(super) fn track_detour(&mut self, from: &Address, is_served: bool) {
+        if !is_served {
+            if self.detour.as_ref().is_some_and(|(_, address)| address == from) {
+                self.detour = None;
+            }
+            return;
+        }
+
         match &mut self.role {
-            _ if !is_served => drop(self.detour.take_if(|(_, address)| address == from)),
             Role::Follower(follower) if follower.leader == *from => {
                 follower.leader_failed = false;
                 self.detour = None;

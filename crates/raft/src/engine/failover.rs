@@ -16,6 +16,7 @@ impl Raft {
         if !self.config.fast_failover || self.legacy_voter.is_some_and(|id| step.log.voters().get(id).is_some()) {
             return None;
         }
+
         let ids = step.log.voters().iter().map(|voter| voter.key.id);
         let rank = ids.filter(|id| *id < self.local.id && Some(*id) != self.election.leader_id).count();
         Some(DELAY_PER_VOTER * rank as u32)
@@ -26,6 +27,7 @@ impl Raft {
         step.now + self.config.fetch_timeout + self.turn(step).unwrap_or_default()
     }
 
+    /// Starts an election after the fetch timeout, unless this voter must probe its own disk first.
     pub(super) fn on_leader_timeout(&mut self, step: &mut Step<'_>) {
         if self.probe_disk(step) {
             return;
@@ -38,6 +40,7 @@ impl Raft {
         self.become_prospective(step);
     }
 
+    /// Brings the role's deadline forward to this voter's turn. Does nothing without fast failover.
     pub(super) fn hasten_election(&mut self, step: &Step<'_>) {
         let Some(turn) = self.turn(step) else { return };
         let deadline = match &mut self.role {
@@ -50,6 +53,7 @@ impl Raft {
             Role::Resigned(resigned) => &mut resigned.deadline,
             Role::Starting | Role::Prospective(_) | Role::Leader(_) => return,
         };
+
         *deadline = (step.now + FIRST_DELAY + turn).min(*deadline);
         self.is_hastened = true;
     }

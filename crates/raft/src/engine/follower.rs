@@ -23,7 +23,7 @@ pub(super) struct Follower {
     pub(super) deadline: Duration,
     /// Whether the leader is known to be alive, in which case pre-votes are rejected.
     pub(super) has_fetched: bool,
-    /// The last one reported. It is set only once the log is known to be a prefix of the leader's.
+    /// The leader's last reported high watermark. It is set only once the log is known to be a prefix of the leader's.
     pub(super) leader_high_watermark: Option<Offset>,
     /// Whether the last request to the address `leader` failed.
     pub(super) leader_failed: bool,
@@ -70,26 +70,33 @@ impl Raft {
 
     pub(super) fn poll_follower(&mut self, step: &mut Step<'_>) {
         let Role::Follower(follower) = &mut self.role else { return };
+
         // A voter that may not stand still gives up on a silent leader.
         follower.has_fetched &= self.incomplete.is_none() || step.now < follower.deadline;
         // A request to a silent address fails only after this replica has started an election.
         follower.leader_failed |= self.outbound.last_error(&follower.leader) == Some(ErrorCode::NETWORK_EXCEPTION);
+
         let Follower { deadline, leader_high_watermark, leader_failed, download, .. } = *follower;
         let leader = follower.leader.clone();
         if let Some(committed) = leader_high_watermark {
             self.high_watermark = self.high_watermark.max(committed.min(step.log.end().end_offset));
         }
+
         if self.may_start_election(step) && self.has_timed_out(deadline, step.now) {
             return self.on_leader_timeout(step);
         }
+
+        // On a detour, keep trying the advertised address, so that the detour ends when that works again.
+        // Without one, another controller may know a newer leader or address.
         let detour = self.detour().filter(|detour| **detour != leader).cloned();
         if detour.is_some() {
             self.try_send(&leader, self.fetch_request(None, step.log), step);
         } else if leader_failed {
             self.discover(Some(&leader), step);
         }
+
         let request = match download {
-            // A leader that has lost its disk never ends its epoch, and this voter may be unable to.
+            // A leader that has lost its disk never ends its epoch, and this voter may be unable to end it.
             _ if self.incomplete.is_some()
                 && self.outbound.last_error(&leader) == Some(ErrorCode::NOT_LEADER_OR_FOLLOWER) =>
             {
@@ -117,6 +124,7 @@ impl Raft {
         if self.outbound.is_fetching(&addresses, self.epoch()) {
             return;
         }
+
         let first = self.outbound.discovery_cursor;
         for index in (first..first + addresses.len()).map(|index| index % addresses.len()) {
             let request = self.discovery_request(&addresses[index], step.log);
@@ -169,6 +177,7 @@ impl Raft {
         if result == Err(ErrorCode::INCONSISTENT_CLUSTER_ID) {
             self.check_cluster_id(step);
         }
+
         let deadline = self.fetch_deadline(step);
         let Role::Follower(follower) = &mut self.role else {
             // The leader itself has responded without its address, or this replica has started an election.
@@ -179,19 +188,25 @@ impl Raft {
             Err(error) if *from == follower.leader => return self.on_leader_failed(error, step),
             Err(_) => return,
         };
+
+        // Only the leader serves a Fetch, so it is alive.
         follower.heard_from_leader(deadline);
         self.is_hastened = false;
         self.disk_waits.on_progress();
         self.first_epoch = None;
         self.silent_leader = None;
+
+        // This is the response to the request for the last committed batch, after a restart.
         if fetch.replica.id == READER_ID {
             self.unverified = None;
             return step.effects.push(verification(fetch.log_end.end_offset, reply, step.log));
         }
-        // The leader may have been asked under two addresses.
+
+        // The leader may have been asked under two addresses, so the other response may have made this one stale.
         if fetch.log_end != step.log.end() || follower.download.is_some() || self.unverified.is_some() {
             return;
         }
+
         let committed = self.committed.max(self.high_watermark);
         match reply {
             Reply::Records { high_watermark, .. } => {
@@ -199,8 +214,10 @@ impl Raft {
                 step.effects.push(Effect::Append);
             }
             Reply::Diverging(leader_end) => match truncation_offset(leader_end, step.log) {
+                // This truncation would remove nothing, and the next Fetch would get the same response.
                 Some(offset) if offset >= fetch.log_end.end_offset => self.back_off(step.now, from),
                 Some(offset) if offset >= committed => step.effects.push(Effect::Truncate(offset)),
+                // The leader lacks records that were committed.
                 offset => step.effects.push(Effect::RollBack(offset.unwrap_or(Offset::ZERO))),
             },
             Reply::Snapshot(snapshot) => follower.download = Some((snapshot, 0)),
@@ -220,6 +237,7 @@ impl Raft {
         if follower.download != Some(requested) {
             return;
         }
+
         match result {
             Ok(Reply::Chunk { snapshot, size, position, len })
                 if (snapshot, position) == requested && len > 0 && position + len <= size =>
@@ -227,6 +245,7 @@ impl Raft {
                 follower.heard_from_leader(deadline);
                 self.is_hastened = false;
                 self.disk_waits.on_progress();
+
                 follower.download = (position + len < size).then_some((snapshot, position + len));
                 step.effects.push(Effect::WriteSnapshot { snapshot, position });
                 if follower.download.is_none() {
@@ -243,6 +262,8 @@ impl Raft {
         }
     }
 
+    /// Handles an error from the leader's address. A refused connection or NOT_LEADER_OR_FOLLOWER is evidence
+    /// that the quorum has no leader, unless the leader responds on a detour.
     fn on_leader_failed(&mut self, error: ErrorCode, step: &Step<'_>) {
         let Role::Follower(follower) = &mut self.role else { return };
         follower.leader_failed = true;

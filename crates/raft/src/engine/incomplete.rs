@@ -1,5 +1,9 @@
 //! A voter that may have lost records that it acknowledged. Its log no longer shows what a candidate must have, so it
 //! judges by how far the log had reached, or by the logs of all other voters, which their requests state.
+//!
+//! For example, voter 1 had acknowledged the offsets below 100, and damage has truncated its log to 60. Voter 2
+//! has 80 records, and voter 3 has 100. By its log alone, voter 1 could elect voter 2, which lacks the committed
+//! offsets 80 to 99. So it votes only for a log that reaches 100, or for the longest once it has heard both voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +22,7 @@ pub(super) const REPAIR_ID: BrokerId = BrokerId(-2);
 /// What a voter knows about the log that it had.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FormerLog {
-    /// Its end. `None` if the voter has started on an empty disk, so that it may also be new.
+    /// The end of that log. `None` if the voter has started on an empty disk, so that it may also be new.
     pub end: Option<OffsetAndEpoch>,
     /// The other voters of a dynamic quorum, which the remaining records may not name.
     pub voters: Vec<BrokerId>,
@@ -31,6 +35,7 @@ pub(super) struct Incomplete {
     pub(super) has_history: bool,
     /// The last known log end of each voter, including this one.
     log_ends: BTreeMap<BrokerId, OffsetAndEpoch>,
+    /// When an entry of `log_ends` last changed.
     changed_at: Duration,
     /// The controllers that have been asked for the next batch since `changed_at`.
     asked: BTreeSet<Address>,
@@ -72,11 +77,12 @@ impl Raft {
         Some(voters)
     }
 
-    /// The log was truncated at damage or a rollback. Gives up leadership or an election, and fetches the records again.
+    /// The log was truncated at damage or a rollback. Resigns or ends an election, and fetches the records again.
     pub fn on_records_lost(&mut self, now: Duration, log: &dyn LogView, effects: &mut Vec<Effect>) {
         let step = &mut Step { now, log, effects };
         self.high_watermark = self.high_watermark.min(log.end().end_offset);
         self.restore_committed(self.committed.min(log.end().end_offset), None);
+
         match self.role {
             Role::Starting | Role::Resigned(_) => {}
             Role::Leader(_) => self.resign(step),
@@ -90,24 +96,29 @@ impl Raft {
         let Some(incomplete) = self.incomplete.as_ref().filter(|incomplete| incomplete.has_history) else {
             return true;
         };
+
         match incomplete.former.end {
             Some(former) if end.reaches(former) => return true,
-            // It would found a new cluster, whose brokers set all partitions aside.
+            // A leader with an empty log would found a new cluster, whose brokers set all partitions aside.
             Some(_) if end.end_offset == Offset::ZERO => return false,
             _ => {}
         }
+
+        // Otherwise the longest log is the best that can be had, which only the logs of all voters show.
         let voters = incomplete.other_voters(self.local.id, step.log);
         let has_heard_all = if voters.is_empty() {
             incomplete.log_ends.len() > self.known_controllers(step.log).len().max(1)
         } else {
             voters.iter().all(|id| incomplete.log_ends.contains_key(id))
         };
-        // The logs grow while damaged voters repair each other.
+
+        // The logs grow while damaged voters repair each other, so the comparison waits until that has ended.
         let may_help = |(voter, address): &(ReplicaKey, Address)| {
             voters.contains(&voter.id) && self.needs_repair_from(address, step.log)
         };
         let is_settled =
             step.now >= incomplete.changed_at + self.config.fetch_timeout && !self.peers(step.log).iter().any(may_help);
+
         has_heard_all && is_settled && incomplete.log_ends.values().all(|other| end.reaches(*other))
     }
 
@@ -120,6 +131,7 @@ impl Raft {
             _ => return,
         };
         incomplete.has_history |= end.end_offset > Offset::ZERO;
+
         let voters = incomplete.other_voters(self.local.id, step.log);
         // A replica that knows no voters expects a candidate for each bootstrap server.
         let has_space = incomplete.log_ends.len() <= self.config.bootstrap_servers.len().max(1);
@@ -129,12 +141,14 @@ impl Raft {
         }
     }
 
+    /// Notes this voter's own log end, and lifts the restriction once it has its records again.
     pub(super) fn poll_incomplete(&mut self, step: &Step<'_>) {
         let Some(incomplete) = &mut self.incomplete else { return };
         let end = step.log.end();
         incomplete.record(self.local.id, end, step.now);
         incomplete.has_history |= end.end_offset > Offset::ZERO;
         incomplete.has_history |= self.election.leader_id.is_some_and(|id| id != self.local.id);
+
         if incomplete.former.end.is_some_and(|former| end.reaches(former)) || self.is_caught_up() {
             self.incomplete = None;
         }
@@ -154,10 +168,12 @@ impl Raft {
     ) {
         let Some(incomplete) = self.incomplete.as_mut().filter(|_| fetch.log_end == step.log.end()) else { return };
         incomplete.asked.insert(from.clone());
+
         // A log that is known to be a prefix of the leader's must stay one.
         if let Role::Follower(follower) = &mut self.role {
             follower.forget_progress();
         }
+
         if matches!(self.role, Role::Unattached { .. } | Role::Follower(_))
             && matches!(result, Ok(Reply::Records { .. }))
         {

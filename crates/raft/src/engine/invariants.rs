@@ -9,6 +9,7 @@ impl Raft {
         if !cfg!(debug_assertions) {
             return;
         }
+
         let Self { local, election, role, .. } = self;
         let is_elected = election.leader_id == Some(local.id);
         let fits_election = match role {
@@ -19,6 +20,7 @@ impl Raft {
             Role::Leader(_) | Role::Resigned(_) => is_elected && self.config.is_controller,
         };
         assert!(fits_election, "node {} is {role:?} with {election:?}", local.id);
+
         let end = log.end();
         assert!(end.epoch <= election.epoch, "the log ends at {end:?}, after {election:?}");
         if let Role::Leader(leader) = role {

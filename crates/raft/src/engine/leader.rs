@@ -65,13 +65,16 @@ impl Leader {
         self.waiting.into_iter().map(|fetch| fetch.id)
     }
 
+    /// Records that `replica` has every record below `end_offset`.
     fn record_fetch(&mut self, replica: ReplicaKey, end_offset: Offset, step: &Step<'_>) {
         let voter = step.log.voters().iter().map(|voter| voter.key).find(|voter| voter.matches(replica));
         let key = voter.unwrap_or(replica);
         if voter.is_some_and(|voter| !voter.directory_id.is_zero()) {
-            // Its key before an upgrade of `kraft.version`.
+            // Before an upgrade of `kraft.version`, the voter was listed without its directory id.
             self.replicas.remove(&ReplicaKey { directory_id: Uuid::ZERO, ..key });
         }
+
+        // A new observer is tracked only if there is space after the idle ones have been dropped.
         if voter.is_none() && !self.replicas.contains_key(&key) {
             let voters = step.log.voters();
             self.replicas.retain(|key, seen| voters.contains(*key) || step.now < seen.last_fetch + OBSERVER_TIMEOUT);
@@ -79,14 +82,17 @@ impl Leader {
                 return;
             }
         }
-        let (before, leader_end_offset) = (self.replicas.get(&key), step.log.end().end_offset);
+
+        // A replica that has reached the log end as of its previous fetch has caught up with the time of that fetch.
+        let before = self.replicas.get(&key);
+        let leader_end_offset = step.log.end().end_offset;
         let last_caught_up = match before {
             _ if end_offset >= leader_end_offset => Some(step.now),
             Some(before) if end_offset >= before.leader_end_offset => Some(before.last_fetch),
             _ => before.and_then(|before| before.last_caught_up),
         };
-        self.replicas
-            .insert(key, ReplicaProgress { end_offset, last_fetch: step.now, last_caught_up, leader_end_offset });
+        let progress = ReplicaProgress { end_offset, last_fetch: step.now, last_caught_up, leader_end_offset };
+        self.replicas.insert(key, progress);
     }
 }
 
@@ -109,16 +115,19 @@ impl Raft {
             confirmations: Confirmations::default(),
             waiting: Vec::new(),
         };
-        let election = ElectionState { epoch: self.epoch(), leader_id: Some(self.local.id), voted: None };
+
+        // The elected log is the one that all others must match, so the doubts about it end here.
         self.incomplete = None;
         self.unverified = None;
         self.first_epoch = None;
         self.silent_leader = None;
+
+        let election = ElectionState { epoch: self.epoch(), leader_id: Some(self.local.id), voted: None };
         self.transition(election, Role::Leader(leader), step);
         step.effects.push(Effect::Lead { granting_voters });
     }
 
-    /// Does nothing unless this replica leads.
+    /// Resigns, and names the voters with the longest logs first as successors. Does nothing unless this replica leads.
     pub(super) fn resign(&mut self, step: &mut Step<'_>) {
         let Role::Leader(leader) = &self.role else { return };
         let mut successors: Vec<_> = self.peers(step.log).into_iter().map(|(key, _)| key).collect();
@@ -126,16 +135,20 @@ impl Raft {
         self.become_resigned(successors, step);
     }
 
+    /// Moves the high watermark to the end of the last write of this epoch that a majority has.
     fn advance_high_watermark(&mut self, log: &dyn LogView) {
         let Role::Leader(leader) = &self.role else { return };
         let log_end = log.end().end_offset;
         let end_offset = |voter| leader.replicas.get(&voter).map_or(Offset::ZERO, |progress| progress.end_offset);
         let replicated = self.reached_by_majority(log, log_end, end_offset);
+
         let Role::Leader(Leader { uncommitted, epoch_start_offset, .. }) = &mut self.role else { return };
         // Records of earlier epochs are committed only together with one of the leader's own.
-        if log_end > uncommitted.back().copied().unwrap_or(self.high_watermark.max(*epoch_start_offset)) {
+        let last_end = uncommitted.back().copied().unwrap_or(self.high_watermark.max(*epoch_start_offset));
+        if log_end > last_end {
             uncommitted.push_back(log_end);
         }
+
         let count = uncommitted.partition_point(|end| *end <= replicated);
         self.high_watermark = uncommitted.drain(..count).fold(self.high_watermark, Offset::max);
         if count > 0 {
@@ -143,7 +156,7 @@ impl Raft {
         }
     }
 
-    /// When a majority of the voters had last fetched, if this replica leads. It is `Duration::MAX` for the only voter.
+    /// When a majority of the voters had last fetched, if this replica leads; `Duration::MAX` for the only voter.
     pub fn majority_contact(&self, log: &dyn LogView) -> Option<Duration> {
         let Role::Leader(leader) = &self.role else { return None };
         // A new voter has fetched as an observer.
@@ -159,10 +172,14 @@ impl Raft {
         let Some(majority_contact) = self.majority_contact(step.log) else { return };
         let quorum_deadline = majority_contact.checked_add(self.config.fetch_timeout * 3 / 2);
         self.complete_fetches(step);
+
+        // A leader resigns once its own removal is committed, or when a majority has stopped fetching: those voters
+        // may have elected another leader.
         if self.is_observer(step.log) || quorum_deadline.is_some_and(|deadline| self.has_timed_out(deadline, step.now))
         {
             return self.resign(step);
         }
+
         self.announce_epoch(step);
     }
 
@@ -184,16 +201,22 @@ impl Raft {
         for (voter, address) in self.peers(step.log) {
             let Role::Leader(leader) = &self.role else { return };
             let last = leader.last_contact.get(&voter.id).max(leader.last_announced.get(&voter.id)).copied();
-            if leader.confirmations.awaits(voter.id)
-                || last.is_none_or(|last| self.is_due(last + self.config.fetch_timeout / 2, step.now))
+            let is_needed = leader.confirmations.awaits(voter.id)
+                || last.is_none_or(|last| self.is_due(last + self.config.fetch_timeout / 2, step.now));
+            if !is_needed {
+                continue;
+            }
+
+            let begin = BeginQuorumEpoch {
+                leader_id: self.local.id,
+                voter: Some(voter),
+                epoch: self.epoch(),
+                endpoints: self.config.endpoints.clone(),
+            };
+            if self.try_send(&address, Request::BeginQuorumEpoch(begin), step)
+                && let Role::Leader(leader) = &mut self.role
             {
-                let (leader_id, endpoints) = (self.local.id, self.config.endpoints.clone());
-                let begin = BeginQuorumEpoch { leader_id, voter: Some(voter), epoch: self.epoch(), endpoints };
-                if self.try_send(&address, Request::BeginQuorumEpoch(begin), step)
-                    && let Role::Leader(leader) = &mut self.role
-                {
-                    leader.confirmations.on_sent(voter.id);
-                }
+                leader.confirmations.on_sent(voter.id);
             }
         }
     }
@@ -216,19 +239,25 @@ impl Raft {
         if offset < Offset::ZERO || epoch < LeaderEpoch(0) || epoch > fetch.epoch {
             return Err(ErrorCode::INVALID_REQUEST);
         }
+
         // A version without the sender's high watermark waits for the next change of the leader's.
         let high_watermark = fetch.high_watermark.min(self.established_high_watermark());
         let max_bytes = fetch.max_bytes.min(self.config.fetch_max_bytes);
         let max_wait = fetch.max_wait.min(self.config.fetch_timeout);
+
+        // Damaged voters repair each other before they elect a leader, so any controller serves such a Fetch.
         if fetch.replica.id == REPAIR_ID && !self.is_leader() && has_batch_after(fetch.log_end, step.log) {
             let result = Ok(Reply::Records { high_watermark: None, log_start_offset: step.log.start_offset() });
             let response = Response { leader: self.reported_leader(), result };
             step.effects.push(Effect::RespondWithRecords { id, response, offset, max_bytes });
             return Ok(None);
         }
+
         if self.may_have_deposed(fetch.replica, offset, step) {
             return Err(ErrorCode::REQUEST_TIMED_OUT);
         }
+
+        // The fetch offset acknowledges records only if the sender's log is a prefix of this one.
         let is_local = fetch.replica.id == self.local.id;
         let leader = self.accept_fetch(fetch.replica, fetch.epoch, step)?;
         if let Some(reply) = mismatch(fetch.log_end, step.log) {
@@ -237,6 +266,8 @@ impl Raft {
         if !is_local {
             leader.record_fetch(fetch.replica, offset, step);
         }
+
+        // The next poll responds if there are records already.
         let deadline = if leader.waiting.len() < MAX_WAITING_FETCHES { step.now + max_wait } else { step.now };
         leader.waiting.push(WaitingFetch { id, offset, max_bytes, high_watermark, deadline });
         Ok(None)
@@ -249,13 +280,16 @@ impl Raft {
         let committed = self.committed();
         let Role::Leader(leader) = &mut self.role else { return false };
         let Some(voter) = voters.iter().find(|voter| voter.key.matches(replica)) else { return false };
-        // Otherwise the cluster is being founded.
+
+        // If nothing was committed before this epoch and the voter has acknowledged nothing in it, an empty log
+        // is no sign of a loss: the cluster is being founded.
         let may_have_had_records = leader.epoch_start_offset.min(committed) > Offset::ZERO
             || leader.replicas.get(&voter.key).is_some_and(|it| it.end_offset > Offset::ZERO);
         if offset > Offset::ZERO || !may_have_had_records {
             leader.confirmations.on_intact_fetch(replica.id);
             return false;
         }
+
         leader.confirmations.on_empty_fetch(replica, &voters.ids_except(self.local.id)) >= voters.majority()
     }
 
@@ -288,6 +322,7 @@ impl Raft {
         Ok(leader)
     }
 
+    /// The high watermark, once this leader has committed a record of its own epoch.
     fn established_high_watermark(&self) -> Option<Offset> {
         self.is_caught_up().then_some(self.high_watermark)
     }
@@ -301,16 +336,21 @@ impl Raft {
         }
     }
 
+    /// Responds to the waiting fetches that have records to get, a higher high watermark, or no time left.
     fn complete_fetches(&mut self, step: &mut Step<'_>) {
-        let (high_watermark, end_offset) = (self.established_high_watermark(), step.log.end().end_offset);
+        let high_watermark = self.established_high_watermark();
+        let end_offset = step.log.end().end_offset;
         let Role::Leader(leader) = &mut self.role else { return };
+
         let is_due = |fetch: &mut WaitingFetch| {
             fetch.offset < end_offset || fetch.high_watermark < high_watermark || fetch.deadline <= step.now
         };
         let due: Vec<_> = leader.waiting.extract_if(.., is_due).collect();
         if let Some(deadline) = leader.waiting.iter().map(|fetch| fetch.deadline).min() {
+            // This schedules the poll for the first of the remaining fetches.
             self.is_due(deadline, step.now);
         }
+
         for WaitingFetch { id, offset, max_bytes, .. } in due {
             let result = Ok(Reply::Records { high_watermark, log_start_offset: step.log.start_offset() });
             let response = Response { leader: self.current_leader(), result };

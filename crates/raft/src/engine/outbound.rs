@@ -30,7 +30,8 @@ pub(super) struct Outbound {
 
 impl Outbound {
     pub(super) fn new(backoff: Duration, random: u64) -> Self {
-        let (backoff, discovery_cursor) = (backoff.max(Duration::from_millis(1)), usize::from(random as u16));
+        let backoff = backoff.max(Duration::from_millis(1));
+        let discovery_cursor = usize::from(random as u16);
         Self { backoff, in_flight: BTreeMap::new(), failures: BTreeMap::new(), discovery_cursor }
     }
 
@@ -52,14 +53,16 @@ impl Outbound {
     }
 
     pub(super) fn start(&mut self, address: &Address, request: Request) {
+        debug_assert!(!self.in_flight.contains_key(address), "{request:?} is a second request in flight to {address}");
         self.in_flight.insert(address.clone(), request);
     }
 
-    /// Returns the request that was in flight.
+    /// Records the outcome of the request in flight, and returns that request.
     pub(super) fn complete(&mut self, address: &Address, error: Option<ErrorCode>, now: Duration) -> Request {
-        match error {
-            Some(error) => self.back_off(address, error, now),
-            None => drop(self.failures.remove(address)),
+        if let Some(error) = error {
+            self.back_off(address, error, now);
+        } else {
+            self.failures.remove(address);
         }
         self.in_flight.remove(address).expect("the driver reports one outcome per request")
     }

@@ -37,14 +37,16 @@ impl Raft {
         self.first_epoch = Some(LeaderEpoch(log_epoch.0.saturating_add(skipped).min(MAX_FIRST_EPOCH)));
     }
 
-    /// A restarted leader never resumes leadership in its old epoch.
+    /// Chooses the first role. A restarted leader never resumes leadership in its old epoch.
     pub(super) fn start(&mut self, step: &mut Step<'_>) {
         self.poll_incomplete(step);
+
         let log_epoch = step.log.end().epoch;
         if self.election.epoch < log_epoch {
             // The file is missing or has lost a write.
             self.election = ElectionState { epoch: log_epoch, leader_id: None, voted: None };
         }
+
         if self.config.is_controller && step.log.voters().is_only_voter(self.local) && self.incomplete.is_none() {
             self.become_candidate(step);
         } else if self.config.is_controller && self.election.leader_id == Some(self.local.id) {
@@ -57,13 +59,15 @@ impl Raft {
         }
     }
 
-    /// `quorum-state` has no checksum, so a response outweighs a leader that has served no fetch yet. One that names this
-    /// replica comes from the peer's file, and is ignored.
+    /// Resolves a response that names another leader of this epoch than the stored one. `quorum-state` has no
+    /// checksum, so the response outweighs a leader that has served no fetch yet. A response that names this replica
+    /// comes from the peer's file, and is ignored.
     pub(super) fn reconcile_leaders(&mut self, reported: &mut CurrentLeader, step: &mut Step<'_>) {
         let differs = reported.id.zip(self.election.leader_id).is_some_and(|(reported, stored)| reported != stored);
         if !differs || reported.epoch != self.epoch() || self.first_epoch.is_none() {
             return;
         }
+
         if reported.id == Some(self.local.id) && self.config.is_controller {
             reported.id = None;
         } else {

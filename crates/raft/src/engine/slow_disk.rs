@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Effect, Raft, Role, Step};
 
-/// The timeouts have room for a shorter wait.
+/// The shortest wait that counts. The timeouts allow for a shorter one.
 const MIN_WAIT: Duration = Duration::from_millis(100);
 /// A peer's step can have more fsyncs than the one that was measured: the first append of an epoch has three.
 const PEER_FACTOR: u32 = 3;
@@ -20,9 +20,11 @@ pub(super) struct DiskWaits {
     longest: Duration,
     /// Whether the disk was probed since then.
     is_probed: bool,
+    /// Until when the disk counts as slow.
     slow_until: Duration,
-    /// When the last wait began, and whether the disk was slow already. A single one may be a pause or a stall.
+    /// When the last wait began.
     last_began: Duration,
+    /// Whether the disk was slow already at that time. A single wait may be a pause or a stall.
     is_repeated: bool,
 }
 
@@ -53,7 +55,8 @@ impl Raft {
         self.disk_waits.record(wait);
         if wait >= MIN_WAIT {
             // The driver reports a wait again as it grows.
-            if std::mem::replace(&mut self.disk_waits.last_began, since) != since {
+            if self.disk_waits.last_began != since {
+                self.disk_waits.last_began = since;
                 self.disk_waits.is_repeated = self.is_disk_slow(since);
             }
             self.disk_waits.slow_until = now + SLOW_PERIOD;

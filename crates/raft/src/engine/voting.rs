@@ -51,13 +51,13 @@ impl Raft {
 
     pub(super) fn become_candidate(&mut self, step: &mut Step<'_>) {
         let Some(epoch) = self.next_epoch(step) else { return };
+        // The first election after a start may skip epochs: see `skip_epochs`.
         let epoch = epoch.max(self.first_epoch.unwrap_or(epoch));
         let ballot = self.new_ballot(step);
-        self.transition(
-            ElectionState { epoch, leader_id: None, voted: Some(self.local) },
-            Role::Candidate(ballot),
-            step,
-        );
+        let election = ElectionState { epoch, leader_id: None, voted: Some(self.local) };
+        self.transition(election, Role::Candidate(ballot), step);
+
+        // The only voter wins with its own vote.
         self.count_votes(step);
     }
 
@@ -67,6 +67,7 @@ impl Raft {
         self.transition(self.election, Role::Resigned(resigned), step);
     }
 
+    /// Starts a round with this replica's own vote, unless it is being removed from the voters.
     fn new_ballot(&mut self, step: &Step<'_>) -> Ballot {
         let own = step.log.voters().contains(self.local).then_some((self.local.id, true));
         Ballot {
@@ -85,7 +86,8 @@ impl Raft {
         next
     }
 
-    /// An incomplete voter briefly waits for every reachable voter, so that two emptied ones do not outrun the third.
+    /// Whether the count must wait. An incomplete voter briefly waits for every reachable voter, so that two emptied
+    /// ones do not outrun the third.
     fn awaits_pre_votes(&mut self, step: &Step<'_>) -> bool {
         let (Role::Prospective(ballot), Some(_)) = (&self.role, &self.incomplete) else { return false };
         let is_pending = |(voter, address): &(ReplicaKey, Address)| {
@@ -96,21 +98,28 @@ impl Raft {
         self.peers(step.log).iter().any(is_pending) && !self.is_due(deadline, step.now)
     }
 
+    /// Acts on the ballot if it is won or lost.
     fn count_votes(&mut self, step: &mut Step<'_>) {
+        // An incomplete voter may have learned of a longer log since it began to stand.
         if !self.covers_loss(step.log.end(), step) {
             return self.follow_or_detach(self.election, None, step);
         }
         if self.awaits_pre_votes(step) {
             return;
         }
+
         let (Role::Prospective(ballot) | Role::Candidate(ballot)) = &self.role else { return };
         let granting: Vec<_> = ballot.votes.iter().filter(|(_, granted)| **granted).map(|(id, _)| *id).collect();
         let voters = step.log.voters();
         let rejected = ballot.votes.len() - granting.len();
-        // A split vote would otherwise wait for the election timeout. Of two voters, the other one is still asked.
+
+        // After a rejection, the silent leader counts as rejecting too, or a split vote would wait for the election
+        // timeout. Not before: of two voters, the other one must still be asked.
         let is_awaited = |id: BrokerId| voters.get(id).is_some() && !ballot.votes.contains_key(&id);
         let rejecting = rejected + usize::from(rejected > 0 && self.silent_leader.is_some_and(is_awaited));
-        let (is_won, is_lost) = (granting.len() >= voters.majority(), voters.len() - rejecting < voters.majority());
+
+        let is_won = granting.len() >= voters.majority();
+        let is_lost = voters.len() - rejecting < voters.majority();
         match self.role {
             Role::Candidate(_) if is_won => {
                 // The voters will need as long for their first append as for their votes.
@@ -125,14 +134,18 @@ impl Raft {
     }
 
     pub(super) fn poll_ballot(&mut self, step: &mut Step<'_>) {
+        // The wait of `awaits_pre_votes` may have ended without another response.
         if self.incomplete.is_some() && matches!(self.role, Role::Prospective(_)) {
             self.count_votes(step);
         }
+
         let (Role::Prospective(ballot) | Role::Candidate(ballot)) = &self.role else { return };
-        let (deadline, pre_vote) = (ballot.deadline, matches!(self.role, Role::Prospective(_)));
+        let deadline = ballot.deadline;
+        let pre_vote = matches!(self.role, Role::Prospective(_));
         let mut undecided = self.peers(step.log);
         undecided.retain(|(voter, _)| !ballot.votes.contains_key(&voter.id));
-        // A pre-vote needs no fsync.
+
+        // A pre-vote needs no fsync, so its deadline has no allowance for slow disks.
         let is_expired =
             if pre_vote { self.is_due(deadline, step.now) } else { self.has_timed_out(deadline, step.now) };
         if self.shutting_down || (is_expired && pre_vote) {
@@ -141,13 +154,16 @@ impl Raft {
         if is_expired {
             return self.on_election_timeout(step);
         }
+
         for (voter, address) in undecided {
-            let (candidate, epoch, log_end) = (self.local, self.epoch(), step.log.end());
-            self.try_send(
-                &address,
-                Request::Vote(Vote { candidate, voter: Some(voter), epoch, log_end, pre_vote }),
-                step,
-            );
+            let vote = Vote {
+                candidate: self.local,
+                voter: Some(voter),
+                epoch: self.epoch(),
+                log_end: step.log.end(),
+                pre_vote,
+            };
+            self.try_send(&address, Request::Vote(vote), step);
         }
     }
 
@@ -167,21 +183,34 @@ impl Raft {
     }
 
     pub(super) fn on_vote_response(&mut self, vote: Vote, result: Result<Reply, ErrorCode>, step: &mut Step<'_>) {
-        self.silent_leader.take_if(|id| result.is_ok() && vote.voter.is_some_and(|it| it.id == *id));
-        self.legacy_voter.take_if(|id| vote.pre_vote && result.is_ok() && vote.voter.is_some_and(|it| it.id == *id));
+        // A voter that responds is not silent, and one that responds to a pre-vote supports them.
+        if let (Ok(_), Some(voter)) = (result, vote.voter) {
+            if self.silent_leader == Some(voter.id) {
+                self.silent_leader = None;
+            }
+            if vote.pre_vote && self.legacy_voter == Some(voter.id) {
+                self.legacy_voter = None;
+            }
+        }
         if let Some(incomplete) = &mut self.incomplete {
             // Only a voter that knows of records or of a leader rejects a pre-vote.
             incomplete.has_history |= vote.pre_vote && result == Ok(Reply::Vote(false));
         }
+
+        // A pre-vote must not count as a vote, nor the reverse.
         let ballot = match &mut self.role {
             Role::Prospective(ballot) if vote.pre_vote => ballot,
             Role::Candidate(ballot) if !vote.pre_vote => ballot,
             _ => return,
         };
         ballot.is_opposed |= result == Ok(Reply::Vote(false));
+
+        // With fast failover, a voter that refuses connections counts as rejecting, so that a lost round ends
+        // early.
         let is_down = self.config.fast_failover && result == Err(ErrorCode::BROKER_NOT_AVAILABLE);
+        let result = if is_down { Ok(Reply::Vote(false)) } else { result };
         let voter = vote.voter.filter(|voter| step.log.voters().contains(*voter));
-        match (if is_down { Ok(Reply::Vote(false)) } else { result }, voter) {
+        match (result, voter) {
             (Ok(Reply::Vote(granted)), Some(voter)) => {
                 ballot.votes.insert(voter.id, granted);
                 self.count_votes(step);
@@ -195,23 +224,30 @@ impl Raft {
         }
     }
 
-    /// Returns whether the vote is granted.
+    /// Handles a request for a vote or a pre-vote, and returns whether it is granted.
     pub(super) fn on_vote(&mut self, vote: Vote, step: &mut Step<'_>) -> Result<bool, ErrorCode> {
         let Vote { candidate, epoch, log_end, pre_vote, .. } = vote;
+        // A candidate has no record of its new epoch yet. A pre-vote is requested in the old epoch.
         let is_possible = log_end.epoch < epoch || (pre_vote && log_end.epoch == epoch);
         if !is_possible || log_end.epoch < LeaderEpoch(0) || log_end.end_offset < Offset::ZERO {
             return Err(ErrorCode::INVALID_REQUEST);
         }
+
         self.observe_sender(candidate.id, CurrentLeader { epoch, id: None, address: None }, step)?;
         self.check_recipient(vote.voter)?;
+
         let is_up_to_date = log_end.reaches(step.log.end()) && self.covers_loss(log_end, step);
         let granted = match (&self.role, self.election) {
             (Role::Leader(_), _) => false,
+            // A follower that trusts its leader rejects pre-votes, so that they cannot depose a working leader.
             (Role::Follower(follower), _) => pre_vote && !follower.has_fetched && is_up_to_date,
             _ if pre_vote => is_up_to_date,
+            // There is one vote in an epoch, and the same candidate gets it again.
             (_, ElectionState { voted: Some(voted), .. }) => voted.matches(candidate),
             (_, ElectionState { leader_id, .. }) => leader_id.is_none() && is_up_to_date,
         };
+
+        // The transition persists the vote before the response is sent.
         if granted && !pre_vote && self.election.voted.is_none() {
             let role = Role::Unattached { deadline: self.election_deadline(step.now) };
             self.transition(ElectionState { epoch, leader_id: None, voted: Some(candidate) }, role, step);
@@ -220,20 +256,29 @@ impl Raft {
             // A founder of the cluster is new, and has lost nothing.
             self.incomplete = None;
         }
-        let is_idle = matches!(self.role, Role::Unattached { .. } | Role::Resigned(_)) && self.election.voted.is_none();
+
+        if !is_up_to_date {
+            self.on_outdated_candidate(candidate.id, step);
+        }
+        Ok(granted)
+    }
+
+    /// Handles the evidence of a candidate whose log is too short for this voter: the quorum may have no leader, and
+    /// this voter may be the one that can win.
+    fn on_outdated_candidate(&mut self, candidate: BrokerId, step: &Step<'_>) {
         // The candidate may have rejected this voter only because it still trusted the leader, so it is asked again.
         if let Role::Prospective(ballot) = &mut self.role
             && self.silent_leader.is_some()
-            && !is_up_to_date
         {
-            ballot.votes.retain(|id, granted| *granted || *id != candidate.id);
+            ballot.votes.retain(|id, granted| *granted || *id != candidate);
         }
+
+        let is_idle = matches!(self.role, Role::Unattached { .. } | Role::Resigned(_)) && self.election.voted.is_none();
         // This voter has stood while the others still trusted the leader.
         let was_early = self.silent_leader.is_some() && self.silent_leader == self.election.leader_id;
-        if (is_idle || was_early) && !is_up_to_date {
+        if is_idle || was_early {
             self.hasten_election(step);
         }
-        Ok(granted)
     }
 
     pub(super) fn on_begin_epoch(&mut self, begin: &BeginQuorumEpoch, step: &mut Step<'_>) -> Result<(), ErrorCode> {
@@ -244,6 +289,7 @@ impl Raft {
     /// Brings the next election forward: to now for the first successor, and exponentially later for the others.
     pub(super) fn on_end_epoch(&mut self, end: &EndQuorumEpoch, step: &mut Step<'_>) -> Result<(), ErrorCode> {
         self.observe_leader(end.leader_id, end.epoch, &end.endpoints, step)?;
+
         if let Role::Follower(follower) = &mut self.role {
             let max = self.config.election_backoff_max;
             let position = end.successors.iter().position(|successor| successor.matches(self.local));
@@ -253,6 +299,7 @@ impl Raft {
                 Some(position) => max / (1 << (end.successors.len() - position).min(16)),
                 None => max,
             };
+
             follower.deadline = follower.deadline.min(step.now + backoff);
             follower.has_fetched = false;
             self.is_hastened |= position == Some(0);
@@ -270,7 +317,8 @@ impl Raft {
         self.observe_sender(id, CurrentLeader { epoch, id: Some(id), address: self.config.address(endpoints) }, step)
     }
 
-    /// A request that contradicts the known leader is rejected, and changes nothing.
+    /// Learns the epoch and leader of a request. A request that contradicts the known leader is rejected, and
+    /// changes nothing.
     fn observe_sender(
         &mut self,
         sender: BrokerId,
@@ -292,22 +340,24 @@ impl Raft {
 
     pub(super) fn poll_resigned(&mut self, step: &mut Step<'_>) {
         let Role::Resigned(resigned) = &self.role else { return };
-        let (deadline, unacknowledged) = (resigned.deadline, resigned.unacknowledged.clone());
+        let deadline = resigned.deadline;
+        let unacknowledged = resigned.unacknowledged.clone();
         let end = EndQuorumEpoch {
             leader_id: self.local.id,
             epoch: self.epoch(),
             successors: resigned.successors.clone(),
             endpoints: self.config.endpoints.clone(),
         };
+
         if !self.has_timed_out(deadline, step.now) {
             for address in unacknowledged {
                 self.try_send(&address, Request::EndQuorumEpoch(end.clone()), step);
             }
         } else if let Some(epoch) = self.next_epoch(step) {
-            // In its old epoch this replica would be named as the leader. It has waited an election timeout already.
+            // In its old epoch this replica would be named as the leader. It may stand at once, because it has
+            // waited for an election timeout and for slow disks already.
             let election = ElectionState { epoch, leader_id: None, voted: None };
             self.transition(election, Role::Unattached { deadline: step.now }, step);
-            // It has waited for slow disks already.
             self.is_hastened = true;
         }
     }

@@ -41,12 +41,14 @@ pub(super) fn from_vote_request(request: &VoteRequest<'_>, cluster_id: &str) -> 
     check_cluster_id(request.cluster_id.as_deref(), cluster_id)?;
     let topic = only(&request.topics, |topic| topic.topic_name == METADATA_TOPIC)?;
     let partition = only(&topic.partitions, |partition| partition.partition_index == 0)?;
-    let (end_offset, epoch) = (Offset(partition.last_offset), LeaderEpoch(partition.last_offset_epoch));
+
+    let log_end =
+        OffsetAndEpoch { end_offset: Offset(partition.last_offset), epoch: LeaderEpoch(partition.last_offset_epoch) };
     Ok(Request::Vote(Vote {
         candidate: replica(partition.replica_id, partition.replica_directory_id),
         voter: recipient(request.voter_id, partition.voter_directory_id),
         epoch: LeaderEpoch(partition.replica_epoch),
-        log_end: OffsetAndEpoch { end_offset, epoch },
+        log_end,
         pre_vote: partition.pre_vote,
     }))
 }
@@ -60,6 +62,7 @@ pub(super) fn begin_request<'a>(begin: &'a BeginQuorumEpoch, cluster_id: &'a str
         leader_id: begin.leader_id.0,
         leader_epoch: begin.epoch.0,
     };
+
     let endpoints = begin.endpoints.iter();
     BeginQuorumEpochRequest {
         cluster_id: Some(cluster_id.into()),
@@ -93,6 +96,7 @@ pub(super) fn end_request<'a>(end: &'a EndQuorumEpoch, cluster_id: &'a str) -> E
         preferred_successors: end.successors.iter().map(|key| key.id.0).collect(),
         preferred_candidates: end.successors.iter().map(candidate).collect(),
     };
+
     let endpoints = end.endpoints.iter();
     EndQuorumEpochRequest {
         cluster_id: Some(cluster_id.into()),
@@ -107,6 +111,7 @@ pub(super) fn from_end_request(request: &EndQuorumEpochRequest<'_>, cluster_id: 
     check_cluster_id(request.cluster_id.as_deref(), cluster_id)?;
     let topic = only(&request.topics, |topic| topic.topic_name == METADATA_TOPIC)?;
     let partition = only(&topic.partitions, |partition| partition.partition_index == 0)?;
+
     // Each version has one of the two lists.
     let ids = partition.preferred_successors.iter().map(|id| replica(*id, Uuid::ZERO));
     let keys = partition.preferred_candidates.iter().map(|c| replica(c.candidate_id, c.candidate_directory_id));

@@ -37,6 +37,7 @@ pub(super) fn request<'a>(fetch: &Fetch, version: i16, cluster_id: &'a str) -> F
     };
     let topic =
         fetch_request::FetchTopic { topic_id: METADATA_TOPIC_ID, partitions: vec![partition], ..Default::default() };
+
     let mut request = FetchRequest {
         cluster_id: Some(cluster_id.into()),
         max_wait_ms: saturating_i32(fetch.max_wait.as_millis()),
@@ -44,6 +45,7 @@ pub(super) fn request<'a>(fetch: &Fetch, version: i16, cluster_id: &'a str) -> F
         topics: vec![topic],
         ..Default::default()
     };
+
     if version >= FIRST_REPLICA_STATE_VERSION {
         request.replica_state.replica_id = fetch.replica.id.0;
     } else {
@@ -56,6 +58,7 @@ pub(super) fn from_request(request: &FetchRequest<'_>, version: i16, cluster_id:
     check_cluster_id(request.cluster_id.as_deref(), cluster_id)?;
     let topic = only(&request.topics, |topic| topic.topic_id == METADATA_TOPIC_ID)?;
     let partition = only(&topic.partitions, |partition| partition.partition == 0)?;
+
     let id = if version >= FIRST_REPLICA_STATE_VERSION { request.replica_state.replica_id } else { request.replica_id };
     Ok(Request::Fetch(Fetch {
         replica: replica(id, partition.replica_directory_id),
@@ -92,6 +95,7 @@ pub(super) fn response<'a>(response: &'a Response, version: i16, records: &'a [u
         }
         _ => {}
     }
+
     let topic = fetch_response::FetchableTopicResponse {
         topic_id: METADATA_TOPIC_ID,
         partitions: vec![partition],
@@ -107,7 +111,10 @@ pub(super) fn from_response<'a>(response: &FetchResponse<'a>) -> Result<(Respons
     check(response.error_code)?;
     let topic = only(&response.responses, |topic| topic.topic_id == METADATA_TOPIC_ID)?;
     let partition = only(&topic.partitions, |partition| partition.partition_index == 0)?;
-    let (diverging, snapshot) = (&partition.diverging_epoch, &partition.snapshot_id);
+
+    // The fields of an absent divergence or snapshot are -1. One that is only partly set is corrupt.
+    let diverging = &partition.diverging_epoch;
+    let snapshot = &partition.snapshot_id;
     let reply = if diverging.epoch >= 0 && diverging.end_offset >= 0 {
         Ok(Reply::Diverging(position(diverging.end_offset, diverging.epoch)))
     } else if snapshot.epoch >= 0 && snapshot.end_offset > 0 {
@@ -118,6 +125,7 @@ pub(super) fn from_response<'a>(response: &FetchResponse<'a>) -> Result<(Respons
         let high_watermark = Offset::from_wire(partition.high_watermark);
         Ok(Reply::Records { high_watermark, log_start_offset: Offset(partition.log_start_offset) })
     };
+
     let nodes = response.node_endpoints.iter().map(|node| (node.node_id, &*node.host, node.port));
     let leader = current_leader(partition.current_leader.leader_id, partition.current_leader.leader_epoch, nodes);
     let records = partition.records.map_or(&[][..], |records| records.bytes());
@@ -175,8 +183,10 @@ pub(super) fn snapshot_response<'a>(
     };
     if let Ok(Reply::Chunk { snapshot: OffsetAndEpoch { end_offset, epoch }, size, position, .. }) = response.result {
         partition.snapshot_id = fetch_snapshot_response::SnapshotId { end_offset: end_offset.0, epoch: epoch.0 };
-        (partition.size, partition.position) = (size.cast_signed(), position.cast_signed());
+        partition.size = size.cast_signed();
+        partition.position = position.cast_signed();
     }
+
     let topic = fetch_snapshot_response::TopicSnapshot { name: METADATA_TOPIC.into(), partitions: vec![partition] };
     let nodes = leader_node(leader, version >= 1).map(|(node_id, host, port)| fetch_snapshot_response::NodeEndpoint {
         node_id,
@@ -192,6 +202,7 @@ pub(super) fn from_snapshot_response<'a>(
     check(response.error_code)?;
     let topic = only(&response.topics, |topic| topic.name == METADATA_TOPIC)?;
     let partition = only(&topic.partitions, |partition| partition.index == 0)?;
+
     let bytes = partition.unaligned_records.map_or(&[][..], |records| records.bytes());
     let reply = Reply::Chunk {
         snapshot: position(partition.snapshot_id.end_offset, partition.snapshot_id.epoch),
@@ -199,6 +210,7 @@ pub(super) fn from_snapshot_response<'a>(
         position: partition.position.cast_unsigned(),
         len: bytes.len() as u64,
     };
+
     let nodes = response.node_endpoints.iter().map(|node| (node.node_id, &*node.host, node.port.into()));
     let leader = current_leader(partition.current_leader.leader_id, partition.current_leader.leader_epoch, nodes);
     Ok((Response { leader, result: check(partition.error_code).map(|()| reply) }, bytes))
