@@ -69,9 +69,9 @@ pub struct DeletedTopic {
 pub trait Engine: Sized {
     /// The engine's configuration.
     type Settings;
-    /// The requests it handles.
+    /// The requests that the engine handles.
     type Request<'r>;
-    /// The replies it sends.
+    /// The replies that the engine sends.
     type Reply;
     /// The key that identifies a timer.
     type Timer: Ord + Clone;
@@ -180,7 +180,9 @@ impl<E: Engine> Cx<'_, '_, E> {
 
     /// Cancels a timer.
     pub fn cancel_timer(&mut self, timer: &E::Timer) {
-        self.outbox.ended_timers.extend(self.timers.cancel(timer).map(|at| (timer.clone(), at)));
+        if let Some(at) = self.timers.cancel(timer) {
+            self.outbox.ended_timers.push((timer.clone(), at));
+        }
     }
 
     /// Generates a random id.

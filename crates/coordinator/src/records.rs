@@ -30,8 +30,10 @@ pub struct Records {
     max_batch_bytes: usize,
     /// Whether the records may be split into several batches.
     may_split: bool,
+    /// The batches that are finished.
     full: Vec<Vec<u8>>,
     error: Option<RecordsError>,
+    /// The buffers for a record's key and value, which all records of the write reuse.
     scratch: (Vec<u8>, Vec<u8>),
 }
 
@@ -108,15 +110,19 @@ impl Records {
 
     fn add<'k>(&mut self, kind: i16, key: &impl Message<'k>, value: &dyn Fn(&mut Writer) -> Result<(), EncodeError>) {
         let (key_bytes, value_bytes) = std::mem::take(&mut self.scratch);
-        let (mut key_writer, mut value_writer) = (Writer::over(key_bytes), Writer::over(value_bytes));
+        let mut key_writer = Writer::over(key_bytes);
+        let mut value_writer = Writer::over(value_bytes);
         key_writer.i16(kind);
         let encoded = key.encode(&mut key_writer, KEY_VERSION).and_then(|()| value(&mut value_writer));
-        let (mut key_bytes, mut value_bytes) = (key_writer.into_bytes(), value_writer.into_bytes());
+
+        let mut key_bytes = key_writer.into_bytes();
+        let mut value_bytes = value_writer.into_bytes();
         match encoded {
             // Every value starts with its version, so an empty one is a tombstone.
             Ok(()) => self.push(&key_bytes, (!value_bytes.is_empty()).then_some(&value_bytes)),
             Err(error) => self.fail(error.into()),
         }
+
         key_bytes.clear();
         value_bytes.clear();
         self.scratch = (key_bytes, value_bytes);
@@ -151,7 +157,10 @@ impl Records {
         if !self.builder.is_empty() {
             self.finish_batch();
         }
-        self.error.map_or(Ok(self.full), Err)
+        match self.error {
+            Some(error) => Err(error),
+            None => Ok(self.full),
+        }
     }
 }
 

@@ -35,6 +35,7 @@ pub(crate) fn replay_batch<E: Engine>(
 ) -> Result<(), LoadError> {
     let unreadable = |error| LoadError::Records { offset: Offset(batch.base_offset()), error };
     let producer_id = batch.is_transactional().then(|| batch.producer_id());
+
     for record in batch.records(decompressor).map_err(unreadable)? {
         let record = record.map_err(unreadable)?;
         let Some(key) = record.key else { continue };
@@ -46,11 +47,12 @@ pub(crate) fn replay_batch<E: Engine>(
             }
             continue;
         }
+
+        // The first two bytes of a key are the record's type.
         let Some((kind, key)) = key.split_first_chunk() else { continue };
-        let (offset, kind) = (Offset(record.offset(batch)), i16::from_be_bytes(*kind));
-        engine
-            .replay(&Replayed { offset, producer_id, kind, key, value: record.value })
-            .map_err(|error| LoadError::Record { offset, error })?;
+        let offset = Offset(record.offset(batch));
+        let replayed = Replayed { offset, producer_id, kind: i16::from_be_bytes(*kind), key, value: record.value };
+        engine.replay(&replayed).map_err(|error| LoadError::Record { offset, error })?;
     }
     Ok(())
 }

@@ -2,6 +2,14 @@
 //! Events arrive through the methods that take an [`Input`]. After each event the driver appends the writes
 //! ([`Runtime::next_write`], [`Runtime::written`]), executes the effects ([`Runtime::take_effects`]) and sends the
 //! replies ([`Runtime::take_replies`]). The driver also enforces commit timeouts ([`Runtime::take_awaiting`]).
+//!
+//! A write is first queued, then appended and replayed into the engine, and at last committed. For example, the log
+//! and the high watermark end at offset 10:
+//!
+//! 1. An offset commit writes two records. The driver appends them at 10 and 11, and the engine's state has them.
+//! 2. Another request reads that state. Its reply waits, because a change of leader could still lose the records.
+//! 3. The high watermark reaches 12. The engine [settles](Engine::settle) the write, which replies to the first
+//!    request, and the second reply follows.
 
 use std::collections::VecDeque;
 
@@ -39,14 +47,7 @@ impl<E: Engine> Runtime<E> {
         let mut runtime = Self {
             engine,
             timers: Timers::default(),
-            outbox: Outbox {
-                replies: Vec::new(),
-                effects: Vec::new(),
-                awaiting: Vec::new(),
-                writes: VecDeque::new(),
-                failed: Vec::new(),
-                ended_timers: Vec::new(),
-            },
+            outbox: Outbox::new(),
             uncommitted: VecDeque::new(),
             end_offset,
             high_watermark: Offset::ZERO,
@@ -74,6 +75,7 @@ impl<E: Engine> Runtime<E> {
     /// Fires the first expired timer. Returns false if there is none.
     pub fn fire(&mut self, input: &mut Input<'_, E::Settings>) -> bool {
         let Some(timer) = self.timers.pop(input.now.ticks_ms) else { return false };
+        // If the timer's write fails, the timer fires again after a backoff.
         self.outbox.ended_timers.push((timer.clone(), input.now.ticks_ms.saturating_add(TIMER_RETRY_MS)));
         self.event(input, |engine, cx| engine.fire(timer, cx));
         true
@@ -108,20 +110,28 @@ impl<E: Engine> Runtime<E> {
         while matches!(write.then, Then::Nothing) {
             write = self.outbox.writes.pop_front().expect("the last batch of a write has its continuation");
         }
+
+        // The state has not changed, so the timers that the event has ended are needed again. A timer that was
+        // set since keeps its deadline.
         for (timer, at) in write.ended_timers {
             if !self.timers.contains(&timer) {
                 self.timers.set(timer, at);
             }
         }
+
         if let Then::Settle(after) = write.then {
             self.event(input, |engine, cx| engine.settle(after, Err(coordinator_error(error)), cx));
         }
     }
 
+    /// Advances the end offset past an appended batch, and replays it unless the engine's state reflects it
+    /// already.
     fn apply(&mut self, write: &Write<E>) {
         let batch = Batch::parse(&write.batch).expect("a batch that was built and appended");
-        let (base_offset, end_offset) = (Offset(batch.base_offset()), self.end_offset);
+        let base_offset = Offset(batch.base_offset());
+        let end_offset = self.end_offset;
         assert!(base_offset >= end_offset, "a write at offset {base_offset} is below the replayed offset {end_offset}");
+
         self.end_offset = Offset(batch.next_offset());
         if write.replay {
             let replayed = replay_batch(&mut self.engine, &batch, &mut self.decompressor);
@@ -167,6 +177,7 @@ impl<E: Engine> Runtime<E> {
         std::mem::take(&mut self.outbox.effects)
     }
 
+    /// Runs an event, and then the continuations that are due.
     fn event(&mut self, input: &mut Input<'_, E::Settings>, event: impl FnOnce(&mut E, &mut Cx<'_, '_, E>)) {
         self.run(input, event);
         self.settle(input);
@@ -175,6 +186,9 @@ impl<E: Engine> Runtime<E> {
     fn run(&mut self, input: &mut Input<'_, E::Settings>, event: impl FnOnce(&mut E, &mut Cx<'_, '_, E>)) {
         let earlier = self.outbox.writes.len();
         event(&mut self.engine, &mut Cx { input, timers: &mut self.timers, outbox: &mut self.outbox });
+
+        // The timers that the event has ended go with its last write that changes the state, in case that
+        // fails.
         match self.outbox.writes.range_mut(earlier..).rfind(|write| write.replay) {
             Some(write) => write.ended_timers = std::mem::take(&mut self.outbox.ended_timers),
             None => self.outbox.ended_timers.clear(),
@@ -183,31 +197,35 @@ impl<E: Engine> Runtime<E> {
 
     /// Runs the continuations of committed or failed writes, including those of any writes they cause.
     fn settle(&mut self, input: &mut Input<'_, E::Settings>) {
-        loop {
-            // A barrier at the front means that all earlier writes are appended.
-            while self.outbox.writes.front().is_some_and(|write| write.batch.is_empty())
-                && let Some(wait) = self.outbox.writes.pop_front()
-            {
-                self.uncommitted.push_back((self.end_offset, wait.then));
-            }
-            let (after, outcome) = if let Some(after) = self.outbox.failed.pop() {
-                (after, Err(ErrorCode::UNKNOWN_SERVER_ERROR))
-            } else if self.uncommitted.front().is_some_and(|(offset, _)| *offset <= self.high_watermark)
-                && let Some((_, then)) = self.uncommitted.pop_front()
-            {
-                match then {
-                    Then::Settle(after) => (after, Ok(())),
-                    Then::Reply(ticket, reply) => {
-                        self.outbox.replies.push((ticket, reply));
-                        continue;
-                    }
-                    Then::Nothing => continue,
-                }
-            } else {
-                return;
-            };
+        while let Some((after, outcome)) = self.next_continuation() {
             self.run(input, |engine, cx| engine.settle(after, outcome, cx));
         }
+    }
+
+    /// Takes the next continuation that is due, with the outcome of its write. Releases the replies before it.
+    fn next_continuation(&mut self) -> Option<(E::After, Result<(), ErrorCode>)> {
+        // A barrier at the front means that all earlier writes are appended.
+        while self.outbox.writes.front().is_some_and(|write| write.batch.is_empty())
+            && let Some(wait) = self.outbox.writes.pop_front()
+        {
+            self.uncommitted.push_back((self.end_offset, wait.then));
+        }
+
+        // A write that could not be encoded has no offset to wait for.
+        if let Some(after) = self.outbox.failed.pop() {
+            return Some((after, Err(ErrorCode::UNKNOWN_SERVER_ERROR)));
+        }
+
+        while self.uncommitted.front().is_some_and(|(offset, _)| *offset <= self.high_watermark)
+            && let Some((_, then)) = self.uncommitted.pop_front()
+        {
+            match then {
+                Then::Settle(after) => return Some((after, Ok(()))),
+                Then::Reply(ticket, reply) => self.outbox.replies.push((ticket, reply)),
+                Then::Nothing => {}
+            }
+        }
+        None
     }
 }
 

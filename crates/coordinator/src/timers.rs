@@ -33,6 +33,7 @@ impl<K: Ord + Clone> Timers<K> {
             }
             self.queue.remove(&(deadline.queued, key.clone()));
         }
+
         self.deadlines.insert(key.clone(), Deadline { at, queued: at });
         self.queue.insert((at, key));
     }
@@ -57,12 +58,15 @@ impl<K: Ord + Clone> Timers<K> {
     /// Removes and returns the first key whose deadline is at or before `now`.
     pub fn pop(&mut self, now: i64) -> Option<K> {
         while self.queue.first().is_some_and(|(at, _)| *at <= now) {
-            let (_, key) = self.queue.pop_first()?;
+            let (queued, key) = self.queue.pop_first()?;
             let deadline = self.deadlines.get_mut(&key)?;
+            debug_assert!(queued == deadline.queued && queued <= deadline.at, "{deadline:?} was queued for {queued}");
             if deadline.at <= now {
                 self.deadlines.remove(&key);
                 return Some(key);
             }
+
+            // The deadline has been extended since it was queued.
             deadline.queued = deadline.at;
             self.queue.insert((deadline.at, key));
         }

@@ -11,6 +11,31 @@
 //!
 //! One record, PrepareCommit or PrepareAbort, decides a transaction. Its markers are then retried until all are
 //! written, even across a restart.
+//!
+//! # States
+//!
+//! ```text
+//! Empty --add--> Ongoing --EndTxn--> PrepareCommit --all markers--> CompleteCommit
+//!                   |
+//!                   +--EndTxn, timeout, new producer--> PrepareAbort --all markers--> CompleteAbort
+//! ```
+//!
+//! From either Complete state, an add opens the next transaction, and InitProducerId leads to Empty. Each
+//! transition is one record. A transactional id is *busy* while such a record is uncommitted, and in the Prepare
+//! states. Other changes then wait, or fail with CONCURRENT_TRANSACTIONS.
+//!
+//! # Example
+//!
+//! With transaction version 2, and the offsets of this partition:
+//!
+//! | offset | record | once it is committed |
+//! |---|---|---|
+//! | 10 | Empty, producer 7, epoch 0 | InitProducerId gets its response |
+//! | 11 | Ongoing, with `orders-0` | The producer's first batch may be appended to `orders-0` |
+//! | 12 | PrepareCommit, epoch 1 | EndTxn gets its response, and the marker is sent to `orders-0` |
+//! | 13 | CompleteCommit, after the marker's commit | The transactional id is no longer busy |
+//!
+//! An add that arrives between 12 and 13 waits, and its Ongoing record follows at offset 14, in the batch of 13.
 
 mod add;
 mod admin;
@@ -116,10 +141,14 @@ impl Transactions {
     fn write(&mut self, id: &Arc<str>, states: &[Transaction], after: After, cx: &mut TransactionCx<'_, '_>) {
         let last = states.last().expect("a write has a state");
         let known = self.all.entry(Arc::clone(id)).or_insert_with(|| Transaction::placeholder(last.producer.id));
+        debug_assert!(known.pending.is_none(), "{id} gets a second write in flight: {known:?}");
         known.pending = Some(last.last_epoch);
+
         let version = if cx.settings().version > 0 { FIRST_FLEXIBLE_VERSION } else { 0 };
         let mut records = cx.records().without_sequences();
-        states.iter().for_each(|next| records.put(&key(id), &next.value(version), version));
+        for next in states {
+            records.put(&key(id), &next.value(version), version);
+        }
         cx.write(records, after);
     }
 
@@ -127,6 +156,8 @@ impl Transactions {
     fn written(&mut self, id: &Arc<str>) {
         let Some(transaction) = self.all.get_mut(id) else { return };
         transaction.pending = None;
+
+        // The first write of this id has failed, and has left only the placeholder.
         if transaction.producer.epoch == NO_EPOCH {
             self.all.remove(id);
         }
@@ -146,13 +177,16 @@ impl Engine for Transactions {
             return Ok(());
         }
         self.replayed += 1;
+
         let key: TransactionLogKey<'_> = decode(record.key, 0)?;
         let Some((version, value)) = versioned(record.value)? else {
             self.all.remove(&*key.transactional_id);
             return Ok(());
         };
+
         let value: TransactionLogValue<'_> = decode(value, version)?;
         let mut transaction = Transaction::from_value(&value)?;
+        // Keep the fields that the record does not have.
         if let Some(before) = self.all.get(&*key.transactional_id) {
             transaction.pending = before.pending;
             transaction.deadline_ticks_ms = before.deadline_ticks_ms.filter(|_| transaction.state == State::Ongoing);
@@ -165,13 +199,17 @@ impl Engine for Transactions {
     fn replay_end_of_transaction(&mut self, _: i64, _: bool) {}
 
     fn loaded(&mut self, cx: &mut TransactionCx<'_, '_>) {
+        // The log does not show which markers the previous coordinator has written, so all are written again.
         let decided: Vec<_> = self
             .all
             .iter()
             .filter(|(_, transaction)| transaction.state.is_decided())
             .map(|(id, _)| id.clone())
             .collect();
-        decided.iter().for_each(|id| self.write_markers(id, cx));
+        for id in &decided {
+            self.write_markers(id, cx);
+        }
+
         Self::schedule_timeouts(cx);
         Self::schedule_expiry(cx);
     }

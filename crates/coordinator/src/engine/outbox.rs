@@ -16,6 +16,7 @@ pub(crate) enum Then<E: Engine> {
 /// One batch to append. An empty batch is a barrier that waits for the writes before it.
 pub(crate) struct Write<E: Engine> {
     pub(crate) batch: Vec<u8>,
+    /// Whether the batch is replayed into the engine once it is appended.
     pub(crate) replay: bool,
     pub(crate) then: Then<E>,
     /// The timers to set if the write fails, with their deadlines.
@@ -41,24 +42,35 @@ pub(crate) struct Outbox<E: Engine> {
 }
 
 impl<E: Engine> Outbox<E> {
-    pub(crate) fn write(&mut self, records: Records, replay: bool, then: Then<E>) {
-        match records.finish() {
-            Ok(batches) => {
-                let mut writes: Vec<_> =
-                    batches.into_iter().map(|batch| Write::new(batch, replay, Then::Nothing)).collect();
-                match writes.last_mut() {
-                    Some(last) => last.then = then,
-                    None => writes.push(Write::new(Vec::new(), replay, then)),
-                }
-                self.writes.extend(writes);
-            }
-            Err(_) => match then {
-                Then::Settle(after) => self.failed.push(after),
-                Then::Nothing | Then::Reply(..) => {}
-            },
+    pub(crate) fn new() -> Self {
+        Self {
+            replies: Vec::new(),
+            effects: Vec::new(),
+            awaiting: Vec::new(),
+            writes: VecDeque::new(),
+            failed: Vec::new(),
+            ended_timers: Vec::new(),
         }
     }
 
+    /// Queues the batches of a write. The last one has the continuation, and a write without records is a barrier.
+    pub(crate) fn write(&mut self, records: Records, replay: bool, then: Then<E>) {
+        let Ok(batches) = records.finish() else {
+            if let Then::Settle(after) = then {
+                self.failed.push(after);
+            }
+            return;
+        };
+
+        let mut writes: Vec<_> = batches.into_iter().map(|batch| Write::new(batch, replay, Then::Nothing)).collect();
+        match writes.last_mut() {
+            Some(last) => last.then = then,
+            None => writes.push(Write::new(Vec::new(), replay, then)),
+        }
+        self.writes.extend(writes);
+    }
+
+    /// Queues a barrier, so that `then` waits for the commit of all earlier writes.
     pub(crate) fn wait(&mut self, then: Then<E>) {
         self.writes.push_back(Write::new(Vec::new(), false, then));
     }

@@ -26,7 +26,7 @@ macro_rules! convert_state_batches {
 /// Identifies a share partition. It displays as its coordinator key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShareKey {
-    /// The topic id. It comes first, so that the keys of a topic are a range.
+    /// The topic id, which comes first so that the keys of a topic are a range.
     pub topic: Uuid,
     /// The group id.
     pub group: Arc<str>,
@@ -117,5 +117,5 @@ pub enum StateOperation {
     Summary,
 }
 
-/// The result of an operation. Those that read nothing return the default state.
+/// The result of an operation. An operation that reads nothing returns the default state.
 pub type StateResult = Result<ShareState, ShareError>;

@@ -8,15 +8,22 @@ use super::StateBatch;
 /// then the higher state, as in Kafka. So the order of the input does not matter.
 pub(super) fn merge(mut batches: Vec<StateBatch>, start_offset: i64) -> Vec<StateBatch> {
     batches.sort_unstable_by_key(|batch| batch.first_offset);
-    let (mut pending, mut open) = (batches.into_iter().peekable(), BinaryHeap::new());
-    let (mut merged, mut offset) = (Vec::new(), start_offset);
+    let mut pending = batches.into_iter().peekable();
+    // The batches that begin at or before `offset`, with the winner on top.
+    let mut open = BinaryHeap::new();
+    let mut merged = Vec::new();
+    let mut offset = start_offset;
+
     loop {
         while let Some(batch) = pending.next_if(|batch| batch.first_offset <= offset) {
             open.push((batch.delivery_count, batch.delivery_state, batch.last_offset));
         }
+        // A batch that has ended is removed only once it is on top, because it has no effect before.
         while open.peek().is_some_and(|(.., last_offset)| *last_offset < offset) {
             open.pop();
         }
+
+        // The winner holds until it ends or the next batch begins. Without one, skip the gap before that batch.
         let mut next = pending.peek().map(|batch| batch.first_offset);
         if let Some(&(delivery_count, delivery_state, last_offset)) = open.peek() {
             let last_offset = next.map_or(last_offset, |next| last_offset.min(next - 1));

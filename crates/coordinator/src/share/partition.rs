@@ -3,6 +3,25 @@
 //!
 //! Acquisitions are not persisted. Every other change is, with one write in flight at a time. A changed span is neither
 //! delivered again nor passed by the start offset until it is written. A failed write is repeated and never rolled back.
+//!
+//! # The states of a record
+//!
+//! | state | next state |
+//! |---|---|
+//! | Available | Acquired by a fetch; Archived if it is aborted or compaction has removed it |
+//! | Acquired | Acknowledged if accepted; Available if released or its lock expires; Archived as a gap |
+//! | Archiving | Archived, once the dead-letter queue has dealt with it |
+//! | Acknowledged, Archived | None: the delivery is complete, and the start offset may pass the record |
+//!
+//! A record that is rejected, or is released at the delivery limit, becomes Archiving if the group has a
+//! dead-letter queue, and Archived otherwise.
+//!
+//! # Example
+//!
+//! 1. The start offset is 100. A member acquires the offsets 100 to 109, as one span with delivery count 1.
+//! 2. It accepts 100 to 104, and releases 105. There are three spans now, and the first two are changed.
+//! 3. [`SharePartition::take_write`] returns those two changes. Offset 105 cannot be acquired yet.
+//! 4. [`SharePartition::written`] moves the start offset to 105. The next fetch gets 105 with delivery count 2.
 
 mod acknowledge;
 mod acquire;
@@ -36,6 +55,7 @@ pub struct DeliveryRules {
 }
 
 impl DeliveryRules {
+    /// The state of a record that will not be delivered again, although no consumer has accepted it.
     fn undeliverable(&self, is_rejected: bool) -> RecordState {
         if self.has_dead_letter_queue { RecordState::Archiving { is_rejected } } else { RecordState::Archived }
     }
@@ -80,6 +100,8 @@ enum RecordState {
 }
 
 impl RecordState {
+    /// The persistent delivery state. Acquisitions are not persisted, so an acquired record counts as
+    /// available.
     fn to_wire(&self) -> i8 {
         match self {
             Self::Available | Self::Acquired { .. } => 0,
@@ -92,6 +114,7 @@ impl RecordState {
     fn from_wire(batch: &StateBatch, rules: &DeliveryRules) -> Self {
         match batch.delivery_state {
             2 => Self::Acknowledged,
+            // The cause is not stored, but a record below the delivery limit must have been rejected.
             3 => Self::Archiving { is_rejected: batch.delivery_count < rules.delivery_limit },
             4 => Self::Archived,
             _ => Self::Available,
@@ -99,10 +122,14 @@ impl RecordState {
     }
 }
 
+/// Whether the share coordinator has a span's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Durability {
+    /// The coordinator has the state, apart from an acquisition.
     Written,
+    /// The span waits for the next write.
     Changed,
+    /// The write in flight has the state.
     Writing,
 }
 
@@ -113,7 +140,7 @@ struct Span {
     state: RecordState,
     delivery_count: i16,
     durability: Durability,
-    /// The offsets that were first acquired together. They are redelivered together, too.
+    /// The offsets that were first acquired together, and are therefore redelivered together.
     acquisition: Range<Offset>,
 }
 
@@ -127,10 +154,11 @@ impl Span {
     }
 
     fn change(&mut self, state: RecordState) {
-        (self.state, self.durability) = (state, Durability::Changed);
+        self.state = state;
+        self.durability = Durability::Changed;
     }
 
-    /// `first` is the first offset of this span.
+    /// Ends an acquisition without success. `first` is the first offset of this span.
     fn release(&mut self, first: Offset, rules: &DeliveryRules, discarded: &mut Discarded) {
         let is_exhausted = self.delivery_count >= rules.delivery_limit;
         self.change(if is_exhausted { rules.undeliverable(false) } else { RecordState::Available });
@@ -148,11 +176,12 @@ pub struct SharePartition {
     pub rules: DeliveryRules,
     state_epoch: i32,
     leader_epoch: i32,
-    /// By first offset. They cover the offsets from the start offset to `end` without gaps.
+    /// The in-flight records, by first offset. The spans reach from the start offset to `end` without gaps.
     spans: BTreeMap<Offset, Span>,
     /// The first offset that has never been in flight.
     end: Offset,
     needs_write: bool,
+    /// See [`Self::progress`].
     progress: (i64, i32),
     /// The progress of the write in flight.
     writing: Option<(i64, i32)>,
@@ -164,18 +193,20 @@ impl SharePartition {
     pub fn new(state: ShareState, rules: DeliveryRules) -> Self {
         let ShareState { state_epoch, leader_epoch, start_offset, delivery_complete_count, batches } = state;
         assert!(start_offset >= 0, "a share partition can't start at offset {start_offset}");
-        let (spans, end, progress) = (BTreeMap::new(), Offset(start_offset), (start_offset, delivery_complete_count));
+
         let mut partition = Self {
             rules,
             state_epoch,
             leader_epoch,
-            spans,
-            end,
+            spans: BTreeMap::new(),
+            end: Offset(start_offset),
             needs_write: false,
-            progress,
+            progress: (start_offset, delivery_complete_count),
             writing: None,
             discarded: Discarded::default(),
         };
+
+        // The offsets between the stored batches are available.
         for batch in merge(batches, start_offset) {
             partition.extend(Offset(batch.first_offset), RecordState::Available, 0);
             let end = Offset(batch.last_offset).saturating_add(1);
@@ -231,18 +262,28 @@ impl SharePartition {
             return None;
         }
         self.needs_write = false;
-        let (mut batches, mut complete) = (Vec::new(), 0);
+
+        let mut batches = Vec::new();
+        let mut complete = 0;
         for (first, span) in &mut self.spans {
-            complete += if span.is_complete() { span.end - *first } else { 0 };
+            if span.is_complete() {
+                complete += span.end - *first;
+            }
             if span.durability == Durability::Changed {
                 span.durability = Durability::Writing;
-                let (delivery_state, delivery_count) = (span.state.to_wire(), span.delivery_count);
-                let (first_offset, last_offset) = (first.0, span.end.0 - 1);
-                append(&mut batches, StateBatch { first_offset, last_offset, delivery_state, delivery_count });
+                let batch = StateBatch {
+                    first_offset: first.0,
+                    last_offset: span.end.0 - 1,
+                    delivery_state: span.state.to_wire(),
+                    delivery_count: span.delivery_count,
+                };
+                append(&mut batches, batch);
             }
         }
-        let progress = (self.start_offset().0, i32::try_from(complete).unwrap_or(i32::MAX));
-        let (start_offset, delivery_complete_count) = *self.writing.insert(progress);
+
+        let start_offset = self.start_offset().0;
+        let delivery_complete_count = i32::try_from(complete).unwrap_or(i32::MAX);
+        self.writing = Some((start_offset, delivery_complete_count));
         self.assert_invariants();
         Some(ShareState {
             state_epoch: self.state_epoch,
@@ -258,8 +299,10 @@ impl SharePartition {
         let progress = self.writing.take().expect("a write is in flight");
         if succeeded {
             self.progress = progress;
+        } else {
+            self.needs_write = true;
         }
-        self.needs_write |= !succeeded;
+
         for span in self.spans.values_mut().filter(|span| span.durability == Durability::Writing) {
             span.durability = if succeeded { Durability::Written } else { Durability::Changed };
         }
@@ -287,8 +330,10 @@ impl SharePartition {
     /// Archives [dead letters](Self::dead_letters) that have been dealt with.
     pub fn archive(&mut self, letters: &[DeadLetter]) {
         for run in letters.chunk_by(|a, b| a.offset + 1 == b.offset) {
-            self.spans_in(run[0].offset..run[0].offset + run.len() as i64)
-                .for_each(|it| it.change(RecordState::Archived));
+            let first = run[0].offset;
+            for span in self.spans_in(first..first + run.len() as i64) {
+                span.change(RecordState::Archived);
+            }
             self.needs_write = true;
         }
         self.assert_invariants();
@@ -298,10 +343,12 @@ impl SharePartition {
     fn extend(&mut self, end: Offset, state: RecordState, delivery_count: i16) {
         if end > self.end {
             let span = Span { end, state, delivery_count, durability: Durability::Written, acquisition: self.end..end };
-            self.spans.insert(std::mem::replace(&mut self.end, end), span);
+            self.spans.insert(self.end, span);
+            self.end = end;
         }
     }
 
+    /// Splits the span that has `offset`, so that one begins there.
     fn split_at(&mut self, offset: Offset) {
         if let Some((_, span)) = self.spans.range_mut(..offset).next_back().filter(|(_, span)| span.end > offset) {
             let rest = span.clone();
@@ -317,6 +364,7 @@ impl SharePartition {
         self.spans.range_mut(offsets).map(|(_, span)| span)
     }
 
+    /// Moves the start offset past the spans that are complete and written.
     fn advance_start(&mut self) {
         while let Some(first) = self.spans.first_entry()
             && first.get().is_complete()

@@ -1,6 +1,19 @@
 //! The share coordinator. A share partition's state is its last snapshot plus the updates after it. The topic is not
 //! compacted: the log is deleted up to the oldest snapshot in use, and idle partitions get new snapshots so that this
 //! offset advances.
+//!
+//! A share partition is uninitialized until [`StateOperation::Initialize`], and again after a deletion. A leader
+//! reads the state before it writes, which fences the leaders of earlier epochs. If the state is reset or deleted
+//! after a read, it counts as *replaced*, and writes fail until the next read.
+//!
+//! For example, with two updates per snapshot:
+//!
+//! | offset | record | the log may be deleted below |
+//! |---|---|---|
+//! | 0, 1 | the first snapshots of the share partitions A and B | 0 |
+//! | 2, 3 | two updates of A | 0 |
+//! | 4 | the third change of A, as a snapshot | 1, because B still needs its snapshot |
+//! | 5 | a copy of the snapshot of B, which is idle | 4 |
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -78,9 +91,11 @@ pub struct ShareStates {
 struct StoredState {
     /// The last snapshot, with the later updates applied.
     value: ShareSnapshotValue,
+    /// The offset of that snapshot, from which the log is needed.
     snapshot_offset: Offset,
+    /// The number of updates since that snapshot.
     updates: i64,
-    /// Unlike the epoch in `value`, an initialization does not reset it.
+    /// The highest leader epoch so far. Unlike the epoch in `value`, an initialization does not reset it.
     max_leader_epoch: i32,
     /// Whether a leader may have the state in memory.
     has_reader: bool,
@@ -99,22 +114,27 @@ impl StoredState {
 
     /// Adds the record of a change: an update, or a snapshot if there are enough updates.
     fn record(&self, key: &ShareKey, change: ShareState, records: &mut Records, cx: &Cx<'_, '_, ShareStates>) {
+        // Writes may be repeated and reordered, so the start offset never goes back. The count is relative to a start
+        // offset, and comes from the side that has the later one.
         let start_offset = change.start_offset.max(self.value.start_offset);
+        let delivery_complete_count = match change.start_offset.cmp(&self.value.start_offset) {
+            Ordering::Less => self.value.delivery_complete_count,
+            Ordering::Equal => self.value.delivery_complete_count.max(change.delivery_complete_count),
+            Ordering::Greater => change.delivery_complete_count,
+        };
         let update = ShareUpdateValue {
             snapshot_epoch: self.value.snapshot_epoch,
             leader_epoch: change.leader_epoch,
             start_offset,
-            delivery_complete_count: match change.start_offset.cmp(&self.value.start_offset) {
-                Ordering::Less => self.value.delivery_complete_count,
-                Ordering::Equal => self.value.delivery_complete_count.max(change.delivery_complete_count),
-                Ordering::Greater => change.delivery_complete_count,
-            },
+            delivery_complete_count,
             state_batches: convert_state_batches!(merge(change.batches, start_offset) => share_update_value::StateBatch),
         };
+
         if self.updates < cx.settings().updates_per_snapshot {
             let ShareSnapshotKey { group_id, topic_id, partition } = snapshot_key(key);
             return records.put(&ShareUpdateKey { group_id, topic_id, partition }, &update, VALUE_VERSION);
         }
+
         let now_ms = cx.now().wall_ms;
         let mut snapshot = ShareSnapshotValue { create_timestamp: now_ms, ..self.next_snapshot(now_ms) };
         apply_update(&mut snapshot, &update);
@@ -123,6 +143,7 @@ impl StoredState {
 }
 
 fn apply_update(value: &mut ShareSnapshotValue, update: &ShareUpdateValue) {
+    // In an update, -1 means that the field is unchanged.
     if update.start_offset != -1 {
         value.start_offset = update.start_offset;
     }
@@ -130,6 +151,7 @@ fn apply_update(value: &mut ShareSnapshotValue, update: &ShareUpdateValue) {
         value.leader_epoch = update.leader_epoch;
     }
     value.delivery_complete_count = update.delivery_complete_count;
+
     value.state_batches.extend(convert_state_batches!(update.state_batches => StateBatch));
     value.state_batches = merge(std::mem::take(&mut value.state_batches), value.start_offset);
 }
@@ -162,11 +184,13 @@ impl ShareStates {
             StateOperation::Write(change) => (Some(change.leader_epoch), Some(change.state_epoch)),
             StateOperation::Delete | StateOperation::Summary => (None, None),
         };
+
         let is_below = |epoch: Option<i32>, min| epoch.is_some_and(|epoch| epoch < min);
         let invalid = |message| Err(ShareError::new(ErrorCode::INVALID_REQUEST, message));
         if key.partition < 0 || is_below(leader_epoch, 0) || is_below(state_epoch, 0) {
             return invalid("the partition and the epochs must not be negative");
         }
+
         match self.all.get(key) {
             None if leader_epoch.is_some() => invalid("the share partition is not initialized"),
             Some(it) if is_below(leader_epoch, it.max_leader_epoch) => Err(ErrorCode::FENCED_LEADER_EPOCH.into()),
@@ -197,25 +221,27 @@ impl ShareStates {
                 };
                 records.put(&snapshot_key(key), &snapshot, VALUE_VERSION);
             }
+
+            // Only a deletion or a summary passes the check without a state.
             (_, None) => {}
+
             (&StateOperation::Read { leader_epoch }, Some(stored)) => {
                 let summary = ShareState { leader_epoch, ..stored.summary() };
+                // The new leader epoch is written, so that it fences earlier leaders also after a restart.
                 if leader_epoch != stored.value.leader_epoch {
                     stored.record(key, summary.clone(), records, cx);
                 }
                 return Ok(ShareState { batches: stored.value.state_batches.clone(), ..summary });
             }
+
             (StateOperation::Write(_), Some(_)) if self.replaced.contains_key(key) => {
                 return Err(ErrorCode::FENCED_STATE_EPOCH.into());
             }
             (StateOperation::Write(change), Some(stored)) => {
-                stored.record(
-                    key,
-                    ShareState { leader_epoch: stored.value.leader_epoch, ..change.clone() },
-                    records,
-                    cx,
-                );
+                let change = ShareState { leader_epoch: stored.value.leader_epoch, ..change.clone() };
+                stored.record(key, change, records, cx);
             }
+
             (StateOperation::Delete, Some(_)) => records.remove(&snapshot_key(key)),
             (StateOperation::Summary, Some(stored)) => return Ok(stored.summary()),
         }
@@ -241,20 +267,26 @@ impl ShareStates {
         self.all.range(first..).map(|(key, _)| key).take_while(move |key| key.topic == topic)
     }
 
-    /// Writes tombstones for those of `keys` whose partitions do not exist.
+    /// Writes a tombstone for each of the `keys` whose partition does not exist.
     fn remove_deleted<'k>(keys: impl Iterator<Item = &'k ShareKey>, cx: &mut Cx<'_, '_, Self>) {
         let mut records = cx.records().splittable();
-        let deleted = keys.filter(|key| !(cx.settings().exists)(key.topic, key.partition));
-        deleted.for_each(|key| records.remove(&snapshot_key(key)));
+        for key in keys {
+            if !(cx.settings().exists)(key.topic, key.partition) {
+                records.remove(&snapshot_key(key));
+            }
+        }
         cx.write(records, AfterCommit::Nothing);
     }
 
     /// Rewrites the old snapshots, unless all snapshots are such copies already: then little has been written since.
     fn snapshot_cold_partitions(&self, cx: &mut Cx<'_, '_, Self>) {
+        // A copy keeps the creation time of its original.
         if self.all.values().all(|stored| stored.value.create_timestamp != stored.value.write_timestamp) {
             return;
         }
-        let (mut records, now_ms) = (cx.records().splittable(), cx.now().wall_ms);
+
+        let mut records = cx.records().splittable();
+        let now_ms = cx.now().wall_ms;
         for (key, stored) in &self.all {
             if now_ms.saturating_sub(stored.value.write_timestamp) >= cx.settings().cold_snapshot_interval_ms {
                 records.put(&snapshot_key(key), &stored.next_snapshot(now_ms), VALUE_VERSION);
@@ -283,6 +315,7 @@ impl Engine for ShareStates {
         if !matches!(record.kind, SNAPSHOT | UPDATE) {
             return Ok(());
         }
+
         // Both keys have the same fields.
         let ShareSnapshotKey { group_id, topic_id, partition } = decode(record.key, 0)?;
         let key = ShareKey { group: group_id.into(), topic: topic_id, partition };
@@ -290,10 +323,13 @@ impl Engine for ShareStates {
             self.all.remove(&key);
             return Ok(());
         };
+
         // A pruned log may begin with updates, which a later snapshot or tombstone replaces.
         let stored = self.all.entry(key).or_default();
         if record.kind == SNAPSHOT {
-            (stored.value, stored.snapshot_offset, stored.updates) = (decode(value, version)?, record.offset, 0);
+            stored.value = decode(value, version)?;
+            stored.snapshot_offset = record.offset;
+            stored.updates = 0;
         } else {
             apply_update(&mut stored.value, &decode(value, version)?);
             stored.updates += 1;
@@ -305,7 +341,11 @@ impl Engine for ShareStates {
     fn replay_end_of_transaction(&mut self, _: i64, _: bool) {}
 
     fn loaded(&mut self, cx: &mut Cx<'_, '_, Self>) {
-        self.all.values_mut().for_each(|stored| stored.has_reader = true);
+        // A leader may have read any state from the previous coordinator.
+        for stored in self.all.values_mut() {
+            stored.has_reader = true;
+        }
+
         Self::remove_deleted(self.all.keys(), cx);
         Self::schedule(cx);
     }
@@ -318,11 +358,14 @@ impl Engine for ShareStates {
                 return cx.reply(ticket, Ok(ShareState::default()));
             }
         };
+
         let mut records = cx.records();
         let result = self.apply(key, operation, &mut records, cx);
         if result.is_ok() {
             self.track_reader(key, operation, cx.now().ticks_ms);
         }
+
+        // Also a reply without a write of its own may show uncommitted state, and waits for the earlier writes.
         match result {
             Ok(state) if !records.is_empty() => cx.write(records, AfterCommit::Reply(ticket, state)),
             result => cx.reply_when_committed(ticket, result),
@@ -334,8 +377,10 @@ impl Engine for ShareStates {
             StateTimer::ColdSnapshots => self.snapshot_cold_partitions(cx),
             StateTimer::Prune => {
                 self.replaced.retain(|_, replaced_ms| cx.now().ticks_ms - *replaced_ms < FENCE_MS);
+
                 // An earlier write of the tombstones may have failed.
                 Self::remove_deleted(self.all.keys(), cx);
+
                 let oldest = self.all.values().map(|stored| stored.snapshot_offset).min();
                 // The empty write waits until the snapshots that replace the older records are committed.
                 cx.write(cx.records(), AfterCommit::Prune(oldest.unwrap_or(self.end_offset)));

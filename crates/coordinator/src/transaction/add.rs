@@ -39,21 +39,22 @@ impl Transactions {
         if let Some((id, wait_ms)) = self.may_defer(id, producer, cx) {
             let partitions = partitions.iter().map(|(topic, at)| (topic.to_string().into(), *at)).collect();
             cx.set_timer_if_absent(Timer::Deferred(Arc::clone(&id)), wait_ms);
-            return self.deferred.entry(id).or_default().push(DeferredAdd {
-                ticket,
-                producer,
-                partitions,
-                client_version,
-            });
+            let add = DeferredAdd { ticket, producer, partitions, client_version };
+            self.deferred.entry(id).or_default().push(add);
+            return;
         }
+
         let (id, known) = match self.find(id, producer) {
             Ok(found) => found,
             Err(error) => return cx.reply(ticket, Reply::Done(Err(error))),
         };
+        // The id is not busy, so its state is committed, and the reply need not wait.
         if known.is_open_in(partitions) {
             return cx.reply(ticket, Reply::Done(Ok(())));
         }
-        let (id, next) = (Arc::clone(id), known.with_added(partitions, client_version, cx.now().wall_ms));
+
+        let id = Arc::clone(id);
+        let next = known.with_added(partitions, client_version, cx.now().wall_ms);
         self.write(&id, &[next], After::Added(vec![ticket], Arc::clone(&id)), cx);
     }
 
@@ -61,10 +62,13 @@ impl Transactions {
     /// the id's last change, because a waiting add delays a broker's other adds: a stuck transaction does that only once.
     fn may_defer(&self, id: &str, producer: Producer, cx: &TransactionCx<'_, '_>) -> Option<(Arc<str>, i64)> {
         let (id, known) = self.all.get_key_value(id).filter(|(_, known)| known.is_busy())?;
-        let (busy_ms, limit_ms) = (cx.now().wall_ms.saturating_sub(known.updated_ms), cx.settings().busy_wait_ms);
+        let busy_ms = cx.now().wall_ms.saturating_sub(known.updated_ms);
+        let limit_ms = cx.settings().busy_wait_ms;
         let has_space = self.deferred.get(id).is_none_or(|adds| adds.len() < MAX_DEFERRED_ADDS);
-        (known.final_producer() == producer && has_space && (0..limit_ms).contains(&busy_ms))
-            .then(|| (Arc::clone(id), limit_ms - busy_ms))
+
+        // Only the producer that owns the id after the current transaction can succeed by waiting.
+        let may_wait = known.final_producer() == producer && has_space && (0..limit_ms).contains(&busy_ms);
+        may_wait.then(|| (Arc::clone(id), limit_ms - busy_ms))
     }
 
     /// Applies the waiting adds to `base`, and replies to those that change nothing. Returns the resulting state, unless
@@ -75,15 +79,18 @@ impl Transactions {
         base: &Transaction,
         cx: &mut TransactionCx<'_, '_>,
     ) -> (Option<Transaction>, Vec<Ticket>) {
-        let (mut next, mut tickets) = (None::<Transaction>, Vec::new());
-        let Some(adds) = self.deferred.remove(id) else { return (next, tickets) };
+        let Some(adds) = self.deferred.remove(id) else { return (None, Vec::new()) };
         cx.cancel_timer(&Timer::Deferred(Arc::clone(id)));
+
+        let mut next: Option<Transaction> = None;
+        let mut tickets = Vec::new();
         for DeferredAdd { ticket, producer, partitions, client_version } in adds {
             let checked = check_producer(base, producer);
             if checked.is_err() || base.is_open_in(&partitions) {
                 cx.reply(ticket, Reply::Done(checked));
                 continue;
             }
+
             next = Some(next.as_ref().unwrap_or(base).with_added(&partitions, client_version, cx.now().wall_ms));
             cx.await_commit(ticket);
             tickets.push(ticket);
@@ -100,13 +107,17 @@ impl Transactions {
         cx: &mut TransactionCx<'_, '_>,
     ) {
         self.written(id);
-        tickets.iter().for_each(|ticket| cx.reply(*ticket, Reply::Done(outcome)));
+        for ticket in tickets {
+            cx.reply(*ticket, Reply::Done(outcome));
+        }
+
         let Some(known) = self.all.get(id).filter(|_| self.deferred.contains_key(id)).cloned() else { return };
         if let (Some(next), tickets) = self.take_deferred(id, &known, cx) {
             self.write(id, &[next], After::Added(tickets, Arc::clone(id)), cx);
         }
     }
 
+    /// Fails the adds whose transactional id has stayed busy for too long.
     pub(super) fn reject_deferred(&mut self, id: &str, cx: &mut TransactionCx<'_, '_>) {
         for add in self.deferred.remove(id).unwrap_or_default() {
             cx.reply(add.ticket, Reply::Done(Err(ErrorCode::CONCURRENT_TRANSACTIONS)));
@@ -123,7 +134,8 @@ impl Transactions {
         Ok((id, known))
     }
 
-    /// The reply waits for a commit only if this transactional id has a write in flight.
+    /// Checks that the partitions belong to the producer's transaction. The reply waits for a commit only if this
+    /// transactional id has a write in flight.
     pub(super) fn verify(
         &self,
         ticket: Ticket,
@@ -135,6 +147,7 @@ impl Transactions {
         let known = self.all.get(id).ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
         let is_committed = known.is_ok_and(|known| known.pending.is_none());
         let known = known.and_then(|known| check_producer(known, producer).map(|()| known));
+
         let verified = partitions.iter().map(|(topic, partition)| match known {
             Ok(known) if known.has(topic, *partition) => ErrorCode::NONE,
             Ok(_) => ErrorCode::TRANSACTION_ABORTABLE,

@@ -23,6 +23,7 @@ impl Transactions {
                 && (filter.longer_than_ms < 0 || now_ms.saturating_sub(known.started_ms) > filter.longer_than_ms)
                 && (filter.matches_id)(id)
         };
+
         let listed = self.all.iter().filter(|(id, known)| matches(id, known)).map(|(id, known)| Listed {
             transactional_id: id.to_string().into(),
             producer_id: known.producer.id,

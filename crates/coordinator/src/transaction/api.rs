@@ -118,7 +118,7 @@ pub enum Request<'r> {
         /// The partitions that no longer need a marker.
         partitions: TopicPartitions<'r>,
     },
-    /// Markers of [`Effect::WriteMarkers`] have failed. They are retried, except after TRANSACTION_COORDINATOR_FENCED.
+    /// Markers of [`Effect::WriteMarkers`] have failed, and are retried, except after TRANSACTION_COORDINATOR_FENCED.
     MarkersFailed {
         /// The transactional id.
         id: &'r str,

@@ -37,6 +37,7 @@ impl Transactions {
         let Some((id, known)) = self.all.get_key_value(end.id) else {
             return cx.reply(ticket, Reply::Producer(Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING)));
         };
+
         let bumps = end.client_version >= FIRST_EPOCH_BUMP;
         let action = if bumps { validate_end(end, known) } else { validate_end_without_bump(end, known) };
         let begins = match action {
@@ -47,17 +48,19 @@ impl Transactions {
         if bumps && known.is_exhausted() && end.fresh_id.is_none() {
             return cx.reply(ticket, Reply::ProducerIdRequired);
         }
+
         let state = if end.committed { State::PrepareCommit } else { State::PrepareAbort };
         let mut next = decided(known, state, bumps, end.fresh_id, cx.now().wall_ms);
         if begins {
             next.started_ms = next.updated_ms;
         }
+
         let id = Arc::clone(id);
         self.write(&id, &[next], After::Decided(Some(Requester::Producer(ticket)), Arc::clone(&id)), cx);
     }
 
     /// Aborts an open transaction and fences its producer. The abort uses the cluster's transaction version, regardless
-    /// of the client's.
+    /// of the client's. There is no `requester` after a timeout.
     pub(super) fn abort(
         &mut self,
         id: &Arc<str>,
@@ -67,6 +70,8 @@ impl Transactions {
     ) {
         let Some(known) = self.all.get(id) else { return };
         let bumps = cx.settings().version >= FIRST_EPOCH_BUMP;
+
+        // A producer without further epochs needs a new id. The driver supplies one, and the abort is repeated.
         if bumps && known.is_exhausted() && fresh_id.is_none() {
             return match requester {
                 Some(Requester::Producer(ticket) | Requester::Successor(ticket)) => {
@@ -75,11 +80,16 @@ impl Transactions {
                 None => cx.effect(Effect::ProducerIdRequired(Arc::clone(id))),
             };
         }
+
         let mut next = decided(known, State::PrepareAbort, bumps, fresh_id, cx.now().wall_ms);
         if requester.is_none() {
-            let (transactional_id, producer_id, timeout_ms) = (&**id, known.producer.id, known.timeout_ms);
+            let transactional_id = &**id;
+            let producer_id = known.producer.id;
+            let timeout_ms = known.timeout_ms;
             tracing::info!(transactional_id, producer_id, timeout_ms, "transaction aborted by timeout");
         }
+
+        // Before transaction version 2 the decision keeps the epoch, but only a higher one fences the producer.
         if !bumps {
             next.producer.epoch += 1;
             next.last_epoch = NO_EPOCH;
@@ -92,15 +102,23 @@ impl Transactions {
         cx.set_timer(Timer::Timeouts, interval.into());
     }
 
+    /// The periodic scan for transactions that have timed out.
     pub(super) fn abort_all_overdue(&mut self, cx: &mut TransactionCx<'_, '_>) {
         let now = cx.now();
-        self.all.values_mut().for_each(|known| known.set_deadline(now));
+        for known in self.all.values_mut() {
+            known.set_deadline(now);
+        }
+
         let overdue = self.all.iter().filter(|(_, known)| known.is_overdue(now));
         let overdue: Vec<_> = overdue.map(|(id, _)| Arc::clone(id)).collect();
-        overdue.iter().for_each(|id| self.abort(id, None, None, cx));
+        for id in &overdue {
+            self.abort(id, None, None, cx);
+        }
+
         Self::schedule_timeouts(cx);
     }
 
+    /// Repeats an abort that needed a new producer id, if the transaction is still overdue.
     pub(super) fn abort_overdue(&mut self, ticket: Ticket, id: &str, fresh_id: i64, cx: &mut TransactionCx<'_, '_>) {
         let now = cx.now();
         let overdue = self.all.get_key_value(id).filter(|(_, known)| known.is_overdue(now));
@@ -122,6 +140,8 @@ impl Transactions {
         if outcome.is_ok() {
             self.write_markers(id, cx);
         }
+
+        // The decision is final, so the reply does not wait for the markers.
         let producer = self.all.get(id).map(Transaction::final_producer).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR);
         match requester {
             Some(Requester::Producer(ticket)) => cx.reply(ticket, Reply::Producer(outcome.and(producer))),
@@ -137,7 +157,8 @@ impl Transactions {
 /// Returns the transaction moved to PrepareCommit or PrepareAbort.
 fn decided(known: &Transaction, state: State, bumps: bool, fresh_id: Option<i64>, now_ms: i64) -> Transaction {
     let mut next = known.next(state, now_ms);
-    (next.next_id, next.client_version) = (NO_PRODUCER_ID, 0);
+    next.next_id = NO_PRODUCER_ID;
+    next.client_version = 0;
     if bumps {
         next.client_version = FIRST_EPOCH_BUMP;
         next.last_epoch = known.producer.epoch;
@@ -161,21 +182,26 @@ fn validate_end(end: &End<'_>, known: &Transaction) -> Result<EndAction, ErrorCo
     if known.is_busy() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
     }
+
+    // If the last EndTxn has exhausted the epochs, its retry still carries the previous producer id.
     let Producer { id, epoch } = end.producer;
     let has_new_id = known.previous_id == id && epoch == LAST_EPOCH && known.producer.epoch == 0;
     if id != known.producer.id && !has_new_id {
         return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
     }
+
     let is_current = epoch == known.producer.epoch;
-    let is_repetition = has_new_id || i32::from(epoch) + 1 == i32::from(known.producer.epoch);
-    let repeats = is_repetition && matches!(known.state, State::CompleteCommit | State::CompleteAbort);
-    if !is_current && !repeats {
+    let is_previous = has_new_id || i32::from(epoch) + 1 == i32::from(known.producer.epoch);
+    let is_retry = is_previous && matches!(known.state, State::CompleteCommit | State::CompleteAbort);
+    if !is_current && !is_retry {
         return Err(ErrorCode::PRODUCER_FENCED);
     }
+
     match known.state {
         State::Ongoing => Ok(EndAction::Decide { begins: false }),
-        _ if repeats && known.state.is_commit() == end.committed => Ok(EndAction::Retry),
-        _ if !repeats && !end.committed => Ok(EndAction::Decide { begins: true }),
+        _ if is_retry && known.state.is_commit() == end.committed => Ok(EndAction::Retry),
+        // A transaction without partitions can be aborted, which bumps the epoch, but not committed.
+        _ if !is_retry && !end.committed => Ok(EndAction::Decide { begins: true }),
         _ => Err(ErrorCode::INVALID_TXN_STATE),
     }
 }
@@ -191,6 +217,7 @@ fn validate_end_without_bump(end: &End<'_>, known: &Transaction) -> Result<EndAc
     if end.producer.epoch != known.producer.epoch {
         return Err(ErrorCode::PRODUCER_FENCED);
     }
+
     match known.state {
         State::Ongoing => Ok(EndAction::Decide { begins: false }),
         State::CompleteCommit if end.committed => Ok(EndAction::Retry),

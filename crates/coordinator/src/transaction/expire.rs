@@ -15,6 +15,7 @@ impl Transactions {
             let is_idle = known.pending.is_none() && !known.state.is_decided() && known.state != State::Ongoing;
             is_idle && known.updated_ms <= kept_since
         };
+
         let mut records = cx.records().without_sequences().splittable();
         for (id, _) in self.all.iter().filter(|(_, known)| is_expired(known)) {
             records.remove(&key(id));
@@ -22,6 +23,7 @@ impl Transactions {
         if !records.is_empty() {
             cx.write(records, After::Expired);
         }
+
         Self::schedule_expiry(cx);
     }
 }

@@ -13,12 +13,7 @@ use crate::engine::Ticket;
 impl Transactions {
     pub(super) fn init(&mut self, ticket: Ticket, request: &Init<'_>, cx: &mut TransactionCx<'_, '_>) {
         let Some((id, known)) = self.all.get_key_value(request.id) else {
-            let Some(fresh_id) = request.fresh_id else { return cx.reply(ticket, Reply::ProducerIdRequired) };
-            let placeholder = Transaction::placeholder(fresh_id);
-            let producer = Producer { id: fresh_id, epoch: 0 };
-            let next = empty(&placeholder, producer, NO_EPOCH, request, cx);
-            let id: Arc<str> = request.id.into();
-            return self.write(&id, &[next], After::Initialized(ticket, Arc::clone(&id)), cx);
+            return self.init_new(ticket, request, cx);
         };
         let id = Arc::clone(id);
         if known.is_busy() {
@@ -27,9 +22,14 @@ impl Transactions {
         if request.expected.is_some_and(|expected| !may_be(expected, known)) {
             return cx.reply(ticket, Reply::Producer(Err(ErrorCode::PRODUCER_FENCED)));
         }
+
+        // The previous producer's transaction must end first. The new producer gets CONCURRENT_TRANSACTIONS,
+        // and retries.
         if known.state == State::Ongoing {
             return self.abort(&id, Some(Requester::Successor(ticket)), request.fresh_id, cx);
         }
+
+        // A new epoch fences the previous producer. If the epochs are exhausted, a new producer id does.
         let is_current_epoch = request.expected.is_none_or(|expected| expected.epoch == known.producer.epoch);
         let (producer, last_epoch) = if known.is_exhausted() && is_current_epoch {
             let Some(fresh_id) = request.fresh_id else { return cx.reply(ticket, Reply::ProducerIdRequired) };
@@ -41,7 +41,19 @@ impl Transactions {
                 Err(error) => return cx.reply(ticket, Reply::Producer(Err(error))),
             }
         };
+
         let next = empty(known, producer, last_epoch, request, cx);
+        self.write(&id, &[next], After::Initialized(ticket, Arc::clone(&id)), cx);
+    }
+
+    /// Gives an unknown transactional id its first producer.
+    fn init_new(&mut self, ticket: Ticket, request: &Init<'_>, cx: &mut TransactionCx<'_, '_>) {
+        let Some(fresh_id) = request.fresh_id else { return cx.reply(ticket, Reply::ProducerIdRequired) };
+
+        let placeholder = Transaction::placeholder(fresh_id);
+        let producer = Producer { id: fresh_id, epoch: 0 };
+        let next = empty(&placeholder, producer, NO_EPOCH, request, cx);
+        let id: Arc<str> = request.id.into();
         self.write(&id, &[next], After::Initialized(ticket, Arc::clone(&id)), cx);
     }
 }
@@ -74,6 +86,7 @@ fn may_be(expected: Producer, known: &Transaction) -> bool {
 fn next_epoch(expected: Option<Producer>, known: &Transaction) -> Result<(i16, i16), ErrorCode> {
     let current = known.producer.epoch;
     match expected.map(|expected| expected.epoch) {
+        // A retry gets the epoch that the first attempt has created.
         Some(epoch) if epoch == known.last_epoch && epoch != current => Ok((current, known.last_epoch)),
         Some(epoch) if epoch != current => Err(ErrorCode::PRODUCER_FENCED),
         Some(_) => Ok((current + 1, current)),

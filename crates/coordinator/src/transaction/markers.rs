@@ -23,6 +23,7 @@ const LOGGED_RETRY: u32 = 10;
 pub(super) struct MarkerRetries {
     /// The partitions that wait for the next retry.
     partitions: Vec<(String, i32)>,
+    /// The number of retries so far.
     count: u32,
     /// A partition has seen a newer coordinator, which completes the transaction.
     is_fenced: bool,
@@ -43,6 +44,9 @@ impl Transactions {
         if known.partitions.is_empty() {
             return self.complete(id, cx);
         }
+
+        // The first attempt covers all partitions. A retry covers only the failed ones, because the others may
+        // still have an attempt in flight.
         let partitions = match self.retries.get_mut(id) {
             Some(retries) if retries.is_fenced => return,
             Some(retries) => std::mem::take(&mut retries.partitions),
@@ -66,6 +70,7 @@ impl Transactions {
         (known.awaits_markers() && known.producer == producer).then(|| Arc::clone(id))
     }
 
+    /// Records committed markers, and completes the transaction after the last one.
     pub(super) fn marked(
         &mut self,
         id: &str,
@@ -75,6 +80,7 @@ impl Transactions {
     ) {
         let Some(id) = self.awaiting_markers(id, producer) else { return };
         let Some(known) = self.all.get_mut(&id) else { return };
+
         known.remove(partitions);
         if known.partitions.is_empty() {
             self.retries.remove(&id);
@@ -82,6 +88,7 @@ impl Transactions {
         }
     }
 
+    /// Schedules a retry of failed markers, unless a newer coordinator has taken over.
     pub(super) fn markers_failed(
         &mut self,
         id: &str,
@@ -90,18 +97,22 @@ impl Transactions {
         error: ErrorCode,
         cx: &mut TransactionCx<'_, '_>,
     ) {
-        let (Some(id), Some((topic, index))) = (self.awaiting_markers(id, producer), partitions.first()) else {
-            return;
-        };
+        let Some(id) = self.awaiting_markers(id, producer) else { return };
+        let Some((topic, index)) = partitions.first() else { return };
         let retries = self.retries.entry(Arc::clone(&id)).or_default();
         if retries.is_fenced {
             return;
         }
-        let (transactional_id, topic) = (&*id, &**topic);
+
+        let transactional_id = &*id;
+        let topic = &**topic;
         if error == ErrorCode::TRANSACTION_COORDINATOR_FENCED {
             retries.is_fenced = true;
-            return tracing::info!(transactional_id, topic, index, "a newer coordinator has taken over a transaction");
+            tracing::info!(transactional_id, topic, index, "a newer coordinator has taken over a transaction");
+            return;
         }
+
+        // The first failure since the last retry sets the timer, and later ones join that retry.
         if retries.partitions.is_empty() {
             let backoff_ms = MIN_RETRY_MS.saturating_mul(2_i64.saturating_pow(retries.count)).min(MAX_RETRY_MS);
             cx.set_timer(Timer::Markers(Arc::clone(&id)), backoff_ms);
@@ -124,6 +135,7 @@ impl Transactions {
             partitions: Partitions::new(),
             ..known.next(known.state.completed(), cx.now().wall_ms)
         };
+
         let (opened, tickets) = self.take_deferred(id, &complete, cx);
         let after = After::Completed(tickets, Arc::clone(id));
         match opened {
@@ -132,6 +144,7 @@ impl Transactions {
         }
     }
 
+    /// Handles the commit or failure of the CompleteCommit or CompleteAbort record.
     pub(super) fn completed(
         &mut self,
         adds: &[Ticket],
@@ -140,6 +153,8 @@ impl Transactions {
         cx: &mut TransactionCx<'_, '_>,
     ) {
         self.added(adds, id, outcome, cx);
+
+        // The transaction is still decided and lacks no marker, so this timer repeats only the write.
         if outcome.is_err() {
             cx.set_timer(Timer::Markers(Arc::clone(id)), MAX_RETRY_MS);
         }

@@ -145,11 +145,13 @@ impl Transaction {
     pub(super) fn from_value(value: &TransactionLogValue<'_>) -> Result<Self, DecodeError> {
         let status = value.transaction_status;
         let state = State::from_id(status).ok_or(DecodeError::UnknownRecordType(status.unsigned_abs().into()))?;
+
         let mut partitions = Partitions::new();
         for topic in value.transaction_partitions.iter().flatten() {
             let known: &mut BTreeSet<i32> = partitions.entry(topic.topic.as_ref().into()).or_default();
             known.extend(topic.partition_ids.iter());
         }
+
         Ok(Self {
             producer: Producer { id: value.producer_id, epoch: value.producer_epoch },
             previous_id: value.previous_producer_id,
@@ -172,6 +174,7 @@ impl Transaction {
             topic: Str::Owned(topic.to_string()),
             partition_ids: partitions.iter().copied().collect::<Vec<_>>().into(),
         });
+
         let newer = if version >= FIRST_FLEXIBLE_VERSION {
             TransactionLogValue {
                 previous_producer_id: self.previous_id,
@@ -182,6 +185,7 @@ impl Transaction {
         } else {
             TransactionLogValue::default()
         };
+
         TransactionLogValue {
             producer_id: self.producer.id,
             producer_epoch: self.producer.epoch,
@@ -219,9 +223,10 @@ impl Transaction {
 
     pub(super) fn add(&mut self, partitions: TopicPartitions<'_>) {
         for (topic, partition) in partitions {
-            match self.partitions.get_mut(&**topic) {
-                Some(known) => _ = known.insert(*partition),
-                None => _ = self.partitions.insert((**topic).into(), BTreeSet::from([*partition])),
+            if let Some(known) = self.partitions.get_mut(&**topic) {
+                known.insert(*partition);
+            } else {
+                self.partitions.insert((**topic).into(), BTreeSet::from([*partition]));
             }
         }
     }
@@ -238,9 +243,9 @@ impl Transaction {
 
     /// Gives an open transaction a deadline that holds if the wall clock goes back.
     pub(super) fn set_deadline(&mut self, now: Now) {
-        if self.state == State::Ongoing {
+        if self.state == State::Ongoing && self.deadline_ticks_ms.is_none() {
             let age_ms = now.wall_ms.saturating_sub(self.started_ms).max(0);
-            self.deadline_ticks_ms.get_or_insert((now.ticks_ms + i64::from(self.timeout_ms)).saturating_sub(age_ms));
+            self.deadline_ticks_ms = Some((now.ticks_ms + i64::from(self.timeout_ms)).saturating_sub(age_ms));
         }
     }
 

@@ -33,8 +33,10 @@ impl Acknowledgement<'_> {
     /// # Errors
     /// INVALID_REQUEST.
     pub fn validate(batches: &[Self], is_renewal: bool) -> Result<(), ShareError> {
-        let (mut previous, known) = (-1, GAP..=if is_renewal { RENEW } else { REJECT });
+        let known = GAP..=if is_renewal { RENEW } else { REJECT };
         let invalid = |message| Err(ShareError::new(ErrorCode::INVALID_REQUEST, message));
+
+        let mut previous = -1;
         for &Self { first_offset, last_offset, types } in batches {
             if !(previous..=last_offset).contains(&first_offset) {
                 return invalid("the acknowledged offsets are not in ascending order");
@@ -73,10 +75,15 @@ impl SharePartition {
         batches: &[Acknowledgement<'_>],
         now_ms: i64,
     ) -> Result<bool, ShareError> {
-        let (start, rules, mut has_changed) = (self.start_offset(), self.rules, false);
+        // All batches are checked before any is applied.
+        let start = self.start_offset();
         let batches = &batches[batches.partition_point(|batch| batch.last_offset < start.0)..];
         self.check_holder(member, batches)?;
+
+        let rules = self.rules;
+        let mut has_changed = false;
         for (offsets, kind) in batches.iter().flat_map(|batch| batch.runs(start)) {
+            // A renewal needs no write, because locks are not persisted.
             has_changed |= kind != RENEW;
             self.split_at(offsets.start);
             self.split_at(offsets.end);
@@ -93,29 +100,39 @@ impl SharePartition {
                 }
             }
         }
+
         self.needs_write |= has_changed;
         self.assert_invariants();
         Ok(has_changed)
     }
 
+    /// Checks that `holder` has acquired every in-flight record of the batches, and may acknowledge it in this
+    /// way.
     fn check_holder(&self, holder: &str, batches: &[Acknowledgement<'_>]) -> Result<(), ShareError> {
         let invalid = |message| Err(ShareError::new(ErrorCode::INVALID_RECORD_STATE, message));
         let is_held = |state: &_| matches!(state, RecordState::Acquired { member, .. } if **member == *holder);
+
         let mut previous = None;
         for batch in batches {
-            let (first, last) = (Offset(batch.first_offset), Offset(batch.last_offset));
+            let first = Offset(batch.first_offset);
+            let last = Offset(batch.last_offset);
             if self.spans.is_empty() {
                 return invalid("no record of the partition is acquired");
             }
             if last >= self.end {
                 return Err(ShareError::new(ErrorCode::INVALID_REQUEST, "an offset is beyond the acquired records"));
             }
+
+            // `validate` lets a batch begin at the last offset of the previous one, which acknowledges it twice.
+            let is_repeated = previous == Some(first);
+            previous = Some(last);
             let mut spans = self.spans.range(..=last).rev().take_while(|(_, span)| span.end > first);
-            if previous.replace(last) == Some(first) || !spans.all(|(_, span)| is_held(&span.state)) {
+            if is_repeated || !spans.all(|(_, span)| is_held(&span.state)) {
                 return invalid(
                     "the member does not hold a record: its lock has expired, or it is acknowledged already",
                 );
             }
+
             if !self.rules.may_renew && batch.types.contains(&RENEW) {
                 return invalid("share.renew.acknowledge.enable is false for this group");
             }
@@ -140,6 +157,7 @@ impl SharePartition {
         next
     }
 
+    /// Releases the acquired records for which `condition` holds. It gets the member and the lock's deadline.
     fn release_if(&mut self, condition: &mut dyn FnMut(&str, i64) -> bool) {
         for (first, span) in &mut self.spans {
             if let RecordState::Acquired { member, deadline_ms } = &span.state

@@ -14,11 +14,11 @@ const MAX_OVERSHOOT: i64 = 10_000;
 /// A record batch in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogBatch {
-    /// Its offsets.
+    /// The batch's offsets.
     pub offsets: Range<Offset>,
-    /// Its position in the bytes that were read.
+    /// The batch's position in the bytes that were read.
     pub bytes: Range<usize>,
-    /// It belongs to an aborted transaction, and the group reads committed records only.
+    /// Whether the batch belongs to an aborted transaction, and the group reads committed records only.
     pub is_aborted: bool,
 }
 
@@ -35,6 +35,7 @@ pub struct AcquireLimits {
 
 /// An acquisition in progress.
 struct Acquirer<'a> {
+    /// The state that the acquired records get.
     lock: RecordState,
     limits: AcquireLimits,
     batches: &'a [LogBatch],
@@ -60,29 +61,47 @@ impl<'a> Acquirer<'a> {
         batch.map_or(end, |batch| batch.offsets.end.min(end + MAX_OVERSHOOT))
     }
 
-    /// How far to acquire an available span from `first` on; `None` ends the acquisition.
+    /// Whether the delivery count of a span lets this acquisition take it. Sets the throttle if one begins here.
+    /// `continues` is whether the span was first acquired together with the records that were taken last.
     ///
     /// As in Kafka, records that have used half of their deliveries come in ever smaller portions, and alone in their
-    /// last one. So a record that crashes its consumers does not take its neighbours with it.
-    fn choose_end(&mut self, first: Offset, span: &Span, delivery_limit: i16) -> Option<Offset> {
-        let (count, continues) = (span.delivery_count, self.previous.as_ref() == Some(&span.acquisition));
-        if self.budget <= 0 && (self.limits.is_strict || !continues || count == 0) {
-            return None;
-        }
+    /// last one. So a record that crashes its consumers does not take its neighbours with it. With a limit of 5,
+    /// the offsets 100 to 107 come together three times, then four at a time, and then one by one.
+    fn admit(&mut self, span: &Span, continues: bool, delivery_limit: i16) -> bool {
+        let count = span.delivery_count;
         let threshold = (delivery_limit - delivery_limit / 2).max(2);
         let is_last = delivery_limit > 2 && count >= delivery_limit - 1;
+
         match self.throttle {
-            Some(left) if left == 0 || is_last || !continues => return None,
-            None if count >= threshold && self.previous.is_some() => return None,
-            None if count >= threshold => {
+            Some(left) => left != 0 && !is_last && continues,
+            None if count < threshold => true,
+            // Throttled records do not join others, so they wait for the next fetch.
+            None if self.previous.is_some() => false,
+            None => {
                 let portion = (span.acquisition.end - span.acquisition.start) >> (count - threshold + 1).min(63);
                 self.throttle = Some(if is_last { 1 } else { portion.max(1) });
+                true
             }
-            _ => {}
         }
+    }
+
+    /// How far to acquire an available span from `first` on; `None` ends the acquisition.
+    fn choose_end(&mut self, first: Offset, span: &Span, delivery_limit: i16) -> Option<Offset> {
+        let is_new = span.delivery_count == 0;
+        let continues = self.previous.as_ref() == Some(&span.acquisition);
+
+        // Unless the limit is strict, records that were acquired together are redelivered together, beyond the budget.
+        if self.budget <= 0 && (self.limits.is_strict || !continues || is_new) {
+            return None;
+        }
+        if !self.admit(span, continues, delivery_limit) {
+            return None;
+        }
+
         let end = if self.limits.is_strict {
             first + self.budget
-        } else if count == 0 {
+        } else if is_new {
+            // New records form ranges of whole batches, of about the preferred size.
             let mut starts = self.batches_from(first).iter().map(|batch| batch.offsets.start);
             let next_range = starts.find(|start| *start - first >= self.limits.batch_size.max(1));
             self.rounded_end(first).min(next_range.unwrap_or(Offset::MAX))
@@ -94,9 +113,15 @@ impl<'a> Acquirer<'a> {
 
     /// Locks a span, which begins at `first`.
     fn take(&mut self, first: Offset, span: &mut Span) {
-        (span.state, span.delivery_count) = (self.lock.clone(), span.delivery_count.saturating_add(1));
-        let (last_offset, delivery_count) = (span.end.0 - 1, span.delivery_count);
-        let continues = self.previous.replace(span.acquisition.clone()).as_ref() == Some(&span.acquisition);
+        span.state = self.lock.clone();
+        span.delivery_count = span.delivery_count.saturating_add(1);
+
+        let continues = self.previous.as_ref() == Some(&span.acquisition);
+        self.previous = Some(span.acquisition.clone());
+
+        // The spans of one earlier acquisition form one range in the response, if they join and have the same count.
+        let last_offset = span.end.0 - 1;
+        let delivery_count = span.delivery_count;
         match self.acquired.last_mut() {
             Some(last) if continues && last.last_offset + 1 == first.0 && last.delivery_count == delivery_count => {
                 last.last_offset = last_offset;
@@ -123,13 +148,18 @@ impl SharePartition {
 
     /// The offsets whose batches [`acquire`](Self::acquire) needs, from the [next offset](Self::next_offset) on.
     pub fn offsets_to_read(&self, max_records: i64) -> Option<Range<Offset>> {
-        let (from, mut left) = (self.next_offset()?, max_records);
+        let from = self.next_offset()?;
+        let mut left = max_records;
         for (first, span) in self.spans.range(from..).filter(|(_, span)| span.is_acquirable()) {
             if span.end - *first >= left {
-                return Some(from..if span.delivery_count == 0 { *first + left } else { span.acquisition.end });
+                // A redelivery may exceed the limit, up to the end of the earlier acquisition.
+                let end = if span.delivery_count == 0 { *first + left } else { span.acquisition.end };
+                return Some(from..end);
             }
             left -= span.end - *first;
         }
+
+        // The rest are records that have never been in flight.
         Some(from..self.end.saturating_add(left.min(self.capacity()).max(0)))
     }
 
@@ -142,32 +172,40 @@ impl SharePartition {
         batches: &[LogBatch],
         now_ms: i64,
     ) -> Vec<AcquiredRecords> {
-        let (Some(from), Some(head), Some(tail)) = (self.next_offset(), batches.first(), batches.last()) else {
-            return Vec::new();
-        };
-        let (capacity, read_end) = (self.capacity(), tail.offsets.end);
+        let Some(from) = self.next_offset() else { return Vec::new() };
+        let (Some(first_batch), Some(last_batch)) = (batches.first(), batches.last()) else { return Vec::new() };
+        let read_end = last_batch.offsets.end;
+
+        // Without capacity, only records that are in flight already can be acquired.
+        let capacity = self.capacity();
         let budget = if capacity > 0 { limits.max_records.min(capacity) } else { limits.max_records };
         let deadline_ms = now_ms + i64::from(self.rules.lock_duration_ms);
         let lock = RecordState::Acquired { member: Arc::clone(member), deadline_ms };
         let mut acquirer =
             Acquirer { lock, limits, batches, budget, throttle: None, previous: None, acquired: Vec::new() };
-        if from < head.offsets.start {
-            self.archive_gap(from..head.offsets.start);
+
+        if from < first_batch.offsets.start {
+            self.archive_gap(from..first_batch.offsets.start);
         }
+
         let mut first = from;
         loop {
             first = self.next_acquirable(first).unwrap_or(self.end);
             if first >= read_end {
                 break;
             }
+
+            // No in-flight record is left to acquire, so new records come in flight, unless this is a throttled
+            // redelivery.
             if first == self.end && capacity > 0 && acquirer.budget > 0 && acquirer.throttle.is_none() {
                 self.extend(acquirer.rounded_end(first).min(read_end), RecordState::Available, 0);
             }
-            let chosen =
-                self.spans.get(&first).and_then(|it| acquirer.choose_end(first, it, self.rules.delivery_limit));
-            let Some(end) = chosen else { break };
+
+            let Some(span) = self.spans.get(&first) else { break };
+            let Some(end) = acquirer.choose_end(first, span, self.rules.delivery_limit) else { break };
             first = self.deliver(first..end.min(read_end), &mut acquirer);
         }
+
         self.assert_invariants();
         acquirer.acquired
     }
@@ -175,10 +213,15 @@ impl SharePartition {
     /// Archives the available offsets that compaction has removed.
     fn archive_gap(&mut self, gap: Range<Offset>) {
         if self.spans.is_empty() {
-            return self.end = gap.end;
+            // With no record in flight, the start offset moves past the gap.
+            self.end = gap.end;
+            return;
         }
+
         self.extend(gap.end, RecordState::Available, 0);
-        self.spans_in(gap).filter(|span| span.is_acquirable()).for_each(|span| span.change(RecordState::Archived));
+        for span in self.spans_in(gap).filter(|span| span.is_acquirable()) {
+            span.change(RecordState::Archived);
+        }
         self.needs_write = true;
     }
 
@@ -188,14 +231,22 @@ impl SharePartition {
         let is_aborted = batches[0].is_aborted;
         let boundary = batches.iter().find(|batch| batch.is_aborted != is_aborted || batch.offsets.start >= end);
         let end = boundary.map_or(end, |batch| batch.offsets.start.min(end));
+
         acquirer.budget -= end - first;
-        acquirer.throttle = acquirer.throttle.map(|left| left - (end - first));
+        if let Some(left) = &mut acquirer.throttle {
+            *left -= end - first;
+        }
+
         self.needs_write |= is_aborted;
         for span in self.spans_in(first..end) {
             if span.delivery_count == 0 && !acquirer.limits.is_strict {
                 span.acquisition = first..end;
             }
-            if is_aborted { span.change(RecordState::Archived) } else { acquirer.take(first, span) }
+            if is_aborted {
+                span.change(RecordState::Archived);
+            } else {
+                acquirer.take(first, span);
+            }
         }
         end
     }

@@ -8,17 +8,20 @@ impl SharePartition {
         if !cfg!(debug_assertions) {
             return;
         }
+
         let mut next = self.start_offset();
         assert!(self.progress.0 <= next.0, "the stored start offset is ahead: {self:?}");
         for (first, span) in &self.spans {
             assert!(*first == next && *first < span.end, "the spans do not join at {next}: {self:?}");
             next = span.end;
+
             let reaches_disk = match span.durability {
                 Durability::Written => true,
                 Durability::Changed => self.needs_write,
                 Durability::Writing => self.writing.is_some(),
             };
             assert!(reaches_disk, "no write has the change at {first}: {self:?}");
+
             if matches!(span.state, RecordState::Acquired { .. }) {
                 assert_eq!(span.durability, Durability::Written, "{first} is delivered before its write: {self:?}");
                 assert!(span.delivery_count > 0, "the delivery of {first} is not counted: {self:?}");
