@@ -27,7 +27,8 @@
 //! | slow | The wait was above 250 ms for more than half of the last 10 s, or the probes find it slow |
 //! | excluded | It has left an ISR early, and stays out of those that can spare it until its probation is over |
 //!
-//! The probation is 10 s of prompt fetches, and doubles with each repeat.
+//! The probation is 10 s of prompt fetches, and doubles with each repeat. A follower that responds to probes gets
+//! 4 s more to become silent while it copies a log, or has yet to fetch in a new leader epoch.
 //!
 //! # Example
 //!

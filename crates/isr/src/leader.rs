@@ -7,6 +7,8 @@
 //! offset of the awaited followers, because a Fetch from an offset acknowledges every record below it. While the
 //! ISR is smaller than `min.insync.replicas`, the high watermark stands still. The write fails if this broker's
 //! leadership ends first, which its [`CommitTicket`](crate::CommitTicket) detects, or if the request times out.
+//! It also fails if an fsync fails or the partition is removed. A committed write gets NOT_ENOUGH_REPLICAS_AFTER_APPEND
+//! if the ISR is too small by then.
 //!
 //! # The states of a follower
 //!

@@ -11,7 +11,7 @@
 //! | expired | The last contact is older. The next contact makes the lease void |
 //! | void | The broker has yet to pass a barrier that it requests after the gap, or after [`Lease::revoke`] |
 //!
-//! For example, a contact at 1 s makes the lease valid until 2.5 s. The next contact comes at 3 s, so the lease is
+//! For example, a contact at 1 s extends a valid lease until 2.5 s. The next contact comes at 3 s, so the lease is
 //! void. The broker requests a barrier, and the controller responds with the offset 7. The lease is still void
 //! when the broker has applied offset 6. With offset 7 it is valid again, until 4.5 s.
 

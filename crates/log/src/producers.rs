@@ -3,7 +3,8 @@
 //!
 //! A producer is in one of three states:
 //!
-//! - *Unknown*: it has written nothing, or has expired. Its first batch may have any epoch and sequence.
+//! - *Unknown*: it has written nothing, or has expired. Its first batch may have any epoch, and any sequence
+//!   unless a verification restricts it.
 //! - *Known*: the log remembers its epoch and its last five batches.
 //! - *In a transaction*: it is known, and has written a transactional batch that no marker has followed yet.
 //!

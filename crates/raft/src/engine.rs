@@ -6,7 +6,7 @@
 //! | Unattached | asks the controllers for the leader | Follower; Prospective after the election timeout |
 //! | Follower | fetches from the leader | Prospective after the fetch timeout |
 //! | Prospective | requests pre-votes | Candidate with a majority, else Follower or Unattached |
-//! | Candidate | requests votes in a new epoch | Leader with a majority; Prospective after the election timeout |
+//! | Candidate | requests votes in a new epoch | Leader with a majority; Prospective at the timeout, if rejected or after 20 s |
 //! | Leader | serves fetches | Resigned at a shutdown, after its removal, or when no majority fetches |
 //! | Resigned | sends EndQuorumEpoch | Unattached, in the next epoch |
 //!

@@ -4,7 +4,7 @@
 //!
 //! A share partition is uninitialized until [`StateOperation::Initialize`], and again after a deletion. A leader
 //! reads the state before it writes, which fences the leaders of earlier epochs. If the state is reset or deleted
-//! after a read, it counts as *replaced*, and writes fail until the next read.
+//! after a read, it counts as *replaced*, and writes fail until the next read, or until it is pruned.
 //!
 //! For example, with two updates per snapshot:
 //!
