@@ -1,5 +1,27 @@
 //! A consumer group: the coordinator computes the target assignment, and members reconcile to it through heartbeats.
 //!
+//! | group state | meaning |
+//! |---|---|
+//! | Empty | the group has no members |
+//! | Assigning | the group epoch was bumped, and the target assignment for it has not been computed yet |
+//! | Reconciling | a member has not reached the target assignment |
+//! | Stable | every member is in the assignment epoch and owns its target |
+//!
+//! Each member has its own [`MemberState`], because a partition moves only after its previous owner has revoked it
+//! (KIP-848). For example, A owns all four partitions of a topic in epoch 2. B joins, which bumps the group epoch to
+//! 3, with the targets 0 and 1 for A, and 2 and 3 for B:
+//!
+//! ```text
+//! heartbeat             sender's state  epoch  assigned  revoking
+//! B joins               Unreleased      3      none
+//! A reports 0, 1, 2, 3  Unrevoked       2      0, 1      2, 3
+//! A reports 0, 1        Stable          3      0, 1
+//! B reports none        Stable          3      2, 3
+//! ```
+//!
+//! A can still commit offsets for 2 and 3 while it revokes them. It is removed from the group if it does not confirm
+//! the revocation within its rebalance timeout.
+//!
 //! | module | contents |
 //! |---|---|
 //! | `assign` | the assignors |
@@ -48,7 +70,7 @@ pub(super) struct Resolved {
     topics: BTreeSet<String>,
     /// The metadata version up to which `topics` is known to be valid.
     version: i64,
-    /// When it was resolved, ms since 1970.
+    /// When the expression was resolved, ms since 1970.
     timestamp: i64,
 }
 
@@ -112,6 +134,7 @@ impl ConsumerGroup {
         }
     }
 
+    /// Adds a member's partitions to `owners`.
     fn claim(&mut self, id: &str) {
         let Some(member) = self.members.get(id) else { return };
         for (topic, partitions) in member.assigned.iter().chain(&member.revoking) {
@@ -139,6 +162,7 @@ impl ConsumerGroup {
         member.names.iter().chain(self.regexes.get(&member.regex).into_iter().flat_map(|resolved| &resolved.topics))
     }
 
+    /// The metadata hash of the topics that `members` subscribe to.
     fn hash_of<'m>(&'m self, members: impl Iterator<Item = &'m Member>, metadata: &dyn Metadata) -> i64 {
         metadata::hash_of(members.flat_map(|member| self.topics_of(member)), metadata)
     }
@@ -149,7 +173,9 @@ impl ConsumerGroup {
             metadata::skip_unrelated_changes(&mut version, metadata, |topic| self.is_subscribed_to(topic));
             self.compared_version = Some(version);
         }
+
         for (expression, resolved) in &mut self.regexes {
+            // The expression is compiled only if there is a changed topic to match.
             let compiled = LazyCell::new(|| whole_match(expression));
             let matches = |topic: &str| compiled.as_ref().is_ok_and(|matches| matches(topic));
             metadata::skip_unrelated_changes(&mut resolved.version, metadata, matches);
@@ -162,10 +188,12 @@ impl ConsumerGroup {
         self.members.values().any(|member| member.names.contains(topic) || by_regex(&member.regex))
     }
 
-    /// The assignor that most members prefer, or `None` if no member names one.
+    /// The assignor that most members prefer, or `None` if no member names one. The last name wins a tie.
     fn assignor<'m>(members: impl Iterator<Item = &'m Member>) -> Option<&'m str> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
-        members.filter_map(|member| member.assignor.as_deref()).for_each(|name| *votes.entry(name).or_default() += 1);
+        for name in members.filter_map(|member| member.assignor.as_deref()) {
+            *votes.entry(name).or_default() += 1;
+        }
         votes.into_iter().max_by_key(|(_, votes)| *votes).map(|(name, _)| name)
     }
 
@@ -179,10 +207,13 @@ impl ConsumerGroup {
                 all.partitions.insert(info.id, info.partitions());
                 assignee.topics.insert(info.id);
             }
+
+            // A static member that rejoins under a new id inherits the target of its old id.
             let target = self.targets.get(&member.id).or_else(|| gone.first().and_then(|gone| self.targets.get(gone)));
             assignee.target = target.cloned().unwrap_or_default();
             all.members.insert(Arc::clone(&member.id), assignee);
         }
+
         let default = metadata.assignors().into_iter().next().unwrap_or_default();
         assign::assign(Self::assignor(members).unwrap_or(&default), &all)
     }
@@ -194,9 +225,13 @@ impl ConsumerGroup {
     pub(super) fn may_commit(&self, request: &OffsetCommitRequest<'_>, version: i16) -> Result<(), ErrorCode> {
         let member = self.members.get(&*request.member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
         let epoch = request.generation_id_or_member_epoch;
+
+        // A classic-protocol member sends its member epoch as the generation.
         if member.classic.is_some() {
             return if member.epoch == epoch { Ok(()) } else { Err(ErrorCode::ILLEGAL_GENERATION) };
         }
+
+        // Partitions pending revocation count as owned, so that the member can commit before it releases them.
         let has_owned = |topic, partition| {
             let since =
                 [&member.assigned, &member.revoking].into_iter().find_map(|owned| owned.get(&topic)?.get(&partition));
@@ -216,10 +251,12 @@ impl ConsumerGroup {
     /// UNKNOWN_MEMBER_ID, ILLEGAL_GENERATION or STALE_MEMBER_EPOCH.
     pub(super) fn may_fetch(&self, member: &str, epoch: i32) -> Result<(), ErrorCode> {
         let known = self.members.get(member).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        match known.classic {
-            _ if known.epoch == epoch => Ok(()),
-            Some(_) => Err(ErrorCode::ILLEGAL_GENERATION),
-            None => Err(ErrorCode::STALE_MEMBER_EPOCH),
+        if known.epoch == epoch {
+            Ok(())
+        } else if known.classic.is_some() {
+            Err(ErrorCode::ILLEGAL_GENERATION)
+        } else {
+            Err(ErrorCode::STALE_MEMBER_EPOCH)
         }
     }
 

@@ -56,7 +56,7 @@ pub(super) trait Protocol: GroupType + Default {
 /// The versions of a group and of its target assignment.
 #[derive(Debug)]
 pub(super) struct Epochs {
-    /// The group epoch. It is bumped when the inputs of the assignment change.
+    /// The group epoch, which is bumped when the inputs of the assignment change.
     pub(super) group: i32,
     /// Hash of the metadata of the group's topics.
     pub(super) metadata_hash: i64,
@@ -155,7 +155,8 @@ pub(super) fn start_session_of(group: &Arc<str>, member: &Arc<str>, timeout_ms: 
 
 /// Cancels all timers of a member.
 pub(super) fn cancel_timers(group: &Arc<str>, member: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
-    let (group, member) = (|| Arc::clone(group), || Arc::clone(member));
+    let group = || Arc::clone(group);
+    let member = || Arc::clone(member);
     cx.cancel_timer(&Timer::MemberSession { group: group(), member: member() });
     cx.cancel_timer(&Timer::Revocation { group: group(), member: member() });
     cx.cancel_timer(&Timer::ClassicJoin { group: group(), member: member() });
@@ -167,8 +168,13 @@ pub(super) fn check_ids(client_id: &str, ids: &[(&str, Option<&Str<'_>>)]) -> Re
     if client_id.len() > MAX_CLIENT_ID_BYTES {
         return Err(GroupError::invalid("ClientId is too long to be stored."));
     }
-    let blank = ids.iter().find(|(_, id)| id.is_some_and(|id| id.trim().is_empty()));
-    blank.map_or(Ok(()), |(name, _)| Err(GroupError::invalid(format!("{name} can't be empty."))))
+
+    for (name, id) in ids {
+        if id.is_some_and(|id| id.trim().is_empty()) {
+            return Err(GroupError::invalid(format!("{name} can't be empty.")));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that a group of `members` can admit another one.
@@ -197,6 +203,9 @@ pub(super) fn check_instance<'m, M>(
 }
 
 /// Checks the epoch of a member's commit. An older one is accepted if the member has owned all partitions since then.
+///
+/// For example, a member in epoch 3 got partition 0 in epoch 2 and partition 2 in epoch 3. A commit with epoch 2
+/// succeeds for partition 0 alone, and fails as a whole with STALE_MEMBER_EPOCH if it includes partition 2.
 pub(super) fn check_commit_epoch(
     received: i32,
     current: i32,

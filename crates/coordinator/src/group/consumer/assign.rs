@@ -39,13 +39,17 @@ pub(super) fn assign(name: &str, all: &Assignees) -> Assignments {
 fn range(all: &Assignees) -> Assignments {
     let mut order: Vec<_> = all.members.iter().collect();
     order.sort_indirect_by_key(|(id, member)| (member.instance.is_none(), member.instance.clone(), Arc::clone(id)));
+
     let mut assignments: Assignments = all.members.keys().map(|id| (Arc::clone(id), Partitions::new())).collect_map();
     for (topic, partitions) in &all.partitions {
-        let readers: Vec<_> = order.iter().filter(|(_, member)| member.topics.contains(topic)).collect();
-        let count = i32::try_from(readers.len()).unwrap_or(i32::MAX).max(1);
-        let (quota, extra) = (partitions / count, partitions % count);
+        let subscribers: Vec<_> = order.iter().filter(|(_, member)| member.topics.contains(topic)).collect();
+        let count = i32::try_from(subscribers.len()).unwrap_or(i32::MAX).max(1);
+        let quota = partitions / count;
+        let extra = partitions % count;
+
+        // The first `extra` subscribers get one partition more than the quota.
         let mut next = 0;
-        for (at, (id, _)) in (0..).zip(readers) {
+        for (at, (id, _)) in (0..).zip(subscribers) {
             let end = next + quota + i32::from(at < extra);
             if end > next
                 && let Some(own) = assignments.get_mut(*id)
@@ -60,10 +64,12 @@ fn range(all: &Assignees) -> Assignments {
 
 fn uniform(all: &Assignees) -> Assignments {
     let mut load = Load::keeping(all);
+
     let first = all.members.values().next().map(|member| &member.topics);
     if all.members.values().all(|member| Some(&member.topics) == first) {
-        load.cut(all);
+        load.trim_to_quota(all);
     }
+
     load.assign_remaining(all);
     load.balance(all);
     load.assignments
@@ -101,7 +107,7 @@ impl Load {
         self.owned.insert((topic, partition));
     }
 
-    fn take(&mut self, member: &Arc<str>, topic: Uuid, partition: i32) {
+    fn unassign(&mut self, member: &Arc<str>, topic: Uuid, partition: i32) {
         if let Some(own) = self.assignments.get_mut(member)
             && let Some(partitions) = own.get_mut(&topic)
             && partitions.remove(&partition)
@@ -117,37 +123,41 @@ impl Load {
     }
 
     /// Trims each member to its quota. Used when all members subscribe to the same topics.
-    fn cut(&mut self, all: &Assignees) {
+    fn trim_to_quota(&mut self, all: &Assignees) {
         let topics = all.members.values().next().map(|member| member.topics.clone()).unwrap_or_default();
         let total: usize =
             topics.iter().filter_map(|topic| all.partitions.get(topic)).map(|count| *count as usize).sum();
         let members = all.members.len().max(1);
-        let (quota, mut extra) = (total / members, total % members);
+        let quota = total / members;
+        let mut extra = total % members;
+
         for id in all.members.keys() {
             let max_size = quota + usize::from(extra > 0);
             extra = extra.saturating_sub(1);
+
             let own = self.assignments.get(id).cloned().unwrap_or_default();
             let too_many =
                 own.into_iter().flat_map(|(topic, all)| all.into_iter().map(move |one| (topic, one))).skip(max_size);
             for (topic, partition) in too_many.collect::<Vec<_>>() {
-                self.take(id, topic, partition);
+                self.unassign(id, topic, partition);
             }
         }
     }
 
     /// Gives each unassigned partition to the least loaded subscriber. Topics with few subscribers come first.
     fn assign_remaining(&mut self, all: &Assignees) {
-        let readers_of = |topic: &Uuid| -> Vec<&Arc<str>> {
+        let subscribers_of = |topic: &Uuid| -> Vec<&Arc<str>> {
             all.members.iter().filter(|(_, member)| member.topics.contains(topic)).map(|(id, _)| id).collect()
         };
         let mut topics: Vec<_> =
-            all.partitions.iter().map(|(topic, count)| (readers_of(topic), topic, count)).collect();
-        topics.sort_indirect_by_key(|(readers, topic, _)| (readers.len(), **topic));
-        for (readers, topic, count) in topics {
-            for partition in
-                (0..*count).filter(|partition| !self.owned.contains(&(*topic, *partition))).collect::<Vec<_>>()
-            {
-                let fewest = readers.iter().min_by_key(|id| (self.counts.get(**id).copied(), Arc::clone(id)));
+            all.partitions.iter().map(|(topic, count)| (subscribers_of(topic), topic, count)).collect();
+        topics.sort_indirect_by_key(|(subscribers, topic, _)| (subscribers.len(), **topic));
+
+        for (subscribers, topic, count) in topics {
+            let unassigned: Vec<_> =
+                (0..*count).filter(|partition| !self.owned.contains(&(*topic, *partition))).collect();
+            for partition in unassigned {
+                let fewest = subscribers.iter().min_by_key(|id| (self.counts.get(**id).copied(), Arc::clone(id)));
                 if let Some(member) = fewest {
                     self.assign_to(member, *topic, partition);
                 }
@@ -157,19 +167,22 @@ impl Load {
 
     /// Moves partitions until no member has at least two more than another subscriber of one of its assigned topics.
     fn balance(&mut self, all: &Assignees) {
-        while let Some((from, to, topic, partition)) = self.unfair(all) {
-            self.take(&from, topic, partition);
+        while let Some((from, to, topic, partition)) = self.next_move(all) {
+            self.unassign(&from, topic, partition);
             self.assign_to(&to, topic, partition);
         }
     }
 
-    fn unfair(&self, all: &Assignees) -> Option<(Arc<str>, Arc<str>, Uuid, i32)> {
+    /// Finds a partition to move, trying the most loaded member first. Returns its owner, its new owner, and the
+    /// topic and index.
+    fn next_move(&self, all: &Assignees) -> Option<(Arc<str>, Arc<str>, Uuid, i32)> {
         let mut by_count: Vec<_> = self.counts.iter().collect();
         by_count.sort_indirect_by_key(|(_, count)| std::cmp::Reverse(**count));
+
         for (from, count) in by_count {
             for (topic, partitions) in self.assignments.get(from)? {
-                let readers = all.members.iter().filter(|(_, member)| member.topics.contains(topic));
-                let to = readers.map(|(id, _)| id).min_by_key(|id| self.counts.get(*id).copied());
+                let subscribers = all.members.iter().filter(|(_, member)| member.topics.contains(topic));
+                let to = subscribers.map(|(id, _)| id).min_by_key(|id| self.counts.get(*id).copied());
                 if let (Some(to), Some(partition)) = (to, partitions.last())
                     && self.counts.get(to).is_some_and(|other| other + 1 < *count)
                 {

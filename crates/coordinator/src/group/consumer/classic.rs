@@ -1,6 +1,6 @@
-//! Classic-protocol members of a consumer group. They send JoinGroup, SyncGroup, Heartbeat and LeaveGroup as usual, but
-//! the coordinator assigns. A member's generation is its member epoch. Each reconciliation step takes another
-//! JoinGroup.
+//! Classic-protocol members of a consumer group. These members send JoinGroup, SyncGroup, Heartbeat and LeaveGroup as
+//! usual, but the coordinator assigns. A member's generation is its member epoch. Each reconciliation step takes
+//! another JoinGroup.
 
 use std::sync::Arc;
 
@@ -40,7 +40,8 @@ impl Groups {
         }
     }
 
-    /// An error comes with the member id for the response, which is usually empty.
+    /// Admits the member and takes its next reconciliation step. An error comes with the member id for the response,
+    /// which is usually empty.
     fn classic_join(
         &mut self,
         ticket: Ticket,
@@ -51,6 +52,7 @@ impl Groups {
         let rejected = |error| (Arc::from(""), error);
         let (id, group) =
             self.groups.get_key_value::<ConsumerGroup>(&request.group_id).expect("the caller has checked");
+
         let member_id = member_id(&request.member_id, cx);
         let protocols = Protocols::of(&request.protocols);
         group.check_classic_join(&member_id, &request.protocol_type, &protocols, cx).map_err(rejected)?;
@@ -58,26 +60,31 @@ impl Groups {
         if is_new && join.requires_member_id && request.group_instance_id.is_none() {
             return Err((member_id, ErrorCode::MEMBER_ID_REQUIRED));
         }
+
         let metadata = Arc::clone(&cx.settings().metadata);
         let mut records = cx.records();
-        let writing = GroupWriter::new(id, &mut records);
-        let mut step = Step::new(group, &*metadata, writing);
+        let mut step = Step::new(group, &*metadata, GroupWriter::new(id, &mut records));
         let before = step.classic_member(&member_id, request.group_instance_id.as_deref(), is_new).map_err(rejected)?;
-        let (_, first) = protocols.iter().next().unwrap_or_default();
-        let subscription = Subscription::read(first).ok_or_else(|| rejected(ErrorCode::INCONSISTENT_GROUP_PROTOCOL))?;
+
+        let (_, preferred) = protocols.iter().next().unwrap_or_default();
+        let subscription =
+            Subscription::read(preferred).ok_or_else(|| rejected(ErrorCode::INCONSISTENT_GROUP_PROTOCOL))?;
         let updated_member = updated_member(&before, join, &subscription, protocols);
-        let changed = step.subscribe(&before, &updated_member).map_err(|error| rejected(error.code))?;
+        let subscription_changed = step.subscribe(&before, &updated_member).map_err(|error| rejected(error.code))?;
         let owned = subscription.owned(&*metadata);
+
+        // A static member that replaces the last consumer-protocol member downgrades the group instead of reconciling.
         let replaced = request.group_instance_id.as_deref().and_then(|instance| group.static_member(instance));
         let downgrades = replaced.is_some_and(|replaced| group.may_downgrade_replacing(replaced, cx.settings()));
         let (after, downgraded) = if downgrades {
             // The member's generation becomes that of the classic group.
             let after = Member { epoch: group.epochs.group, ..updated_member };
-            let downgraded = group.downgrade_replacing(id, &after, changed, &mut step.writing, cx);
+            let downgraded = group.downgrade_replacing(id, &after, subscription_changed, &mut step.writer, cx);
             (after, Some(downgraded))
         } else {
-            (step.reconcile(&updated_member, changed, cx.now().wall_ms, Some(&owned)), None)
+            (step.reconcile(&updated_member, subscription_changed, cx.now().wall_ms, Some(&owned)), None)
         };
+
         let joined = Joined {
             ticket,
             group: Arc::clone(id),
@@ -101,6 +108,8 @@ impl Groups {
         if let Err(error) = outcome {
             return cx.reply(ticket, Reply::Join(join_error("", error)));
         }
+
+        // After a downgrade, the classic group's own timers apply.
         if self.groups.get::<ConsumerGroup>(&group).is_some() {
             cx.cancel_timer(&Timer::ClassicJoin { group: Arc::clone(&group), member: Arc::clone(&member) });
             start_session_of(&group, &member, joined.session_timeout_ms.into(), cx);
@@ -133,17 +142,23 @@ impl Groups {
         let (id, group) =
             self.groups.get_key_value::<ConsumerGroup>(&request.group_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
         let (member, classic) = group.classic_member(sender, request.generation_id)?;
+
         let (name, subscription) = classic.protocols.iter().next().unwrap_or_default();
         let differs = |requested: Option<&str>, known: &str| requested.is_some_and(|requested| requested != known);
         if differs(request.protocol_type.as_deref(), CONSUMER) || differs(request.protocol_name.as_deref(), name) {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
+
+        // A member behind the assignment epoch must rejoin, unless it has partitions to revoke: it learns which from
+        // this response.
         if group.epochs.target > member.epoch && member.state != MemberState::Unrevoked {
             expect_join(id, member, cx);
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
         }
+
         cx.cancel_timer(&Timer::ClassicSync { group: Arc::clone(id), member: Arc::clone(&member.id) });
         start_session_of(id, &member.id, classic.session_timeout_ms.into(), cx);
+
         let assigned = member.assigned.iter().map(|(topic, own)| (*topic, own.keys().copied().collect()));
         let text = |text: &Option<milena_protocol::Str<'_>>| text.as_deref().map(|text| text.to_owned().into());
         Ok(SyncGroupResponse {
@@ -165,6 +180,7 @@ impl Groups {
             self.groups.get_key_value::<ConsumerGroup>(&request.group_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
         let (member, classic) = group.classic_member(sender, request.generation_id)?;
         start_session_of(id, &member.id, classic.session_timeout_ms.into(), cx);
+
         if !group.has_next_step(member) && !group.waits_for_assignment(id, cx) {
             return Ok(());
         }
@@ -180,21 +196,28 @@ impl Groups {
         cx: &mut GroupCx<'_, '_>,
     ) {
         let Some((id, group)) = self.groups.get_key_value::<ConsumerGroup>(&request.group_id) else { return };
+
         let mut gone: Vec<Arc<str>> = Vec::new();
         let mut left = Vec::with_capacity(request.members.len());
         for member in &request.members {
-            let outcome = group.leaving(member).map(|known| {
-                if !gone.contains(known) {
-                    events::member_left(id, known);
-                    gone.push(Arc::clone(known));
+            let error = match group.leaving(member) {
+                Ok(known) => {
+                    if !gone.contains(known) {
+                        events::member_left(id, known);
+                        gone.push(Arc::clone(known));
+                    }
+                    ErrorCode::NONE
                 }
-            });
-            left.push(leave::member_response(member, outcome.err().unwrap_or(ErrorCode::NONE)));
+                Err(error) => error,
+            };
+            left.push(leave::member_response(member, error));
         }
+
         let response = leave::Response::new(left);
         if gone.is_empty() {
             return cx.reply_when_committed(ticket, Reply::Leave(response.or_failed(Ok(()))));
         }
+
         let mut records = cx.records();
         let downgraded = group.drop_members(id, &gone, "left", &mut records, cx);
         write(records, downgraded, After::Left(ticket, response), cx);
@@ -216,15 +239,17 @@ fn updated_member(before: &Member, join: &Join<'_>, subscription: &Subscription,
     if request.rebalance_timeout_ms != -1 {
         after.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
+
     after.names = subscription.topics.clone();
     after.regex = String::new();
+
     join.client_id.clone_into(&mut after.client_id);
     join.client_host.clone_into(&mut after.client_host);
     after.classic = Some(ClassicSide { session_timeout_ms: request.session_timeout_ms, protocols });
     after
 }
 
-/// The JoinGroup response. It names the member's first protocol as the group's protocol, and no leader.
+/// The JoinGroup response, which names the member's first protocol as the group's protocol, and no leader.
 fn joined(member: &Member) -> JoinGroupResponse<'static> {
     let protocol = member.classic.as_ref().and_then(|classic| classic.protocols.names().next()).map(str::to_owned);
     JoinGroupResponse {
@@ -248,6 +273,7 @@ impl ConsumerGroup {
         if !self.members.contains_key(member) && self.members.len() >= cx.settings().consumer_max_size {
             return Err(ErrorCode::GROUP_MAX_SIZE_REACHED);
         }
+
         let classic = || self.members.values().filter_map(|member| member.classic.as_ref());
         let supported_by_all = |name: &str| classic().all(|other| other.protocols.metadata(name).is_some());
         let supported = protocol_type == CONSUMER && protocols.names().any(supported_by_all);
@@ -272,17 +298,21 @@ impl ConsumerGroup {
     /// Resolves a LeaveGroup entry. An admin client identifies a static member by instance id alone.
     fn leaving(&self, named: &MemberIdentity<'_>) -> Result<&Arc<str>, ErrorCode> {
         let instance = named.group_instance_id.as_deref();
-        let by_name = instance.filter(|_| named.member_id.is_empty()).map(|instance| self.static_member(instance));
-        match by_name {
-            Some(member) => member.map(|member| &member.id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID),
-            None => self.identified(identity(&named.member_id, instance)).map(|member| &member.id),
-        }
+        let member = match instance {
+            Some(instance) if named.member_id.is_empty() => {
+                self.static_member(instance).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?
+            }
+            _ => self.identified(identity(&named.member_id, instance))?,
+        };
+        Ok(&member.id)
     }
 
     /// Whether rejoining would advance the member's reconciliation.
     fn has_next_step(&self, member: &Member) -> bool {
+        if member.epoch < self.epochs.target {
+            return true;
+        }
         match member.state {
-            _ if member.epoch < self.epochs.target => true,
             MemberState::Unrevoked => true,
             MemberState::Unreleased => !self.waits_for_others(member),
             MemberState::Stable | MemberState::Unknown => false,
@@ -291,12 +321,9 @@ impl ConsumerGroup {
 
     /// Whether a new assignment is due and no ConsumerGroupHeartbeat can trigger it, because all members are classic.
     fn waits_for_assignment(&self, id: &str, cx: &GroupCx<'_, '_>) -> bool {
-        self.epochs.is_assignment_due::<ConsumerGroup>(
-            id,
-            self.epochs.group,
-            &*cx.settings().metadata,
-            cx.now().wall_ms,
-        ) && self.members.values().all(|member| member.classic.is_some())
+        let metadata = &*cx.settings().metadata;
+        let is_due = self.epochs.is_assignment_due::<ConsumerGroup>(id, self.epochs.group, metadata, cx.now().wall_ms);
+        is_due && self.members.values().all(|member| member.classic.is_some())
     }
 
     /// Whether other members still own partitions of this member's target assignment.

@@ -16,14 +16,17 @@ const CONSUMER_MEMBER: i8 = 1;
 
 impl ConsumerGroup {
     pub(in crate::group) fn describe(&self, id: &str, metadata: &dyn Metadata) -> DescribedGroup<'static> {
+        let assignor = match Self::assignor(self.members.values()) {
+            Some(preferred) => preferred.to_owned(),
+            None => metadata.assignors().into_iter().next().unwrap_or_default(),
+        };
+
         DescribedGroup {
             group_id: id.to_owned().into(),
             group_state: self.state().into(),
             group_epoch: self.epochs.group,
             assignment_epoch: self.epochs.target,
-            assignor_name: Self::assignor(self.members.values())
-                .map_or_else(|| metadata.assignors().into_iter().next().unwrap_or_default(), str::to_owned)
-                .into(),
+            assignor_name: assignor.into(),
             members: self.members.values().map(|member| self.described(member, metadata)).collect(),
             ..Default::default()
         }
@@ -35,6 +38,7 @@ impl ConsumerGroup {
         for (topic, partitions) in member.assigned.iter().chain(&member.revoking) {
             owned.entry(*topic).or_default().extend(partitions.keys());
         }
+
         let target = self.targets.get(&member.id).into_iter().flatten();
         Described {
             member_id: member.id.to_string().into(),
@@ -47,7 +51,7 @@ impl ConsumerGroup {
             subscribed_topic_regex: Some(member.regex.clone().into()),
             assignment: named(owned, metadata),
             target_assignment: named(target.map(|(id, all)| (*id, all.iter().copied().collect())), metadata),
-            member_type: member.classic.as_ref().map_or(CONSUMER_MEMBER, |_| CLASSIC_MEMBER),
+            member_type: if member.classic.is_some() { CLASSIC_MEMBER } else { CONSUMER_MEMBER },
         }
     }
 }

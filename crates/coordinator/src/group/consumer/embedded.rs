@@ -12,7 +12,7 @@ use milena_protocol::{Message, Reader, Uuid, Writer};
 use super::metadata::Metadata;
 use crate::group::Partitions;
 
-/// Highest known version of both messages. Newer versions are parsed and answered as this one.
+/// Highest known version of both messages. A newer version is parsed as this one, and gets a response in this one.
 const HIGHEST_VERSION: i16 = 3;
 
 /// A consumer's subscription.
@@ -62,10 +62,12 @@ pub(super) fn read_assignment(bytes: &[u8], metadata: &dyn Metadata) -> Option<A
     if bytes.is_empty() {
         return Some(Assigned::Partitions(Partitions::new()));
     }
+
     let read: ConsumerProtocolAssignment<'_> = read(bytes)?;
     if read.user_data.is_some_and(|data| !data.is_empty()) {
         return Some(Assigned::WithUserData);
     }
+
     let mut partitions = Partitions::new();
     for topic in &read.assigned_partitions {
         if let Some(info) = metadata.topic(&topic.topic) {
@@ -83,10 +85,9 @@ pub(in crate::group) fn assignment<'p>(
 ) -> Vec<u8> {
     let version = version_of(subscription).unwrap_or(0);
     let named = partitions.filter_map(|(id, partitions)| Some((metadata.name(id)?, partitions))).collect_map();
-    let topic =
-        |(topic, partitions): (String, Vec<i32>)| TopicPartition { topic: topic.into(), partitions: partitions.into() };
-    let value =
-        ConsumerProtocolAssignment { assigned_partitions: named.into_iter().map(topic).collect(), user_data: None };
+    let topics = named.into_iter().map(|(topic, all)| TopicPartition { topic: topic.into(), partitions: all.into() });
+    let value = ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data: None };
+
     let mut writer = Writer::new();
     writer.i16(version);
     value.encode(&mut writer, version).expect("names of topics are short");

@@ -33,27 +33,33 @@ use crate::records::Records;
 pub struct PendingHeartbeat {
     pub(super) ticket: Ticket,
     pub(super) response: ConsumerGroupHeartbeatResponse<'static>,
-    /// The group whose regular expressions are resolved after the commit, and with whose rights.
+    /// The group whose regular expressions are resolved after the commit, and the caller whose permissions apply.
     pub(super) resolve: Option<(Arc<str>, Caller)>,
 }
 
 impl Groups {
+    /// Handles ConsumerGroupHeartbeat.
     pub(in crate::group) fn consumer_heartbeat(
         &mut self,
         ticket: Ticket,
         heartbeat: &ConsumerHeartbeat<'_>,
         cx: &mut GroupCx<'_, '_>,
     ) {
+        if let Err(error) = check(heartbeat, cx) {
+            return cx.reply(ticket, Reply::ConsumerHeartbeat(rejected(error)));
+        }
+
         let request = &heartbeat.request;
         let mut records = cx.records();
-        let outcome = check(heartbeat, cx).and_then(|()| match request.member_epoch {
+        let outcome = match request.member_epoch {
             LEAVE | LEAVE_TEMPORARILY => self.handle_consumer_leave(request, &mut records, cx),
             _ => self.handle_consumer_heartbeat(heartbeat, &mut records, cx),
-        });
+        };
         let Outcome { response, resolve, downgraded } = match outcome {
             Ok(outcome) => outcome,
             Err(error) => return cx.reply(ticket, Reply::ConsumerHeartbeat(rejected(error))),
         };
+
         let resolve = resolve.map(|group| (group, heartbeat.caller.clone()));
         // The response depends on earlier writes, so it waits for their commit even if `records` is empty.
         write(records, downgraded, After::PendingHeartbeat(PendingHeartbeat { ticket, response, resolve }), cx);
@@ -77,9 +83,10 @@ impl Groups {
         }
     }
 
-    /// Creates the consumer group for a joining member if none exists. An empty classic group is replaced, and a
-    /// non-empty one is upgraded.
-    fn joined_group(
+    /// Returns the group that a heartbeat works on if the id has no consumer group yet: a new one, which replaces an
+    /// empty classic group, or the upgrade of a classic group with members. If the consumer group exists, the result is
+    /// an empty placeholder.
+    fn new_consumer_group(
         &mut self,
         id: &Arc<str>,
         joins: bool,
@@ -87,8 +94,10 @@ impl Groups {
         cx: &mut GroupCx<'_, '_>,
     ) -> Result<ConsumerGroup, GroupError> {
         if !matches!(self.groups.any(id), None | Some(Group::Classic(_))) {
-            return self.groups.require::<ConsumerGroup>(id).map(|_| ConsumerGroup::default());
+            self.groups.require::<ConsumerGroup>(id)?;
+            return Ok(ConsumerGroup::default());
         }
+
         match self.group(id) {
             // A member that arrives from a mirror's source joins again. GROUP_ID_NOT_FOUND would be fatal to it.
             Some(classic) if !joins && classic.is_simple() => Err(ErrorCode::UNKNOWN_MEMBER_ID.into()),
@@ -104,6 +113,7 @@ impl Groups {
         }
     }
 
+    /// Handles the heartbeat of a member that joins or stays, and adds the resulting changes to `records`.
     fn handle_consumer_heartbeat(
         &mut self,
         heartbeat: &ConsumerHeartbeat<'_>,
@@ -112,8 +122,10 @@ impl Groups {
     ) -> Result<Outcome, GroupError> {
         let request = &heartbeat.request;
         let id: Arc<str> = Arc::from(&*request.group_id);
+
+        // A group that this heartbeat creates or upgrades is not in the map until its records are replayed.
         let in_rebalance = self.groups.get::<ClassicGroup>(&id).is_some_and(|classic| classic.state() != State::Stable);
-        let new = self.joined_group(&id, request.member_epoch == JOIN, records, cx)?;
+        let new = self.new_consumer_group(&id, request.member_epoch == JOIN, records, cx)?;
         let member_id = member_id(&request.member_id, cx);
         let metadata = Arc::clone(&cx.settings().metadata);
         let now_ms = cx.now().wall_ms;
@@ -121,32 +133,39 @@ impl Groups {
             group.skip_unrelated_changes(&*metadata);
         }
         let group = self.groups.get::<ConsumerGroup>(&id).unwrap_or(&new);
-        let writing = GroupWriter::new(&id, records);
-        let mut step = Step::new(group, &*metadata, writing);
+
+        // Update the member, bump the group epoch if necessary, and move the member one step towards its target.
+        let mut step = Step::new(group, &*metadata, GroupWriter::new(&id, records));
         // If the classic group was rebalancing, its last assignment is incomplete and must be recomputed.
         step.is_upgraded = in_rebalance && !new.is_empty();
         let before = step.member(&member_id, request, cx.settings().consumer_max_size)?;
         let updated_member = updated_member(&before, heartbeat);
-        let changed = step.subscribe(&before, &updated_member)?;
-        let after = step.reconcile(&updated_member, changed, now_ms, request.topic_partitions.as_deref());
-        let bumped = step.epoch != group.epochs.group;
+        let subscription_changed = step.subscribe(&before, &updated_member)?;
+        let after = step.reconcile(&updated_member, subscription_changed, now_ms, request.topic_partitions.as_deref());
+        let is_bumped = step.epoch != group.epochs.group;
         let resolve = step.is_lookup_due(&after, now_ms).then(|| Arc::clone(&id));
-        if let Some(group) = self.groups.get_mut::<ConsumerGroup>(&id).filter(|_| !bumped) {
+
+        // Without a bump, the stored hash is valid for this metadata version, and later heartbeats need not compute it.
+        // After a bump the write of the new hash may still fail, so the next heartbeat compares again.
+        if !is_bumped && let Some(group) = self.groups.get_mut::<ConsumerGroup>(&id) {
             group.compared_version = Some(metadata.version());
         }
+
         ConsumerGroup::start_session(&id, &member_id, cx);
         let timer = Timer::Revocation { group: Arc::clone(&id), member: member_id };
         if after.state != MemberState::Unrevoked {
             cx.cancel_timer(&timer);
         } else if after != updated_member {
+            // Only a reconciliation step restarts the timer. Otherwise heartbeats alone would extend the deadline.
             cx.set_timer(timer, after.rebalance_timeout_ms.into());
         }
+
+        let sends_assignment = is_full_request(request) || after.assigned != before.assigned;
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(after.id.to_string().into()),
             member_epoch: after.epoch,
             heartbeat_interval_ms: ConsumerGroup::heartbeat_interval_ms(&id, &*metadata),
-            assignment: (is_full_request(request) || after.assigned != before.assigned)
-                .then(|| assignment(&after.assigned)),
+            assignment: sends_assignment.then(|| assignment(&after.assigned)),
             ..Default::default()
         };
         Ok(Outcome { response, resolve, downgraded: None })
@@ -162,30 +181,34 @@ pub(super) struct Outcome {
     pub(super) downgraded: Option<Downgraded>,
 }
 
-/// Returns the member updated from its heartbeat.
+/// Returns the member updated from its heartbeat. A null field, or a timeout of -1, keeps the previous value.
 fn updated_member(before: &Member, heartbeat: &ConsumerHeartbeat<'_>) -> Member {
     let request = &heartbeat.request;
     let mut after = before.clone();
     let text = |text: &Option<Str<'_>>| text.as_deref().map(str::to_owned);
+
     if let Some(names) = &request.subscribed_topic_names {
         after.names = names.iter().map(ToString::to_string).collect_set();
     }
     if let Some(regex) = text(&request.subscribed_topic_regex) {
         after.regex = regex;
     }
+
     if request.rebalance_timeout_ms != -1 {
         after.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
     after.instance = text(&request.instance_id).or(after.instance);
     after.rack = text(&request.rack_id).or(after.rack);
     after.assignor = text(&request.server_assignor).or(after.assignor);
+
     heartbeat.client_id.clone_into(&mut after.client_id);
     heartbeat.client_host.clone_into(&mut after.client_host);
+    // A member that has used the classic protocol changes its protocol with this heartbeat.
     after.classic = None;
     after
 }
 
-/// Whether this is a full heartbeat, which carries all member state. It always gets the assignment in its response.
+/// Whether this is a full heartbeat, which carries all member state and always gets the assignment in its response.
 fn is_full_request(request: &ConsumerGroupHeartbeatRequest<'_>) -> bool {
     let subscribes = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
     request.member_epoch == JOIN
@@ -203,6 +226,7 @@ fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), 
         ("RackId", request.rack_id.as_ref()),
     ];
     check_ids(heartbeat.client_id, &ids)?;
+
     match request.member_epoch {
         JOIN if request.rebalance_timeout_ms == -1 => {
             return invalid("RebalanceTimeoutMs must be provided in first request.");
@@ -219,6 +243,7 @@ fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), 
         LEAVE_TEMPORARILY.. => {}
         _ => return invalid("MemberEpoch is invalid."),
     }
+
     match request.server_assignor.as_deref() {
         Some(name) if !cx.settings().metadata.assignors().iter().any(|known| known == name) => {
             let known = cx.settings().metadata.assignors().join(", ");
@@ -232,18 +257,23 @@ fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), 
 /// Checks the member epoch. The previous epoch is accepted if the member owns only partitions assigned to it, because
 /// the last response may have been lost.
 pub(super) fn check_epoch(member: &Member, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), GroupError> {
-    let owned = request.topic_partitions.as_deref();
     let received = request.member_epoch;
-    let lost = received < member.epoch && received == member.previous_epoch && member.has_all(owned);
-    let knows = member.state != MemberState::Unknown || owned.is_some_and(<[_]>::is_empty);
-    if received == JOIN || (knows && (received == member.epoch || lost)) {
+    if received == JOIN {
+        return Ok(());
+    }
+
+    let owned = request.topic_partitions.as_deref();
+    let is_response_lost = received < member.epoch && received == member.previous_epoch && member.has_all(owned);
+    // A member in a state that this release does not know is fenced, unless it reports that it owns nothing.
+    let is_state_known = member.state != MemberState::Unknown || owned.is_some_and(<[_]>::is_empty);
+    if is_state_known && (received == member.epoch || is_response_lost) {
         return Ok(());
     }
     Err(fenced_epoch(received, member.epoch))
 }
 
 /// Returns the static member `named` if its member id is `id`.
-pub(super) fn is_static_member<'m>(
+pub(super) fn check_static_member<'m>(
     named: Option<&'m Member>,
     id: &str,
     instance: &str,
@@ -252,11 +282,11 @@ pub(super) fn is_static_member<'m>(
 }
 
 fn assignment(assigned: &Owned) -> Assignment<'static> {
-    let topic = |(topic_id, partitions): (&_, &std::collections::BTreeMap<i32, i32>)| TopicPartitions {
+    let topics = assigned.iter().map(|(topic_id, partitions)| TopicPartitions {
         topic_id: *topic_id,
         partitions: partitions.keys().copied().collect::<Vec<_>>().into(),
-    };
-    Assignment { topic_partitions: assigned.iter().map(topic).collect() }
+    });
+    Assignment { topic_partitions: topics.collect() }
 }
 
 /// A heartbeat error response.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
-use super::heartbeat::{Outcome, is_static_member};
+use super::heartbeat::{Outcome, check_static_member};
 use super::member::{Member, Owned};
 use super::migrate::{Downgraded, write};
 use super::{ConsumerGroup, GroupWriter};
@@ -22,12 +22,14 @@ impl Groups {
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
     ) -> Result<Outcome, GroupError> {
-        let (id, member_id) = (&Arc::<str>::from(&*request.group_id), &*request.member_id);
+        let id = &Arc::<str>::from(&*request.group_id);
+        let member_id = &*request.member_id;
         let group = self.groups.require::<ConsumerGroup>(id)?;
         let member = match request.instance_id.as_deref() {
-            Some(instance) => is_static_member(group.static_member(instance), member_id, instance)?,
+            Some(instance) => check_static_member(group.static_member(instance), member_id, instance)?,
             None => group.members.get(member_id).ok_or_else(|| unknown_member(id, member_id))?,
         };
+
         let downgraded = if request.member_epoch == LEAVE_TEMPORARILY {
             let left = Member { epoch: LEAVE_TEMPORARILY, revoking: Owned::new(), ..member.clone() };
             GroupWriter::new(id, records).current(&left);
@@ -36,6 +38,7 @@ impl Groups {
             events::member_left(id, &member.id);
             group.drop_members(id, &[Arc::clone(&member.id)], "left", records, cx)
         };
+
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(member.id.to_string().into()),
             member_epoch: request.member_epoch,
@@ -46,6 +49,7 @@ impl Groups {
 }
 
 impl ConsumerGroup {
+    /// Removes a member whose timer has fired, unless the deadline does not apply to its current state and protocol.
     pub(in crate::group) fn member_timeout(
         &self,
         id: &Arc<str>,
@@ -53,17 +57,20 @@ impl ConsumerGroup {
         timeout: Timeout,
         cx: &mut GroupCx<'_, '_>,
     ) {
-        let is_late = |member: &Member| match timeout {
+        let Some(known) = self.members.get(member) else { return };
+        let is_late = match timeout {
             Timeout::Session => true,
-            Timeout::Revocation => member.state == MemberState::Unrevoked && member.classic.is_none(),
-            Timeout::Join | Timeout::Sync => member.classic.is_some(),
+            Timeout::Revocation => known.state == MemberState::Unrevoked && known.classic.is_none(),
+            Timeout::Join | Timeout::Sync => known.classic.is_some(),
         };
-        if self.members.get(member).is_some_and(is_late) {
-            events::member_expired(id, member, timeout);
-            let mut records = cx.records();
-            let downgraded = self.drop_members(id, &[Arc::clone(member)], "expired", &mut records, cx);
-            write(records, downgraded, After::Nothing, cx);
+        if !is_late {
+            return;
         }
+
+        events::member_expired(id, member, timeout);
+        let mut records = cx.records();
+        let downgraded = self.drop_members(id, &[Arc::clone(member)], "expired", &mut records, cx);
+        write(records, downgraded, After::Nothing, cx);
     }
 
     /// Writes the removal of the members in `gone`, which must not be empty. Downgrades the group if only
@@ -76,27 +83,30 @@ impl ConsumerGroup {
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
     ) -> Option<Downgraded> {
-        let mut writing = GroupWriter::new(id, records);
+        debug_assert!(!gone.is_empty(), "no member of group {id} has {reason}");
+
+        let mut writer = GroupWriter::new(id, records);
         if self.may_downgrade_without(gone, cx.settings()) {
-            return Some(self.downgrade_without(id, gone, &mut writing, cx));
+            return Some(self.downgrade_without(id, gone, &mut writer, cx));
         }
+
         for member in gone {
-            writing.remove_member(member);
+            writer.remove_member(member);
             cancel_timers(id, member, cx);
         }
         let used = |regex: &str| self.members_with(None, gone).any(|member| member.regex == regex);
         for regex in self.regexes.keys().filter(|regex| !used(regex)) {
-            writing.remove_regex(regex);
+            writer.remove_regex(regex);
         }
+
+        let epoch = self.epochs.group + 1;
         let hash = self.hash_of(self.members_with(None, gone), &*cx.settings().metadata);
-        writing.epoch(self.epochs.group + 1, hash);
-        events::rebalance_started::<ConsumerGroup>(
-            id,
-            self.epochs.group + 1,
-            format_args!("member {} {reason}", gone[0]),
-        );
+        writer.epoch(epoch, hash);
+        events::rebalance_started::<ConsumerGroup>(id, epoch, format_args!("member {} {reason}", gone[0]));
+
+        // An empty group has nothing to assign. The timestamp 0 exempts its next member from the assignment interval.
         if self.members.len() == gone.len() {
-            writing.target_epoch(self.epochs.group + 1, 0);
+            writer.target_epoch(epoch, 0);
         }
         None
     }

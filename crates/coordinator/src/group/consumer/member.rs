@@ -89,14 +89,16 @@ impl Member {
     /// Revokes the partitions of unsubscribed topics immediately, without waiting for a new target assignment.
     fn revoke_unsubscribed(&self, to: &Target<'_>) -> Self {
         let mut next = self.clone();
-        let unread = |topic: &Uuid| !to.topics.contains(topic);
-        if !to.subscription_changed || !self.assigned.keys().any(unread) {
+        let is_unsubscribed = |topic: &Uuid| !to.topics.contains(topic);
+        if !to.subscription_changed || !self.assigned.keys().any(is_unsubscribed) {
             return next;
         }
-        for (topic, partitions) in self.assigned.iter().filter(|(topic, _)| unread(topic)) {
+
+        for (topic, partitions) in self.assigned.iter().filter(|(topic, _)| is_unsubscribed(topic)) {
             next.assigned.remove(topic);
             next.revoking.entry(*topic).or_default().extend(partitions);
         }
+
         if still_owns(&next.revoking, to.owned) {
             next.state = MemberState::Unrevoked;
         } else {
@@ -106,42 +108,55 @@ impl Member {
         next
     }
 
-    fn step(&self, own_epoch: i32, to: &Target<'_>) -> Self {
-        let (mut kept, mut revoking, mut waits) = (Owned::new(), Owned::new(), false);
+    /// Revokes the partitions that are not in the target, and stays in `epoch_while_revoking` until the member has
+    /// released them. With nothing left to revoke, the member enters the target's epoch and gets its free partitions.
+    fn step(&self, epoch_while_revoking: i32, to: &Target<'_>) -> Self {
+        // The target may be older than the subscription, so only its subscribed topics count.
         let targeted = |topic: &Uuid| to.partitions.get(topic).filter(|_| to.topics.contains(topic));
+
+        let mut assigned = Owned::new();
+        let mut revoking = Owned::new();
         for (topic, partitions) in &self.assigned {
             for (partition, since) in partitions {
                 let keeps = targeted(topic).is_some_and(|targeted| targeted.contains(partition));
-                let side = if keeps { &mut kept } else { &mut revoking };
+                let side = if keeps { &mut assigned } else { &mut revoking };
                 side.entry(*topic).or_default().insert(*partition, *since);
             }
         }
+
         let mut next = self.clone();
         if !revoking.is_empty() && still_owns(&revoking, to.owned) {
-            (next.state, next.assigned, next.revoking) = (MemberState::Unrevoked, kept, revoking);
-            next.enter(own_epoch);
+            next.state = MemberState::Unrevoked;
+            next.assigned = assigned;
+            next.revoking = revoking;
+            next.enter(epoch_while_revoking);
             return next;
         }
+
+        let mut waits_for_release = false;
         for topic in to.partitions.keys() {
             for partition in targeted(topic).into_iter().flatten() {
                 if self.assigned.get(topic).is_some_and(|own| own.contains_key(partition)) {
                     continue;
                 }
                 if (to.is_free)(*topic, *partition) {
-                    kept.entry(*topic).or_default().insert(*partition, to.epoch);
+                    assigned.entry(*topic).or_default().insert(*partition, to.epoch);
                 } else {
-                    waits = true;
+                    waits_for_release = true;
                 }
             }
         }
-        next.state = if waits { MemberState::Unreleased } else { MemberState::Stable };
-        (next.assigned, next.revoking) = (kept, Owned::new());
+
+        next.state = if waits_for_release { MemberState::Unreleased } else { MemberState::Stable };
+        next.assigned = assigned;
+        next.revoking = Owned::new();
         next.enter(to.epoch);
         next
     }
 
     fn enter(&mut self, epoch: i32) {
-        (self.previous_epoch, self.epoch) = (self.epoch, epoch);
+        self.previous_epoch = self.epoch;
+        self.epoch = epoch;
     }
 }
 

@@ -47,13 +47,18 @@ impl Groups {
         let Downgraded { group: id, generation, before, protocols, rebalances } = downgraded;
         // The group may have been upgraded again, in which case the members' timers must keep running.
         let Some(group) = self.group(&id).filter(|group| group.generation() == generation) else { return };
-        before.iter().for_each(|member| cancel_timers(&id, member, cx));
+
+        for member in &before {
+            cancel_timers(&id, member, cx);
+        }
         for (member, protocols) in protocols {
+            // A member that has rejoined since the downgrade has sent newer protocols.
             if group.member(&member).is_some_and(|member| member.join.is_none()) {
                 group.set_protocols(&member, protocols);
             }
             group.renew_session(&member, cx);
         }
+
         if rebalances {
             let emptied = group.rebalance(format_args!("the group changed to the classic protocol"), cx);
             timeouts::write_emptied(emptied, cx);
@@ -77,20 +82,30 @@ impl ConsumerGroup {
             )
         })?;
         classic.reject_waiting(ErrorCode::REBALANCE_IN_PROGRESS, cx);
+
         records.remove(&group_key(&id));
-        let mut writing = GroupWriter::new(&id, records);
-        group.members.values().for_each(|member| writing.member(member));
-        writing.epoch(group.epochs.group, group.epochs.metadata_hash);
-        group.targets.iter().for_each(|(member, target)| writing.target(member, target));
-        writing.target_epoch(group.epochs.target, group.epochs.target_timestamp);
-        group.members.values().for_each(|member| writing.current(member));
-        for (id_of_member, side) in group.members.iter().filter_map(|(id, member)| Some((id, member.classic.as_ref()?)))
-        {
-            start_session_of(&id, id_of_member, side.session_timeout_ms.into(), cx);
+        let mut writer = GroupWriter::new(&id, records);
+        for member in group.members.values() {
+            writer.member(member);
+        }
+        writer.epoch(group.epochs.group, group.epochs.metadata_hash);
+        for (member, target) in &group.targets {
+            writer.target(member, target);
+        }
+        writer.target_epoch(group.epochs.target, group.epochs.target_timestamp);
+        for member in group.members.values() {
+            writer.current(member);
+        }
+
+        for (member_id, member) in &group.members {
+            if let Some(side) = &member.classic {
+                start_session_of(&id, member_id, side.session_timeout_ms.into(), cx);
+            }
         }
         Ok(group)
     }
 
+    /// Builds the consumer group that continues a classic group. The error is the reason for the client.
     fn of_classic(classic: &ClassicGroup, settings: &GroupSettings) -> Result<Self, &'static str> {
         if !settings.migration.upgrades {
             return Err("the migration policy does not allow it");
@@ -101,9 +116,10 @@ impl ConsumerGroup {
         if classic.len() > settings.consumer_max_size {
             return Err("it has too many members");
         }
+
         let epoch = classic.generation();
         let mut group = Self { epochs: Epochs { group: epoch, target: epoch, ..Epochs::default() }, ..Self::default() };
-        let mut waiting = Vec::new();
+        let mut subscriptions = Vec::new();
         for member in classic.members() {
             let (upgraded, subscription) = of_classic_member(member, classic, &*settings.metadata)?;
             if let Some(instance) = &upgraded.instance {
@@ -112,11 +128,13 @@ impl ConsumerGroup {
             let id = Arc::clone(&upgraded.id);
             group.members.insert(Arc::clone(&id), upgraded);
             group.claim(&id);
-            waiting.push((id, subscription));
+            subscriptions.push((id, subscription));
         }
         if classic.state() != State::Stable {
-            group.add_owned(&waiting, &*settings.metadata);
+            group.add_owned(&subscriptions, &*settings.metadata);
         }
+
+        // Each member's target is what it owns, so the conversion itself moves no partition.
         for member in group.members.values() {
             let target = member.assigned.iter().map(|(topic, own)| (*topic, own.keys().copied().collect_set()));
             group.targets.insert(Arc::clone(&member.id), target.collect_map());
@@ -169,11 +187,11 @@ impl ConsumerGroup {
         &self,
         id: &Arc<str>,
         gone: &[Arc<str>],
-        writing: &mut GroupWriter<'_>,
+        writer: &mut GroupWriter<'_>,
         cx: &GroupCx<'_, '_>,
     ) -> Downgraded {
-        writing.remove_group(self, self.members.keys().map(|id| &**id));
-        self.downgrade(id, self.members_with(None, gone).collect(), true, writing, cx)
+        writer.remove_group(self, self.members.keys().map(|id| &**id));
+        self.downgrade(id, self.members_with(None, gone).collect(), true, writer, cx)
     }
 
     /// Writes the downgrade in which `joining` replaces the static member with its instance id. Members keep their
@@ -183,19 +201,20 @@ impl ConsumerGroup {
         id: &Arc<str>,
         joining: &Member,
         subscription_changed: bool,
-        writing: &mut GroupWriter<'_>,
+        writer: &mut GroupWriter<'_>,
         cx: &GroupCx<'_, '_>,
     ) -> Downgraded {
         let replaces = |member: &Member| member.instance.is_some() && member.instance == joining.instance;
         let members = || self.members.values().map(|member| if replaces(member) { joining } else { member });
         // The records that replace the static member have already been added.
-        writing.remove_group(self, members().map(|member| &*member.id));
+        writer.remove_group(self, members().map(|member| &*member.id));
+
         let has_target = |member: &Member| {
             let target = self.targets.get(&member.id).cloned().unwrap_or_default();
             member.revoking.is_empty() && owned_by(member) == target
         };
         let is_settled = self.epochs.group == self.epochs.target && self.members.values().all(has_target);
-        self.downgrade(id, members().collect(), subscription_changed || !is_settled, writing, cx)
+        self.downgrade(id, members().collect(), subscription_changed || !is_settled, writer, cx)
     }
 
     /// Writes a classic group of these members. Each member's assignment is what it currently owns, so that a member
@@ -205,12 +224,13 @@ impl ConsumerGroup {
         id: &Arc<str>,
         members: Vec<&Member>,
         rebalances: bool,
-        writing: &mut GroupWriter<'_>,
+        writer: &mut GroupWriter<'_>,
         cx: &GroupCx<'_, '_>,
     ) -> Downgraded {
         let metadata = &*cx.settings().metadata;
         let classic = members.iter().map(|member| to_classic_member(member)).collect();
         let mut group = ClassicGroup::stable(Arc::clone(id), self.epochs.group, classic, cx.now());
+
         for member in members {
             let subscription = group.subscription(&member.id).unwrap_or_default();
             let owned = owned_by(member).into_iter().map(|(topic, all)| (topic, all.into_iter().collect()));
@@ -219,7 +239,8 @@ impl ConsumerGroup {
                 member.assignment = assignment;
             }
         }
-        group.put(|member| &member.assignment, writing.records);
+        group.put(|member| &member.assignment, writer.records);
+
         let protocols = group.members().map(|member| (Arc::clone(&member.id), member.protocols.clone()));
         Downgraded {
             group: Arc::clone(id),
@@ -240,6 +261,7 @@ fn owned_by(member: &Member) -> Partitions {
     owned
 }
 
+/// Converts a member of a classic group, and also returns its parsed subscription.
 fn of_classic_member(
     member: &classic::Member,
     group: &ClassicGroup,
@@ -251,6 +273,7 @@ fn of_classic_member(
         Assigned::Partitions(partitions) => partitions,
         Assigned::WithUserData => return Err("its assignor's user data would be lost"),
     };
+
     let epoch = group.generation();
     let owned =
         partitions.into_iter().map(|(topic, all)| (topic, all.into_iter().map(|one| (one, epoch)).collect_map()));

@@ -85,10 +85,17 @@ impl GroupWriter<'_> {
         group: &ConsumerGroup,
         members: impl Iterator<Item = &'m str> + Clone,
     ) {
-        members.clone().for_each(|member| self.remove_for(CURRENT, member));
-        members.clone().for_each(|member| self.remove_for(TARGET, member));
+        for member in members.clone() {
+            self.remove_for(CURRENT, member);
+        }
+        for member in members.clone() {
+            self.remove_for(TARGET, member);
+        }
         self.remove(TARGET_EPOCH);
-        members.for_each(|member| self.remove_for(MEMBER, member));
+        for member in members {
+            self.remove_for(MEMBER, member);
+        }
+
         // Kafka before 4.1 stored the topic metadata in a separate record.
         self.remove(PARTITION_METADATA);
         for regex in group.regexes.keys() {
@@ -115,24 +122,23 @@ fn classic_side(recorded: &ClassicMemberMetadata<'_>) -> ClassicSide {
 }
 
 fn recorded(owned: &Owned) -> Vec<TopicPartitions<'static>> {
-    let topic = |(topic_id, partitions): (&_, &std::collections::BTreeMap<i32, i32>)| TopicPartitions {
+    let topics = owned.iter().map(|(topic_id, partitions)| TopicPartitions {
         topic_id: *topic_id,
         partitions: partitions.keys().copied().collect::<Vec<_>>().into(),
         assignment_epochs: Some(partitions.values().copied().collect::<Vec<_>>().into()),
-    };
-    owned.iter().map(topic).collect()
+    });
+    topics.collect()
 }
 
+/// The inverse of [`recorded`]. A partition without a recorded assignment epoch gets `epoch`.
 fn owned(recorded: &[TopicPartitions<'_>], epoch: i32) -> Owned {
-    let topic = |topic: &TopicPartitions<'_>| {
+    let topics = recorded.iter().map(|topic| {
         let epochs: Vec<i32> = topic.assignment_epochs.iter().flat_map(|epochs| epochs.iter().copied()).collect();
         let partitions = topic.partitions.iter().copied().enumerate();
-        (
-            topic.topic_id,
-            partitions.map(|(at, partition)| (partition, epochs.get(at).copied().unwrap_or(epoch))).collect_map(),
-        )
-    };
-    recorded.iter().map(topic).collect_map()
+        let partitions = partitions.map(|(at, partition)| (partition, epochs.get(at).copied().unwrap_or(epoch)));
+        (topic.topic_id, partitions.collect_map())
+    });
+    topics.collect_map()
 }
 
 impl Protocol for ConsumerGroup {
@@ -156,17 +162,22 @@ impl Protocol for ConsumerGroup {
         match record.kind {
             GROUP => {
                 let value: ConsumerGroupMetadataValue = value(record)?.unwrap_or_default();
-                (self.epochs.group, self.epochs.metadata_hash) = (value.epoch, value.metadata_hash);
+                self.epochs.group = value.epoch;
+                self.epochs.metadata_hash = value.metadata_hash;
             }
             MEMBER => match value(record)? {
-                Some(value) => self.subscribed(id, &value),
+                Some(value) => self.replay_member(id, &value),
                 None => self.forget(id),
             },
             TARGET => match target_value(record)? {
-                Some(target) => drop(self.targets.insert(id.into(), target)),
-                None => drop(self.targets.remove(id)),
+                Some(target) => {
+                    self.targets.insert(id.into(), target);
+                }
+                None => {
+                    self.targets.remove(id);
+                }
             },
-            CURRENT => self.owns(id, &value(record)?.unwrap_or_default()),
+            CURRENT => self.replay_current(id, &value(record)?.unwrap_or_default()),
             REGEX => {
                 let regex = decode::<ConsumerGroupRegularExpressionKey<'_>>(record.key, 0)?.regular_expression;
                 match value(record)? {
@@ -174,7 +185,9 @@ impl Protocol for ConsumerGroup {
                         let topics = topics.into_iter().map(String::from).collect_set();
                         self.regexes.insert(regex.into(), Resolved { topics, version, timestamp });
                     }
-                    None => drop(self.regexes.remove(&*regex)),
+                    None => {
+                        self.regexes.remove(&*regex);
+                    }
                 }
             }
             _ => {}
@@ -184,30 +197,37 @@ impl Protocol for ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    fn subscribed(&mut self, id: &str, value: &ConsumerGroupMemberMetadataValue<'_>) {
+    fn replay_member(&mut self, id: &str, value: &ConsumerGroupMemberMetadataValue<'_>) {
         let text = |text: &Option<Str<'_>>| text.as_deref().map(str::to_owned);
-        let (instance, rack, assignor) = (text(&value.instance_id), text(&value.rack_id), text(&value.server_assignor));
-        let names = value.subscribed_topic_names.iter().map(ToString::to_string).collect_set();
-        let regex = text(&value.subscribed_topic_regex).unwrap_or_default();
+        let instance = text(&value.instance_id);
+
         let id = Arc::clone(&self.member_or_new(id).id);
         if let Some(instance) = &instance {
             self.static_members.insert(instance.clone(), id.clone());
         }
+
         let member = self.member_or_new(&id);
-        (member.instance, member.rack, member.assignor) = (instance, rack, assignor);
-        (member.names, member.regex) = (names, regex);
-        (member.client_id, member.client_host) = (value.client_id.to_string(), value.client_host.to_string());
+        member.instance = instance;
+        member.rack = text(&value.rack_id);
+        member.assignor = text(&value.server_assignor);
+        member.names = value.subscribed_topic_names.iter().map(ToString::to_string).collect_set();
+        member.regex = text(&value.subscribed_topic_regex).unwrap_or_default();
+        member.client_id = value.client_id.to_string();
+        member.client_host = value.client_host.to_string();
         member.rebalance_timeout_ms = value.rebalance_timeout_ms;
         member.classic = value.classic_member_metadata.as_ref().map(classic_side);
     }
 
-    fn owns(&mut self, id: &str, value: &ConsumerGroupCurrentMemberAssignmentValue<'_>) {
+    fn replay_current(&mut self, id: &str, value: &ConsumerGroupCurrentMemberAssignmentValue<'_>) {
         self.release(id);
+
         let member = self.member_or_new(id);
-        (member.epoch, member.previous_epoch) = (value.member_epoch, value.previous_member_epoch);
+        member.epoch = value.member_epoch;
+        member.previous_epoch = value.previous_member_epoch;
         member.state = MemberState::of(value.state, FIRST_STATE);
         member.assigned = owned(&value.assigned_partitions, value.member_epoch);
         member.revoking = owned(&value.partitions_pending_revocation, value.member_epoch);
+
         self.claim(id);
     }
 

@@ -32,18 +32,26 @@ pub(super) fn is_due(
     metadata: &dyn Metadata,
     now_ms: i64,
 ) -> bool {
+    // All expressions are resolved together, so any of them has the time of the last resolution.
     let last = group.regexes.values().next();
     // The minimum interval does not apply if the clock was set back.
     if last.is_some_and(|last| (last.timestamp..=last.timestamp.saturating_add(MIN_INTERVAL_MS)).contains(&now_ms)) {
         return false;
     }
+
     let expressions = group.members_with(Some(member), gone).map(|member| &member.regex);
     let expressions = expressions.filter(|expression| !expression.is_empty()).collect_set();
-    let has_expired = |last: &Resolved| {
-        metadata.regex_refresh_interval_ms().is_some_and(|ms| now_ms.saturating_sub(last.timestamp) > ms)
-    };
-    let is_old = || last.is_none_or(has_expired) || group.regexes.values().any(|it| it.version < metadata.version());
-    !expressions.is_empty() && (expressions.len() != group.regexes.len() || is_old())
+    if expressions.is_empty() {
+        return false;
+    }
+    if expressions.len() != group.regexes.len() {
+        return true;
+    }
+
+    let Some(last) = last else { return true };
+    let refresh_interval_ms = metadata.regex_refresh_interval_ms();
+    let has_expired = refresh_interval_ms.is_some_and(|ms| now_ms.saturating_sub(last.timestamp) > ms);
+    has_expired || group.regexes.values().any(|resolved| resolved.version < metadata.version())
 }
 
 impl Groups {
@@ -53,9 +61,11 @@ impl Groups {
         let metadata = Arc::clone(&cx.settings().metadata);
         let names = metadata.names();
         let mut records = cx.records();
-        let mut writing = GroupWriter::new(id, &mut records);
+        let mut writer = GroupWriter::new(id, &mut records);
+
+        // This group holds only the new resolutions, so that the hash can be computed before they are replayed.
         let mut resolved = ConsumerGroup::default();
-        let mut differ = false;
+        let mut topics_changed = false;
         let expressions = group.members.values().map(|member| &member.regex).collect_set();
         for expression in expressions.into_iter().filter(|expression| !expression.is_empty()) {
             // Expressions are validated on arrival, but one stored by another release may not compile. It matches
@@ -64,21 +74,26 @@ impl Groups {
             let matches = |name: &&String| matches.as_ref().is_some_and(|matches| matches(name));
             let topics =
                 names.iter().filter(matches).filter(|name| caller.may_describe_topic(name)).cloned().collect_set();
+
             // An unresolved expression counts as matching no topics.
-            differ |= group.regexes.get(expression).map_or(!topics.is_empty(), |known| known.topics != topics);
+            topics_changed |= group.regexes.get(expression).map_or(!topics.is_empty(), |known| known.topics != topics);
             let found = Resolved { topics, version: metadata.version(), timestamp: cx.now().wall_ms };
-            writing.regex(expression, &found);
+            writer.regex(expression, &found);
             resolved.regexes.insert(expression.clone(), found);
         }
+
         for gone in group.regexes.keys().filter(|known| !resolved.regexes.contains_key(*known)) {
-            writing.remove_regex(gone);
+            writer.remove_regex(gone);
         }
+
         let hash = resolved.hash_of(group.members.values(), &*metadata);
-        if differ || hash != group.epochs.metadata_hash {
-            writing.epoch(group.epochs.group + 1, hash);
+        if topics_changed || hash != group.epochs.metadata_hash {
+            let epoch = group.epochs.group + 1;
+            writer.epoch(epoch, hash);
             let reason = format_args!("the topics that match its regular expressions changed");
-            events::rebalance_started::<ConsumerGroup>(id, group.epochs.group + 1, reason);
+            events::rebalance_started::<ConsumerGroup>(id, epoch, reason);
         }
+
         if !records.is_empty() {
             cx.write(records, After::Nothing);
         }
