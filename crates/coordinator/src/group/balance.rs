@@ -7,6 +7,7 @@ use milena_ordered::CollectOrdered;
 /// The number of items of each member, by its index.
 pub(super) struct Loads {
     counts: Vec<usize>,
+    /// Pairs of count and member index.
     by_count: BTreeSet<(usize, usize)>,
     /// In an even distribution each member has this many items, and `extra` further members have one more.
     quota: usize,
@@ -25,7 +26,10 @@ impl Loads {
     pub(super) fn set_total(&mut self, total: usize) {
         let members = self.counts.len().max(1);
         self.quota = total / members;
-        self.extra = (total % members).saturating_sub(self.by_count.range((self.quota + 1, 0)..).count());
+
+        // Members that are already above the quota have used up one of the extra items each.
+        let above_quota = self.by_count.range((self.quota + 1, 0)..).count();
+        self.extra = (total % members).saturating_sub(above_quota);
     }
 
     /// Whether an even distribution is still possible if the member gets another item.
@@ -35,7 +39,10 @@ impl Loads {
 
     pub(super) fn add(&mut self, member: usize) {
         let count = &mut self.counts[member];
-        self.extra = self.extra.saturating_sub(usize::from(*count == self.quota));
+        if *count == self.quota {
+            self.extra = self.extra.saturating_sub(1);
+        }
+
         self.by_count.remove(&(*count, member));
         *count += 1;
         self.by_count.insert((*count, member));

@@ -1,6 +1,21 @@
 //! A share group (KIP-932). Several members can have the same partition, so an assignment applies without revocation.
 //! A partition is assigned once the share coordinator has initialized its state.
 //!
+//! The group is Empty or Stable: with nothing to revoke, a member reaches its target in one heartbeat. A partition goes
+//! from `initializing` to `initialized` to `deleting` (see `state`). For example, with a topic of one partition, and
+//! with the assignment interval passing between the events:
+//!
+//! ```text
+//! event                    group epoch  partition 0   sender's epoch and assignment
+//! A joins                  2            initializing  2, none
+//! the state is written     2            initialized
+//! heartbeat of A           3            initialized   3, partition 0
+//! B joins                  4            initialized   4, partition 0
+//! heartbeat of A           4            initialized   4, partition 0
+//! ```
+//!
+//! Partition 0 starts where `share.auto.offset.reset` decides. A partition that is added later starts at offset 0.
+//!
 //! | module | contents |
 //! |---|---|
 //! | `heartbeat` | ShareGroupHeartbeat and session timeouts |
@@ -70,7 +85,9 @@ impl ShareGroup {
     }
 
     pub(super) fn loaded(&self, id: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
-        self.members.keys().for_each(|member| Self::start_session(id, member, cx));
+        for member in self.members.keys() {
+            Self::start_session(id, member, cx);
+        }
         self.await_deletions(id, cx);
     }
 
@@ -89,6 +106,7 @@ impl ShareGroup {
                 assignment: Assignment { topic_partitions: topics.collect() },
             }
         });
+
         DescribedGroup {
             group_id: owned_str(id),
             group_state: self.state().into(),

@@ -1,5 +1,6 @@
-//! The `simple` assignor. Topics with the same subscribers are balanced together. Each of their partitions gets the same
-//! number of members: the lowest that leaves no member idle. Members keep their partitions where the balance allows it.
+//! The `simple` assignor. Topics with the same subscribers are balanced together. Each of their partitions gets
+//! the same number of members: the lowest that leaves no member idle. Members keep their partitions where the
+//! balance allows it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,20 +23,22 @@ pub(super) fn assign(members: &[Assignee<'_>], partitions: &Partitions) -> Vec<P
     let mut pools = BTreeMap::<Vec<usize>, BTreeMap<(Uuid, i32), BTreeSet<usize>>>::new();
     for (topic, partitions) in partitions {
         let subscribers = (0..members.len()).filter(|at| members[*at].topics.contains(topic)).collect();
-        pools
-            .entry(subscribers)
-            .or_default()
-            .extend(partitions.iter().map(|index| ((*topic, *index), BTreeSet::new())));
+        let pool = pools.entry(subscribers).or_default();
+        pool.extend(partitions.iter().map(|index| ((*topic, *index), BTreeSet::new())));
     }
+
     let mut targets = vec![Partitions::new(); members.len()];
     for (subscribers, mut pool) in pools {
-        let sharing = subscribers.len().div_ceil(pool.len().max(1));
-        let mut loads = Loads::new(subscribers.len(), pool.len() * sharing);
+        // With 5 subscribers and 2 partitions, for example, each partition gets 3 holders.
+        let holders_per_partition = subscribers.len().div_ceil(pool.len().max(1));
+        let mut loads = Loads::new(subscribers.len(), pool.len() * holders_per_partition);
+
+        // Members keep their previous partitions first. `subscriber` is an index into `subscribers`, not `members`.
         for (subscriber, member) in subscribers.iter().enumerate() {
             let previous = members[*member].previous.into_iter().flatten();
             for key in previous.flat_map(|(topic, all)| all.iter().map(|index| (*topic, *index))) {
                 if let Some(holders) = pool.get_mut(&key)
-                    && holders.len() < sharing
+                    && holders.len() < holders_per_partition
                     && loads.has_capacity(subscriber)
                 {
                     holders.insert(subscriber);
@@ -43,10 +46,14 @@ pub(super) fn assign(members: &[Assignee<'_>], partitions: &Partitions) -> Vec<P
                 }
             }
         }
+
+        // The least loaded subscribers fill the remaining places.
         for ((topic, index), holders) in pool {
-            let added: Vec<_> =
-                loads.ascending().filter(|it| !holders.contains(it)).take(sharing - holders.len()).collect();
-            added.iter().for_each(|subscriber| loads.add(*subscriber));
+            let vacancies = holders_per_partition - holders.len();
+            let added: Vec<_> = loads.ascending().filter(|it| !holders.contains(it)).take(vacancies).collect();
+            for subscriber in &added {
+                loads.add(*subscriber);
+            }
             for subscriber in holders.into_iter().chain(added) {
                 targets[subscribers[subscriber]].entry(topic).or_default().insert(index);
             }

@@ -49,7 +49,8 @@ impl GroupWriter<'_> {
         self.put_for(CURRENT, id, &value);
     }
 
-    /// Leaves out deleted topics. The share coordinator removes their state by itself.
+    /// Writes the partitions that have state, without deleted topics. The share coordinator removes their state
+    /// by itself.
     pub(super) fn state_partitions(&mut self, partitions: &StatePartitions, metadata: &dyn Metadata) {
         let named = |topics: &Partitions| {
             let topics = topics.iter().filter(|(_, all)| !all.is_empty()).filter_map(|(id, all)| {
@@ -62,6 +63,7 @@ impl GroupWriter<'_> {
             topics.collect()
         };
         let topic = |topic_id| Some(TopicInfo { topic_id, topic_name: metadata.name(topic_id)?.into() });
+
         let value = ShareGroupStatePartitionMetadataValue {
             initializing_topics: named(&partitions.initializing),
             initialized_topics: named(&partitions.initialized),
@@ -72,7 +74,9 @@ impl GroupWriter<'_> {
 
     /// Writes the tombstones of a group without members.
     pub(in crate::group) fn remove_group(&mut self) {
-        [TARGET_EPOCH, STATE_PARTITIONS, GROUP].into_iter().for_each(|kind| self.remove(kind));
+        for kind in [TARGET_EPOCH, STATE_PARTITIONS, GROUP] {
+            self.remove(kind);
+        }
     }
 }
 
@@ -95,28 +99,38 @@ impl Protocol for ShareGroup {
 
     fn replay(&mut self, id: &str, record: &Replayed<'_>) -> Result<(), DecodeError> {
         self.settled_version = None;
+
         match record.kind {
             GROUP => {
                 let value: ShareGroupMetadataValue = value(record)?.unwrap_or_default();
-                (self.epochs.group, self.epochs.metadata_hash) = (value.epoch, value.metadata_hash);
+                self.epochs.group = value.epoch;
+                self.epochs.metadata_hash = value.metadata_hash;
             }
             MEMBER => match value::<ShareGroupMemberMetadataValue<'_>>(record)? {
                 Some(value) => {
                     let member = self.members.entry(id.into()).or_default();
                     member.rack = value.rack_id.map(String::from);
-                    (member.client_id, member.client_host) = (value.client_id.into(), value.client_host.into());
+                    member.client_id = value.client_id.into();
+                    member.client_host = value.client_host.into();
                     member.names = value.subscribed_topic_names.into_iter().map(String::from).collect_set();
                 }
-                None => drop(self.members.remove(id)),
+                None => {
+                    self.members.remove(id);
+                }
             },
             TARGET => match target_value(record)? {
-                Some(target) => drop(self.targets.insert(id.into(), target)),
-                None => drop(self.targets.remove(id)),
+                Some(target) => {
+                    self.targets.insert(id.into(), target);
+                }
+                None => {
+                    self.targets.remove(id);
+                }
             },
             CURRENT => {
                 if let Some(value) = value::<ShareGroupCurrentMemberAssignmentValue<'_>>(record)? {
                     let member = self.members.entry(id.into()).or_default();
-                    (member.epoch, member.previous_epoch) = (value.member_epoch, value.previous_member_epoch);
+                    member.epoch = value.member_epoch;
+                    member.previous_epoch = value.previous_member_epoch;
                     let topics = value.assigned_partitions.iter();
                     member.assigned =
                         topics.map(|it| (it.topic_id, it.partitions.iter().copied().collect_set())).collect_map();

@@ -1,6 +1,6 @@
 //! Changes of a group's state in the share coordinator. Each has three steps: the intent is committed to the group's
-//! log, the broker performs a [`StateChange`], and the result is recorded. After a crash between them, the next heartbeat
-//! repeats an initialization, and the next delete request repeats a deletion.
+//! log, the broker performs a [`StateChange`], and the result is recorded. After a crash between them, the next
+//! heartbeat repeats an initialization, and the next delete request repeats a deletion.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -77,10 +77,12 @@ impl StatePartitions {
     /// The partitions of a topic that need state. Those added to a topic in use start at 0, so no record is skipped.
     pub(super) fn uninitialized(&self, topic: &TopicInfo) -> impl Iterator<Item = PartitionChange> {
         let known = self.initialized.get(&topic.id);
-        all_partitions(topic, known.map_or(NO_START_OFFSET, |_| 0))
+        let start_offset = if known.is_some() { 0 } else { NO_START_OFFSET };
+        all_partitions(topic, start_offset)
             .filter(move |change| known.is_none_or(|known| !known.contains(&change.partition)))
     }
 
+    /// Applies the intent of a change.
     fn begin(&mut self, change: &StateChange) {
         for &PartitionChange { topic, partition, .. } in &change.partitions {
             if change.state_epoch.is_some() {
@@ -94,6 +96,7 @@ impl StatePartitions {
         }
     }
 
+    /// Applies the result of a change. A partition that failed stays initializing, and a topic stays deleting.
     fn finish(&mut self, change: &StateChange) {
         let failed = change.partitions.iter().filter(|it| !it.error.is_none()).map(|it| it.topic).collect_set();
         for &PartitionChange { topic, partition, error, .. } in &change.partitions {
@@ -102,6 +105,7 @@ impl StatePartitions {
             if failed.contains(&topic) && !is_reset {
                 continue;
             }
+
             if change.state_epoch.is_none() {
                 self.deleting.remove(&topic);
             } else if self.initializing.get_mut(&topic).is_some_and(|pending| pending.remove(&partition)) {
@@ -112,6 +116,7 @@ impl StatePartitions {
 }
 
 impl StateChange {
+    /// The timer of each topic in the change.
     fn timers(&self) -> impl Iterator<Item = Timer> {
         self.partitions.chunk_by(|a, b| a.topic == b.topic).map(|topic| state_timer(&self.group, topic[0].topic))
     }
@@ -119,7 +124,10 @@ impl StateChange {
     /// Hands the change to the broker once its intent is committed.
     pub(in crate::group) fn recorded(self, outcome: Result<(), ErrorCode>, cx: &mut GroupCx<'_, '_>) {
         let Err(error) = outcome else { return cx.effect(self) };
-        self.timers().for_each(|timer| cx.cancel_timer(&timer));
+
+        for timer in self.timers() {
+            cx.cancel_timer(&timer);
+        }
         if let Then::Reply(ticket) | Then::DeleteGroup(ticket) = self.then {
             cx.reply(ticket, Reply::Rejected(error.into()));
         }
@@ -141,14 +149,22 @@ impl ShareGroup {
         if partitions != self.partitions {
             GroupWriter::new(&change.group, &mut records).state_partitions(&partitions, metadata);
         }
+
+        // The timers keep other changes away from these topics until the result arrives or the change counts as failed.
         let retry_ms = cx.settings().share_retry_interval_ms;
-        change.timers().for_each(|timer| cx.set_timer(timer, retry_ms));
-        let after = reply.map_or(After::Nothing, |(ticket, reply)| After::Reply(ticket, reply));
+        for timer in change.timers() {
+            cx.set_timer(timer, retry_ms);
+        }
+
+        let after = match reply {
+            Some((ticket, reply)) => After::Reply(ticket, reply),
+            None => After::Nothing,
+        };
         cx.write(records, After::ShareState(change, Box::new(after)));
     }
 
-    /// Begins an admin request's change, unless one of its topics has a change in flight. No epoch orders two resets or a
-    /// deletion, so a late retry of the earlier change could undo the later one.
+    /// Begins an admin request's change, unless one of its topics has a change in flight. No epoch orders two
+    /// resets or a deletion, so a late retry of the earlier change could undo the later one.
     fn begin_exclusive(&self, ticket: Ticket, change: StateChange, cx: &mut GroupCx<'_, '_>) {
         if change.timers().any(|timer| cx.has_timer(&timer)) {
             return cx.reply(ticket, Reply::Rejected(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into()));
@@ -159,7 +175,9 @@ impl ShareGroup {
     /// Waits for the deletions that the previous coordinator may still be retrying.
     pub(super) fn await_deletions(&self, id: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
         let retry_ms = cx.settings().share_retry_interval_ms;
-        self.partitions.deleting.iter().for_each(|topic| cx.set_timer(state_timer(id, *topic), retry_ms));
+        for topic in &self.partitions.deleting {
+            cx.set_timer(state_timer(id, *topic), retry_ms);
+        }
     }
 
     /// Deletes the state of `topics`, or with `None` all state and then the group.
@@ -174,11 +192,12 @@ impl ShareGroup {
         let deleted = self.partitions.topics().into_iter().filter(|id| topics.is_none_or(|topics| topics.contains(id)));
         let deleted = deleted.filter_map(|id| metadata.topic(&metadata.name(id)?));
         let partitions = deleted.flat_map(|topic| all_partitions(&topic, NO_START_OFFSET)).collect();
+
         let then = if topics.is_some() { Then::Reply(ticket) } else { Then::DeleteGroup(ticket) };
         self.begin_exclusive(ticket, StateChange { group: id.into(), state_epoch: None, partitions, then }, cx);
     }
 
-    /// Fails with NON_EMPTY_GROUP.
+    /// Returns the group if it has no members. Fails with NON_EMPTY_GROUP.
     pub(in crate::group) fn require_empty(&self) -> Result<&Self, GroupError> {
         if self.is_empty() { Ok(self) } else { Err(ErrorCode::NON_EMPTY_GROUP.into()) }
     }
@@ -207,6 +226,7 @@ impl Groups {
     ) -> Result<(), GroupError> {
         let new = ShareGroup::default();
         let group = if self.groups.any(id).is_none() { &new } else { self.groups.require::<ShareGroup>(id)? };
+
         let change = StateChange {
             group: id.into(),
             state_epoch: Some(group.epochs.group),
@@ -219,17 +239,29 @@ impl Groups {
 
     /// Records the result of a change, and replies to the request that caused it.
     pub(in crate::group) fn share_state_changed(&self, change: StateChange, cx: &mut GroupCx<'_, '_>) {
-        change.timers().for_each(|timer| cx.cancel_timer(&timer));
-        let (id, mut records) = (&*change.group, cx.records());
+        for timer in change.timers() {
+            cx.cancel_timer(&timer);
+        }
+
+        let id = &*change.group;
         let mut error = change.partitions.iter().map(|it| it.error).find(|error| !error.is_none());
-        error.inspect(|error| events::share_state_failed(id, *error));
+        if let Some(error) = error {
+            events::share_state_failed(id, error);
+        }
+
+        let mut records = cx.records();
         if let Some(group) = self.groups.get::<ShareGroup>(id) {
             let mut partitions = group.partitions.clone();
             partitions.finish(&change);
-            let (mut writer, metadata) = (GroupWriter::new(id, &mut records), &*cx.settings().metadata);
+
+            let metadata = &*cx.settings().metadata;
             // The group may have come into use during the deletion of its state.
             let is_used = !group.is_empty() || partitions.topics().into_iter().any(|topic| metadata.has(topic));
-            error = error.or(is_used.then_some(ErrorCode::NON_EMPTY_GROUP));
+            if is_used && error.is_none() {
+                error = Some(ErrorCode::NON_EMPTY_GROUP);
+            }
+
+            let mut writer = GroupWriter::new(id, &mut records);
             if matches!(change.then, Then::DeleteGroup(_)) && error.is_none() {
                 writer.remove_group();
                 events::group_deleted(id, "DeleteGroups request");
@@ -237,6 +269,7 @@ impl Groups {
                 writer.state_partitions(&partitions, metadata);
             }
         }
+
         let (ticket, reply) = match change.then {
             Then::Nothing => return cx.write(records, After::Nothing),
             Then::Reply(ticket) => (ticket, Reply::ShareState(change.partitions)),
