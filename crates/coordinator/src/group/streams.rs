@@ -1,5 +1,21 @@
 //! A Streams group (KIP-1071). Its members run one topology, and the coordinator assigns the topology's tasks.
 //!
+//! The group has the states of a consumer group (Empty, Assigning, Reconciling and Stable), and one more: it is
+//! NotReady, and assigns no tasks, while a topic of its topology is missing or has the wrong partition count.
+//!
+//! A task is one partition of a subtopology's inputs, and is active on at most one member. For example, a subtopology
+//! reads a topic of two partitions, and has no standbys:
+//!
+//! ```text
+//! heartbeat                   group epoch  sender's state  epoch  active  revoking
+//! A joins                     2            Stable          1      none
+//! A, after the initial delay  2            Stable          2      0, 1
+//! B joins                     3            Unreleased      3      none
+//! A reports 0, 1              3            Unrevoked       2      0       1
+//! A reports 0                 3            Stable          3      0
+//! B reports none              3            Stable          3      1
+//! ```
+//!
 //! | module | contents |
 //! |---|---|
 //! | `request` | the heartbeat request and its validation |
@@ -46,7 +62,7 @@ const MAX_TASKS: usize = 100_000;
 #[derive(Debug, Default)]
 pub(super) struct StreamsGroup {
     epochs: Epochs,
-    /// The last record of the group epoch. It holds the inputs of that epoch's assignment.
+    /// The last record of the group epoch, which holds the inputs of that epoch's assignment.
     recorded: StreamsGroupMetadataValue<'static>,
     topology: Option<Arc<Topology>>,
     members: BTreeMap<Arc<str>, Member>,
@@ -107,6 +123,7 @@ impl StreamsGroup {
     pub(super) fn may_commit(&self, request: &OffsetCommitRequest<'_>, version: i16) -> Result<(), ErrorCode> {
         let member = self.members.get(&*request.member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
         let epoch = request.generation_id_or_member_epoch;
+
         let has_run = |topic: &str, partition: i32| {
             let task = self.reader_of(topic).map(|id| Task { subtopology: Arc::clone(id), partition });
             task.is_some_and(|task| member.has_run_since(&task, epoch))
@@ -133,6 +150,7 @@ impl StreamsGroup {
     }
 }
 
+/// Restarts the revocation timer of a member that has tasks to revoke, and cancels that of any other member.
 fn update_revocation_timer(group: &Arc<str>, id: &Arc<str>, member: &Member, cx: &mut GroupCx<'_, '_>) {
     let timer = Timer::Revocation { group: Arc::clone(group), member: Arc::clone(id) };
     if member.state == MemberState::Unrevoked {

@@ -1,5 +1,6 @@
-//! The `sticky` assignor. Active tasks are spread evenly over the members. Within that balance, a task stays where it is,
-//! or else goes where its state is most recent. Each standby of a stateful task is in a process of its own.
+//! The `sticky` assignor. Active tasks are spread evenly over the members. Within that balance, a task stays
+//! where it is, or else goes where its state is most recent. Each standby of a stateful task is in a process of
+//! its own.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -44,10 +45,13 @@ pub(super) fn assign<'m>(
     tasks: impl Iterator<Item = (Task, usize)>,
 ) -> BTreeMap<&'m str, Tasks> {
     // Processes alternate, so that few tasks are spread over processes before they are spread over threads.
+    // A member's rank is its position among the threads of its process.
     let mut threads = BTreeMap::<&str, usize>::new();
     let mut rank = |process| *threads.entry(process).and_modify(|count| *count += 1).or_default();
     let ranks = members.iter().map(|member| (member.id, rank(member.process))).collect_map();
     members.sort_indirect_by_key(|member| (ranks[member.id], member.process));
+
+    // No process gets two copies of a task, so the number of processes limits the standbys.
     let mut candidates = candidates(&members);
     let placements = tasks.map(|(task, standbys)| Placement {
         copies: threads.len().min(standbys.saturating_add(1)),
@@ -56,10 +60,13 @@ pub(super) fn assign<'m>(
         task,
     });
     let mut placements: Vec<_> = placements.collect();
+
+    // The active tasks are balanced on their own first. The standbys then even out the total load.
     let mut loads = Loads::new(members.len(), placements.len());
     place(&mut placements, 1, &members, &mut loads);
     loads.set_total(placements.iter().map(|placement| placement.copies).sum());
     place(&mut placements, usize::MAX, &members, &mut loads);
+
     let mut targets = vec![Tasks::new(); members.len()];
     for Placement { task, holders, .. } in placements {
         for (at, member) in holders.into_iter().enumerate() {
@@ -69,6 +76,7 @@ pub(super) fn assign<'m>(
     members.iter().map(|member| member.id).zip(targets).collect_map()
 }
 
+/// For each task, the members that have its state, the best one first.
 fn candidates<'m>(members: &[Assignee<'m>]) -> BTreeMap<&'m Task, Vec<Candidate>> {
     let mut candidates = BTreeMap::<_, Vec<_>>::new();
     for (member, &Assignee { assigned, offsets, .. }) in members.iter().enumerate() {
@@ -78,7 +86,10 @@ fn candidates<'m>(members: &[Assignee<'m>]) -> BTreeMap<&'m Task, Vec<Candidate>
             candidates.entry(task).or_default().push(Candidate { role, offset, member });
         }
     }
-    candidates.values_mut().for_each(|candidates| candidates.sort_indirect());
+
+    for of_task in candidates.values_mut() {
+        of_task.sort_indirect();
+    }
     candidates
 }
 
@@ -86,8 +97,10 @@ fn candidates<'m>(members: &[Assignee<'m>]) -> BTreeMap<&'m Task, Vec<Candidate>
 fn place(placements: &mut [Placement], max_copies: usize, members: &[Assignee<'_>], loads: &mut Loads) {
     let is_apart =
         |holders: &[usize], member: usize| holders.iter().all(|it| members[*it].process != members[member].process);
+
     // In this order an overloaded member loses some tasks of each subtopology, instead of all tasks of one.
     placements.sort_indirect_by_key(|placement| placement.task.partition);
+    // Members keep their active tasks before any task goes to a member that has only its state.
     for is_owner in [true, false] {
         for Placement { copies, candidates, holders, .. } in placements.iter_mut() {
             for &Candidate { member, .. } in candidates.iter().filter(|it| (it.role == Role::Active) == is_owner) {
@@ -98,6 +111,8 @@ fn place(placements: &mut [Placement], max_copies: usize, members: &[Assignee<'_
             }
         }
     }
+
+    // The least loaded members get the remaining copies.
     placements.sort_indirect_by(|a, b| a.task.cmp(&b.task));
     for Placement { copies, holders, .. } in placements {
         while holders.len() < max_copies.min(*copies) {

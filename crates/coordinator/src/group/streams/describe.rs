@@ -25,6 +25,7 @@ impl StreamsGroup {
             Description::Stored(description) => (AVAILABLE, Some(description.clone())),
             Description::Missing | Description::TooLarge => (NOT_STORED, None),
         };
+
         DescribedGroup {
             group_id: owned_str(id),
             group_state: self.state().into(),
@@ -39,7 +40,7 @@ impl StreamsGroup {
         }
     }
 
-    /// Internal topics have their actual partition counts once a heartbeat has found the topology ready.
+    /// Describes the topology. Internal topics have their actual partition counts once a heartbeat has found it ready.
     fn described_topology(&self, topology: &Topology) -> response::Topology<'static> {
         let layout = self.layout.as_ref().filter(|layout| layout.problem.is_none());
         let topic = |topic: &record::TopicInfo<'static>| TopicInfo {
@@ -58,6 +59,7 @@ impl StreamsGroup {
             names.sort_indirect();
             names
         };
+
         let subtopologies = topology.by_id().into_values().map(|it| Subtopology {
             subtopology_id: it.subtopology_id.clone(),
             source_topics: sorted(&it.source_topics),
@@ -69,7 +71,9 @@ impl StreamsGroup {
     }
 
     fn described_member(&self, id: &str, member: &Member) -> response::Member<'static> {
-        let (metadata, offsets) = (&member.metadata, self.offsets.get(id));
+        let metadata = &member.metadata;
+        let offsets = self.offsets.get(id);
+
         response::Member {
             member_id: owned_str(id),
             member_epoch: member.epoch,

@@ -1,5 +1,5 @@
 //! The topology description: an application's processor graph, which a member sends on request and which admin tools
-//! display. It is kept only in memory, so a new coordinator asks for it again.
+//! display. The graph is kept only in memory, so a new coordinator asks for it again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,12 +53,12 @@ impl Description {
 pub struct DescriptionUpdate<'r> {
     /// The request.
     pub request: &'r StreamsGroupTopologyDescriptionUpdateRequest<'r>,
-    /// Its encoded size.
+    /// The request's encoded size.
     pub bytes: usize,
 }
 
 impl DescriptionUpdate<'_> {
-    /// Validates the request's fields. Any broker does this, before it looks for the coordinator.
+    /// Validates the request's fields. Any broker does this, before it looks up the coordinator.
     ///
     /// # Errors
     /// UNSUPPORTED_VERSION or INVALID_REQUEST.
@@ -78,17 +78,22 @@ impl Groups {
         update: &DescriptionUpdate<'_>,
         cx: &mut GroupCx<'_, '_>,
     ) -> Result<(), GroupError> {
-        let (request, id) = (update.request, &*update.request.group_id);
+        let request = update.request;
+        let id = &*request.group_id;
         self.groups.require::<StreamsGroup>(id)?.member(id, &request.member_id, None)?;
+
         let group = self.groups.get_mut::<StreamsGroup>(id).expect("it was just found");
         if group.topology.as_ref().is_none_or(|topology| topology.epoch() != request.topology_epoch) {
             return Err(GroupError::invalid(format!("The group's topology epoch is not {}.", request.topology_epoch)));
         }
+
+        // Unlike an invalid description, one that is too large is not requested again.
         if update.bytes > MAX_BYTES {
             group.description = Description::TooLarge;
             let message = format!("The topology description is larger than {MAX_BYTES} bytes.");
             return Err(GroupError::new(ErrorCode::STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED, message));
         }
+
         group.description = Description::Stored(description(&request.topology_description)?);
         cx.cancel_timer(&Timer::TopologyDescription(id.into()));
         Ok(())
@@ -103,6 +108,7 @@ fn description(sent: &request::TopologyDescription<'_>) -> Result<TopologyDescri
             .subtopologies
             .push(TopologyDescriptionSubtopology { subtopology_id: owned_str(&it.subtopology_id), nodes });
     }
+
     for it in &sent.global_stores {
         if (it.source.node_type, it.processor.node_type) != (SOURCE, PROCESSOR) {
             return Err(GroupError::invalid("The nodes of a global store have the wrong types."));
@@ -120,6 +126,7 @@ fn node(sent: &request::TopologyDescriptionNode<'_>) -> Result<TopologyDescripti
         let mut seen = BTreeSet::new();
         names.iter().filter(|name| seen.insert(&***name)).map(owned_str).collect()
     };
+
     let mut node = TopologyDescriptionNode {
         name: owned_str(&sent.name),
         node_type: sent.node_type,

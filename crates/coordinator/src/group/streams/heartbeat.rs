@@ -36,47 +36,56 @@ pub(super) struct Step<'s> {
 }
 
 impl Groups {
+    /// Handles StreamsGroupHeartbeat.
     pub(in crate::group) fn streams_heartbeat(
         &mut self,
         ticket: Ticket,
         heartbeat: &StreamsHeartbeat<'_>,
         cx: &mut GroupCx<'_, '_>,
     ) -> Result<(), GroupError> {
-        let (request, mut records) = (heartbeat.request, cx.records());
-        let (id, joins) = (&*request.group_id, request.member_epoch == JOIN);
+        let request = heartbeat.request;
+        let id = &*request.group_id;
+        let joins = request.member_epoch == JOIN;
+        let mut records = cx.records();
+
         match self.groups.any(id) {
             None if joins => {}
             // An application that moves from the classic protocol keeps its offsets.
             Some(Group::Classic(classic)) if joins && classic.is_empty() => records.remove(&group_key(id)),
             // A member that arrives from a mirror's source joins again. GROUP_ID_NOT_FOUND would be fatal to it.
             Some(Group::Classic(classic)) if classic.is_simple() => return Err(ErrorCode::UNKNOWN_MEMBER_ID.into()),
-            _ => self.groups.require::<StreamsGroup>(id).map(drop)?,
+            _ => {
+                self.groups.require::<StreamsGroup>(id)?;
+            }
         }
+
+        // A new group is not in the map until its records are replayed.
         let mut new = StreamsGroup::default();
         let group = self.groups.get_mut(id).unwrap_or(&mut new);
         if request.member_epoch < JOIN {
             return group.leave(ticket, request, cx);
         }
+
         let metadata = Arc::clone(&cx.settings().metadata);
-        let (metadata, mut writer) = (&*metadata, GroupWriter::new(id, &mut records));
+        let metadata = &*metadata;
+        let mut writer = GroupWriter::new(id, &mut records);
         let (known_id, before) = group.admit(heartbeat, cx.settings().streams_max_size, &mut writer)?;
         let topology = group.agree_on_topology(heartbeat)?;
-        if let Some(layout) = group.layout.as_mut().and_then(Arc::get_mut) {
-            layout.skip_unrelated_changes(&topology, metadata);
-        }
-        let layout = match &group.layout {
-            Some(layout) if layout.version == metadata.version() => Arc::clone(layout),
-            _ => Arc::clone(group.layout.insert(Arc::new(Layout::new(&topology, metadata)?))),
-        };
+        let layout = group.current_layout(&topology, metadata)?;
         heartbeat.check_tasks(&layout)?;
-        let (id, member_id) = (Arc::from(id), Arc::from(&*request.member_id));
+
+        let id = Arc::from(id);
+        let member_id = Arc::from(&*request.member_id);
         let mut step =
             Step { group, id, member_id, known_id, heartbeat, metadata, topology, layout, delayed_by: None, writer };
         step.store_reports()?;
+
+        // Update the member, bump the group epoch if necessary, and move the member one step towards its target.
         let mut member = before.clone();
         heartbeat.update(&mut member.metadata);
         let epoch = step.update_epoch(&before.metadata, &member.metadata);
         step.reconcile(&mut member, epoch, cx);
+
         StreamsGroup::start_session(&step.id, &step.member_id, cx);
         let reply = step.reply(&before, &member, cx);
         cx.write(records, After::Reply(ticket, Reply::StreamsHeartbeat(Box::new(reply))));
@@ -93,11 +102,14 @@ impl StreamsGroup {
         writer: &mut GroupWriter<'_>,
     ) -> Result<(Arc<str>, Member), GroupError> {
         let request = heartbeat.request;
-        let (id, instance) = (&*request.member_id, request.instance_id.as_deref());
+        let id = &*request.member_id;
+        let instance = request.instance_id.as_deref();
         if request.member_epoch != JOIN {
             let member = self.member(&request.group_id, id, instance)?;
-            return heartbeat.check_epoch(member).map(|()| (id.into(), member.clone()));
+            heartbeat.check_epoch(member)?;
+            return Ok((id.into(), member.clone()));
         }
+
         let known = self.members.get(id);
         let Some((old_id, old)) = instance.and_then(|instance| self.static_member(instance)) else {
             if known.is_none() {
@@ -105,12 +117,16 @@ impl StreamsGroup {
             }
             return Ok((id.into(), known.cloned().unwrap_or_default()));
         };
+
+        // A joining static member takes over its instance id only from a member that has left temporarily.
         if old.epoch != LEAVE_TEMPORARILY {
             return Err(unreleased_instance(instance.unwrap_or_default(), old_id));
         }
         if known.is_some() && **old_id != *id {
             return Err(GroupError::invalid(format!("Member id {id} belongs to another member.")));
         }
+
+        // The tasks and the target move to the new member id.
         let member = Member { epoch: JOIN, previous_epoch: JOIN, ..old.clone() };
         writer.remove_member(old_id);
         writer.member(id, &member.metadata);
@@ -119,19 +135,36 @@ impl StreamsGroup {
         Ok((Arc::clone(old_id), member))
     }
 
+    /// Returns the layout of `topology`, which is derived again only if one of its topics may have changed.
+    fn current_layout(&mut self, topology: &Topology, metadata: &dyn Metadata) -> Result<Arc<Layout>, GroupError> {
+        if let Some(layout) = self.layout.as_mut().and_then(Arc::get_mut) {
+            layout.skip_unrelated_changes(topology, metadata);
+        }
+        if let Some(layout) = &self.layout
+            && layout.version == metadata.version()
+        {
+            return Ok(Arc::clone(layout));
+        }
+
+        let layout = Arc::new(Layout::new(topology, metadata)?);
+        self.layout = Some(Arc::clone(&layout));
+        Ok(layout)
+    }
+
     /// Returns the group's topology. The first member sets it, and later ones must send the same or an older epoch.
     fn agree_on_topology(&self, heartbeat: &StreamsHeartbeat<'_>) -> Result<Arc<Topology>, GroupError> {
-        match (&self.topology, heartbeat.request.topology.as_ref().map(Topology::from_request)) {
-            (Some(own), Some(sent))
-                if sent.epoch() > own.epoch() || (sent.epoch() == own.epoch() && sent.by_id() != own.by_id()) =>
-            {
-                Err(GroupError::invalid(
-                    "The group has another topology. Delete the group, or use a new application.id.",
-                ))
-            }
-            (Some(own), _) => Ok(Arc::clone(own)),
-            (None, sent) => sent.map(Arc::new).ok_or_else(|| GroupError::invalid("The group has no topology.")),
+        let sent = heartbeat.request.topology.as_ref().map(Topology::from_request);
+        let Some(own) = &self.topology else {
+            return sent.map(Arc::new).ok_or_else(|| GroupError::invalid("The group has no topology."));
+        };
+
+        if let Some(sent) = sent
+            && (sent.epoch() > own.epoch() || (sent.epoch() == own.epoch() && sent.by_id() != own.by_id()))
+        {
+            let message = "The group has another topology. Delete the group, or use a new application.id.";
+            return Err(GroupError::invalid(message));
         }
+        Ok(Arc::clone(own))
     }
 }
 
@@ -146,45 +179,44 @@ impl Step<'_> {
         let request = self.heartbeat.request;
         let restored = request.task_offsets.as_deref().map(|it| task_offsets(it, &self.layout)).transpose()?;
         let end = request.task_end_offsets.as_deref().map(|it| task_offsets(it, &self.layout)).transpose()?;
+
         if request.member_epoch == JOIN {
             // Joins whose records were not written must not accumulate.
             self.group.offsets.retain(|id, _| self.group.members.contains_key(id));
         }
         let offsets = self.group.offsets.entry(Arc::clone(&self.member_id)).or_default();
-        for (stored, reported) in [(&mut offsets.restored, restored), (&mut offsets.end, end)] {
-            if let Some(reported) = reported {
-                *stored = reported;
-            }
+        if let Some(restored) = restored {
+            offsets.restored = restored;
         }
-        if request.shutdown_application {
-            self.group.shutdown_requester.get_or_insert_with(|| Arc::clone(&self.member_id));
+        if let Some(end) = end {
+            offsets.end = end;
+        }
+
+        if request.shutdown_application && self.group.shutdown_requester.is_none() {
+            self.group.shutdown_requester = Some(Arc::clone(&self.member_id));
         }
         Ok(())
     }
 
     /// Records the inputs of the assignment, and returns the group epoch, which is bumped if they have changed.
     fn update_epoch(&mut self, before: &MemberMetadata, after: &MemberMetadata) -> i32 {
-        let (id, is_new) = (&self.member_id, !self.group.members.contains_key(&self.known_id));
+        let id = &self.member_id;
+        let is_new = !self.group.members.contains_key(&self.known_id);
         if is_new || before != after {
             self.writer.member(id, after);
         }
         if self.group.topology.is_none() {
             self.writer.topology(&self.topology);
         }
-        let standbys = self.metadata.group_config(&self.id, STREAMS_NUM_STANDBY_REPLICAS).to_string();
-        let tags = self.metadata.group_config_text(&self.id, STREAMS_RACK_AWARE_ASSIGNMENT_TAGS);
-        let configs = [(STREAMS_NUM_STANDBY_REPLICAS.name, standbys), (STREAMS_RACK_AWARE_ASSIGNMENT_TAGS.name, tags)];
-        let configs = configs.into_iter().map(|(name, value)| LastAssignmentConfig {
-            key: name.trim_start_matches("streams.").into(),
-            value: value.into(),
-        });
+
         let mut inputs = StreamsGroupMetadataValue {
             epoch: self.group.epochs.group,
             metadata_hash: self.layout.metadata_hash,
             validated_topology_epoch: if self.layout.problem.is_none() { self.topology.epoch() } else { -1 },
-            last_assignment_configs: Some(configs.filter(|config| !config.value.is_empty()).collect()),
+            last_assignment_configs: Some(self.assignment_configs()),
             ..self.group.recorded
         };
+
         // A static member can restart on another host without a rebalance.
         let [old, new] = [before, after].map(|it| (it.topology_epoch, &it.rack, &it.tags, &it.process));
         let has_changed = if self.heartbeat.request.instance_id.is_some() { old != new } else { before != after };
@@ -197,10 +229,24 @@ impl Step<'_> {
         } else {
             return inputs.epoch;
         };
+
         inputs.epoch += 1;
         self.writer.epoch(&inputs);
         events::rebalance_started::<StreamsGroup>(&self.id, inputs.epoch, reason);
         inputs.epoch
+    }
+
+    /// The group configs that are inputs of the assignment, as the record of the group epoch stores them.
+    fn assignment_configs(&self) -> Vec<LastAssignmentConfig<'static>> {
+        let standbys = self.metadata.group_config(&self.id, STREAMS_NUM_STANDBY_REPLICAS).to_string();
+        let tags = self.metadata.group_config_text(&self.id, STREAMS_RACK_AWARE_ASSIGNMENT_TAGS);
+
+        let configs = [(STREAMS_NUM_STANDBY_REPLICAS.name, standbys), (STREAMS_RACK_AWARE_ASSIGNMENT_TAGS.name, tags)];
+        let configs = configs.into_iter().map(|(name, value)| LastAssignmentConfig {
+            key: name.trim_start_matches("streams.").into(),
+            value: value.into(),
+        });
+        configs.filter(|config| !config.value.is_empty()).collect()
     }
 
     /// Moves the member one step towards its target assignment, which is recomputed first if that is due.
@@ -211,6 +257,7 @@ impl Step<'_> {
         } else {
             (self.group.epochs.target, self.group.targets.get(&self.known_id).cloned().unwrap_or_default())
         };
+
         let before = member.clone();
         let is_free =
             |task: &Task, role| !self.others().any(|(_, other)| other.blocks(task, role, &before.metadata.process));
@@ -220,6 +267,8 @@ impl Step<'_> {
             is_free: &is_free,
             owns_any: &|tasks| self.heartbeat.owns_any(tasks),
         });
+
+        // Only a reconciliation step restarts the timer. Otherwise heartbeats alone would extend the deadline.
         if *member != before {
             self.writer.current(&self.member_id, member);
             update_revocation_timer(&self.id, &self.member_id, member, cx);
@@ -228,7 +277,7 @@ impl Step<'_> {
 
     /// The group config that delays the assignment for `epoch`, if any. The first member starts the initial delay.
     fn delay(&self, epoch: i32, cx: &mut GroupCx<'_, '_>) -> Option<&'static str> {
-        let (timer, epochs) = (Timer::InitialDelay(Arc::clone(&self.id)), &self.group.epochs);
+        let timer = Timer::InitialDelay(Arc::clone(&self.id));
         if self.group.is_empty() {
             match self.metadata.group_config(&self.id, STREAMS_INITIAL_REBALANCE_DELAY_MS) {
                 0 => cx.cancel_timer(&timer),
@@ -238,6 +287,8 @@ impl Step<'_> {
         if cx.has_timer(&timer) {
             return Some(STREAMS_INITIAL_REBALANCE_DELAY_MS.name);
         }
+
+        let epochs = &self.group.epochs;
         let is_due = epochs.is_assignment_due::<StreamsGroup>(&self.id, epoch, self.metadata, cx.now().wall_ms);
         (epoch > epochs.target && !is_due).then_some(StreamsGroup::ASSIGNMENT_INTERVAL.name)
     }
@@ -254,11 +305,13 @@ impl Step<'_> {
         });
         let standbys = usize::try_from(self.metadata.group_config(&self.id, STREAMS_NUM_STANDBY_REPLICAS)).unwrap_or(0);
         let mut targets = assign(members.collect(), self.layout.tasks(standbys));
+
         for (id, target) in targets.iter().filter(|(id, target)| group.targets.get(**id) != Some(target)) {
             self.writer.target_tasks(id, target);
         }
         self.writer.target_epoch(epoch, now_ms);
         events::target_assignment_computed(&self.id, epoch, targets.len());
+
         targets.remove(&*self.member_id).unwrap_or_default()
     }
 }

@@ -17,7 +17,7 @@ use crate::group::{GroupError, Metadata};
 
 #[derive(Debug, Default)]
 pub(super) struct Layout {
-    /// The metadata version up to which it is known to be valid.
+    /// The metadata version up to which the layout is known to be valid.
     pub(super) version: i64,
     pub(super) metadata_hash: i64,
     /// The partition counts of the topology's existing topics.
@@ -37,13 +37,14 @@ pub(super) struct TaskRange {
 }
 
 enum Failure {
-    /// No change of the cluster can fix it.
+    /// No change of the cluster can make the topology usable.
     Invalid(String),
+    /// Topics must be created or resized first.
     NotReady(StatusCode, String),
 }
 
 impl Layout {
-    /// Fails with STREAMS_INVALID_TOPOLOGY.
+    /// Derives the layout of a topology from the cluster's topics. Fails with STREAMS_INVALID_TOPOLOGY.
     pub(super) fn new(topology: &Topology, metadata: &dyn Metadata) -> Result<Self, GroupError> {
         let names = topology.readers.keys().map(String::as_str).chain(topology.internal_topics().map(|it| &*it.name));
         let partitions = names
@@ -52,6 +53,7 @@ impl Layout {
             .filter_map(|name| Some((name.to_owned(), metadata.topic(name)?.partitions())))
             .collect_map();
         let metadata_hash = hash_of(partitions.keys(), metadata);
+
         let mut layout = Self { version: metadata.version(), metadata_hash, partitions, ..Self::default() };
         match layout.derive(topology) {
             Ok(()) => {}
@@ -76,6 +78,7 @@ impl Layout {
         })
     }
 
+    /// Fills in the tasks, or else the internal topics that must be created first.
     fn derive(&mut self, topology: &Topology) -> Result<(), Failure> {
         let sources = topology.subtopologies().flat_map(|it| &it.source_topics).map(|name| &**name);
         let missing = sources.filter(|name| !self.partitions.contains_key(*name)).collect_set();
@@ -85,6 +88,9 @@ impl Layout {
                 format!("Missing source topics: {}.", summary(missing)),
             ));
         }
+
+        // A subtopology has one task per partition of its largest input. Its changelog topics need a partition
+        // per task.
         let mut counts = Counts::of_repartition_topics(topology, &self.partitions)?;
         let mut subtopologies = BTreeMap::new();
         for it in topology.subtopologies() {
@@ -97,12 +103,15 @@ impl Layout {
         if subtopologies.values().map(|tasks| i64::from(tasks.count)).sum::<i64>() > MAX_TASKS as i64 {
             return Err(Failure::Invalid(format!("it has more than {MAX_TASKS} tasks")));
         }
+
         let mut missing = BTreeMap::new();
         for topic in topology.internal_topics() {
             let name = &*topic.name;
             let required = if topic.partitions == 0 { counts.required[name] } else { topic.partitions };
             match self.partitions.get(name) {
-                None => drop(missing.insert(name, creatable(topic, required))),
+                None => {
+                    missing.insert(name, creatable(topic, required));
+                }
                 Some(count) if *count == required => {}
                 Some(count) => {
                     let detail =
@@ -116,6 +125,7 @@ impl Layout {
             self.missing_topics = missing.into_values().collect();
             return Err(Failure::NotReady(StatusCode::MissingInternalTopics, detail));
         }
+
         self.subtopologies = subtopologies;
         Ok(())
     }
@@ -138,11 +148,16 @@ impl<'t> Counts<'t> {
     fn of_repartition_topics(topology: &'t Topology, existing: &'t BTreeMap<String, i32>) -> Result<Self, Failure> {
         let declared = topology.subtopologies().flat_map(|it| &it.repartition_source_topics);
         let declared = declared.map(|topic| (&*topic.name, topic.partitions)).collect_map();
+        // A declared count of 0 leaves the size to the coordinator.
         let mut required = declared.clone();
         required.retain(|_, count| *count != 0);
         let fixed_counts = required.values().copied().collect_set();
-        let (mut pending, mut before): (Vec<_>, _) = (topology.subtopologies().collect(), usize::MAX);
-        while pending.len() < std::mem::replace(&mut before, pending.len()) {
+
+        // Sizes flow from the source topics through the subtopologies. A subtopology stays pending until one of
+        // its inputs has a size, and the passes end when one makes no progress.
+        let mut pending: Vec<_> = topology.subtopologies().collect();
+        loop {
+            let pending_before = pending.len();
             pending.retain(|&it| {
                 let repartitioned = it.repartition_source_topics.iter().filter_map(|topic| required.get(&*topic.name));
                 let sources = it.source_topics.iter().filter_map(|topic| existing.get(&**topic));
@@ -152,14 +167,18 @@ impl<'t> Counts<'t> {
                 }
                 false
             });
+            if pending.len() == pending_before {
+                break;
+            }
         }
         if let Some(topic) = declared.keys().find(|topic| !required.contains_key(*topic)) {
             return Err(Failure::Invalid(format!("no source topic leads to repartition topic {topic}")));
         }
+
         let mut counts = Self { existing, required };
-        for topics in
-            topology.subtopologies().flat_map(|it| it.copartition_groups.iter().map(|group| joined(it, group)))
-        {
+        // The topics of a join need the same size. Source topics and fixed sizes decide it, or else the largest topic.
+        let joins = topology.subtopologies().flat_map(|it| it.copartition_groups.iter().map(|group| joined(it, group)));
+        for topics in joins {
             let (internal, external): (Vec<&str>, Vec<&str>) =
                 topics.iter().partition(|topic| declared.contains_key(*topic));
             let fixed = internal.iter().filter(|topic| declared[*topic] != 0);
@@ -173,8 +192,13 @@ impl<'t> Counts<'t> {
                 let detail = format!("Copartitioned topics need the same partition count: {topics}.");
                 return Err(Failure::NotReady(StatusCode::IncorrectlyPartitionedTopics, detail));
             }
+
             let size = sizes.pop_first().or_else(|| internal.iter().map(|topic| counts.get(topic)).max());
-            counts.required.extend(internal.into_iter().filter_map(|topic| Some((topic, size?))));
+            if let Some(size) = size {
+                for topic in internal {
+                    counts.required.insert(topic, size);
+                }
+            }
         }
         Ok(counts)
     }

@@ -34,31 +34,35 @@ impl Groups {
 }
 
 impl StreamsGroup {
-    /// A static member may leave temporarily. It keeps its tasks until its session expires.
+    /// Handles a leave heartbeat. A static member may leave temporarily, and keeps its tasks until its session expires.
     pub(super) fn leave(
         &mut self,
         ticket: Ticket,
         request: &StreamsGroupHeartbeatRequest<'_>,
         cx: &mut GroupCx<'_, '_>,
     ) -> Result<(), GroupError> {
-        let (id, member_id) = (Arc::<str>::from(&*request.group_id), Arc::<str>::from(&*request.member_id));
+        let id = Arc::<str>::from(&*request.group_id);
+        let member_id = Arc::<str>::from(&*request.member_id);
+
         // A member that has been fenced can still stop the application.
-        if request.shutdown_application && !self.is_empty() {
-            self.shutdown_requester.get_or_insert_with(|| Arc::clone(&member_id));
+        if request.shutdown_application && !self.is_empty() && self.shutdown_requester.is_none() {
+            self.shutdown_requester = Some(Arc::clone(&member_id));
         }
+
         let member = self.member(&id, &member_id, request.instance_id.as_deref())?;
         let response = StreamsGroupHeartbeatResponse {
             member_id: owned_str(&member_id),
             member_epoch: request.member_epoch,
             ..Default::default()
         };
-        let after = After::Reply(
-            ticket,
-            Reply::StreamsHeartbeat(Box::new(StreamsReply { response, missing_topics: Vec::new() })),
-        );
+        let reply = StreamsReply { response, missing_topics: Vec::new() };
+        let after = After::Reply(ticket, Reply::StreamsHeartbeat(Box::new(reply)));
+
         if request.member_epoch == LEAVE_TEMPORARILY {
             let mut left = Member { epoch: LEAVE_TEMPORARILY, revoking: Tasks::new(), ..member.clone() };
-            left.active_since.values_mut().for_each(|since| *since = JOIN);
+            for since in left.active_since.values_mut() {
+                *since = JOIN;
+            }
             let mut records = cx.records();
             GroupWriter::new(&id, &mut records).current(&member_id, &left);
             cx.write(records, after);
@@ -70,18 +74,23 @@ impl StreamsGroup {
     }
 
     fn remove_member(&self, id: &Arc<str>, member: &Arc<str>, after: After, cx: &mut GroupCx<'_, '_>) {
-        let (mut records, epoch) = (cx.records(), self.epochs.group + 1);
+        let mut records = cx.records();
         let mut writer = GroupWriter::new(id, &mut records);
         writer.remove_member(member);
+
+        let epoch = self.epochs.group + 1;
         writer.epoch(&StreamsGroupMetadataValue { epoch, ..self.recorded.clone() });
+        // An empty group has nothing to assign. The timestamp 0 exempts its next member from the assignment interval.
         if self.members.len() == 1 {
             writer.target_epoch(epoch, 0);
         }
         events::rebalance_started::<Self>(id, epoch, format_args!("member {member} was removed"));
+
         cancel_timers(id, member, cx);
         cx.write(records, after);
     }
 
+    /// Drops a member from memory. A request to shut down ends with the last member.
     pub(super) fn forget(&mut self, member: &str) {
         self.members.remove(member);
         self.offsets.remove(member);

@@ -99,7 +99,8 @@ impl Member {
                 && (self.assigned.contains_key(task) || self.revoking.contains_key(task)))
     }
 
-    /// Takes one step towards the target. The member gets the target's epoch and new tasks once it has nothing to revoke.
+    /// Takes one step towards the target. The member gets the target's epoch and new tasks once it has nothing
+    /// to revoke.
     pub(super) fn reconcile(&mut self, to: &Target<'_>) {
         let epoch_while_revoking = match self.state {
             MemberState::Stable if self.epoch == to.epoch => return,
@@ -108,38 +109,51 @@ impl Member {
             MemberState::Unrevoked => self.epoch + 1,
             _ => self.epoch,
         };
+
         self.revoking.clear();
         for (task, role) in std::mem::take(&mut self.assigned) {
             // A task changes its role in place, so that its state stores stay open.
             let kept = match to.tasks.get(&task) {
+                // A promotion waits for `acquire`, which checks that the previous active member has released the task.
                 Some(Role::Active) => Some(role),
                 other => other.copied(),
             };
             if kept.is_none() || (role == Role::Active && kept != Some(role)) {
                 self.revoking.insert(task.clone(), role);
             }
-            self.assigned.extend(kept.map(|role| (task, role)));
+            if let Some(role) = kept {
+                self.assigned.insert(task, role);
+            }
         }
+
         self.previous_epoch = self.epoch;
         if !self.revoking.is_empty() && (to.owns_any)(&self.revoking) {
-            (self.state, self.epoch) = (MemberState::Unrevoked, epoch_while_revoking);
+            self.state = MemberState::Unrevoked;
+            self.epoch = epoch_while_revoking;
         } else {
             self.revoking.clear();
             self.acquire(to);
         }
+
+        // A task pending revocation keeps its entry, which blocks other members and lets this one commit its offsets.
         self.active_since
             .retain(|task, _| [self.assigned.get(task), self.revoking.get(task)].contains(&Some(&Role::Active)));
     }
 
+    /// Enters the target's epoch, and takes the tasks and roles of the target that no other member blocks.
     fn acquire(&mut self, to: &Target<'_>) {
-        (self.state, self.epoch) = (MemberState::Stable, to.epoch);
+        self.state = MemberState::Stable;
+        self.epoch = to.epoch;
+
         for (task, role) in to.tasks {
             if self.assigned.get(task) == Some(role) {
                 continue;
             }
             if (to.is_free)(task, *role) {
                 self.assigned.insert(task.clone(), *role);
-                self.active_since.extend((*role == Role::Active).then(|| (task.clone(), to.epoch)));
+                if *role == Role::Active {
+                    self.active_since.insert(task.clone(), to.epoch);
+                }
             } else {
                 self.state = MemberState::Unreleased;
             }

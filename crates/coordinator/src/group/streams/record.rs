@@ -76,6 +76,7 @@ impl GroupWriter<'_> {
             }
             lists
         };
+
         let mut value = CurrentValue {
             member_epoch: member.epoch,
             previous_member_epoch: member.previous_epoch,
@@ -93,7 +94,9 @@ impl GroupWriter<'_> {
 
     /// Writes the tombstones of a group without members.
     pub(in crate::group) fn remove_group(&mut self) {
-        [TARGET_EPOCH, GROUP, TOPOLOGY].into_iter().for_each(|kind| self.remove(kind));
+        for kind in [TARGET_EPOCH, GROUP, TOPOLOGY] {
+            self.remove(kind);
+        }
     }
 }
 
@@ -118,7 +121,8 @@ impl Protocol for StreamsGroup {
         match record.kind {
             GROUP => {
                 self.recorded = group_value(&value(record)?.unwrap_or_default());
-                (self.epochs.group, self.epochs.metadata_hash) = (self.recorded.epoch, self.recorded.metadata_hash);
+                self.epochs.group = self.recorded.epoch;
+                self.epochs.metadata_hash = self.recorded.metadata_hash;
             }
             TOPOLOGY => {
                 self.topology = value(record)?.map(|value| Arc::new(Topology::from_record(&value)));
@@ -129,8 +133,12 @@ impl Protocol for StreamsGroup {
                 None => self.forget(id),
             },
             TARGET => match value(record)? {
-                Some(value) => drop(self.targets.insert(id.into(), target_tasks(value))),
-                None => drop(self.targets.remove(id)),
+                Some(value) => {
+                    self.targets.insert(id.into(), target_tasks(value));
+                }
+                None => {
+                    self.targets.remove(id);
+                }
             },
             CURRENT => {
                 if let Some(value) = value(record)? {
@@ -181,9 +189,11 @@ fn target_tasks(value: TargetValue<'_>) -> Tasks {
 
 impl Member {
     fn replay_current(&mut self, value: CurrentValue<'_>) {
-        (self.epoch, self.previous_epoch) = (value.member_epoch, value.previous_member_epoch);
+        self.epoch = value.member_epoch;
+        self.previous_epoch = value.previous_member_epoch;
         self.state = MemberState::of(value.state, FIRST_STATE);
         self.active_since.clear();
+
         let assigned = [value.active_tasks, value.standby_tasks, value.warmup_tasks];
         let revoking = [
             value.active_tasks_pending_revocation,
@@ -197,6 +207,7 @@ impl Member {
                     list.iter().flat_map(|it| tasks_of(&it.subtopology_id, &it.partitions)).map(|task| (task, role)),
                 );
             }
+
             for active in &lists[Role::Active as usize] {
                 // Older releases of Kafka recorded no assignment epochs.
                 let epochs = active.assignment_epochs.as_deref().unwrap_or_default().iter().copied();

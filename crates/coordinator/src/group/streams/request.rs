@@ -31,7 +31,7 @@ impl StreamsHeartbeat<'_> {
         self.request.topology.iter().flat_map(topology::topic_names)
     }
 
-    /// Validates the request's fields. Any broker does this, before it looks for the coordinator.
+    /// Validates the request's fields. Any broker does this, before it looks up the coordinator.
     ///
     /// # Errors
     /// INVALID_REQUEST or STREAMS_INVALID_TOPOLOGY.
@@ -44,10 +44,24 @@ impl StreamsHeartbeat<'_> {
             ("RackId", request.rack_id.as_ref()),
         ];
         check_ids(self.client_id, &ids)?;
+
+        if let Some(problem) = self.field_problem() {
+            return Err(GroupError::invalid(problem));
+        }
+        match &request.topology {
+            Some(sent) => topology::check(sent),
+            None => Ok(()),
+        }
+    }
+
+    /// The message for the first rule that the epoch, the task lists or the task offsets break, if any.
+    fn field_problem(&self) -> Option<&'static str> {
+        let request = self.request;
         let lists = self.task_lists();
         let tasks: usize = lists.into_iter().flatten().flatten().map(|it| it.partitions.len().max(1)).sum();
         let offsets = [&request.task_offsets, &request.task_end_offsets].map(|it| it.as_ref().map_or(0, Vec::len));
-        Err(GroupError::invalid(match request.member_epoch {
+
+        let problem = match request.member_epoch {
             ..LEAVE_TEMPORARILY => "MemberEpoch is invalid.",
             LEAVE_TEMPORARILY if request.instance_id.is_none() => "Only a static member can leave temporarily.",
             JOIN if request.rebalance_timeout_ms == -1 => "A joining member must send RebalanceTimeoutMs.",
@@ -61,8 +75,9 @@ impl StreamsHeartbeat<'_> {
                 "The three task lists must be sent together."
             }
             _ if offsets.into_iter().fold(tasks, usize::max) > MAX_TASKS => "The member reports too many tasks.",
-            _ => return request.topology.as_ref().map_or(Ok(()), topology::check),
-        }))
+            _ => return None,
+        };
+        Some(problem)
     }
 
     fn task_lists(&self) -> [Option<&[TaskIds<'_>]>; 3] {
@@ -87,19 +102,23 @@ impl StreamsHeartbeat<'_> {
         !self.reports_tasks() || self.owned_tasks().any(|(task, role)| tasks.get(&task) == Some(&role))
     }
 
+    /// Whether the member reports its tasks, and all of them are in `tasks` with the same role.
     fn owns_only(&self, tasks: &Tasks) -> bool {
         self.reports_tasks() && self.owned_tasks().all(|(task, role)| tasks.get(&task) == Some(&role))
     }
 
+    /// Whether the member reports its tasks, and they differ from `tasks`.
     pub(super) fn reports_other_than(&self, tasks: &Tasks) -> bool {
         self.reports_tasks() && !(self.owns_only(tasks) && self.owned_tasks().count() == tasks.len())
     }
 
-    /// The previous epoch is accepted if the member has only assigned tasks, because the last response may have been lost.
+    /// Checks the member epoch. The previous epoch is accepted if the member has only assigned tasks, because the last
+    /// response may have been lost.
     pub(super) fn check_epoch(&self, member: &Member) -> Result<(), GroupError> {
         let received = self.request.member_epoch;
         let is_lost =
             || received < member.epoch && received == member.previous_epoch && self.owns_only(&member.assigned);
+        // A member in a state that this release does not know is fenced, unless it reports that it has no tasks.
         let is_known = member.state != MemberState::Unknown || self.owns_only(&Tasks::new());
         if is_known && (received == member.epoch || is_lost()) {
             Ok(())
@@ -122,13 +141,16 @@ impl StreamsHeartbeat<'_> {
         Ok(())
     }
 
+    /// Applies the fields that the request has to the member's metadata.
     pub(super) fn update(&self, member: &mut MemberMetadata) {
         let request = self.request;
         let text = |text: &Option<Str<'_>>| text.as_deref().map(str::to_owned);
+
         member.instance = text(&request.instance_id).or(member.instance.take());
         member.rack = text(&request.rack_id).or(member.rack.take());
         self.client_id.clone_into(&mut member.client_id);
         self.client_host.clone_into(&mut member.client_host);
+
         if request.rebalance_timeout_ms != -1 {
             member.rebalance_timeout_ms = request.rebalance_timeout_ms;
         }
@@ -138,6 +160,7 @@ impl StreamsHeartbeat<'_> {
         if let Some(process) = text(&request.process_id) {
             member.process = process;
         }
+        // In a joining heartbeat, a null endpoint means that the member has none.
         if request.member_epoch == JOIN || request.user_endpoint.is_some() {
             member.endpoint = request.user_endpoint.as_ref().map(|it| (it.host.to_string(), it.port));
         }
@@ -153,6 +176,7 @@ pub(super) fn task_offsets(reported: &[TaskOffset<'_>], layout: &Layout) -> Resu
     if !reported.iter().all(|it| seen.insert((it.partition, &it.subtopology_id))) {
         return Err(GroupError::invalid("A task has two offsets."));
     }
+
     let offsets = reported.iter().filter_map(|it| {
         let (id, tasks) = layout.subtopologies.get_key_value(&*it.subtopology_id)?;
         let task = Task { subtopology: Arc::clone(id), partition: it.partition };

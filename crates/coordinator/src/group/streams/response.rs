@@ -69,16 +69,25 @@ impl StreamsReply {
 }
 
 impl Step<'_> {
+    /// Builds the response, given the member's state before and after the heartbeat.
     pub(super) fn reply(self, before: &Member, member: &Member, cx: &mut GroupCx<'_, '_>) -> StreamsReply {
-        let (request, has_new_tasks) = (self.heartbeat.request, member.assigned != before.assigned);
+        let request = self.heartbeat.request;
+        let has_new_tasks = member.assigned != before.assigned;
+
         let stored_epoch = self.group.endpoint_epoch;
         if member.metadata.endpoint != before.metadata.endpoint || (has_new_tasks && member.metadata.endpoint.is_some())
         {
             self.group.endpoint_epoch = stored_epoch.wrapping_add(1);
         }
-        let config = |key| self.metadata.group_config(&self.id, key);
+        // A new group is created from its records, which do not have this epoch.
+        let is_new_group = self.group.topology.is_none();
+        let endpoint_information_epoch = if is_new_group { stored_epoch } else { self.group.endpoint_epoch };
+
         let may_describe = self.heartbeat.version >= FIRST_DESCRIPTION_VERSION
             && member.metadata.topology_epoch == self.topology.epoch();
+        let topology_description_required = may_describe && self.group.description.request(&self.id, cx);
+
+        let config = |key| self.metadata.group_config(&self.id, key);
         let mut response = StreamsGroupHeartbeatResponse {
             member_id: owned_str(&self.member_id),
             member_epoch: member.epoch,
@@ -87,43 +96,49 @@ impl Step<'_> {
                 .unwrap_or(i32::MAX),
             acceptable_recovery_lag: config(group_key::STREAMS_ACCEPTABLE_RECOVERY_LAG),
             status: Some(self.statuses(member)),
-            topology_description_required: may_describe && self.group.description.request(&self.id, cx),
-            // A new group is created from its records, which do not have this epoch.
-            endpoint_information_epoch: if self.group.topology.is_some() {
-                self.group.endpoint_epoch
-            } else {
-                stored_epoch
-            },
+            topology_description_required,
+            endpoint_information_epoch,
             partitions_by_user_endpoint: (request.endpoint_information_epoch != self.group.endpoint_epoch)
                 .then(|| self.endpoints(member)),
             ..Default::default()
         };
-        // A member that reports other tasks may have missed a response. Without a repetition they would stay unprocessed.
+
+        // A member that reports other tasks may have missed a response. Without a repetition they would stay
+        // unprocessed.
         if has_new_tasks || request.member_epoch == JOIN || self.heartbeat.reports_other_than(&member.assigned) {
             let tasks =
                 by_role(&member.assigned, |id, all| TaskIds { subtopology_id: owned_str(id), partitions: all.into() });
             [response.active_tasks, response.standby_tasks, response.warmup_tasks] = tasks.map(Some);
         }
+
         StreamsReply { response, missing_topics: self.layout.missing_topics.clone() }
     }
 
     fn statuses(&self, member: &Member) -> Vec<Status<'static>> {
-        let (own, current) = (member.metadata.topology_epoch, self.topology.epoch());
+        let mut statuses = Vec::new();
+
+        let own = member.metadata.topology_epoch;
+        let current = self.topology.epoch();
+        if own < current {
+            statuses.push(StatusCode::StaleTopology.with(format!("The topology epoch is {current}, not {own}.")));
+        }
+        if let Some(config) = self.delayed_by {
+            statuses.push(StatusCode::AssignmentDelayed.with(format!("The assignment waits for {config}.")));
+        }
+        if let Some(problem) = &self.layout.problem {
+            statuses.push(problem.clone());
+        }
+        if let Some(id) = &self.group.shutdown_requester {
+            statuses.push(StatusCode::ShutdownApplication.with(format!("Member {id} asked all members to shut down.")));
+        }
+
         let tags = self.metadata.group_config_text(&self.id, group_key::STREAMS_RACK_AWARE_ASSIGNMENT_TAGS);
         let missing_tags = summary(tags.split_terminator(',').filter(|tag| !member.metadata.tags.contains_key(*tag)));
-        let lacks_tags = !missing_tags.is_empty() && self.heartbeat.version >= FIRST_DESCRIPTION_VERSION;
-        let shutdown = self.group.shutdown_requester.as_ref();
-        let statuses = [
-            (own < current)
-                .then(|| StatusCode::StaleTopology.with(format!("The topology epoch is {current}, not {own}."))),
-            self.delayed_by
-                .map(|config| StatusCode::AssignmentDelayed.with(format!("The assignment waits for {config}."))),
-            self.layout.problem.clone(),
-            shutdown
-                .map(|id| StatusCode::ShutdownApplication.with(format!("Member {id} asked all members to shut down."))),
-            lacks_tags.then(|| StatusCode::MissingClientTags.with(format!("Set client.tag.NAME for: {missing_tags}."))),
-        ];
-        statuses.into_iter().flatten().collect()
+        if !missing_tags.is_empty() && self.heartbeat.version >= FIRST_DESCRIPTION_VERSION {
+            statuses.push(StatusCode::MissingClientTags.with(format!("Set client.tag.NAME for: {missing_tags}.")));
+        }
+
+        statuses
     }
 
     /// The input partitions of each member that has an endpoint.
@@ -132,6 +147,7 @@ impl Step<'_> {
         let partitions_of = |id: &str, tasks: Vec<i32>| {
             let topics = subtopologies.get(id).into_iter().flat_map(|it| inputs(it)).collect_set();
             let topics = topics.into_iter().map(|topic| {
+                // A subtopology has as many tasks as its largest input, so a smaller input lacks some partitions.
                 let count = self.layout.partitions.get(topic).copied().unwrap_or(0);
                 TopicPartition {
                     topic: owned_str(topic),
@@ -140,15 +156,18 @@ impl Step<'_> {
             });
             topics.filter(|topic| !topic.partitions.is_empty()).collect::<Vec<_>>()
         };
-        let endpoint = |member: &Member| {
-            let (host, port) = member.metadata.endpoint.as_ref()?;
+
+        let members = self.others().map(|(_, member)| member).chain([sender]);
+        let mut endpoints = Vec::new();
+        for member in members {
+            let Some((host, port)) = &member.metadata.endpoint else { continue };
             let [active, standby, warmup] = by_role(&member.assigned, partitions_of);
-            Some(EndpointToPartitions {
+            endpoints.push(EndpointToPartitions {
                 user_endpoint: Endpoint { host: owned_str(host), port: *port },
                 active_partitions: active.into_iter().flatten().collect(),
                 standby_partitions: standby.into_iter().chain(warmup).flatten().collect(),
-            })
-        };
-        self.others().map(|(_, member)| member).chain([sender]).filter_map(endpoint).collect()
+            });
+        }
+        endpoints
     }
 }

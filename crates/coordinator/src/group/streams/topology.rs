@@ -19,13 +19,13 @@ const MAX_ID_BYTES: usize = 255;
 
 #[derive(Debug)]
 pub(super) struct Topology {
-    /// Its subtopologies are in the order in which partition counts are derived.
+    /// The topology as it is stored, with the subtopologies in the order in which partition counts are derived.
     pub(super) record: StreamsGroupTopologyValue<'static>,
     /// The id of the subtopology that reads each topic.
     pub(super) readers: BTreeMap<String, Arc<str>>,
 }
 
-/// Copies the topology of a request or a record. They have the same fields.
+/// Copies the topology of a request or a record. The two are different types with the same fields.
 macro_rules! copied {
     ($topology:expr) => {{
         let subtopologies = $topology.subtopologies.iter().map(|it| Subtopology {
@@ -65,10 +65,12 @@ impl Topology {
     }
 
     fn new(epoch: i32, mut subtopologies: Vec<Subtopology<'static>>) -> Self {
-        // The first writer of a repartition topic decides its size, and Kafka visits subtopologies in the order of a Java
-        // HashMap. In another order, a coordinator could reject the topics that a Kafka coordinator has created.
+        // The first writer of a repartition topic decides its size, and Kafka visits subtopologies in the order
+        // of a Java HashMap. In another order, a coordinator could reject the topics that a Kafka coordinator
+        // has created.
         let count = subtopologies.len();
         subtopologies.sort_by_cached_key(|subtopology| java_bucket(&subtopology.subtopology_id, count));
+
         let mut readers = BTreeMap::new();
         for subtopology in &subtopologies {
             let id = Arc::<str>::from(&*subtopology.subtopology_id);
@@ -124,29 +126,39 @@ pub(super) fn check(topology: &request::Topology<'_>) -> Result<(), GroupError> 
     if topology.subtopologies.len() + topic_names(topology).count() > MAX_ENTRIES {
         return Err(invalid_topology(format!("it has more than {MAX_ENTRIES} subtopologies and topics")));
     }
+
     check_distinct("subtopology", &mut topology.subtopologies.iter().map(|it| &*it.subtopology_id))?;
-    for it in &topology.subtopologies {
-        if it.subtopology_id.len() > MAX_ID_BYTES {
-            return Err(invalid_topology(format!("a subtopology id has more than {MAX_ID_BYTES} bytes")));
-        }
-        if let Some(topic) = it.state_changelog_topics.iter().find(|topic| topic.partitions != 0) {
-            return Err(invalid_topology(format!("changelog topic {} sets a partition count", topic.name)));
-        }
-        for topics in [&it.repartition_source_topics, &it.state_changelog_topics] {
-            check_distinct("topic", &mut topics.iter().map(|topic| &*topic.name))?;
-            for topic in topics {
-                check_distinct("config", &mut topic.topic_configs.iter().map(|config| &*config.key))?;
-                if topic.partitions < 0 {
-                    return Err(invalid_topology(format!("topic {} has a negative partition count", topic.name)));
-                }
+    for subtopology in &topology.subtopologies {
+        check_subtopology(subtopology)?;
+    }
+    Ok(())
+}
+
+fn check_subtopology(subtopology: &request::Subtopology<'_>) -> Result<(), GroupError> {
+    if subtopology.subtopology_id.len() > MAX_ID_BYTES {
+        return Err(invalid_topology(format!("a subtopology id has more than {MAX_ID_BYTES} bytes")));
+    }
+    // A changelog topic gets one partition per task.
+    if let Some(topic) = subtopology.state_changelog_topics.iter().find(|topic| topic.partitions != 0) {
+        return Err(invalid_topology(format!("changelog topic {} sets a partition count", topic.name)));
+    }
+
+    for topics in [&subtopology.repartition_source_topics, &subtopology.state_changelog_topics] {
+        check_distinct("topic", &mut topics.iter().map(|topic| &*topic.name))?;
+        for topic in topics {
+            check_distinct("config", &mut topic.topic_configs.iter().map(|config| &*config.key))?;
+            if topic.partitions < 0 {
+                return Err(invalid_topology(format!("topic {} has a negative partition count", topic.name)));
             }
         }
-        let exist =
-            |indexes: &[i16], count| indexes.iter().all(|index| usize::try_from(*index).is_ok_and(|it| it < count));
-        if !it.copartition_groups.iter().all(|group| {
-            exist(&group.source_topics, it.source_topics.len())
-                && exist(&group.repartition_source_topics, it.repartition_source_topics.len())
-        }) {
+    }
+
+    // A copartition group names its topics by their indexes in the subtopology's lists.
+    let exist = |indexes: &[i16], count| indexes.iter().all(|index| usize::try_from(*index).is_ok_and(|it| it < count));
+    for group in &subtopology.copartition_groups {
+        if !exist(&group.source_topics, subtopology.source_topics.len())
+            || !exist(&group.repartition_source_topics, subtopology.repartition_source_topics.len())
+        {
             return Err(invalid_topology("a copartition group has a topic index that is out of range"));
         }
     }
