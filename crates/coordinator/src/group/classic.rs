@@ -4,6 +4,29 @@
 //!
 //! Requests change the in-memory group directly. Its record stores only the durable state: the members of a generation
 //! and their assignments.
+//!
+//! | state | ends when | next state |
+//! |---|---|---|
+//! | Empty | a member joins | PreparingRebalance |
+//! | PreparingRebalance | all members have joined, or the join timer fires | CompletingRebalance, or Empty |
+//! | CompletingRebalance | the leader's assignment is committed | Stable |
+//! | CompletingRebalance, Stable | a member joins, leaves, expires or changes its protocols | PreparingRebalance |
+//!
+//! The end of PreparingRebalance begins a new generation. For example, A is the only member in generation 1, and owns
+//! partitions 0 and 1:
+//!
+//! ```text
+//! event                     state afterwards     generation  response
+//! JoinGroup of B            PreparingRebalance   1           waits
+//! Heartbeat of A            PreparingRebalance   1           REBALANCE_IN_PROGRESS
+//! OffsetCommit of A         PreparingRebalance   1           accepted: offset 40 for partition 1
+//! JoinGroup of A            CompletingRebalance  2           to A and B; the leader A gets the member list
+//! SyncGroup of B            CompletingRebalance  2           waits
+//! SyncGroup of A            CompletingRebalance  2           waits for the record with A's assignment
+//! the record is committed   Stable               2           partition 0 to A, and partition 1 to B
+//! ```
+//!
+//! B then resumes partition 1 at offset 40. A late commit with generation 1 gets ILLEGAL_GENERATION.
 
 mod member;
 mod migrate;
@@ -52,6 +75,17 @@ impl State {
     }
 }
 
+/// When the retention period of a group's offsets starts.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Retention {
+    /// The offsets do not expire in the group's current state.
+    Unlimited,
+    /// At each offset's commit time.
+    SinceCommit,
+    /// When the group became empty, ms since 1970.
+    SinceEmpty(i64),
+}
+
 /// The member identity that a request carries.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Identity<'r> {
@@ -94,7 +128,9 @@ pub(super) struct ClassicGroup {
 /// The delay of the first rebalance of an empty group.
 #[derive(Debug, Clone, Copy)]
 struct InitialRebalance {
+    /// The length of the current wait.
     delay_ms: i32,
+    /// The part of the rebalance timeout that is left for further waits.
     remaining_ms: i32,
     /// Whether a member has joined since the delay began.
     member_added: bool,
@@ -128,7 +164,7 @@ impl ClassicGroup {
         Self::new(id, None)
     }
 
-    /// Whether it has only ever had offsets, as a group that a mirror has copied.
+    /// Whether the group has only ever had offsets, like a group whose offsets a mirror has committed.
     pub(super) fn is_simple(&self) -> bool {
         self.is_empty() && !self.is_recorded()
     }
@@ -225,7 +261,7 @@ impl ClassicGroup {
                 Some(_) => {}
             }
         }
-        self.member(sender.member).map(|_| ()).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)
+        if self.members.contains_key(sender.member) { Ok(()) } else { Err(ErrorCode::UNKNOWN_MEMBER_ID) }
     }
 
     /// Checks that offsets may be committed.
@@ -240,10 +276,14 @@ impl ClassicGroup {
         if generation < 0 && sender.member.is_empty() && sender.instance.is_none() {
             return Err(ErrorCode::UNKNOWN_MEMBER_ID);
         }
+
         self.check_member(sender)?;
         if generation != self.generation {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
+
+        // During PreparingRebalance the members still own their partitions, and commit before they rejoin. During
+        // CompletingRebalance they know the new generation, but not yet their assignment.
         match self.state {
             State::CompletingRebalance => Err(ErrorCode::REBALANCE_IN_PROGRESS),
             _ => Ok(()),
@@ -276,14 +316,16 @@ impl ClassicGroup {
         }
     }
 
-    /// Start of the offset retention period: `None` if offsets do not expire, `Some(None)` for each offset's commit
-    /// time.
-    pub(super) fn offsets_kept_since(&self) -> Option<Option<i64>> {
+    /// When the retention period of the group's offsets starts. A group with members lets offsets expire only while it
+    /// is stable and its subscriptions are known.
+    pub(super) fn offset_retention(&self) -> Retention {
+        if self.protocol_type.is_none() {
+            return Retention::SinceCommit;
+        }
         match self.state {
-            _ if self.protocol_type.is_none() => Some(None),
-            State::Empty => Some(self.state_since),
-            State::Stable if self.is_of_consumers() && self.subscribed.is_some() => Some(None),
-            _ => None,
+            State::Empty => self.state_since.map_or(Retention::SinceCommit, Retention::SinceEmpty),
+            State::Stable if self.is_of_consumers() && self.subscribed.is_some() => Retention::SinceCommit,
+            _ => Retention::Unlimited,
         }
     }
 
@@ -314,7 +356,7 @@ impl ClassicGroup {
         cx.cancel_timer(&Timer::Session { group: Arc::clone(&self.id), member: member.into() });
     }
 
-    /// Adds a member. It becomes the leader if there is none.
+    /// Adds a member, which becomes the leader if there is none.
     pub(super) fn add(&mut self, member: Member) {
         let id = Arc::clone(&member.id);
         if let Some(instance) = &member.instance {
@@ -323,25 +365,34 @@ impl ClassicGroup {
         if self.members.is_empty() {
             self.protocol_type = Some(member.protocol_type.clone());
         }
-        self.leader.get_or_insert_with(|| Arc::clone(&id));
-        self.count_protocols(&member.protocols, true);
-        self.awaiting_joins += usize::from(member.join.is_some());
+        if self.leader.is_none() {
+            self.leader = Some(Arc::clone(&id));
+        }
+
+        self.count_protocols(&member.protocols);
+        if member.join.is_some() {
+            self.awaiting_joins += 1;
+        }
         self.pending_joins.remove(&id);
         if let Some(initial) = &mut self.initial {
             initial.member_added = true;
         }
+
         self.members.insert(id, member);
     }
 
     /// Removes a member. If it was the leader, the first remaining member takes over.
     pub(super) fn remove(&mut self, id: &str) {
         if let Some(member) = self.members.remove(id) {
-            self.count_protocols(&member.protocols, false);
-            self.awaiting_joins -= usize::from(member.join.is_some());
+            self.uncount_protocols(&member.protocols);
+            if member.join.is_some() {
+                self.awaiting_joins -= 1;
+            }
             if let Some(instance) = &member.instance {
                 self.static_members.remove(instance);
             }
         }
+
         if self.is_leader(id) {
             self.leader = self.members.keys().next().cloned();
         }
@@ -354,10 +405,11 @@ impl ClassicGroup {
         self.members.keys().cloned().collect()
     }
 
-    /// Changes a static member's id. It keeps all other state, including leadership.
+    /// Changes a static member's id. The member keeps all other state, including leadership.
     pub(super) fn rename(&mut self, instance: &str, old: &str, new: Arc<str>) {
         let Some(mut member) = self.members.remove(old) else { return };
         member.id = Arc::clone(&new);
+
         if self.is_leader(old) {
             self.leader = Some(Arc::clone(&new));
         }
@@ -372,15 +424,21 @@ impl ClassicGroup {
     pub(super) fn set_protocols(&mut self, id: &str, protocols: Protocols) {
         let Some(member) = self.members.get_mut(id) else { return };
         let before = std::mem::replace(&mut member.protocols, protocols.clone());
-        self.count_protocols(&before, false);
-        self.count_protocols(&protocols, true);
+        self.uncount_protocols(&before);
+        self.count_protocols(&protocols);
     }
 
-    fn count_protocols(&mut self, protocols: &Protocols, more: bool) {
+    /// Adds a member's protocols to `supported`.
+    fn count_protocols(&mut self, protocols: &Protocols) {
         for name in protocols.names() {
-            if more {
-                *self.supported.entry(name.to_owned()).or_default() += 1;
-            } else if let Some(count) = self.supported.get_mut(name) {
+            *self.supported.entry(name.to_owned()).or_default() += 1;
+        }
+    }
+
+    /// Subtracts a member's protocols from `supported`.
+    fn uncount_protocols(&mut self, protocols: &Protocols) {
+        for name in protocols.names() {
+            if let Some(count) = self.supported.get_mut(name) {
                 *count -= 1;
                 if *count == 0 {
                     self.supported.remove(name);
@@ -398,12 +456,14 @@ impl ClassicGroup {
             .filter(|(_, count)| **count == self.members.len())
             .map(|(name, _)| &**name)
             .collect_set();
+
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
             if let Some(name) = member.protocols.names().find(|name| candidates.contains(name)) {
                 *votes.entry(name).or_default() += 1;
             }
         }
+
         let len = votes.len();
         let order = |(name, votes): &(&str, usize)| (*votes, std::cmp::Reverse(java_bucket(name, len)));
         votes.into_iter().max_by_key(order).map(|(name, _)| name.to_owned())
@@ -419,9 +479,11 @@ impl ClassicGroup {
         if !self.is_of_consumers() {
             return None;
         }
+
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
-            topics.extend(subscribed_topics(member.protocols.metadata(self.protocol_name()?)?)?);
+            let subscription = member.protocols.metadata(self.protocol_name()?)?;
+            topics.extend(subscribed_topics(subscription)?);
         }
         Some(topics)
     }

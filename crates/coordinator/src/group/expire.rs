@@ -4,9 +4,9 @@ use milena_ordered::CollectOrdered;
 use milena_protocol::messages::{GroupMetadataKey, OffsetCommitKey};
 
 use super::api::Reply;
-use super::classic::ClassicGroup;
+use super::classic::Retention;
 use super::consumer::ConsumerGroup;
-use super::map::{Group, GroupType};
+use super::map::Group;
 use super::record::GroupWriter;
 use super::share::ShareGroup;
 use super::streams::StreamsGroup;
@@ -20,17 +20,22 @@ impl Groups {
         cx.set_timer(Timer::Expiry, interval);
     }
 
+    /// Runs the periodic scan, and schedules the next one.
     pub(super) fn expire(&self, cx: &mut GroupCx<'_, '_>) {
         self.remove_orphans(cx);
-        let (now_ms, retention_ms) = (cx.now().wall_ms, cx.settings().offsets_retention_ms);
+
+        let now_ms = cx.now().wall_ms;
+        let retention_ms = cx.settings().offsets_retention_ms;
         let mut records = cx.records().splittable();
         // A share group has its progress in the share coordinator, and never expires.
         for (id, group) in self.groups.iter().filter(|(_, group)| !matches!(group, Group::Share(_))) {
-            if self.expire_group(id, group, now_ms, retention_ms, &mut records) && group.is_empty() {
+            let has_no_offsets = self.expire_group(id, group, now_ms, retention_ms, &mut records);
+            if has_no_offsets && group.is_empty() {
                 group.remove(id, &mut records);
                 events::group_deleted(id, "it has no members and no offsets");
             }
         }
+
         if !records.is_empty() {
             cx.write(records, After::Nothing);
         }
@@ -40,33 +45,47 @@ impl Groups {
     /// Adds tombstones for a group's expired offsets. Returns true if no offset remains.
     fn expire_group(&self, id: &str, group: &Group, now_ms: i64, retention_ms: i64, records: &mut Records) -> bool {
         let Some(topics) = self.offsets.of_group(id) else { return !self.offsets.has_open_transaction(id) };
+
         // In the other types, offsets expire relative to their commit time, unless the group subscribes to their topic.
-        let kept_since = ClassicGroup::of(group).map_or(Some(None), ClassicGroup::offsets_kept_since);
-        let Some(kept_since) = kept_since else { return false };
-        let (mut all, mut count) = (true, 0);
+        let retention = match group {
+            Group::Classic(group) => group.offset_retention(),
+            _ => Retention::SinceCommit,
+        };
+        let empty_since = match retention {
+            Retention::Unlimited => return false,
+            Retention::SinceCommit => None,
+            Retention::SinceEmpty(since) => Some(since),
+        };
+
+        let mut all_expired = true;
+        let mut expired_count = 0;
         for (topic, partitions) in topics {
             let subscribed = group.is_subscribed_to(topic);
             for (partition, committed) in partitions {
-                let since = kept_since.unwrap_or(committed.commit_timestamp);
+                let since = empty_since.unwrap_or(committed.commit_timestamp);
+                // A tombstone would also remove the pending offset of an open transaction.
                 let expired = !subscribed
                     && committed.is_expired(now_ms, since, retention_ms)
                     && !self.offsets.is_pending(id, topic, *partition);
                 if expired {
                     records.remove(&offset_key(id, topic, *partition));
+                    expired_count += 1;
+                } else {
+                    all_expired = false;
                 }
-                all &= expired;
-                count += usize::from(expired);
             }
         }
-        if count > 0 {
-            events::offsets_expired(id, count);
+
+        if expired_count > 0 {
+            events::offsets_expired(id, expired_count);
         }
-        all && !self.offsets.has_open_transaction(id)
+        all_expired && !self.offsets.has_open_transaction(id)
     }
 
     /// Writes the tombstones that [`topics_deleted`](Self::topics_deleted) missed because of a crash or a failed write.
     pub(super) fn remove_orphans(&self, cx: &mut GroupCx<'_, '_>) {
         self.assert_invariants();
+
         let mut records = cx.records().splittable();
         let metadata = &*cx.settings().metadata;
         for (id, group) in self.groups.iter() {
@@ -74,6 +93,7 @@ impl Groups {
                 group.remove_deleted_topics(id, metadata, &mut records);
             }
         }
+
         for group in self.offsets.groups() {
             for (topic, partitions) in self.offsets.of_group(group).into_iter().flatten() {
                 for (partition, committed) in partitions {
@@ -84,21 +104,25 @@ impl Groups {
                 }
             }
         }
+
         if !records.is_empty() {
             cx.write(records, After::Nothing);
         }
     }
 
+    /// Removes the offsets of deleted topics, and the share groups' references to them.
     pub(super) fn topics_deleted(&self, ticket: Ticket, topics: &[DeletedTopic], cx: &mut GroupCx<'_, '_>) {
         let mut records = cx.records().splittable();
         let keys = topics.iter().flat_map(|topic| self.offsets.keys_of_topic(&topic.name)).collect_set();
         for (group, topic, partition) in keys {
             records.remove(&offset_key(group, topic, partition));
         }
+
         let groups = topics.iter().flat_map(|topic| self.groups.share_groups_of(topic.id)).collect_map();
         for (id, group) in groups {
             group.remove_deleted_topics(id, &*cx.settings().metadata, &mut records);
         }
+
         cx.write(records, After::Reply(ticket, Reply::Done));
     }
 }

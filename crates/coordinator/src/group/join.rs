@@ -13,7 +13,7 @@ use super::map::{Group, GroupType};
 use super::{After, GroupCx, Groups, Timer, identity, stamp};
 use crate::engine::Ticket;
 
-/// How long a new member may wait in JoinGroup, ms. It cannot send heartbeats, because it does not know its id.
+/// How long a new member may wait in JoinGroup, ms. Such a member does not know its id, so it cannot send heartbeats.
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 
 /// Maximum length of a member id's prefix, bytes. With the UUID appended, the id must still fit a protocol string.
@@ -34,7 +34,8 @@ pub struct Replaced {
     old: Arc<str>,
     new: Arc<str>,
     protocols: Protocols,
-    timeouts: (i32, i32),
+    rebalance_timeout_ms: i32,
+    session_timeout_ms: i32,
     skips_assignment: bool,
     leader_before: Option<Arc<str>>,
 }
@@ -55,12 +56,15 @@ pub fn check_join(request: &JoinGroupRequest<'_>, client_id: &str, settings: &Gr
 }
 
 impl Groups {
+    /// Handles JoinGroup, and creates the classic group if necessary.
     pub(super) fn join(&mut self, ticket: Ticket, join: &Join<'_>, cx: &mut GroupCx<'_, '_>) {
         let member = &*join.request.member_id;
         if let Some(group) = self.group(&join.request.group_id) {
             group.handle_join(ticket, join, cx);
             return;
         }
+
+        // A classic group can take the id of an empty consumer or Streams group, but never that of a share group.
         match self.groups.any(&join.request.group_id) {
             Some(Group::Consumer(group)) if !group.is_empty() => return self.handle_classic_join(ticket, join, cx),
             Some(group) if !group.is_empty() || matches!(group, Group::Share(_)) => {
@@ -71,6 +75,7 @@ impl Groups {
         if !member.is_empty() {
             return cx.reply(ticket, Reply::Join(join_error(member, ErrorCode::UNKNOWN_MEMBER_ID)));
         }
+
         let id: Arc<str> = Arc::from(&*join.request.group_id);
         let mut group = ClassicGroup::new(Arc::clone(&id), stamp(cx.now()));
         let mut records = cx.records();
@@ -79,6 +84,8 @@ impl Groups {
         }
         // The record describes the new, empty group, before any member has joined.
         group.put(|_| &[], &mut records);
+
+        // The member joins before the record is committed. `not_created` rolls the group back if the write fails.
         group.handle_join(ticket, join, cx);
         let replaced = self.groups.insert(Arc::clone(&id), group.into_group());
         cx.write_state(records, After::Created(Box::new(Created { id, replaced })));
@@ -91,6 +98,7 @@ impl Groups {
         if let Some(replaced) = replaced {
             self.groups.insert(id, replaced);
         }
+
         for member in group.member_ids() {
             group.respond_to_join(&member, join_error("", error), cx);
             group.end_session(&member, cx);
@@ -101,6 +109,7 @@ impl Groups {
     /// Completes a static member's replacement after the write, or rolls it back if the write failed.
     pub(super) fn replaced(&mut self, replaced: Replaced, outcome: Result<(), ErrorCode>, cx: &mut GroupCx<'_, '_>) {
         let Some(group) = self.group(&replaced.group) else { return };
+
         let leader_before = replaced.leader_before.as_deref().unwrap_or_default().to_owned();
         let mut response = group.joined(&replaced.new);
         match outcome {
@@ -111,15 +120,19 @@ impl Groups {
                 response.members = Vec::new();
             }
             Err(error) => {
-                (response.error_code, response.leader) = (error.0, leader_before.into());
-                (response.member_id, response.members) = ("".into(), Vec::new());
+                response.error_code = error.0;
+                response.leader = leader_before.into();
+                response.member_id = "".into();
+                response.members = Vec::new();
             }
         }
         group.respond_to_join(&replaced.new, response, cx);
+
         if outcome.is_err() {
             group.set_protocols(&replaced.new, replaced.protocols);
             if let Some(member) = group.member_mut(&replaced.new) {
-                (member.rebalance_timeout_ms, member.session_timeout_ms) = replaced.timeouts;
+                member.rebalance_timeout_ms = replaced.rebalance_timeout_ms;
+                member.session_timeout_ms = replaced.session_timeout_ms;
             }
             group.replace_static(&replaced.instance, &replaced.new, Arc::clone(&replaced.old), cx);
             group.renew_session(&replaced.old, cx);
@@ -131,28 +144,30 @@ impl ClassicGroup {
     fn handle_join(&mut self, ticket: Ticket, join: &Join<'_>, cx: &mut GroupCx<'_, '_>) {
         let request = &join.request;
         let member = &*request.member_id;
-        let rejected = if !self.accepts(member, cx.settings().max_size) {
+
+        if !self.accepts(member, cx.settings().max_size) {
             self.remove(member);
-            Some(join_error("", ErrorCode::GROUP_MAX_SIZE_REACHED))
-        } else if !self.supports(&request.protocol_type, &request.protocols) {
-            Some(join_error(member, ErrorCode::INCONSISTENT_GROUP_PROTOCOL))
-        } else if member.is_empty() {
+            return cx.reply(ticket, Reply::Join(join_error("", ErrorCode::GROUP_MAX_SIZE_REACHED)));
+        }
+        if !self.supports(&request.protocol_type, &request.protocols) {
+            return cx.reply(ticket, Reply::Join(join_error(member, ErrorCode::INCONSISTENT_GROUP_PROTOCOL)));
+        }
+
+        if member.is_empty() {
             return self.join_new(ticket, join, cx);
-        } else if self.is_pending(member) {
-            if request.group_instance_id.is_none() {
-                return self.add_joining(ticket, Arc::from(member), join, cx);
-            }
+        }
+
+        if self.is_pending(member) {
             // Pending ids are handed out only to dynamic members.
-            Some(join_error("", ErrorCode::UNKNOWN_SERVER_ERROR))
-        } else {
-            let sender = identity(member, request.group_instance_id.as_deref());
-            match self.check_member(sender) {
-                Ok(()) => return self.join_again(ticket, request, cx),
-                Err(error) => Some(join_error(member, error)),
+            if request.group_instance_id.is_some() {
+                return cx.reply(ticket, Reply::Join(join_error("", ErrorCode::UNKNOWN_SERVER_ERROR)));
             }
-        };
-        if let Some(rejected) = rejected {
-            cx.reply(ticket, Reply::Join(rejected));
+            return self.add_joining(ticket, Arc::from(member), join, cx);
+        }
+
+        match self.check_member(identity(member, request.group_instance_id.as_deref())) {
+            Ok(()) => self.join_again(ticket, request, cx),
+            Err(error) => cx.reply(ticket, Reply::Join(join_error(member, error))),
         }
     }
 
@@ -173,6 +188,7 @@ impl ClassicGroup {
         let request = &join.request;
         let name = request.group_instance_id.as_deref().unwrap_or(join.client_id);
         let id: Arc<str> = format!("{name}-{}", hyphenated(&cx.random_id().to_bytes())).into();
+
         match request.group_instance_id.as_deref() {
             Some(instance) => match self.static_member(instance).cloned() {
                 Some(old) => self.replace_static_member(ticket, instance, &old, id, join, cx),
@@ -203,6 +219,7 @@ impl ClassicGroup {
             sync: None,
             is_new: true,
         });
+
         self.start_session(&id, NEW_MEMBER_JOIN_TIMEOUT_MS, cx);
         self.rebalance_with_members(format_args!("member {id} joined{}", ClientReason(&request.reason)), cx);
     }
@@ -212,6 +229,7 @@ impl ClassicGroup {
         let member = &*request.member_id;
         let protocols = Protocols::of(&request.protocols);
         let unchanged = self.member(member).is_some_and(|member| member.protocols == protocols);
+
         let rejoins = match self.state() {
             State::Empty => return cx.reply(ticket, Reply::Join(join_error(member, ErrorCode::UNKNOWN_MEMBER_ID))),
             State::PreparingRebalance => true,
@@ -223,6 +241,7 @@ impl ClassicGroup {
         if !rejoins {
             return cx.reply(ticket, Reply::Join(self.joined(member)));
         }
+
         self.update(member, protocols, request);
         self.await_join(member, ticket, cx);
         let reason = if unchanged { "as the leader" } else { "with changed metadata" };
@@ -253,13 +272,19 @@ impl ClassicGroup {
     ) {
         let leader_before = self.leader().cloned();
         self.replace_static(instance, old, Arc::clone(&new), cx);
+
+        // The previous values are needed for a rollback.
         let Some(member) = self.member(&new) else { return };
-        let timeouts = (member.rebalance_timeout_ms, member.session_timeout_ms);
+        let rebalance_timeout_ms = member.rebalance_timeout_ms;
+        let session_timeout_ms = member.session_timeout_ms;
         let protocols = member.protocols.clone();
+
         self.renew_session(&new, cx);
         self.update(&new, Protocols::of(&join.request.protocols), &join.request);
         self.await_join(&new, ticket, cx);
+
         match self.state() {
+            // No rebalance will record the new member id, so it is written here, and the response waits for it.
             State::Stable if self.keeps_protocol() => {
                 let mut records = cx.records();
                 self.put(|member| &member.assignment, &mut records);
@@ -269,7 +294,8 @@ impl ClassicGroup {
                     old: Arc::clone(old),
                     new,
                     protocols,
-                    timeouts,
+                    rebalance_timeout_ms,
+                    session_timeout_ms,
                     skips_assignment: join.skips_assignment,
                     leader_before,
                 };
@@ -277,22 +303,22 @@ impl ClassicGroup {
             }
             // The leader may be assigning to the old id.
             State::Stable | State::CompletingRebalance => {
-                let none = self.prepare_rebalance(
+                let emptied = self.prepare_rebalance(
                     format_args!("static member {instance} rejoined{}", ClientReason(&join.request.reason)),
                     cx,
                 );
-                debug_assert!(none.is_none(), "a group with a member is not empty");
+                debug_assert!(emptied.is_none(), "a group with a member is not empty");
             }
             State::PreparingRebalance | State::Empty => {
-                let none = self.maybe_complete_join(cx);
-                debug_assert!(none.is_none(), "a group with a member is not empty");
+                let emptied = self.maybe_complete_join(cx);
+                debug_assert!(emptied.is_none(), "a group with a member is not empty");
             }
         }
     }
 
     fn rebalance_with_members(&mut self, reason: Arguments<'_>, cx: &mut GroupCx<'_, '_>) {
-        let none = self.rebalance(reason, cx);
-        debug_assert!(none.is_none(), "a group with a member is not empty");
+        let emptied = self.rebalance(reason, cx);
+        debug_assert!(emptied.is_none(), "a group with a member is not empty");
     }
 
     /// Changes a static member's id. Requests pending under the old id get FENCED_INSTANCE_ID.

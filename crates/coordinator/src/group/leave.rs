@@ -51,16 +51,23 @@ impl Groups {
                 request.members.iter().map(|member| member_response(member, ErrorCode::UNKNOWN_MEMBER_ID)).collect();
             return cx.reply(ticket, Reply::Leave(Response(unknown).or_failed(Ok(()))));
         };
+
         let mut left = Vec::with_capacity(request.members.len());
         for member in &request.members {
             let outcome = group.remove_leaving_member(member, cx);
             left.push(member_response(member, outcome.err().unwrap_or(ErrorCode::NONE)));
         }
-        let first = request.members.iter().zip(&left).find(|(_, outcome)| outcome.error_code == 0);
-        let emptied = first.filter(|_| group.state() != State::Empty).and_then(|(member, _)| {
-            let name = member.group_instance_id.as_ref().unwrap_or(&member.member_id);
-            group.rebalance(format_args!("member {name} left{}", ClientReason(&member.reason)), cx)
-        });
+
+        // One rebalance covers all removed members. Its log line names the first of them.
+        let first_removed = request.members.iter().zip(&left).find(|(_, outcome)| outcome.error_code == 0);
+        let emptied = match first_removed {
+            Some((member, _)) if group.state() != State::Empty => {
+                let name = member.group_instance_id.as_ref().unwrap_or(&member.member_id);
+                group.rebalance(format_args!("member {name} left{}", ClientReason(&member.reason)), cx)
+            }
+            _ => None,
+        };
+
         let response = Response(left);
         match emptied {
             Some(records) => cx.write_state(records, After::Left(ticket, response)),
@@ -75,6 +82,7 @@ impl ClassicGroup {
         if request.generation_id != self.generation() {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
+
         match self.state() {
             State::Empty => Err(ErrorCode::UNKNOWN_MEMBER_ID),
             State::PreparingRebalance => {
@@ -96,6 +104,7 @@ impl ClassicGroup {
     ) -> Result<(), ErrorCode> {
         let instance = member.group_instance_id.as_deref();
         let id: Arc<str> = if member.member_id.is_empty() {
+            // An admin client identifies a static member by its instance id alone.
             let known = instance.and_then(|instance| self.static_member(instance)).cloned();
             known.ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?
         } else {
@@ -104,6 +113,7 @@ impl ClassicGroup {
             }
             Arc::from(&*member.member_id)
         };
+
         self.end_session(&id, cx);
         self.respond_to_join(&id, join_error("", ErrorCode::UNKNOWN_MEMBER_ID), cx);
         self.respond_to_sync(&id, sync_error(ErrorCode::UNKNOWN_MEMBER_ID), cx);

@@ -30,26 +30,26 @@ impl Groups {
             }
             Some(Group::Classic(_)) | None => {}
         }
-        let checked = match self.group(&request.group_id) {
-            Some(group) if !group.is_empty() => group.check_sync(request).map(|()| group),
-            _ => Err(ErrorCode::UNKNOWN_MEMBER_ID),
+
+        let Some(group) = self.group(&request.group_id).filter(|group| !group.is_empty()) else {
+            return cx.reply(ticket, Reply::Sync(sync_error(ErrorCode::UNKNOWN_MEMBER_ID)));
         };
-        let group = match checked {
-            Ok(group) => group,
-            Err(error) => return cx.reply(ticket, Reply::Sync(sync_error(error))),
-        };
+        if let Err(error) = group.check_sync(request) {
+            return cx.reply(ticket, Reply::Sync(sync_error(error)));
+        }
+
         let member = &*request.member_id;
         match group.state() {
             State::CompletingRebalance => {
                 group.await_sync(member, ticket, cx);
-                group.has_synced(member, cx);
+                group.note_synced(member, cx);
                 // The members get the first assignment once it is committed, so the log must not end with another.
                 if group.is_leader(member) && group.begin_assignment() {
                     group.store_assignment(request, cx);
                 }
             }
             State::Stable => {
-                group.has_synced(member, cx);
+                group.note_synced(member, cx);
                 let response = group.assigned_to(member);
                 cx.reply(ticket, Reply::Sync(response));
             }
@@ -59,13 +59,13 @@ impl Groups {
         }
     }
 
-    /// Handles the outcome of the assignment's write. It is ignored if the group's state or generation has changed
-    /// since.
+    /// Handles the outcome of the assignment's write, unless the group's state or generation has changed since.
     pub(super) fn assigned(&mut self, assigned: Assigned, outcome: Result<(), ErrorCode>, cx: &mut GroupCx<'_, '_>) {
         let Some(group) = self.group(&assigned.group) else { return };
         if group.state() != State::CompletingRebalance || group.generation() != assigned.generation {
             return;
         }
+
         match outcome {
             Ok(()) => {
                 let mut assignment = assigned.assignment;
@@ -86,6 +86,7 @@ impl ClassicGroup {
         if request.generation_id != self.generation() {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
+
         let differs = |requested: Option<&str>, known: Option<&str>| {
             requested.zip(known).is_some_and(|(requested, known)| requested != known)
         };
@@ -97,13 +98,19 @@ impl ClassicGroup {
         Ok(())
     }
 
+    /// Writes the leader's assignment. The members get it in [`Groups::assigned`], once the record is committed.
     fn store_assignment(&self, request: &SyncGroupRequest<'_>, cx: &mut GroupCx<'_, '_>) {
         let assignment = request.assignments.iter();
         let assignment = assignment.map(|given| (given.member_id.to_string(), given.assignment.to_vec())).collect_map();
+
         let mut records = cx.records();
         self.put(|member| assignment.get(&*member.id).map(Vec::as_slice).unwrap_or_default(), &mut records);
         let assigned = Assigned { group: Arc::clone(self.id()), generation: self.generation(), assignment };
         cx.write_state(records, After::Assigned(assigned));
-        self.waiting_followers().for_each(|ticket| cx.await_commit(ticket));
+
+        // The followers have waited for the leader. From here on they wait for the commit, so its timeout applies.
+        for ticket in self.waiting_followers() {
+            cx.await_commit(ticket);
+        }
     }
 }

@@ -11,9 +11,15 @@ use crate::group::{GroupCx, stamp};
 impl ClassicGroup {
     /// Creates a stable group of consumers in an existing generation. `members` must not be empty.
     pub(in crate::group) fn stable(id: Arc<str>, generation: i32, members: Vec<Member>, now: Now) -> Self {
+        debug_assert!(!members.is_empty(), "group {id} has no members in generation {generation}");
+
         let mut group = Self::new(id, stamp(now));
-        members.into_iter().for_each(|member| group.add(member));
-        (group.generation, group.protocol_type) = (generation, Some(CONSUMER.to_owned()));
+        for member in members {
+            group.add(member);
+        }
+
+        group.generation = generation;
+        group.protocol_type = Some(CONSUMER.to_owned());
         group.protocol_name = group.select_protocol();
         group.subscribed = group.read_subscriptions();
         group.state = State::Stable;

@@ -56,20 +56,25 @@ impl ClassicGroup {
         }
     }
 
-    /// Enters PreparingRebalance and waits for members to join.
+    /// Enters PreparingRebalance and waits for members to join. Returns the group's record if the group became empty.
     pub(in crate::group) fn prepare_rebalance(
         &mut self,
         reason: Arguments<'_>,
         cx: &mut GroupCx<'_, '_>,
     ) -> Option<Records> {
         events::classic_rebalance_started(&self.id, self.generation, reason);
+
+        // The current generation's sync phase ends, whether it is complete or not.
         if self.state == State::CompletingRebalance {
             self.reject_assignment(ErrorCode::REBALANCE_IN_PROGRESS, cx);
         }
         self.pending_syncs.clear();
         cx.cancel_timer(&self.sync_timer());
+
         let was_empty = self.state == State::Empty;
         self.enter(State::PreparingRebalance, cx);
+
+        // A group that was empty waits for further members, so that those that start together share one rebalance.
         if was_empty {
             let delay_ms = cx.settings().initial_rebalance_delay_ms;
             let remaining_ms = (self.rebalance_timeout_ms() - delay_ms).max(0);
@@ -77,6 +82,7 @@ impl ClassicGroup {
             cx.set_timer(self.join_timer(), delay_ms.into());
             return None;
         }
+
         if self.all_have_joined() {
             return self.complete_join(cx);
         }
@@ -101,16 +107,21 @@ impl ClassicGroup {
         if self.state != State::PreparingRebalance {
             return None;
         }
-        let longest = cx.settings().initial_rebalance_delay_ms;
+
+        // The initial delay is extended while members keep joining, until the rebalance timeout is used up.
+        let max_delay_ms = cx.settings().initial_rebalance_delay_ms;
         let timer = self.join_timer();
-        if let Some(initial) = self.initial.as_mut().filter(|initial| initial.member_added && initial.remaining_ms != 0)
+        if let Some(initial) = &mut self.initial
+            && initial.member_added
+            && initial.remaining_ms != 0
         {
-            let delay_ms = longest.min(initial.remaining_ms);
+            let delay_ms = max_delay_ms.min(initial.remaining_ms);
             let remaining_ms = (initial.remaining_ms - initial.delay_ms).max(0);
             *initial = InitialRebalance { delay_ms, remaining_ms, member_added: false };
             cx.set_timer(timer, delay_ms.into());
             return None;
         }
+
         self.complete_join(cx)
     }
 
@@ -118,6 +129,7 @@ impl ClassicGroup {
     fn complete_join(&mut self, cx: &mut GroupCx<'_, '_>) -> Option<Records> {
         cx.cancel_timer(&self.join_timer());
         self.initial = None;
+
         let late = self.members.values().filter(|member| member.join.is_none() && member.instance.is_none());
         let late: Vec<_> = late.map(|member| Arc::clone(&member.id)).collect();
         for member in late {
@@ -125,22 +137,27 @@ impl ClassicGroup {
             self.remove(&member);
             self.end_session(&member, cx);
         }
+
         if !self.elect_joined_leader() && !self.members.is_empty() {
             // No member has joined. Unresponsive members are removed when their sessions expire.
             cx.set_timer(self.join_timer(), self.rebalance_timeout_ms().into());
             return None;
         }
+
         self.generation = self.generation.wrapping_add(1);
         self.protocol_name = self.select_protocol();
         self.subscribed = self.read_subscriptions();
         self.pending_syncs.clear();
         events::classic_rebalance_completed(&self.id, self.generation, self.members.len());
+
+        // No leader will submit an assignment for an empty generation, so its record is written here.
         if self.members.is_empty() {
             self.enter(State::Empty, cx);
             let mut records = cx.records();
             self.put(|_| &[], &mut records);
             return Some(records);
         }
+
         self.enter(State::CompletingRebalance, cx);
         self.respond_to_joins(cx);
         cx.set_timer(self.sync_timer(), self.rebalance_timeout_ms().into());
@@ -154,12 +171,13 @@ impl ClassicGroup {
         if self.members.get(leader).is_some_and(has_joined) {
             return true;
         }
-        let joined = self.members.values().find(|member| has_joined(member)).map(|member| Arc::clone(&member.id));
-        let elected = joined.is_some();
-        self.leader = joined.or_else(|| self.leader.take());
-        elected
+
+        let Some(joined) = self.members.values().find(|member| has_joined(member)) else { return false };
+        self.leader = Some(Arc::clone(&joined.id));
+        true
     }
 
+    /// Completes all pending JoinGroup requests, and expects a SyncGroup from every member.
     fn respond_to_joins(&mut self, cx: &mut GroupCx<'_, '_>) {
         for id in self.member_ids() {
             let response = self.joined(&id);
@@ -226,12 +244,13 @@ impl ClassicGroup {
         response: SyncGroupResponse<'static>,
         cx: &mut GroupCx<'_, '_>,
     ) -> bool {
-        let ticket = self.members.get_mut(member).and_then(|member| member.sync.take());
-        ticket.map(|ticket| cx.reply(ticket, Reply::Sync(response))).is_some()
+        let Some(ticket) = self.members.get_mut(member).and_then(|member| member.sync.take()) else { return false };
+        cx.reply(ticket, Reply::Sync(response));
+        true
     }
 
     /// Records that a member has sent SyncGroup.
-    pub(in crate::group) fn has_synced(&mut self, member: &str, cx: &mut GroupCx<'_, '_>) {
+    pub(in crate::group) fn note_synced(&mut self, member: &str, cx: &mut GroupCx<'_, '_>) {
         self.pending_syncs.remove(member);
         if self.pending_syncs.is_empty() {
             cx.cancel_timer(&self.sync_timer());
@@ -244,6 +263,7 @@ impl ClassicGroup {
         if late.is_empty() || !matches!(self.state, State::CompletingRebalance | State::Stable) {
             return None;
         }
+
         for member in late {
             events::member_expired(&self.id, &member, Timeout::Sync);
             self.remove(&member);
