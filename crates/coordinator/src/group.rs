@@ -1,5 +1,11 @@
 //! The state machine of one `__consumer_offsets` partition: its groups and their committed offsets.
 //!
+//! A request enters at `Groups::try_handle`. Most handlers change no durable state themselves: they write records,
+//! which take effect in [`Engine::replay`] once they are appended. The response is sent from [`Engine::settle`]
+//! once the records are committed. Classic groups are the exception: they change in memory first.
+//!
+//! `offsets`, `classic`, `consumer`, `share` and `streams` each open with their states and an example.
+//!
 //! | module | contents |
 //! |---|---|
 //! | `api` | requests, replies, settings |
@@ -9,7 +15,7 @@
 //! | `consumer` | consumer groups (server-side assignment) |
 //! | `join`, `sync`, `leave`, `timeouts` | requests and timeouts of classic group members |
 //! | `share`, `streams` | share groups; Streams groups |
-//! | `membership`, `record`, `balance` | the rules, records and load counts that group types with server-side assignment share |
+//! | `membership`, `record`, `balance` | rules, records and load counts common to consumer, share and Streams groups |
 //! | `map` | the groups by id |
 //! | `metadata` | the groups' view of the cluster metadata |
 //! | `events` | log lines |
@@ -254,6 +260,7 @@ impl Groups {
             self.groups.remove::<ClassicGroup>(&key.group);
             return Ok(());
         };
+
         let value: GroupMetadataValue<'_> = decode(value, version)?;
         let id: Arc<str> = key.group.into();
         self.groups.insert(Arc::clone(&id), ClassicGroup::from_record(id, &value).into_group());
@@ -269,16 +276,19 @@ impl Groups {
             (key.group, key.topic, key.partition)
         };
         self.replayed_commits += 1;
+
         let Some((version, value)) = versioned(record.value)? else {
             self.offsets.remove(&group, &topic, partition);
             return Ok(());
         };
         let value: OffsetCommitValue<'_> = decode(value, version)?;
+
         if self.groups.any(&group).is_none() {
             // A simple group, which only stores offsets, has no group record.
             let id: Arc<str> = Arc::from(&*group);
             self.groups.insert(Arc::clone(&id), ClassicGroup::simple(id).into_group());
         }
+
         let committed = CommittedOffset::from_record(&value, record.offset);
         match record.producer_id {
             None => self.offsets.put(&group, &topic, partition, committed),
@@ -320,6 +330,7 @@ impl Engine for Groups {
                 Group::Streams(group) => group.loaded(id, cx),
             }
         }
+
         self.remove_orphans(cx);
         self.schedule_expiry(cx);
     }

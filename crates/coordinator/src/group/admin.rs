@@ -11,29 +11,39 @@ use milena_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use super::api::{ListFilter, Reply};
 use super::classic::ClassicGroup;
 use super::expire::offset_key;
-use super::map::{Group, GroupType};
+use super::map::Group;
 use super::{After, GroupCx, Groups, events};
 use crate::engine::Ticket;
 
 /// State of a group that does not exist.
 const DEAD: &str = "Dead";
 
+impl ListFilter<'_> {
+    fn matches(&self, group: &Group) -> bool {
+        let allows =
+            |filter: &BTreeSet<String>, found: &str| filter.is_empty() || filter.contains(&found.to_ascii_lowercase());
+
+        let state = group.state();
+        // Kafka's filter spells this state differently from its response.
+        let is_not_ready = state == "NotReady" && self.states.contains("not_ready");
+        (is_not_ready || allows(self.states, state)) && allows(self.types, group.type_name())
+    }
+}
+
+/// A group's protocol type in ListGroups. Only in a classic group do the members choose it.
+fn protocol_type(group: &Group) -> &str {
+    match group {
+        Group::Classic(classic) => classic.protocol_type().unwrap_or_default(),
+        _ => group.type_name(),
+    }
+}
+
 impl Groups {
     pub(super) fn list(&self, ticket: Ticket, filter: &ListFilter<'_>, cx: &mut GroupCx<'_, '_>) {
-        let matches_filter =
-            |filter: &BTreeSet<String>, found: &str| filter.is_empty() || filter.contains(&found.to_ascii_lowercase());
-        let groups = self.groups.iter().filter(|(_, group)| {
-            let state = group.state();
-            // Kafka's filter spells this state differently from its response.
-            let is_not_ready = state == "NotReady" && filter.states.contains("not_ready");
-            (is_not_ready || matches_filter(filter.states, state)) && matches_filter(filter.types, group.type_name())
-        });
+        let groups = self.groups.iter().filter(|(_, group)| filter.matches(group));
         let listed = groups.map(|(id, group)| ListedGroup {
             group_id: id.to_string().into(),
-            protocol_type: ClassicGroup::of(group)
-                .map_or(group.type_name(), |group| group.protocol_type().unwrap_or_default())
-                .to_owned()
-                .into(),
+            protocol_type: protocol_type(group).to_owned().into(),
             group_state: group.state().into(),
             group_type: group.type_name().into(),
         });
@@ -46,6 +56,7 @@ impl Groups {
             Err(error) => DescribedGroup {
                 group_id: id.to_owned().into(),
                 group_state: DEAD.into(),
+                // Only a group of another type gets a message.
                 error_message: self.groups.any(id).and(error.message),
                 ..Default::default()
             },
@@ -68,6 +79,7 @@ impl Groups {
                 ErrorCode::NONE
             }
         };
+
         cx.write(records, After::Reply(ticket, Reply::deleted(id, error)));
     }
 
@@ -83,14 +95,17 @@ impl Groups {
             let response = OffsetDeleteResponse { error_code: error.0, ..Default::default() };
             return cx.reply(ticket, Reply::DeleteOffsets(response));
         }
+
         let mut records = cx.records();
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
             let subscribed = group.is_some_and(|group| group.is_subscribed_to(&topic.name));
             let error = if subscribed { ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC } else { ErrorCode::NONE };
+
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for requested in &topic.partitions {
-                let (topic, partition) = (&*topic.name, requested.partition_index);
+                let topic = &*topic.name;
+                let partition = requested.partition_index;
                 let known =
                     self.offsets.get(id, topic, partition).is_some() || self.offsets.is_pending(id, topic, partition);
                 if !subscribed && known {
@@ -100,6 +115,7 @@ impl Groups {
             }
             topics.push(OffsetDeleteResponseTopic { name: topic.name.to_string().into(), partitions });
         }
+
         let response = OffsetDeleteResponse { topics, ..Default::default() };
         cx.write(records, After::Reply(ticket, Reply::DeleteOffsets(response)));
     }

@@ -111,7 +111,7 @@ pub struct Join<'r> {
     pub client_host: &'r str,
     /// A new member is first given an id and must rejoin with it (from version 4).
     pub requires_member_id: bool,
-    /// A rejoining static leader can be told to skip the assignment (from version 9).
+    /// The response can let a rejoining static leader skip the assignment (from version 9).
     pub skips_assignment: bool,
 }
 
@@ -126,7 +126,7 @@ pub struct ConsumerHeartbeat<'r> {
     pub client_host: &'r str,
     /// The member must supply its own id (from version 1).
     pub requires_member_id: bool,
-    /// Regex subscriptions resolve only to the topics that it may describe.
+    /// The sender. Regex subscriptions resolve only to the topics that it may describe.
     pub caller: &'r Caller,
 }
 

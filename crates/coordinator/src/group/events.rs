@@ -1,4 +1,4 @@
-//! The log lines about groups. They are written when the coordinator decides, before its records are committed.
+//! The log lines about groups. Each is logged when the coordinator decides, before its records are committed.
 
 use std::fmt::{self, Arguments, Display};
 

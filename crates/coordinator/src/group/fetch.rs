@@ -61,6 +61,7 @@ impl FetchedGroup {
 }
 
 impl Groups {
+    /// Handles OffsetFetch for one group.
     pub(super) fn fetch(
         &self,
         ticket: Ticket,
@@ -69,16 +70,11 @@ impl Groups {
         max_bytes: usize,
         cx: &mut GroupCx<'_, '_>,
     ) {
-        let id = &*group.group_id;
-        let (member, epoch) = (group.member_id.as_deref(), group.member_epoch);
-        let checked = match self.groups.any(id).filter(|_| member.is_some() || epoch >= 0) {
-            Some(Group::Consumer(group)) => group.may_fetch(member.unwrap_or_default(), epoch),
-            Some(Group::Streams(group)) => group.may_fetch(member.unwrap_or_default(), epoch),
-            _ => Ok(()),
-        };
-        if let Err(error) = checked {
+        if let Err(error) = self.may_fetch(group) {
             return cx.reply(ticket, Reply::Fetch(FetchedGroup { error, topics: Vec::new() }));
         }
+
+        // Offsets are visible from their append, so the response waits until their records are committed.
         match self.fetched(group, require_stable, max_bytes, &*cx.settings().metadata) {
             Some(topics) => {
                 cx.reply_when_committed(ticket, Reply::Fetch(FetchedGroup { error: ErrorCode::NONE, topics }));
@@ -87,6 +83,20 @@ impl Groups {
                 let rejected = FetchedGroup { error: ErrorCode::INVALID_REQUEST, topics: Vec::new() };
                 cx.reply(ticket, Reply::Fetch(rejected));
             }
+        }
+    }
+
+    /// Checks the sender's membership. Only consumer and Streams groups do so, and only if the request has a member id
+    /// or a member epoch.
+    fn may_fetch(&self, request: &OffsetFetchRequestGroup<'_>) -> Result<(), ErrorCode> {
+        let member = request.member_id.as_deref();
+        let epoch = request.member_epoch;
+        let is_from_member = member.is_some() || epoch >= 0;
+
+        match self.groups.any(&request.group_id) {
+            Some(Group::Consumer(group)) if is_from_member => group.may_fetch(member.unwrap_or_default(), epoch),
+            Some(Group::Streams(group)) if is_from_member => group.may_fetch(member.unwrap_or_default(), epoch),
+            _ => Ok(()),
         }
     }
 
@@ -100,8 +110,8 @@ impl Groups {
         metadata: &dyn Metadata,
     ) -> Option<Vec<(String, Vec<FetchedOffset>)>> {
         let id = &*group.group_id;
-        let mut left = max_bytes;
-        let mut fetched = |topic: &str, partition: i32| {
+        let mut bytes_left = max_bytes;
+        let mut fetch_within_budget = |topic: &str, partition: i32| {
             let found = if require_stable && self.offsets.is_pending(id, topic, partition) {
                 FetchedOffset::none(partition, ErrorCode::UNSTABLE_OFFSET_COMMIT)
             } else {
@@ -113,29 +123,28 @@ impl Groups {
                     None => FetchedOffset::none(partition, ErrorCode::NONE),
                 }
             };
-            left = left.checked_sub(found.bytes())?;
+            bytes_left = bytes_left.checked_sub(found.bytes())?;
             Some(found)
         };
-        match &group.topics {
-            Some(topics) => topics
-                .iter()
-                .map(|topic| {
-                    let offsets = topic.partition_indexes.iter().map(|partition| fetched(&topic.name, *partition));
-                    Some((topic.name.to_string(), offsets.collect::<Option<_>>()?))
-                })
-                .collect(),
-            None => self
-                .offsets
-                .of_group(id)
-                .into_iter()
-                .flatten()
-                .filter(|(_, partitions)| partitions.values().any(|committed| !committed.is_orphan(metadata)))
-                .map(|(topic, partitions)| {
-                    let kept = partitions.iter().filter(|(_, committed)| !committed.is_orphan(metadata));
-                    let offsets = kept.map(|(partition, _)| fetched(topic, *partition));
-                    Some((topic.to_string(), offsets.collect::<Option<_>>()?))
-                })
-                .collect(),
+
+        let mut fetched = Vec::new();
+        if let Some(topics) = &group.topics {
+            for topic in topics {
+                let offsets = topic.partition_indexes.iter().map(|index| fetch_within_budget(&topic.name, *index));
+                fetched.push((topic.name.to_string(), offsets.collect::<Option<_>>()?));
+            }
+            return Some(fetched);
         }
+
+        // A null topic list requests all offsets of the group.
+        for (topic, partitions) in self.offsets.of_group(id).into_iter().flatten() {
+            if partitions.values().all(|committed| committed.is_orphan(metadata)) {
+                continue;
+            }
+            let current = partitions.iter().filter(|(_, committed)| !committed.is_orphan(metadata));
+            let offsets = current.map(|(index, _)| fetch_within_budget(topic, *index));
+            fetched.push((topic.to_string(), offsets.collect::<Option<_>>()?));
+        }
+        Some(fetched)
     }
 }

@@ -116,6 +116,7 @@ impl GroupMap {
         self.by_id.iter_mut()
     }
 
+    /// Looks up a group of any type.
     pub(super) fn any(&self, id: &str) -> Option<&Group> {
         self.by_id.get(id)
     }
@@ -132,7 +133,7 @@ impl GroupMap {
         self.by_id.get_key_value(id).and_then(|(id, group)| Some((id, G::of(group)?)))
     }
 
-    /// Fails with GROUP_ID_NOT_FOUND, also if another type holds the id.
+    /// Looks up a group. Fails with GROUP_ID_NOT_FOUND, also if another type holds the id.
     pub(super) fn require<G: GroupType>(&self, id: &str) -> Result<&G, GroupError> {
         let message = match self.by_id.get(id).map(G::of) {
             Some(Some(group)) => return Ok(group),
@@ -150,7 +151,7 @@ impl GroupMap {
         self.get_mut(id).expect("it was just inserted")
     }
 
-    /// Returns the group that had the id before.
+    /// Adds a group, and returns the one that had the id before.
     pub(super) fn insert(&mut self, id: Arc<str>, group: Group) -> Option<Group> {
         self.remove_from_index(&id);
         self.by_topic.extend(index_entries((&id, &group)));
@@ -170,11 +171,17 @@ impl GroupMap {
         member: &str,
         record: &Replayed<'_>,
     ) -> Result<(), DecodeError> {
+        // The record of a share group's state partitions replaces its topics, so the group is indexed again.
         let changes_topics = record.kind == ShareGroup::RECORDS.own;
         if changes_topics {
             self.remove_from_index(id);
         }
-        let result = self.get_mut::<G>(id).map_or(Ok(()), |group| group.replay(member, record));
+
+        let result = match self.get_mut::<G>(id) {
+            Some(group) => group.replay(member, record),
+            None => Ok(()),
+        };
+
         if changes_topics {
             self.by_topic.extend(self.by_id.get_key_value(id).into_iter().flat_map(index_entries));
         }

@@ -10,7 +10,8 @@ use twox_hash::XxHash3_64;
 
 /// The cluster's metadata as groups see it.
 pub trait Metadata: Debug + Send + Sync {
-    /// A position in the metadata log. It grows whenever a topic is created or deleted, or its [`TopicInfo`] changes.
+    /// A position in the metadata log, which grows whenever a topic is created or deleted, or its [`TopicInfo`]
+    /// changes.
     fn version(&self) -> i64;
 
     /// The names of the topics that have changed since a version, and possibly others. `None` if they are not known.
@@ -79,6 +80,7 @@ impl TopicInfo {
         hashed.extend(most.iter().rev().chain(least.iter().rev()));
         put_text(name, &mut hashed);
         put_int(self.racks.len(), &mut hashed);
+
         for (partition, racks) in self.racks.iter().enumerate() {
             put_int(partition, &mut hashed);
             let mut racks = racks.clone();
@@ -88,6 +90,7 @@ impl TopicInfo {
                 put_text(rack, &mut hashed);
             }
         }
+
         XxHash3_64::oneshot(&hashed).cast_signed()
     }
 }

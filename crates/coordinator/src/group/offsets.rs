@@ -1,4 +1,26 @@
 //! Committed offsets, and the pending offsets of open transactions.
+//!
+//! A group's offset for a partition is in one of two states. Only replayed records and markers change it.
+//!
+//! | state | entered by | OffsetFetch |
+//! |---|---|---|
+//! | pending | the record of a TxnOffsetCommit | ignores it, or returns UNSTABLE_OFFSET_COMMIT with `require_stable` |
+//! | committed | the record of an OffsetCommit, or the commit marker of a pending offset | returns it |
+//!
+//! A partition can have one committed offset, and one pending offset for each producer. An abort marker removes its
+//! producer's pending offsets, and a tombstone removes all offsets of its partition.
+//!
+//! The order of the records in `__consumer_offsets` decides which commit wins, not the order of the markers:
+//!
+//! ```text
+//! log offset  record                              committed  pending
+//! 10          OffsetCommit of 100                 100
+//! 11          TxnOffsetCommit of 150, producer 7  100        150
+//! 12          OffsetCommit of 120                 120        150
+//! 13          commit marker of producer 7         120
+//! ```
+//!
+//! Without the record at 12, the marker would have committed 150.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,13 +39,13 @@ pub(super) struct CommittedOffset {
     /// Epoch of the last consumed record's leader, or -1.
     pub(super) leader_epoch: i32,
     pub(super) metadata: Box<str>,
-    /// When it was committed, ms since 1970.
+    /// When the offset was committed, ms since 1970.
     pub(super) commit_timestamp: i64,
     /// The expiry time if the client set one, ms since 1970.
     pub(super) expire_timestamp: Option<i64>,
     /// The topic id, or zero if unknown.
     pub(super) topic_id: Uuid,
-    /// Whether a mirror has committed it.
+    /// Whether a mirror committed the offset.
     pub(super) is_mirrored: bool,
     /// Log offset of the commit record.
     pub(super) record_offset: Offset,
@@ -91,17 +113,18 @@ impl ByGroup {
         })
     }
 
-    /// Returns whether the partition had no offset.
+    /// Stores an offset. Returns whether the partition had none.
     fn put(&mut self, group: &str, topic: &str, partition: i32, committed: CommittedOffset) -> bool {
         let topics = entry(&mut self.0, group);
         entry(topics, topic).insert(partition, committed).is_none()
     }
 
-    /// Returns whether the partition had an offset. The topic's last one takes `holder` out of `index`.
+    /// Removes an offset, and returns whether there was one. The topic's last offset takes `holder` out of `index`.
     fn remove(&mut self, holder: &Holder, partition: i32, index: &mut BTreeSet<Holder>) -> bool {
         let Some(topics) = self.0.get_mut(&holder.group) else { return false };
         let Some(partitions) = topics.get_mut(&holder.topic) else { return false };
         let removed = partitions.remove(&partition);
+
         if partitions.is_empty() {
             topics.remove(&holder.topic);
             index.remove(holder);
@@ -109,6 +132,7 @@ impl ByGroup {
         if topics.is_empty() {
             self.0.remove(&holder.group);
         }
+
         removed.is_some()
     }
 }
@@ -151,7 +175,9 @@ impl Offsets {
     pub(super) fn put(&mut self, group: &str, topic: &str, partition: i32, committed: CommittedOffset) {
         if self.committed.put(group, topic, partition, committed) {
             self.len += 1;
-            self.by_topic.extend(self.committed.holder(group, topic, None));
+            if let Some(holder) = self.committed.holder(group, topic, None) {
+                self.by_topic.insert(holder);
+            }
         }
     }
 
@@ -164,16 +190,23 @@ impl Offsets {
         committed: CommittedOffset,
     ) {
         let pending = self.pending.entry(producer).or_default();
-        if pending.put(group, topic, partition, committed) {
-            self.by_topic.extend(pending.holder(group, topic, Some(producer)));
+        if pending.put(group, topic, partition, committed)
+            && let Some(holder) = pending.holder(group, topic, Some(producer))
+        {
+            self.by_topic.insert(holder);
         }
+
         entry(&mut self.open, group).insert(producer);
     }
 
     /// Applies a tombstone, which also removes pending transactional offsets.
     pub(super) fn remove(&mut self, group: &str, topic: &str, partition: i32) {
         let mut holder = Holder { topic: topic.into(), group: group.into(), producer: None };
-        self.len -= usize::from(self.committed.remove(&holder, partition, &mut self.by_topic));
+        if self.committed.remove(&holder, partition, &mut self.by_topic) {
+            self.len -= 1;
+        }
+
+        // A transaction stays open in the group only while it has other pending offsets there.
         let Some(producers) = self.open.get_mut(group) else { return };
         producers.retain(|producer| {
             let Some(pending) = self.pending.get_mut(producer) else { return false };
@@ -186,8 +219,10 @@ impl Offsets {
         }
     }
 
+    /// Applies a transaction marker: commits or discards the producer's pending offsets.
     pub(super) fn end_transaction(&mut self, producer: i64, committed: bool) {
         let Some(pending) = self.pending.remove(&producer) else { return };
+
         for holder in pending.holders(Some(producer)) {
             self.by_topic.remove(&holder);
         }
@@ -199,9 +234,11 @@ impl Offsets {
                 }
             }
         }
+
         if !committed {
             return;
         }
+
         for (group, topics) in pending.0 {
             for (topic, partitions) in topics {
                 for (partition, offset) in partitions {

@@ -1,5 +1,5 @@
-//! The records that consumer, share and Streams groups have in common. They differ only in their record types, so the
-//! schemas of consumer groups encode all of them.
+//! The records that consumer, share and Streams groups have in common. These records differ only in their types, so
+//! the schemas of consumer groups encode all of them.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -99,19 +99,22 @@ impl Groups {
         } else {
             MemberKey { group_id: decode::<GroupKey<'_>>(record.key, VERSION)?.group_id, member_id: "".into() }
         };
+
         if record.value.is_none() {
             if record.kind == types.group {
                 self.groups.remove::<G>(&group_id);
             }
             return self.groups.replay::<G>(&group_id, &member_id, record);
         }
+
         // Compaction can leave any record as a group's first, also after offsets that looked like a simple group's.
         let group = self.groups.get_or_replace::<G>(&group_id);
         if record.kind == types.target_epoch
             && let Some(value) = value::<TargetEpochValue>(record)?
         {
             let epochs = group.epochs_mut();
-            (epochs.target, epochs.target_timestamp) = (value.assignment_epoch, value.assignment_timestamp);
+            epochs.target = value.assignment_epoch;
+            epochs.target_timestamp = value.assignment_timestamp;
         }
         self.groups.replay::<G>(&group_id, &member_id, record)
     }

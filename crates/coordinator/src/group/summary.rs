@@ -25,7 +25,7 @@ pub struct TopicOffsets<'g> {
     pub group: &'g str,
     /// The topic's name.
     pub topic: &'g str,
-    /// The producer whose open transaction they belong to, unless they are committed.
+    /// The producer whose open transaction the offsets belong to, unless they are committed.
     pub producer_id: Option<i64>,
     /// Each offset with its metadata, by partition.
     pub offsets: BTreeMap<i32, (i64, String)>,
