@@ -1,5 +1,25 @@
 //! A partition's log: an ordered sequence of segments, the last of which is active. This file holds the state and its
 //! accessors. Each operation has its own submodule.
+//!
+//! The offsets of a tiered log with three segments, whose first 100 records are only in the remote tier:
+//!
+//! ```text
+//! 0              100           200           300     340     350
+//! |- remote only -|-- rolled ---|-- rolled ---|--- active ----|
+//! log start       local log start                     flushed log end
+//! ```
+//!
+//! Without tiering, the two start offsets are equal. The high watermark belongs to the caller.
+//!
+//! | state | entered by | a modification |
+//! |---|---|---|
+//! | open | [`Log::open`], [`Log::open_replica`] | proceeds |
+//! | rollback pending | a failed append with no descriptor free to undo it | first retries the rollback |
+//! | poisoned | a failure that cannot be retried, such as an fsync | is rejected |
+//! | closed | [`Log::close`], or a rename for deletion | is rejected |
+//!
+//! Slow work runs without the caller's lock, in three steps: capture the state under the lock, do the I/O, and
+//! apply the result under the lock unless the log has changed. See [`Flush`], [`Removal`] and [`LogView`].
 
 mod append;
 mod clean;
@@ -115,12 +135,14 @@ pub struct Log {
     config: Arc<LogConfig>,
     /// Sorted by base offset; never empty.
     segments: Vec<Segment>,
-    /// The last segments as a failed append left them, while its rollback waits for a free descriptor. They replace the last of `segments`.
+    /// The last segments as a failed append left them, while its rollback waits for a free descriptor. The
+    /// retry puts them in place of the last of `segments`.
     rollback: Vec<Segment>,
     log_start_offset: Offset,
     log_end_offset: Offset,
     flushes: FlushState,
-    /// Whether the log is on its log directory's file system, whose `syncfs` may still do nothing; `None` until that is needed.
+    /// Whether the log is on its log directory's file system, whose `syncfs` may still do nothing; `None` until
+    /// a joint flush needs to know.
     is_on_parent_file_system: Option<bool>,
     epochs: EpochCache,
     remote: RemoteProgress,
@@ -171,9 +193,12 @@ impl Log {
     /// active segment while that is being written: the segment may roll before the next checkpoint, and recovery must
     /// then rebuild its indexes.
     pub fn recovery_point(&self) -> Offset {
-        let unsynced = self.segments.iter().position(|segment| !segment.indexes_synced);
-        let limit =
-            unsynced.map_or(self.log_end_offset, |at| self.segments[at].base_offset.max(self.segment_end(at) - 1));
+        let first_unsynced = self.segments.iter().position(|segment| !segment.indexes_synced);
+        let limit = match first_unsynced {
+            // Recovery begins with the segment that holds the recovery point, so stop at this one's last offset.
+            Some(at) => self.segments[at].base_offset.max(self.segment_end(at) - 1),
+            None => self.log_end_offset,
+        };
         self.flushed_to().min(limit)
     }
 
@@ -186,6 +211,7 @@ impl Log {
         let path = active.path(&self.files);
         let found = self.files.disk.metadata(&path).and_then(|found| found.ok_or(std::io::ErrorKind::NotFound.into()));
         let len = found.context("checking the size of", &path)?.len;
+
         if len != active.size {
             let reason = format!("another process writes to it: it has {len} bytes instead of {}", active.size);
             return Err(LogError::Corrupt { path, position: active.size, reason });
@@ -208,7 +234,7 @@ impl Log {
         &self.files.dir
     }
 
-    /// Whether the directory had `.cut` files once the log was open.
+    /// Whether the directory had quarantined records (`.cut` files) once the log was open.
     pub fn had_kept_files(&self) -> bool {
         self.had_kept_files
     }
@@ -301,15 +327,20 @@ impl Log {
     /// [`LogError::Poisoned`].
     pub fn assign_epoch(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> Result<()> {
         self.writable()?;
+
         let before = self.epochs.version();
-        let was_kept = !self.flushes.has_unsynced_epochs(before) || self.lacks_only_empty_epoch();
+        let was_durable = !self.flushes.has_unsynced_epochs(before) || self.lacks_only_empty_epoch();
         self.epochs.assign(epoch, start_offset);
+
+        // The next leader's epoch replaces one without records, so assigning it does not make the log dirty.
         let is_without_records = start_offset == self.log_end_offset;
-        if was_kept && is_without_records {
+        if was_durable && is_without_records {
             self.only_empty_epoch = self.epochs.version();
         }
-        // The next leader's epoch replaces one without records, so assigning it does not make the log dirty.
-        self.closed_cleanly &= self.epochs.version() == before || is_without_records;
+        if self.epochs.version() != before && !is_without_records {
+            self.closed_cleanly = false;
+        }
+
         self.assert_invariants();
         Ok(())
     }

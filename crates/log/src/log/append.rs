@@ -1,4 +1,17 @@
 //! Appends: assigns offsets and epochs in place and issues one vectored write.
+//!
+//! A leader's append validates all its batches before it writes any. A batch that fails its producer's checks
+//! takes no offsets. With the log end at 100, and three batches of ten records of which the second is a
+//! duplicate:
+//!
+//! ```text
+//! batch 0   offsets 100..110
+//! batch 1   skipped, and listed in `rejected`
+//! batch 2   offsets 110..120, written together with batch 0
+//! ```
+//!
+//! The log end offset then moves to 120. If the write fails, the log is truncated back to 100. A follower's
+//! batches have their offsets already, and join this path at `append_batches`.
 
 use std::hint::black_box;
 use std::io::{self, IoSlice};
@@ -36,6 +49,15 @@ enum Origin {
     Coordinator,
 }
 
+/// Where the log ends in its files. A failed append is rolled back to it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct EndPosition {
+    /// Index of the active segment.
+    at: usize,
+    /// Size of that segment, bytes.
+    size: u64,
+}
+
 /// Whole, validated batches whose offsets are assigned.
 pub(super) trait Batches<'a>: Copy {
     fn batches(self) -> impl Iterator<Item = AnyBatch<'a>>;
@@ -43,7 +65,7 @@ pub(super) trait Batches<'a>: Copy {
     /// The batches of `run`, and the later ones if there are any.
     fn split_run(self, run: Run) -> (Self, Option<Self>);
 
-    /// Writes them with one call.
+    /// Writes all the batches with one call.
     fn write_to(self, file: &dyn File, position: u64) -> io::Result<()>;
 }
 
@@ -113,27 +135,35 @@ impl Log {
     ) -> Result<Appended> {
         self.prefetch();
         self.writable()?;
-        let mut next = self.log_end_offset;
+
+        // Assign the offsets and validate. A rejected batch leaves its offsets to the next one.
+        let mut next_offset = self.log_end_offset;
         let mut rejected = Vec::new();
         let last = batches.len().saturating_sub(1);
         self.producers.begin_append();
         for (at, bytes) in batches.iter_mut().enumerate() {
+            // The CRC covers neither the base offset nor the leader epoch, so it stays valid.
             let mut batch = BatchMut::parse(bytes)?;
-            batch.set_base_offset(next.0);
+            batch.set_base_offset(next_offset.0);
             batch.set_partition_leader_epoch(leader_epoch.0);
+
             let batch = batch.as_batch();
-            let after = self.check_appendable(&AnyBatch::Batch(batch), next)?;
-            match self.validate(&batch, origin, guards.get(at).copied().flatten(), at < last) {
-                Ok(()) => next = after,
+            let batch_end = self.check_appendable(&AnyBatch::Batch(batch), next_offset)?;
+            let guard = guards.get(at).copied().flatten();
+            match self.validate(&batch, origin, guard, at < last) {
+                Ok(()) => next_offset = batch_end,
                 Err(reason) => rejected.push((at, reason)),
             }
         }
-        if !rejected.is_empty() && next == self.log_end_offset {
-            return Ok(Appended { first_offset: next, last_offset: next - 1, rejected });
+
+        let are_all_rejected = !rejected.is_empty() && next_offset == self.log_end_offset;
+        if are_all_rejected {
+            return Ok(Appended { first_offset: next_offset, last_offset: next_offset - 1, rejected });
         }
+
         let appended = match batches {
             [one] => self.append_with_offsets(&[IoSlice::new(one)], now_ms),
-            many => self.append_with_offsets(&written(many, &rejected), now_ms),
+            many => self.append_with_offsets(&accepted(many, &rejected), now_ms),
         };
         appended.map(|appended| Appended { rejected, ..appended })
     }
@@ -159,6 +189,7 @@ impl Log {
         if origin == Origin::Coordinator {
             batch.base_sequence = NO_SEQUENCE;
         }
+
         self.producers.validate(&batch, self.config.transaction_verification, guard)?;
         if more {
             self.producers.admit(&batch);
@@ -177,10 +208,13 @@ impl Log {
         Ok(offsets.end)
     }
 
+    /// Appends a leader's batches, which have their offsets and have passed validation. An empty list is
+    /// malformed.
     pub(super) fn append_with_offsets(&mut self, batches: &[IoSlice<'_>], now_ms: i64) -> Result<Appended> {
         if batches.is_empty() {
             return Err(BatchError::Truncated { needed: milena_records::BATCH_OVERHEAD, available: 0 }.into());
         }
+
         let first_offset = self.log_end_offset;
         self.append_batches(batches, now_ms)?;
         Ok(Appended { first_offset, last_offset: self.log_end_offset - 1, rejected: Vec::new() })
@@ -188,8 +222,10 @@ impl Log {
 
     /// Appends one or more batches that start at or above the log end offset.
     pub(super) fn append_batches<'a>(&mut self, batches: impl Batches<'a>, now_ms: i64) -> Result<()> {
-        let before = (self.segments.len(), self.active().size);
+        let before = self.end_position();
         let end = self.write_all(batches, now_ms).inspect_err(|error| self.undo_append(before, error))?;
+
+        // Nothing fails from here on. A follower's log gets each new leader epoch from its first batch.
         for batch in batches.batches() {
             if let AnyBatch::Batch(batch) = batch
                 && self.epochs.latest() != Some(LeaderEpoch(batch.partition_leader_epoch()))
@@ -197,6 +233,7 @@ impl Log {
                 self.epochs.assign(LeaderEpoch(batch.partition_leader_epoch()), Offset(batch.base_offset()));
             }
         }
+
         self.closed_cleanly = false;
         self.log_end_offset = end;
         self.assert_invariants();
@@ -206,11 +243,15 @@ impl Log {
     /// Writes the batches in as few runs as rolling allows. Returns the offset after them.
     fn write_all<'a>(&mut self, batches: impl Batches<'a>, now_ms: i64) -> Result<Offset> {
         self.roll_if_unusable(now_ms)?;
+
+        // Do the fallible index work first, so that the batches can be recorded in memory once they are written.
         let files = &self.files;
         let active = self.segments.last_mut().expect("a log has a segment");
         active.write_out_if_many(files)?;
         active.prepare_tail(files)?;
-        let (mut rest, mut end) = (Some(batches), self.log_end_offset);
+
+        let mut rest = Some(batches);
+        let mut end = self.log_end_offset;
         while let Some(batches) = rest {
             let mut run = self.next_run(batches.batches(), now_ms);
             if run.count == 0 {
@@ -220,6 +261,7 @@ impl Log {
                 run = self.next_run(batches.batches(), now_ms);
                 assert!(run.count > 0, "a batch does not fit into the new segment {base_offset}");
             }
+
             let (now, later) = batches.split_run(run);
             end = self.write_run(now, end)?;
             rest = later;
@@ -232,67 +274,88 @@ impl Log {
         let files = &self.files;
         let active = self.segments.last_mut().expect("a log has a segment");
         batches.write_to(&**active.file(files)?, active.size).context_at("writing", || active.path(files))?;
+
         for batch in batches.batches() {
-            let (last_offset, size) = (Offset(batch.last_offset()), batch.size() as u64);
+            let last_offset = Offset(batch.last_offset());
+            let size = batch.size() as u64;
             assert!(last_offset >= end, "a batch that ends at offset {last_offset} is appended at offset {end}");
+
+            // `active.size` is this batch's position until `record_batch` advances it. The position is cached
+            // under the previous end offset, which a reader at the log end fetches next, even if a gap follows
+            // it.
             self.recent.appended(Start { offset: end, segment: active.base_offset, position: active.size, size });
             if let Some(cache) = &mut self.recent.tail_cache {
-                cache.push(active.file(files)?, active.size, batch.bytes(), self.recent.high_watermark >= end);
+                let are_committed = self.recent.high_watermark >= end;
+                cache.push(active.file(files)?, active.size, batch.bytes(), are_committed);
             }
             active.record_batch(last_offset, batch.max_timestamp(), size, self.config.index_interval_bytes);
-            if let Some(aborted) =
-                batch.as_batch().and_then(ProducerBatch::of).and_then(|batch| self.producers.apply(&batch))
-            {
+
+            // A marker that aborts a transaction adds an entry to the transaction index.
+            let producer_batch = batch.as_batch().and_then(ProducerBatch::of);
+            if let Some(aborted) = producer_batch.and_then(|batch| self.producers.apply(&batch)) {
                 active.record_aborted(aborted);
             }
+
             end = last_offset + 1;
         }
         Ok(end)
     }
 
+    fn end_position(&self) -> EndPosition {
+        EndPosition { at: self.segments.len() - 1, size: self.active().size }
+    }
+
     /// Stage *cut*: truncates back to the log end offset, or poisons the log.
-    fn undo_append(&mut self, (segments, size): (usize, u64), cause: &LogError) {
-        if self.segments.len() != segments || self.active().size != size {
-            // The append reports its own error.
-            let _ = self.roll_back(segments - 1, size);
+    fn undo_append(&mut self, before: EndPosition, cause: &LogError) {
+        if self.end_position() != before {
+            // The append has rolled, or has recorded an earlier run in the indexes and the producer state. Only
+            // a full truncation undoes that. Its error is dropped, because the append reports its own.
+            let _ = self.roll_back(before);
         } else if self.active().tail().is_some() && !cause.is_out_of_files() {
             // The failed write may have left a prefix.
-            match self.segments.last_mut().expect("a log has a segment").truncate_to_size(&self.files) {
-                Err(error) if error.is_out_of_files() => self.defer_rollback(segments - 1, size),
+            let active = self.segments.last_mut().expect("a log has a segment");
+            match active.truncate_to_size(&self.files) {
+                Err(error) if error.is_out_of_files() => self.defer_rollback(before),
                 Err(_) => self.poison(),
                 Ok(()) => {}
             }
         }
     }
 
-    /// Truncates to the log end offset, which is at byte `size` of segment number `last`.
-    fn roll_back(&mut self, last: usize, size: u64) -> Result<()> {
-        self.truncate_log(self.log_end_offset).inspect_err(|error| match error.is_out_of_files() {
-            true => self.defer_rollback(last, size),
-            false => self.poison(),
-        })
+    /// Truncates to the log end offset, which is at `end`.
+    fn roll_back(&mut self, end: EndPosition) -> Result<()> {
+        let truncated = self.truncate_log(self.log_end_offset);
+        match &truncated {
+            Err(error) if error.is_out_of_files() => self.defer_rollback(end),
+            Err(_) => self.poison(),
+            Ok(()) => {}
+        }
+        truncated
     }
 
     /// Hides the bytes beyond the log end offset from readers until they can be truncated.
-    fn defer_rollback(&mut self, last: usize, size: u64) {
-        self.rollback = self.segments.split_off(last);
+    fn defer_rollback(&mut self, end: EndPosition) {
+        self.rollback = self.segments.split_off(end.at);
         let mut visible = self.rollback[0].clone();
-        visible.size = size;
+        visible.size = end.size;
         self.segments.push(visible);
     }
 
+    /// Puts back the segments that a deferred rollback has hidden, and truncates them.
     #[cold]
     pub(super) fn retry_rollback(&mut self) -> Result<()> {
-        let (last, size) = (self.segments.len() - 1, self.active().size);
-        self.segments.splice(last.., std::mem::take(&mut self.rollback));
-        self.roll_back(last, size)
+        let end = self.end_position();
+        self.segments.splice(end.at.., std::mem::take(&mut self.rollback));
+        self.roll_back(end)
     }
 }
 
 /// The offsets of a batch, which must not be below `min`.
 #[inline]
 pub(super) fn check_offsets(batch: &AnyBatch<'_>, min: Offset) -> Result<Range<Offset>> {
-    let (base_offset, last_offset) = (Offset(batch.base_offset()), Offset(batch.last_offset()));
+    let base_offset = Offset(batch.base_offset());
+    let last_offset = Offset(batch.last_offset());
+
     // An index holds 31-bit offset deltas. Only a compressed message of format 0 or 1 can claim more.
     if base_offset < min
         || last_offset < base_offset
@@ -305,10 +368,11 @@ pub(super) fn check_offsets(batch: &AnyBatch<'_>, min: Offset) -> Result<Range<O
 }
 
 /// The batches that were not skipped.
-fn written<'b>(batches: &'b [&mut [u8]], rejected: &[(usize, ProducerAppendError)]) -> SmallVec<[IoSlice<'b>; 64]> {
-    let mut left_out = rejected.iter().map(|(at, _)| *at).peekable();
-    let written = batches.iter().enumerate().filter(|(at, _)| left_out.next_if_eq(at).is_none());
-    written.map(|(_, bytes)| IoSlice::new(bytes)).collect()
+fn accepted<'b>(batches: &'b [&mut [u8]], rejected: &[(usize, ProducerAppendError)]) -> SmallVec<[IoSlice<'b>; 64]> {
+    // `rejected` is ascending, so one pass over both lists is enough.
+    let mut skipped = rejected.iter().map(|(at, _)| *at).peekable();
+    let accepted = batches.iter().enumerate().filter(|(at, _)| skipped.next_if_eq(at).is_none());
+    accepted.map(|(_, bytes)| IoSlice::new(bytes)).collect()
 }
 
 /// Parses a batch that was already validated at the start of the append.

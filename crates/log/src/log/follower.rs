@@ -1,5 +1,5 @@
-//! Appends batches verbatim, with the offsets and epochs that another log gave them: a partition's leader, the leader of
-//! the metadata quorum, or the original of a moving replica.
+//! Appends batches verbatim, with the offsets and epochs that another log gave them: a partition's leader, the
+//! leader of the metadata quorum, or the original of a moving replica.
 
 use std::io;
 use std::ops::Range;
@@ -18,8 +18,10 @@ use crate::error::{LogError, Result};
 #[derive(Debug, Clone, Copy)]
 pub struct FetchedBatches<'a> {
     bytes: &'a [u8],
-    /// The offsets of the first batch.
-    first: (Offset, Offset),
+    /// The base offset of the first batch.
+    start: Offset,
+    /// The offset after the first batch.
+    first_end: Offset,
     /// The offset after the last batch.
     end: Offset,
 }
@@ -34,7 +36,9 @@ impl<'a> FetchedBatches<'a> {
     /// # Errors
     /// [`LogError::Malformed`] for a wrong checksum, length or magic, and [`LogError::OutOfOrder`].
     pub fn verify(bytes: &'a [u8], max_epoch: LeaderEpoch) -> Result<Self> {
-        let (mut size, mut first, mut end) = (0, None, Offset::ZERO);
+        let mut size = 0;
+        let mut first = None;
+        let mut end = Offset::ZERO;
         for batch in any_batches(bytes) {
             let batch = match batch {
                 Err(BatchError::Truncated { .. }) => break,
@@ -43,13 +47,16 @@ impl<'a> FetchedBatches<'a> {
             if LeaderEpoch(batch.partition_leader_epoch()) > max_epoch {
                 break;
             }
+
             batch.verify_crc()?;
             let offsets = check_offsets(&batch, end)?;
-            first.get_or_insert((offsets.start, offsets.end));
             end = offsets.end;
             size += batch.size();
+            first.get_or_insert(offsets);
         }
-        Ok(Self { bytes: &bytes[..size], first: first.unwrap_or_default(), end })
+
+        let first = first.unwrap_or_default();
+        Ok(Self { bytes: &bytes[..size], start: first.start, first_end: first.end, end })
     }
 
     /// The accepted prefix of the response's records.
@@ -59,15 +66,18 @@ impl<'a> FetchedBatches<'a> {
 
     /// Whether offsets are missing from `offset` on: between the batches, or with `is_inside` also in them.
     pub fn has_gap(&self, mut offset: Offset, is_inside: bool) -> bool {
-        self.bytes.batches().any(|batch| {
-            let expected = offset;
-            offset = offset.max(Offset(batch.next_offset()));
+        for batch in self.bytes.batches() {
+            // A batch without gaps has one record more than its last offset delta.
             let is_sparse = matches!(batch, AnyBatch::Batch(batch) if batch.count() <= batch.last_offset_delta());
-            Offset(batch.base_offset()) > expected || (is_inside && is_sparse)
-        })
+            if Offset(batch.base_offset()) > offset || (is_inside && is_sparse) {
+                return true;
+            }
+            offset = offset.max(Offset(batch.next_offset()));
+        }
+        false
     }
 
-    /// Whether a batch has a lower leader epoch than its predecessor. That of the first one is `epoch`.
+    /// Whether a batch has a lower leader epoch than its predecessor. The first batch is compared with `epoch`.
     pub fn has_descending_epoch(&self, epoch: Option<LeaderEpoch>) -> bool {
         let epochs = self.bytes.batches().map(|batch| LeaderEpoch::from_wire(batch.partition_leader_epoch()));
         !std::iter::once(epoch).chain(epochs).is_sorted()
@@ -76,9 +86,20 @@ impl<'a> FetchedBatches<'a> {
     /// The leading batches that only end transactions.
     #[must_use]
     pub fn leading_markers(&self) -> Self {
-        let markers = self.bytes.batches().take_while(|it| matches!(it, AnyBatch::Batch(batch) if batch.is_control()));
-        let (size, end) = markers.fold((0, Offset::ZERO), |(size, _), it| (size + it.size(), Offset(it.next_offset())));
-        Self { bytes: &self.bytes[..size], first: if size > 0 { self.first } else { Default::default() }, end }
+        let mut size = 0;
+        let mut end = Offset::ZERO;
+        for batch in self.bytes.batches() {
+            if !matches!(batch, AnyBatch::Batch(batch) if batch.is_control()) {
+                break;
+            }
+            size += batch.size();
+            end = Offset(batch.next_offset());
+        }
+
+        if size == 0 {
+            return Self { bytes: &[], start: Offset::ZERO, first_end: Offset::ZERO, end };
+        }
+        Self { bytes: &self.bytes[..size], end, ..*self }
     }
 
     /// Whether no batch was accepted.
@@ -88,7 +109,7 @@ impl<'a> FetchedBatches<'a> {
 
     /// From the base offset of the first batch to the offset after the last one; `None` if there is no batch.
     pub fn offsets(&self) -> Option<Range<Offset>> {
-        (!self.is_empty()).then_some(self.first.0..self.end)
+        (!self.is_empty()).then_some(self.start..self.end)
     }
 }
 
@@ -110,28 +131,38 @@ impl<'a> Batches<'a> for &'a [u8] {
 
 impl Log {
     /// Appends fetched batches with one write, unless a segment rolls. Updates the leader epochs, the producer state
-    /// and the transaction index from the batch headers and the markers. A batch above `segment.bytes` gets a segment of
-    /// its own, because the leader has already accepted it.
+    /// and the transaction index from the batch headers and the markers. A batch above `segment.bytes` gets a
+    /// segment of its own, because the leader has already accepted it.
     ///
     /// The leader's log start offset can lie inside a batch. An empty log that starts there takes the whole batch.
     ///
     /// # Errors
     /// [`LogError::OutOfOrder`] for any other first batch that begins below the log end offset, or as
-    /// [`append`](Self::append). After a failed write of such a whole batch, the log starts and ends at its base offset.
+    /// [`append`](Self::append). After a failed write of such a whole batch, the log starts and ends at its
+    /// base offset.
     pub fn append_fetched(&mut self, batches: FetchedBatches<'_>, now_ms: i64) -> Result<()> {
         if batches.is_empty() {
             return Ok(());
         }
         self.writable()?;
-        let ((base_offset, next_offset), log_end_offset) = (batches.first, self.log_end_offset);
+
+        let base_offset = batches.start;
+        let log_end_offset = self.log_end_offset;
         if base_offset >= log_end_offset {
             // A former leader may have an epoch without records here.
             self.epochs.truncate_from_end(log_end_offset);
             return self.append_batches(batches.bytes, now_ms);
         }
-        if self.log_start_offset < log_end_offset || next_offset <= log_end_offset {
-            return Err(LogError::OutOfOrder { base_offset, last_offset: next_offset - 1, log_end_offset });
+
+        let is_empty = self.log_start_offset >= log_end_offset;
+        let starts_in_first_batch = is_empty && log_end_offset < batches.first_end;
+        if !starts_in_first_batch {
+            return Err(LogError::OutOfOrder { base_offset, last_offset: batches.first_end - 1, log_end_offset });
         }
+
+        // For example, the log is empty at 105 and the batch has the offsets 100..110. The log restarts at 100
+        // and takes the whole batch. Its log start offset then returns to 105, which hides the first five
+        // records.
         self.truncate_fully_and_start_at(base_offset)?;
         self.append_batches(batches.bytes, now_ms)?;
         self.set_log_start_offset(log_end_offset)
@@ -141,9 +172,10 @@ impl Log {
     /// epoch. Returns their total size.
     ///
     /// # Errors
-    /// Those of both steps.
+    /// The errors of both steps.
     pub fn append_copy(&mut self, bytes: &[u8], now_ms: i64) -> Result<usize> {
         let batches = FetchedBatches::verify(bytes, LeaderEpoch(i32::MAX))?;
-        self.append_fetched(batches, now_ms).map(|()| batches.bytes.len())
+        self.append_fetched(batches, now_ms)?;
+        Ok(batches.bytes.len())
     }
 }

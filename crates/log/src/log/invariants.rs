@@ -15,6 +15,7 @@ impl Log {
         if !cfg!(debug_assertions) || self.is_poisoned() || !self.rollback.is_empty() {
             return;
         }
+
         let dir = self.dir().display();
         let start = self.log_start_offset;
         let local_start = self.local_log_start_offset();
@@ -23,15 +24,19 @@ impl Log {
         assert!(start == local_start || self.config.tiered, "{dir}: no segment has the offsets {start}..{local_start}");
         assert!(self.segment_base_offsets().is_sorted_by(|a, b| a < b), "{dir}: the segments are out of order");
         assert!(self.active().base_offset <= end, "{dir}: the active segment begins after the log end {end}");
+
         let durable = self.flushes.durable_to();
         assert!(durable <= end, "{dir}: durable to {durable}, after the log end {end}");
+
         let epochs = self.leader_epochs();
         let is_in_log = epochs.iter().all(|entry| (start..=end).contains(&entry.start_offset));
         assert!(is_in_log, "{dir}: the epochs {epochs:?} are not within {start}..={end}");
+
         assert!(self.first_unstable_offset() <= Some(end), "{dir}: a transaction begins after the log end {end}");
         for damage in self.damage.iter() {
             assert!(!damage.offsets.is_empty() && damage.offsets.end <= end, "{dir}: {damage:?} in a log up to {end}");
         }
+
         // Local retention removes the segments up to it, so a remote record must never stand in for a later append.
         if let Some(highest) = self.highest_remote_offset() {
             assert!(self.config.tiered && highest < end, "{dir}: the remote offset {highest} is not in the log");

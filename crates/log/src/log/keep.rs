@@ -1,4 +1,5 @@
-//! Records that a leader may lack: a read to compare them, and a truncation that keeps them as the possible last copy.
+//! Records that a leader may lack: a read to compare them, and a truncation that quarantines them in `.cut`
+//! files, because they may be the last copy.
 
 use milena_io::FileExt;
 use milena_types::Offset;
@@ -17,7 +18,7 @@ impl Log {
         Some(bytes)
     }
 
-    /// As [`truncate_to`](Self::truncate_to), but the removed batches stay in `.cut` files.
+    /// As [`truncate_to`](Self::truncate_to), but the removed batches are quarantined in `.cut` files.
     ///
     /// # Errors
     /// As `truncate_to`. If there is no space for the copy, the log is unchanged.
@@ -25,11 +26,15 @@ impl Log {
         self.writable()?;
         let offset = self.before_holes(offset);
         let at = self.segment_at(offset);
+
+        // The segment that is divided needs a copy of its end. The later ones are only renamed.
         let segment = &self.segments[at];
         if let Some((position, base_offset)) = self.first_removed(segment, offset)? {
-            keep_tail(&self.files, &Segment::existing(segment.base_offset, position), segment.size, base_offset, true)?;
+            let remaining = Segment::existing(segment.base_offset, position);
+            keep_tail(&self.files, &remaining, segment.size, base_offset, true)?;
         }
-        self.keep_segments_after(at).inspect_err(|_| self.poison())?;
+        self.quarantine_segments_after(at).inspect_err(|_| self.poison())?;
+
         self.truncate_to(offset)
     }
 
@@ -37,8 +42,11 @@ impl Log {
     pub fn bytes_to_keep(&self, offset: Offset) -> u64 {
         let offset = self.before_holes(offset);
         let segment = &self.segments[self.segment_at(offset)];
-        let first = self.first_removed(segment, offset);
-        segment.size - first.map_or(0, |first| first.map_or(segment.size, |(position, _)| position))
+        match self.first_removed(segment, offset) {
+            Ok(Some((position, _))) => segment.size - position,
+            Ok(None) => 0,
+            Err(_) => segment.size,
+        }
     }
 
     /// The position and the offset at which a truncation to `offset` divides its segment.
@@ -50,7 +58,7 @@ impl Log {
     }
 
     /// Renames the newest first, so that a crash leaves no gap.
-    fn keep_segments_after(&mut self, at: usize) -> Result<()> {
+    fn quarantine_segments_after(&mut self, at: usize) -> Result<()> {
         self.supersede_flushes();
         while self.segments.len() > at + 1 {
             keep_segment(&self.files, self.active())?;

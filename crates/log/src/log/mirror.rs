@@ -1,4 +1,5 @@
-//! The log's side of mirroring: batches with another cluster's offsets, and the files that record the cuts of rejoins.
+//! The log's side of mirroring: batches with another cluster's offsets, and the files that confirm the
+//! truncations of rejoins.
 
 use std::path::PathBuf;
 
@@ -22,31 +23,34 @@ impl Log {
     /// If a batch has another epoch than `leader_epoch`.
     pub fn append_mirrored(&mut self, bytes: &[u8], leader_epoch: LeaderEpoch, now_ms: i64) -> Result<()> {
         self.writable()?;
+
         let mut end = self.log_end_offset;
         for batch in batches(bytes) {
             let batch = batch?;
             assert_eq!(batch.partition_leader_epoch(), leader_epoch.0, "the leader epoch of the batch at {end}");
             let offsets = check_offsets(&AnyBatch::Batch(batch), end)?;
-            // Startup takes a gap that this log's cleaner has not left for lost records.
+
+            // Startup would report a gap as lost records, because this log's cleaner has not left it.
             if offsets.start > end {
                 let last_offset = offsets.end - 1;
                 return Err(LogError::OutOfOrder { base_offset: offsets.start, last_offset, log_end_offset: end });
             }
             end = offsets.end;
         }
+
         if bytes.is_empty() { Ok(()) } else { self.append_batches(bytes, now_ms) }
     }
 
-    /// Remembers a batch that was rejected until the log takes writes. An unknown producer may begin at any sequence, so
-    /// its next batch in flight could otherwise overtake the retry.
+    /// Remembers a batch that was rejected until the log takes writes. An unknown producer may begin at any
+    /// sequence, so its next batch in flight could otherwise overtake the retry.
     pub fn postpone(&mut self, batch: &Batch<'_>, now_ms: i64) {
         if let Some(batch) = ProducerBatch::of(batch) {
             self.producers.postpone(&batch, now_ms);
         }
     }
 
-    /// Durably records that the log and its checkpoints have nothing that the rejoin in `epoch` gave up. The leader
-    /// epochs show that only while the log has later records.
+    /// Durably records that the log and its checkpoints have nothing that the rejoin in `epoch` truncated. The
+    /// leader epochs show that only while the log has later records.
     ///
     /// # Errors
     /// [`LogError::Io`].
@@ -65,7 +69,7 @@ impl Log {
         Ok(self.files.disk.metadata(&path).context("checking", &path)?.is_some())
     }
 
-    /// It is empty, so that no damage can change its meaning.
+    /// The file that confirms a rejoin. It is empty, so that no damage can change its meaning.
     fn rejoined_file(&self, epoch: LeaderEpoch) -> PathBuf {
         self.files.dir.join(format!("rejoined-in-epoch-{epoch}"))
     }

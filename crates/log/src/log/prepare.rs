@@ -60,7 +60,7 @@ pub struct Preparation {
 }
 
 impl Preparation {
-    /// The space that it reserves.
+    /// The space that the preparation reserves, bytes.
     pub fn bytes(&self) -> u64 {
         self.reserve.as_ref().map_or(0, |(_, range)| range.end - range.start) + self.next_segment.unwrap_or(0)
     }
@@ -77,10 +77,12 @@ impl Preparation {
         if self.generation < gate.generation {
             return;
         }
+
         // A later flush may have freed the spare space of this segment for good.
         if let Some((file, range)) = self.reserve.as_ref().filter(|_| gate.trimmed <= self.flushes) {
             let _ = file.allocate(range.start, range.end - range.start);
         }
+
         // Once the blanks are published, only a roll may touch them.
         let published = self.shared.blanks.lock().is_some();
         if let Some(bytes) = self.next_segment.filter(|_| !published) {
@@ -89,7 +91,7 @@ impl Preparation {
         }
     }
 
-    /// Returns the bytes that were reserved.
+    /// Creates the next segment's empty files. Returns the bytes that were reserved in the one for the `.log`.
     fn create_blanks(&self, mut bytes: u64) -> io::Result<u64> {
         for (name, suffix) in BLANKS {
             background::yield_if_due();
@@ -112,7 +114,9 @@ impl Log {
         let due = self.active().size >= RESERVE_FROM
             && !self.requested.pending
             && (self.due_reservation().is_some() || self.is_next_segment_due());
-        self.requested.pending |= due;
+        if due {
+            self.requested.pending = true;
+        }
         due
     }
 
@@ -121,14 +125,18 @@ impl Log {
         self.requested.pending = false;
         self.check_open().ok()?;
         self.requested.since_idle = true;
-        let next_segment = self.is_next_segment_due().then(|| self.next_segment_reservation(now_ms));
-        self.requested.next_segment |= next_segment.is_some();
-        let reserve = self.due_reservation().and_then(|range| {
-            let active = self.segments.last_mut()?;
-            active.tail_mut()?.reserved = range.end;
-            Some((Arc::clone(active.file(&self.files).ok()?), range))
-        });
-        (reserve.is_some() || next_segment.is_some()).then(|| Preparation {
+
+        let mut next_segment = None;
+        if self.is_next_segment_due() {
+            next_segment = Some(self.next_segment_reservation(now_ms));
+            self.requested.next_segment = true;
+        }
+        let reserve = self.begin_reservation();
+        if reserve.is_none() && next_segment.is_none() {
+            return None;
+        }
+
+        Some(Preparation {
             files: self.files.clone(),
             shared: Arc::clone(&self.shared),
             generation: self.flushes.generation(),
@@ -136,6 +144,17 @@ impl Log {
             reserve,
             next_segment,
         })
+    }
+
+    /// The active segment's file and the bytes that are due in it. The range counts as reserved from here on,
+    /// so a reservation that fails is not retried.
+    fn begin_reservation(&mut self) -> Option<(Arc<dyn File>, Range<u64>)> {
+        let range = self.due_reservation()?;
+        let active = self.segments.last_mut()?;
+        active.tail_mut()?.reserved = range.end;
+
+        let file = active.file(&self.files).ok()?;
+        Some((Arc::clone(file), range))
     }
 
     /// Frees the space that preparations have reserved and appends have not used. It is not reserved again.
@@ -146,20 +165,19 @@ impl Log {
         if self.check_open().is_err() {
             return Ok(());
         }
+
         if let Some(bytes) = self.shared.blanks.lock().as_mut().filter(|bytes| **bytes > 0) {
             let path = self.files.dir.join(NEXT_LOG);
-            self.files
-                .disk
-                .open(&path, OpenMode::Create)
-                .and_then(|file| file.truncate(0))
-                .context("trimming", &path)?;
+            let file = self.files.disk.open(&path, OpenMode::Create).context("trimming", &path)?;
+            file.truncate(0).context("trimming", &path)?;
             *bytes = 0;
         }
+
         self.active().free_ahead(&self.files)
     }
 
-    /// As [`release_reserved`](Self::release_reserved), if no record is [recent](Self::recent_from). It does no I/O unless
-    /// there was a preparation since the last time.
+    /// As [`release_reserved`](Self::release_reserved), if no record is [recent](Self::recent_from). Does no
+    /// I/O unless there was a preparation since the last time.
     ///
     /// # Errors
     /// As `release_reserved`.
@@ -184,20 +202,26 @@ impl Log {
     /// Whether the active segment is close to `segment.bytes` or `segment.ms`.
     #[inline]
     fn is_next_segment_due(&self) -> bool {
-        let (active, limit) = (self.active(), self.config.segment_bytes);
+        let active = self.active();
+        let limit = self.config.segment_bytes;
         let Some(tail) = active.tail().filter(|_| active.size >= RESERVE_FROM && !self.requested.next_segment) else {
             return false;
         };
-        let age = active.known_newest().zip(tail.first_timestamp);
-        let age = age.map_or(0, |(newest, first)| newest.timestamp.saturating_sub(first));
-        active.size + (limit / 2).min(MAX_RESERVE) >= limit || age > self.max_segment_age() / 8 * 7
+
+        let timestamps = active.known_newest().zip(tail.first_timestamp);
+        let age = timestamps.map_or(0, |(newest, first)| newest.timestamp.saturating_sub(first));
+        let is_nearly_full = active.size + (limit / 2).min(MAX_RESERVE) >= limit;
+        is_nearly_full || age > self.max_segment_age() / 8 * 7
     }
 
+    /// The bytes to reserve for the next segment: twice what this process has appended to the active one,
+    /// within the bounds.
     fn next_segment_reservation(&self, now_ms: i64) -> u64 {
         let active = self.active();
         let appended = active.tail().map_or(0, |tail| active.size.saturating_sub(tail.first_position));
-        let fast = now_ms.saturating_sub(self.active_since_ms) <= FAST_SEGMENT_MS;
-        (2 * appended).clamp(MIN_RESERVE, if fast { u64::MAX } else { MAX_RESERVE }).min(self.config.segment_bytes)
+        let is_fast = now_ms.saturating_sub(self.active_since_ms) <= FAST_SEGMENT_MS;
+        let max_bytes = if is_fast { u64::MAX } else { MAX_RESERVE };
+        (2 * appended).clamp(MIN_RESERVE, max_bytes).min(self.config.segment_bytes)
     }
 
     /// Gives the blanks, if there are any, the names of the segment at `base_offset`. Returns the bytes that may be
@@ -206,11 +230,12 @@ impl Log {
         self.requested.next_segment = false;
         let mut blanks = self.shared.blanks.lock();
         let Some(reserved) = blanks.take() else { return 0 };
+
         for (name, suffix) in BLANKS {
             // A durable snapshot stays. The roll creates any file that is missing.
             if suffix != SNAPSHOT || self.synced_snapshot != Some(base_offset) {
-                let _ =
-                    self.files.disk.rename(&self.files.dir.join(name), &self.files.segment_file(base_offset, suffix));
+                let blank = self.files.dir.join(name);
+                let _ = self.files.disk.rename(&blank, &self.files.segment_file(base_offset, suffix));
             }
         }
         reserved

@@ -1,4 +1,15 @@
 //! Resolves a fetch to a byte range of a segment file without reading any record data.
+//!
+//! A read finds two positions: the batch that holds the fetch offset, and the batch that holds the end offset.
+//! Each comes from the cache of recent positions, or else from the offset index and a scan of batch headers.
+//!
+//! ```text
+//! offsets   100..110   110..120     120..130     130..140
+//! bytes     0..1000    1000..2000   2000..3000   3000..4000
+//! ```
+//!
+//! A fetch of offset 115 with the high watermark at 130 gets the bytes 1000..3000. With a limit of 1500 bytes
+//! it gets 1000..2500, which ends in a partial batch.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -57,8 +68,8 @@ impl Log {
     /// `offset` is at or past `end_offset`, or if the first batch does not fit.
     ///
     /// # Errors
-    /// [`LogError::OffsetOutOfRange`](crate::LogError::OffsetOutOfRange) outside local log start to log end (inclusive),
-    /// or a corrupt file.
+    /// [`LogError::OffsetOutOfRange`](crate::LogError::OffsetOutOfRange) outside local log start to log end
+    /// (inclusive), or a corrupt file.
     pub fn read(
         &self,
         offset: Offset,
@@ -69,8 +80,14 @@ impl Log {
         if offset < self.local_log_start_offset() || offset > self.log_end_offset {
             return Err(self.out_of_range(offset));
         }
-        let (files, segments, recent) = (&self.files, &self.segments[..], Some(&self.recent));
-        let read = Read { files, segments, log_end: self.log_end_offset, recent, compact: self.config.compact };
+
+        let read = Read {
+            files: &self.files,
+            segments: &self.segments,
+            log_end: self.log_end_offset,
+            recent: Some(&self.recent),
+            compact: self.config.compact,
+        };
         read.slice(offset, max_bytes, end_offset, at_least_one_batch)
     }
 
@@ -101,11 +118,20 @@ impl LogView {
         at_least_one_batch: bool,
     ) -> Result<Option<Slice>> {
         if offset < self.local_log_start_offset {
-            let (start, end) = (self.local_log_start_offset, self.end_offset);
-            return Err(LogError::OffsetOutOfRange { offset, start, end });
+            return Err(LogError::OffsetOutOfRange {
+                offset,
+                start: self.local_log_start_offset,
+                end: self.end_offset,
+            });
         }
-        let (files, segments, log_end) = (&self.files, &self.segments[..], self.end_offset);
-        let read = Read { files, segments, log_end, recent: None, compact: self.config.compact };
+
+        let read = Read {
+            files: &self.files,
+            segments: &self.segments,
+            log_end: self.end_offset,
+            recent: None,
+            compact: self.config.compact,
+        };
         read.slice(offset, max_bytes, end_offset, at_least_one_batch)
     }
 }
@@ -143,9 +169,13 @@ impl Read<'_> {
         if offset >= end_offset {
             return Ok(None);
         }
+
+        // A slice covers one segment. The reader gets the next one with its next fetch.
         let Some(BatchLocation { at, start, missing }) = self.find(offset)? else { return self.nothing_from(offset) };
         let end = self.end_position(at, end_offset)?;
         let available = end.saturating_sub(start.position);
+
+        // Only the first batch must be whole, so the limit needs no search for a batch boundary.
         let limit = if start.size <= max_bytes as u64 {
             max_bytes as u64
         } else if at_least_one_batch {
@@ -157,6 +187,7 @@ impl Read<'_> {
         if len == 0 {
             return Ok(None);
         }
+
         let file = Arc::clone(self.segments[at].file(self.files)?);
         let cold = self.recent.is_none();
         Ok(Some(Slice { file, position: start.position, len, segment: start.segment, cold, missing }))
@@ -167,11 +198,13 @@ impl Read<'_> {
         if let Some(start) = self.recent.and_then(|recent| recent.get(End::First, offset)) {
             return Ok(Some(BatchLocation { at: segment_at(self.segments, start.segment), start, missing: None }));
         }
+
+        // If the offset is in a gap at the end of its segment, the next batch is in a later segment.
         let first = segment_at(self.segments, offset);
         for at in first..self.segments.len() {
             if let Some((start, base_offset)) = self.locate(End::First, at, offset)? {
-                let gap = base_offset > offset && !self.compact;
-                let missing = gap.then(|| Box::new(self.missing(first, offset, base_offset)));
+                let is_loss = base_offset > offset && !self.compact;
+                let missing = if is_loss { Some(Box::new(self.missing(first, offset, base_offset))) } else { None };
                 return Ok(Some(BatchLocation { at, start, missing }));
             }
         }
@@ -185,9 +218,11 @@ impl Read<'_> {
 
     /// Handles an offset below the log end that has no batch at or after it.
     fn nothing_from(&self, offset: Offset) -> Result<Option<Slice>> {
+        // A view has only some of the segments, so the batch may be in a later one.
         if self.recent.is_none() {
             return Ok(None);
         }
+
         let missing = self.missing(self.segments.len() - 1, offset, self.log_end);
         let reason = missing.to_string();
         Err(LogError::Corrupt { path: missing.path, position: missing.size, reason })
@@ -198,17 +233,21 @@ impl Read<'_> {
     fn locate(&self, end: End, at: usize, offset: Offset) -> Result<Option<(Start, Offset)>> {
         let segment = &self.segments[at];
         let Some(header) = segment.locate(self.files, offset)? else { return Ok(None) };
+
         // The CRC does not cover the base offset, and a consumer would continue from a corrupt one.
         let limit = self.end_of(at);
         if matches!(end, End::First) && header.last_offset >= limit {
             let reason = format!("last offset {} where the segment ends at {limit}", header.last_offset);
             return Err(LogError::Corrupt { path: segment.path(self.files), position: header.position, reason });
         }
+
         let start = Start { offset, segment: segment.base_offset, position: header.position, size: header.size };
         if let Some(recent) = self.recent {
             recent.found(end, start);
         }
-        Ok(Some((start, if header.is_wrapper() { segment.base_offset } else { header.base_offset })))
+
+        let base_offset = if header.is_wrapper() { segment.base_offset } else { header.base_offset };
+        Ok(Some((start, base_offset)))
     }
 
     /// Exclusive end offset of the segment at index `at`.
@@ -222,13 +261,18 @@ impl Read<'_> {
         if end_offset >= self.end_of(at) {
             return Ok(segment.size);
         }
+
         let known = self.recent.and_then(|recent| recent.get(End::Last, end_offset));
         if let Some(start) = known.filter(|start| start.segment == segment.base_offset) {
             return Ok(start.position);
         }
+
+        // The next intact batch is after the hole, so stopping at that batch would include the damaged bytes.
         if let Some(hole) = segment.hole_at(end_offset) {
             return Ok(hole.bytes.start);
         }
-        Ok(self.locate(End::Last, at, end_offset)?.map_or(segment.size, |(start, _)| start.position))
+
+        let excluded = self.locate(End::Last, at, end_offset)?;
+        Ok(excluded.map_or(segment.size, |(start, _)| start.position))
     }
 }

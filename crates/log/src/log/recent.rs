@@ -34,8 +34,9 @@ const RECENT_BYTES: u64 = 16 << 20;
 pub(super) struct Recent {
     /// Ascending. Grows with the lag of the high watermark, and is freed when the log is idle.
     batches: VecDeque<Start>,
-    /// [`Offset::MAX`] in a log that has none.
+    /// [`Offset::MAX`] in a log that has no high watermark.
     pub(super) high_watermark: Offset,
+    /// The result of the last index lookup for each [`End`]. Reads share the log, so this needs its own lock.
     found: Mutex<[Option<Start>; 2]>,
     /// The start of the recent range by size, and its next start after [`RECENT_BYTES`] more.
     by_bytes: [Offset; 2],
@@ -49,11 +50,10 @@ pub(super) struct Recent {
 
 impl Default for Recent {
     fn default() -> Self {
-        let (batches, found) = Default::default();
         Self {
-            batches,
+            batches: VecDeque::new(),
             high_watermark: Offset::MAX,
-            found,
+            found: Mutex::default(),
             by_bytes: [Offset::MAX; 2],
             since: 0,
             by_time: [Offset::MIN; 2],
@@ -77,16 +77,22 @@ impl Recent {
             self.by_bytes = [self.by_bytes[1], start.offset];
             self.since = 0;
         }
+
         // After a truncation, appends continue at lower offsets.
         for from in self.by_bytes.iter_mut().chain(&mut self.by_time) {
             *from = start.offset.min(*from);
         }
         self.since += start.size;
+
         let len = self.batches.len();
         if len == self.batches.capacity() {
-            if len < MIN_BATCHES || (len < MAX_BATCHES && self.batches[len - len / 4].offset >= self.high_watermark) {
+            // Grow if a quarter of the batches are above the high watermark. Otherwise reuse the oldest slot.
+            let should_grow =
+                len < MIN_BATCHES || (len < MAX_BATCHES && self.batches[len - len / 4].offset >= self.high_watermark);
+            if should_grow {
                 // Most logs of a large cluster get a batch only now and then.
-                self.batches.reserve_exact(if len == 0 { 1 } else { (2 * len).clamp(MIN_BATCHES, MAX_BATCHES) - len });
+                let capacity = if len == 0 { 1 } else { (2 * len).clamp(MIN_BATCHES, MAX_BATCHES) };
+                self.batches.reserve_exact(capacity - len);
             } else {
                 self.batches.pop_front();
             }
@@ -102,6 +108,7 @@ impl Recent {
     pub(super) fn age(&mut self, log_end: Offset) {
         self.by_time = [self.by_time[1], log_end];
         self.tail_cache = None;
+
         let old = self.batches.partition_point(|start| start.offset < self.by_time[0]);
         if old > 0 {
             self.batches.drain(..old);
@@ -109,10 +116,12 @@ impl Recent {
         }
     }
 
+    /// Caches the result of an index lookup.
     pub(super) fn found(&self, end: End, start: Start) {
         self.found.lock()[end as usize] = Some(start);
     }
 
+    /// The cached position for exactly this offset, from a recent append or from the last lookup for this `end`.
     pub(super) fn get(&self, end: End, offset: Offset) -> Option<Start> {
         match self.batches.binary_search_by_key(&offset, |start| start.offset) {
             Ok(at) => Some(self.batches[at]),
@@ -127,7 +136,9 @@ impl Recent {
 
     /// Clears the cached batches and their positions.
     pub(super) fn clear(&mut self) {
-        (self.batches, self.found, self.tail_cache) = Default::default();
+        self.batches = VecDeque::new();
+        self.found = Mutex::default();
+        self.tail_cache = None;
     }
 }
 

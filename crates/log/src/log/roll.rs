@@ -22,12 +22,15 @@ pub(super) struct Run {
 /// Simulates an append to the active segment before anything is written.
 struct Plan<'c> {
     config: &'c LogConfig,
+    /// Base offset of the active segment.
     segment: Offset,
     size: u64,
     first_timestamp: Option<i64>,
     /// Index entries that still fit; each batch may take one.
     free_entries: u64,
-    oldest_ms: i64,
+    /// The age at which the segment rolls, ms.
+    max_age_ms: i64,
+    /// When the segment became active, ms since 1970.
     since_ms: i64,
     now_ms: i64,
 }
@@ -37,15 +40,20 @@ impl Plan<'_> {
     #[inline]
     fn try_add(&mut self, batch: &AnyBatch<'_>) -> bool {
         let size = batch.size() as u64;
+
+        // The age is measured in record timestamps. The wall clock counts only if the first batch has none.
         let age = match self.first_timestamp {
             Some(first) if first >= 0 => batch.max_timestamp().saturating_sub(first),
             _ => self.now_ms.saturating_sub(self.since_ms),
         };
-        let full = self.size + size > self.config.segment_bytes.min(MAX_SEGMENT_BYTES) || age > self.oldest_ms;
-        let far = Offset(batch.last_offset()) - self.segment > i64::from(i32::MAX);
-        if (self.size > 0 && full) || far || self.free_entries == 0 {
+        let is_full = self.size + size > self.config.segment_bytes.min(MAX_SEGMENT_BYTES) || age > self.max_age_ms;
+        // An index holds offsets as 31-bit deltas from the segment's base offset.
+        let is_too_far = Offset(batch.last_offset()) - self.segment > i64::from(i32::MAX);
+        // An empty segment takes a batch of any size, which a follower needs for one above `segment.bytes`.
+        if (self.size > 0 && is_full) || is_too_far || self.free_entries == 0 {
             return false;
         }
+
         self.size += size;
         self.free_entries -= 1;
         self.first_timestamp.get_or_insert(batch.max_timestamp());
@@ -54,21 +62,24 @@ impl Plan<'_> {
 }
 
 impl Log {
-    /// Before the first append to the active segment, rolls if it is [sealed](Segment::is_sealed) or does not end at the
-    /// log end offset. Batches written after corrupt data would be unreachable, and a gap inside a segment would go
-    /// unnoticed.
+    /// Before the first append to the active segment, rolls if it is [sealed](Segment::is_sealed) or does not
+    /// end at the log end offset. Batches written after corrupt data would be unreachable, and a gap inside a
+    /// segment would go unnoticed.
     #[inline]
     pub(super) fn roll_if_unusable(&mut self, now_ms: i64) -> Result<()> {
         let active = self.active();
+        // A segment has a tail once this process has created it or appended to it.
         if active.tail().is_some() || (active.size == 0 && active.base_offset == self.log_end_offset) {
             return Ok(());
         }
         if active.is_sealed() {
             return self.roll_to(self.log_end_offset, now_ms);
         }
+
         match active.end_offset(&self.files) {
             Ok(end) if end == self.log_end_offset => Ok(()),
             Err(error @ LogError::Io { .. }) => Err(error),
+            // A new segment would have the same base offset as the corrupt one.
             Err(error) if active.base_offset == self.log_end_offset => Err(error),
             _ => self.roll_to(self.log_end_offset, now_ms),
         }
@@ -84,10 +95,11 @@ impl Log {
             size: active.size,
             first_timestamp: active.tail().and_then(|tail| tail.first_timestamp),
             free_entries: self.free_index_entries(active),
-            oldest_ms: self.max_segment_age(),
+            max_age_ms: self.max_segment_age(),
             since_ms: self.active_since_ms,
             now_ms,
         };
+
         let count = batches.take_while(|batch| plan.try_add(batch)).count();
         Run { count, bytes: (plan.size - active.size) as usize }
     }
@@ -99,6 +111,7 @@ impl Log {
         let limit = self.config.segment_index_bytes;
         let offsets = (limit / OffsetEntry::SIZE as u64).saturating_sub(offsets);
         let times = (limit / TimeEntry::SIZE as u64).saturating_sub(1).saturating_sub(times);
+
         // An empty segment always accepts a batch. Otherwise the log would roll forever.
         offsets.min(times).max(u64::from(active.size == 0))
     }
@@ -115,6 +128,8 @@ impl Log {
         if limit <= 0 {
             return 0;
         }
+
+        // FNV-1a of the directory's path, seeded with the base offset.
         let seed = self.files.dir.as_os_str().as_encoded_bytes().iter();
         let hash = seed.fold(base_offset.0 as u64 ^ 0xcbf2_9ce4_8422_2325, |hash, byte| {
             (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
@@ -156,13 +171,14 @@ impl Log {
         if active.base_offset == base_offset {
             return Ok(());
         }
+
         active.finish(files)?;
+
         let reserved = self.use_blanks(base_offset);
         let files = &self.files;
-        let snapshot = match self.synced_snapshot == Some(base_offset) {
-            true => Ok(()),
-            false => write_snapshot(files, base_offset, &self.producers),
-        };
+        // Writing a durable snapshot again would leave it without an fsync.
+        let has_snapshot = self.synced_snapshot == Some(base_offset);
+        let snapshot = if has_snapshot { Ok(()) } else { write_snapshot(files, base_offset, &self.producers) };
         self.flushes.names_changed();
         match snapshot.and_then(|()| Segment::create(files, base_offset, self.config.new_length())) {
             Ok(mut next) => {
@@ -177,6 +193,7 @@ impl Log {
                 return Err(error);
             }
         }
+
         self.active_since_ms = now_ms;
         self.closed_cleanly = false;
         self.flushes.set_rolled(true);

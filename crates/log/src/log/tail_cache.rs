@@ -1,7 +1,8 @@
 //! A copy of a leader's last small batches, so that its followers' fetches need no system call to read them back.
 //!
-//! The bytes are identified by file handle and position, and not by offset. After a truncation, a compaction or a repair,
-//! the log has a new handle for every position that it writes again, so a [`Slice`] never matches other bytes than its own.
+//! The bytes are identified by file handle and position, and not by offset. After a truncation, a compaction or
+//! a repair, the log has a new handle for every position that it writes again, so a [`Slice`] never matches
+//! other bytes than its own.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -51,20 +52,32 @@ impl TailCache {
         if batch.len() > MAX_BATCH_BYTES {
             return;
         }
+
         if !self.is_of(file) {
             self.file = Arc::downgrade(file);
             self.bytes.clear();
         }
+
+        // The cache is one contiguous range. It restarts at this batch if the earlier ones are no longer
+        // needed, if a batch was left out, or if it is full.
         let is_next = position == self.position + self.bytes.len() as u64;
         if are_committed || !is_next || !self.try_reserve(batch.len()) {
             self.position = position;
             self.bytes.clear();
         }
+
         if self.try_reserve(batch.len()) {
             self.bytes.extend_from_slice(batch);
         }
+        debug_assert!(
+            self.bytes.len() <= self.reserved,
+            "{} bytes cached, {} reserved",
+            self.bytes.len(),
+            self.reserved
+        );
     }
 
+    /// Grows the cache for `additional` bytes, if its limit and the budget allow that. Returns whether they fit.
     fn try_reserve(&mut self, additional: usize) -> bool {
         let len = self.bytes.len() + additional;
         if len > self.reserved && len <= MAX_BYTES && self.budget.try_take(len.next_power_of_two() - self.reserved) {

@@ -46,8 +46,8 @@ impl LogView {
     /// The first record between log start and log end whose timestamp is `timestamp` (ms since 1970) or later.
     ///
     /// # Errors
-    /// [`LogError::Io`](crate::LogError::Io); [`LogError::Corrupt`](crate::LogError::Corrupt) when the batch can't be read,
-    /// [`LogError::BadRecord`](crate::LogError::BadRecord) when a record in it can't.
+    /// [`LogError::Io`]; [`LogError::Corrupt`] when the batch can't be read, [`LogError::BadRecord`] when a
+    /// record in it can't.
     pub fn offset_for_timestamp(
         &self,
         timestamp: i64,
@@ -68,7 +68,8 @@ impl LogView {
         Ok(None)
     }
 
-    /// The largest timestamp of a segment, ms since 1970. Without one, as in format 0, it is the modification time of the file.
+    /// The largest timestamp of a segment, ms since 1970. Without one, as in format 0, it is the modification
+    /// time of the file.
     pub(super) fn largest_timestamp(&self, segment: &Segment) -> Result<i64> {
         let newest = segment.newest(&self.files)?.timestamp;
         if newest >= 0 {
@@ -78,21 +79,25 @@ impl LogView {
         self.files.disk.modified_ms(&path).context("reading the modification time of", &path)
     }
 
+    /// The first record of a segment, from the log start offset on, whose timestamp is `timestamp` or later.
     fn first_in(
         &self,
         segment: &Segment,
         timestamp: i64,
         decompressor: &mut Decompressor,
     ) -> Result<Option<TimestampOffset>> {
+        // A time index entry has the largest timestamp so far, so no batch before its own can match.
         let files = &self.files;
         let entry = segment.indexes(files)?.times.last_where(files, |entry| entry.timestamp <= timestamp)?;
         let from = entry.map_or(segment.base_offset, |entry| entry.offset).max(self.local_log_start_offset);
         let Some(first) = segment.locate(files, from)? else { return Ok(None) };
+
         let mut scan = segment.scan(files, first.position)?;
         while let Some(header) = segment.next_header(files, &mut scan)? {
             if header.max_timestamp < timestamp {
                 continue;
             }
+            // The batch may still have no match, if the log start offset lies inside it.
             let matches = |time: i64, offset: Offset| time >= timestamp && offset >= self.local_log_start_offset;
             if let Some(found) = self.record_in(segment, &header, decompressor, matches)? {
                 return Ok(Some(found));
@@ -115,6 +120,7 @@ impl LogView {
                 largest = Some((segment, newest));
             }
         }
+
         let Some((segment, newest)) = largest else { return Ok(None) };
         let Some(header) = segment.locate(&self.files, newest.offset)? else { return Ok(None) };
         let matches = |time: i64, _| header.magic > 0 && time == header.max_timestamp;
@@ -133,22 +139,29 @@ impl LogView {
         let bad = |reason| LogError::BadRecord { path: path.clone(), position: header.position, reason };
         let mut bytes = vec![0; header.size as usize];
         segment.file(&self.files)?.read_exact_at(&mut bytes, header.position).context("reading", &path)?;
-        let pick = |timestamp, offset| {
-            matches(timestamp, offset).then_some(TimestampOffset {
-                timestamp,
-                offset,
-                leader_epoch: header.leader_epoch,
-            })
-        };
-        let found = match AnyBatch::first(&bytes)? {
-            AnyBatch::Batch(batch) => batch.records(decompressor).map_err(bad)?.find_map(|record| {
-                record.map(|record| pick(record.timestamp(&batch), Offset(record.offset(&batch)))).transpose()
-            }),
-            AnyBatch::Legacy(message) => message
-                .records(decompressor)
-                .map_err(bad)?
-                .find_map(|record| record.map(|record| pick(record.timestamp, Offset(record.offset))).transpose()),
-        };
-        found.transpose().map_err(bad)
+
+        let leader_epoch = header.leader_epoch;
+        match AnyBatch::first(&bytes)? {
+            AnyBatch::Batch(batch) => {
+                for record in batch.records(decompressor).map_err(bad)? {
+                    let record = record.map_err(bad)?;
+                    let timestamp = record.timestamp(&batch);
+                    let offset = Offset(record.offset(&batch));
+                    if matches(timestamp, offset) {
+                        return Ok(Some(TimestampOffset { timestamp, offset, leader_epoch }));
+                    }
+                }
+            }
+            AnyBatch::Legacy(message) => {
+                for record in message.records(decompressor).map_err(bad)? {
+                    let record = record.map_err(bad)?;
+                    let offset = Offset(record.offset);
+                    if matches(record.timestamp, offset) {
+                        return Ok(Some(TimestampOffset { timestamp: record.timestamp, offset, leader_epoch }));
+                    }
+                }
+            }
+        }
+        Ok(None)
     }
 }

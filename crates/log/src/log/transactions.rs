@@ -1,6 +1,7 @@
 //! Transaction markers, the last stable offset and aborted transactions for fetches.
 
 use std::io::IoSlice;
+use std::ops::Range;
 
 use milena_records::{AnyBatch, BatchMut, EndTransaction};
 use milena_types::{LeaderEpoch, Offset};
@@ -41,20 +42,24 @@ impl Log {
         now_ms: i64,
     ) -> Result<std::result::Result<Offset, ProducerAppendError>> {
         self.writable()?;
+
         let TxnMarker { producer_id, producer_epoch, end, transaction_version, log_append_time } = *marker;
         if let Err(reason) = self.producers.validate_marker(producer_id, producer_epoch, end, transaction_version) {
             return Ok(Err(reason));
         }
+
         let mut builder = end.marker(producer_id, producer_epoch, now_ms);
         if log_append_time {
             builder = builder.log_append_time(now_ms);
         }
         let mut bytes = builder.build().expect("a short batch without compression can be built");
+
         let mut batch = BatchMut::parse(&mut bytes)?;
         batch.set_base_offset(self.log_end_offset.0);
         batch.set_partition_leader_epoch(leader_epoch.0);
         self.check_appendable(&AnyBatch::Batch(batch.as_batch()), self.log_end_offset)?;
-        self.append_with_offsets(&[IoSlice::new(&bytes)], now_ms).map(|appended| Ok(appended.first_offset))
+        let appended = self.append_with_offsets(&[IoSlice::new(&bytes)], now_ms)?;
+        Ok(Ok(appended.first_offset))
     }
 
     /// Starts verification. Before a transaction's first batch is written, the coordinator must confirm that the
@@ -97,34 +102,35 @@ impl Log {
     pub fn aborted_transactions(&self, offset: Offset, slice: &Slice, end_offset: Offset) -> Result<Vec<AbortedTxn>> {
         let at = self.segment_at(slice.segment);
         let aborted = self.segments[at..].iter().filter_map(Segment::aborted);
-        collect_aborted_txns(
-            &self.files,
-            &self.segments[at],
-            self.segment_end(at),
-            aborted,
-            (offset, slice, end_offset),
-        )
+        collect_aborted_txns(&self.files, &self.segments[at], self.segment_end(at), aborted, slice, offset..end_offset)
     }
 }
 
 /// The aborted transactions that overlap a slice of `segment`, which ends at `segment_end`. `aborted` yields the
-/// transaction indexes of that segment and later ones.
+/// transaction indexes of that segment and later ones. `offsets` are the bounds of the read that returned the
+/// slice.
 pub(super) fn collect_aborted_txns<'l>(
     files: &PartitionFiles,
     segment: &Segment,
     segment_end: Offset,
     aborted: impl Iterator<Item = &'l Index<AbortedTxn>>,
-    (offset, slice, end_offset): (Offset, &Slice, Offset),
+    slice: &Slice,
+    offsets: Range<Offset>,
 ) -> Result<Vec<AbortedTxn>> {
     let mut found = Vec::new();
     let mut aborted = aborted.peekable();
     if aborted.peek().is_none() {
         return Ok(found);
     }
+
+    // The slice's last offset is unknown without reading it, so the next index entry serves as an upper bound.
     let after = segment.indexed_offset_after(files, slice.position + slice.len as u64);
-    let upper = after.unwrap_or(segment_end).min(end_offset);
-    for aborted in aborted {
-        if !aborted.collect(files, offset, upper, &mut found)? {
+    let upper = after.unwrap_or(segment_end).min(offsets.end);
+
+    // A transaction is indexed in the segment of its marker, which may come long after the slice.
+    for index in aborted {
+        let may_have_more = index.collect(files, offsets.start, upper, &mut found)?;
+        if !may_have_more {
             break;
         }
     }

@@ -1,4 +1,7 @@
 //! Log truncation.
+//!
+//! A log always ends after a whole batch. With the batches 100..110, 110..120 and, after a gap that compaction
+//! has left, 150..160, a truncation to 115 ends the log at 110, and one to 150 ends it at 120.
 
 use milena_types::Offset;
 
@@ -30,21 +33,28 @@ impl Log {
             self.closed_cleanly &= self.epochs.version() == before;
             return Ok(false);
         }
+
         let offset = self.before_holes(offset);
-        let first = self.segments[0].base_offset;
-        let cut = if offset < first {
-            self.restart_at(offset.max(Offset::ZERO))
-        } else {
-            self.truncate_log(offset).and_then(|()| self.truncate_gap()).and_then(|()| self.seal_active())
-        };
-        let cut = cut.and_then(|()| self.trim_compaction(self.log_end_offset));
-        if cut.is_err() {
+        if let Err(error) = self.remove_records_from(offset) {
             self.poison();
+            return Err(error);
         }
-        cut?;
+
         self.assert_truncated_to(offset);
         self.assert_invariants();
         Ok(true)
+    }
+
+    /// The stages of a truncation to an offset below the log end.
+    fn remove_records_from(&mut self, offset: Offset) -> Result<()> {
+        if offset < self.segments[0].base_offset {
+            self.restart_at(offset.max(Offset::ZERO))?;
+        } else {
+            self.truncate_log(offset)?;
+            self.truncate_gap()?;
+            self.seal_active()?;
+        }
+        self.trim_compaction(self.log_end_offset)
     }
 
     /// Removes all records and restarts the log at `offset`.
@@ -61,21 +71,27 @@ impl Log {
         restarted
     }
 
-    /// Stages *drop*, *names*, *cut*, *producers*. Also undoes a failed append, whose batches are above the log end offset.
+    /// Stages *drop*, *names*, *cut*, *producers*. Also undoes a failed append, whose batches are above the log
+    /// end offset.
     pub(super) fn truncate_log(&mut self, offset: Offset) -> Result<()> {
         self.invalidate_from(offset)?;
         self.recent.clear();
+
         self.drop_segments(|segment| segment.base_offset > offset)?;
         let files = &self.files;
         let active = self.segments.last_mut().expect("the first segment begins at or below the offset");
         let removed = active.truncate_to_offset(files, offset)?;
-        self.log_end_offset = removed.map_or(offset, |base_offset| base_offset.min(offset)).min(self.log_end_offset);
+
+        // The first removed batch may begin below the offset.
+        let end = removed.map_or(offset, |base_offset| base_offset.min(offset));
+        self.log_end_offset = end.min(self.log_end_offset);
         self.log_start_offset = self.log_start_offset.min(self.log_end_offset);
         self.flushes.truncated_to(self.log_end_offset);
         self.epochs.truncate_from_end(self.log_end_offset);
         self.remote.invalidate_from(self.log_end_offset);
         self.closed_cleanly = false;
         self.damage.truncate_from_end(self.log_end_offset);
+
         self.restore_producers()
     }
 
@@ -83,7 +99,8 @@ impl Log {
     fn truncate_gap(&mut self) -> Result<()> {
         let start = self.local_log_start_offset();
         let last = self.segments.iter().rfind(|segment| segment.size > 0);
-        match last.map_or(Ok(start), |last| last.end_offset(&self.files)) {
+        let batches_end = last.map_or(Ok(start), |last| last.end_offset(&self.files));
+        match batches_end {
             Ok(end) if end.max(start) < self.log_end_offset => self.truncate_log(end.max(start)),
             Err(error @ LogError::Io { .. }) => Err(error),
             // The end of a corrupt segment is unknown.
@@ -95,6 +112,7 @@ impl Log {
     /// bytes in them from being sent.
     fn seal_active(&mut self) -> Result<()> {
         let active = self.segments.last_mut().expect("a log has a segment");
+        // An empty segment cannot roll, so it is sealed by renaming a new file over its `.log`.
         if active.size == 0 {
             self.flushes.names_changed();
         }
@@ -106,6 +124,7 @@ impl Log {
         let files = &self.files;
         let entries = files.disk.list(&files.dir).context("listing", &files.dir)?;
         let snapshots: Vec<Offset> = entries.iter().filter_map(|entry| segment_offset(&entry.name, SNAPSHOT)).collect();
+
         let end = self.log_end_offset;
         let source = RestoreSource { files, segments: &self.segments, end, clean: false, expire: None };
         self.producers = restore(&source, &snapshots, self.resumed_producers())?.producers;
@@ -114,6 +133,7 @@ impl Log {
         Ok(())
     }
 
+    /// Removes all segments, and continues with an empty one at `offset`.
     fn restart_at(&mut self, offset: Offset) -> Result<()> {
         self.invalidate_from(Offset::ZERO)?;
         self.recent.clear();
@@ -122,16 +142,21 @@ impl Log {
         self.remote.invalidate_from(Offset::ZERO);
         self.synced_snapshot = None;
         self.written_snapshot = None;
+
         remove_snapshots(&self.files)?;
         if !self.config.tiered {
             // After a crash, epochs below the first segment would count as lost records.
             remove_if_exists(&self.files, &self.files.dir.join(EPOCHS))?;
         }
+
+        // Once the last segment is gone, the state must describe the new log, even if the directory's fsync has
+        // failed.
         let dropped = self.drop_segments(|_| true);
         if self.segments.is_empty() {
             // A placeholder until the files are created. It stays if that fails.
             self.segments.push(Segment::existing(offset, 0));
             if self.config.tiered && (self.log_start_offset..=self.log_end_offset).contains(&offset) {
+                // The log start offset and the earlier epochs stay, because they also cover the remote tier.
                 self.epochs.truncate_from_end(offset);
             } else {
                 self.log_start_offset = offset;
@@ -141,6 +166,7 @@ impl Log {
             self.flushes.restarted_at(offset);
         }
         dropped?;
+
         self.segments[0] = Segment::create(&self.files, offset, self.config.new_length())?;
         self.closed_cleanly = false;
         Ok(())
@@ -155,6 +181,7 @@ impl Log {
         if keep == self.segments.len() {
             return Ok(());
         }
+
         let dir = &self.files.dir;
         while self.segments.len() > keep {
             self.active().remove(&self.files)?;

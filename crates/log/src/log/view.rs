@@ -31,7 +31,7 @@ pub struct LogView {
     /// Transaction indexes of later segments. Filled only for views that need them.
     later_aborted: Vec<Index<AbortedTxn>>,
     generation: u64,
-    /// Value of [`ChangeCounters::names`](super::ChangeCounters::names), which increases whenever segment files are created, replaced or
+    /// The log's count of directory changes, which increases whenever segment files are created, replaced or
     /// removed.
     names: u64,
 }
@@ -39,6 +39,8 @@ pub struct LogView {
 impl Log {
     /// A view for finding `timestamp` or later; `None` for any timestamp. Does no I/O.
     pub fn view_since(&self, timestamp: Option<i64>) -> LogView {
+        // A segment stays in the view if its largest timestamp is not loaded yet. So does one without
+        // timestamps, which the lookup judges by its file's modification time.
         let min = timestamp.unwrap_or(i64::MIN);
         let may_have = |segment: &&Segment| {
             segment.size > 0
@@ -100,13 +102,15 @@ impl Log {
     /// Whether the view is still valid. If so, caches the files and indexes that it loaded. If segments were added or
     /// removed meanwhile, the view's result or error may be stale.
     pub fn is_intact(&self, view: &LogView) -> bool {
-        let same = view.generation == self.flushes.generation() && view.names == self.flushes.names_version();
-        if !same || view.files.dir != self.files.dir {
+        let is_unchanged = view.generation == self.flushes.generation() && view.names == self.flushes.names_version();
+        if !is_unchanged || view.files.dir != self.files.dir {
             return false;
         }
+
         for old in &view.segments {
             let at = self.segments.binary_search_by_key(&old.base_offset, |segment| segment.base_offset);
             let now = &self.segments[at.expect("segments do not go without a change of names")];
+            // If the segment has grown, the view's indexes and largest timestamp lack the new batches.
             if now.size == old.size {
                 now.cache_from(old);
             }
@@ -123,13 +127,16 @@ pub fn read_optimistically<T>(
     mut read: impl FnMut(&LogView) -> T,
 ) -> (T, MutexGuard<'_, Log>) {
     for _ in 0..MAX_OPTIMISTIC_READS {
+        // The lock is released at the end of this statement.
         let view = view(&log.lock());
         let found = read(&view);
+
         let log = log.lock();
         if log.is_intact(&view) {
             return (found, log);
         }
     }
+
     let log = log.lock();
     let found = read(&view(&log));
     (found, log)
@@ -154,7 +161,8 @@ impl LogView {
             &self.segments[at],
             self.segment_end(at),
             aborted,
-            (offset, slice, end_offset),
+            slice,
+            offset..end_offset,
         )
     }
 
@@ -166,7 +174,8 @@ impl LogView {
     pub fn aborted_between(&self, start: Offset, end: Offset) -> Result<Vec<AbortedTxn>> {
         let mut found = Vec::new();
         for aborted in &self.later_aborted {
-            if !aborted.collect(&self.files, start, end, &mut found)? {
+            let may_have_more = aborted.collect(&self.files, start, end, &mut found)?;
+            if !may_have_more {
                 break;
             }
         }
