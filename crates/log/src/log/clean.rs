@@ -22,7 +22,10 @@ use crate::names::{CLEANED, SNAPSHOT, SWAP, TXN_INDEX, segment_name};
 
 /// Identifies a log and its generation, to detect truncation.
 #[derive(Debug, Clone)]
-pub(crate) struct LogVersion(Arc<Shared>, u64);
+pub(crate) struct LogVersion {
+    shared: Arc<Shared>,
+    generation: u64,
+}
 
 /// The sizes that determine a segment's group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,9 +106,13 @@ impl LogView {
         let cleaned_to = cleaned_to.unwrap_or(self.local_log_start_offset);
         let reset = cleaned_to < self.local_log_start_offset || cleaned_to > self.end_offset;
         let first_dirty = if reset { self.local_log_start_offset } else { cleaned_to };
+
         let last = self.segments.len() - 1;
         let first = segment_at(&self.segments, first_dirty).min(last);
         let dirty = &self.segments[first..last];
+
+        // The range ends at the last stable offset, the active segment or the first segment with a record
+        // younger than `min.compaction.lag.ms`, whichever comes first.
         let mut uncleanable = limits.last_stable_offset.min(self.segments[last].base_offset);
         if limits.min_lag_ms > 0 {
             let oldest = limits.now_ms.saturating_sub(limits.min_lag_ms);
@@ -117,6 +124,7 @@ impl LogView {
             }
         }
         let end = segment_at(&self.segments, uncleanable.max(first_dirty));
+
         let size = |segments: &[Segment]| segments.iter().map(|segment| segment.size).sum();
         let clean = self.segments.partition_point(|segment| segment.base_offset < first_dirty);
         Ok(Cleanable {
@@ -129,13 +137,18 @@ impl LogView {
         })
     }
 
+    /// See [`Cleanable::delay_ms`].
     fn delay_ms(&self, dirty: &[Segment], limits: &CleaningLimits) -> Result<i64> {
         let until = limits.now_ms.saturating_sub(limits.max_lag_ms.max(0));
         let mut earliest = i64::MAX;
         // Valid timestamps are positive, so skip the reads if the lag reaches back before 1970.
         if until > 0 {
             for segment in dirty {
-                earliest = earliest.min(segment.first_timestamp(&self.files)?.filter(|at| *at > 0).unwrap_or(i64::MAX));
+                if let Some(first) = segment.first_timestamp(&self.files)?
+                    && first > 0
+                {
+                    earliest = earliest.min(first);
+                }
             }
         }
         Ok(until.saturating_sub(earliest).max(0))
@@ -161,18 +174,22 @@ impl LogView {
 impl Log {
     /// For [`is_version`](Self::is_version).
     pub(crate) fn version(&self) -> LogVersion {
-        LogVersion(Arc::clone(&self.shared), self.flushes.generation())
+        LogVersion { shared: Arc::clone(&self.shared), generation: self.flushes.generation() }
     }
 
     /// Whether this is the same log, still open and not truncated since.
     pub(crate) fn is_version(&self, version: &LogVersion) -> bool {
-        Arc::ptr_eq(&self.shared, &version.0) && self.flushes.generation() == version.1 && !self.closed
+        Arc::ptr_eq(&self.shared, &version.shared) && self.flushes.generation() == version.generation && !self.closed
     }
 
     /// Opens a segment for reading from its start. `None` if it was removed or the log was truncated.
     pub(crate) fn source(&self, version: &LogVersion, base_offset: Offset) -> Result<Option<Source>> {
         let at = self.finished_segments().binary_search_by_key(&base_offset, |segment| segment.base_offset);
-        let (Ok(at), true) = (at, self.is_version(version)) else { return Ok(None) };
+        let Ok(at) = at else { return Ok(None) };
+        if !self.is_version(version) {
+            return Ok(None);
+        }
+
         let segment = &self.segments[at];
         let path = segment.path(&self.files);
         // Use a separate handle, so that an occasional cleaning does not leave the file open.
@@ -191,7 +208,10 @@ impl Log {
 
     /// Creates the files of a cleaned segment. `None` if the log was truncated or closed, or awaits a repair.
     pub(crate) fn create_target(&self, version: &LogVersion, base_offset: Offset) -> Result<Option<Target>> {
-        (self.is_version(version) && !self.awaits_repair()).then(|| self.new_target(base_offset)).transpose()
+        if !self.is_version(version) || self.awaits_repair() {
+            return Ok(None);
+        }
+        self.new_target(base_offset).map(Some)
     }
 
     pub(super) fn new_target(&self, base_offset: Offset) -> Result<Target> {
@@ -200,8 +220,8 @@ impl Log {
         Target::create(&self.files, base_offset, config.index_interval_bytes, config.segment_index_bytes)
     }
 
-    /// Adds to the transaction index of a new segment that replaces those up to the one at `last`. An entry from a damaged
-    /// index is rejected here, because after the swap it would poison the log.
+    /// Adds to the transaction index of a new segment that replaces those up to the one at `last`. An entry
+    /// from a damaged index is rejected here, because after the swap it would poison the log.
     pub(crate) fn add_aborted(
         &self,
         version: &LogVersion,
@@ -212,15 +232,18 @@ impl Log {
         if !self.is_version(version) {
             return Ok(());
         }
+
         let end = self.segment_end(self.segment_at(last));
         let mut previous = target.base_offset() - 1;
-        match aborted.iter().find(|it| !it.is_valid(std::mem::replace(&mut previous, it.last_offset), end)) {
-            None => target.add_aborted(&self.files, aborted),
-            Some(entry) => Err(LogError::BadFile {
-                path: self.files.dir.clone(),
-                reason: format!("a transaction index has {entry}, which is invalid"),
-            }),
+        for entry in aborted {
+            if !entry.is_valid(previous, end) {
+                let reason = format!("a transaction index has {entry}, which is invalid");
+                return Err(LogError::BadFile { path: self.files.dir.clone(), reason });
+            }
+            previous = entry.last_offset;
         }
+
+        target.add_aborted(&self.files, aborted)
     }
 
     /// Removes the files of a cleaned segment that will not be swapped in. The next startup removes any leftovers.
@@ -252,26 +275,25 @@ impl Log {
         replaced: &[SegmentSizes],
         deleted: &mut Vec<PathBuf>,
     ) -> Result<bool> {
-        let same = |(segment, was): (&Segment, &SegmentSizes)| {
-            segment.base_offset == was.base_offset && segment.size == was.size
-        };
-        let finished = self.finished_segments();
-        let at = finished.partition_point(|segment| segment.base_offset < target.base_offset());
-        let now = finished.get(at..at + replaced.len()).unwrap_or_default();
-        let unchanged = now.len() == replaced.len() && now.iter().zip(replaced).all(same);
-        if !unchanged || !self.is_version(version) {
+        // The target was written without the lock, so retention or a truncation may have changed the segments.
+        let at = self.finished_segments().partition_point(|segment| segment.base_offset < target.base_offset());
+        if !self.has_segments(at, replaced) || !self.is_version(version) {
             return Ok(false);
         }
         self.writable()?;
+
         let range = at..at + replaced.len();
         self.rename_target(target, CLEANED, SWAP).inspect_err(|_| self.poison())?;
+
         let swapped = self.replace(target, &self.segments[range.clone()], deleted);
         self.segments.splice(range, [Segment::existing(target.base_offset(), target.size())]);
         let loaded = swapped.and_then(|()| self.load_swapped(at, target));
         if loaded.is_err() {
+            // The new files may have either name, so readers use the handle that the target has open.
             self.poison();
             self.segments[at] = target.held();
         }
+
         self.recent.clear();
         self.flushes.names_changed();
         self.swaps += 1;
@@ -280,29 +302,47 @@ impl Log {
         loaded.map(|()| true)
     }
 
+    /// Whether the rolled segments from index `at` on begin with these base offsets and sizes.
+    fn has_segments(&self, at: usize, expected: &[SegmentSizes]) -> bool {
+        let found = self.finished_segments().get(at..at + expected.len()).unwrap_or_default();
+        found.len() == expected.len()
+            && found.iter().zip(expected).all(|(now, was)| now.base_offset == was.base_offset && now.size == was.size)
+    }
+
     /// Loads the transaction index of the segment that was swapped in.
     fn load_swapped(&mut self, at: usize, target: &Target) -> Result<()> {
-        if target.suffixes().any(|suffix| suffix == TXN_INDEX) {
-            let loaded = match Index::load_valid(&self.files, target.base_offset(), self.segment_end(at)) {
-                Err(error) if error.is_out_of_files() => {
-                    target.aborted_entries().iter().for_each(|aborted| self.segments[at].record_aborted(*aborted));
-                    return Ok(());
+        if !target.suffixes().any(|suffix| suffix == TXN_INDEX) {
+            return Ok(());
+        }
+
+        let loaded = match Index::load_valid(&self.files, target.base_offset(), self.segment_end(at)) {
+            // A lack of descriptors need not poison the log, because the target has the entries in memory.
+            Err(error) if error.is_out_of_files() => {
+                for aborted in target.aborted_entries() {
+                    self.segments[at].record_aborted(*aborted);
                 }
-                loaded => loaded?,
-            };
+                return Ok(());
+            }
+            loaded => loaded?,
+        };
+        let Some(index) = loaded else {
             let path = self.files.segment_file(target.base_offset(), TXN_INDEX);
             let reason = "the file differs from the entries that were written".to_owned();
-            self.segments[at].set_aborted(loaded.ok_or(LogError::Corrupt { path, position: 0, reason })?);
-        }
+            return Err(LogError::Corrupt { path, position: 0, reason });
+        };
+
+        self.segments[at].set_aborted(index);
         Ok(())
     }
 
     fn rename_target(&self, target: &Target, from: &str, to: &str) -> Result<()> {
-        target.suffixes().try_for_each(|suffix| {
+        for suffix in target.suffixes() {
             let name = segment_name(target.base_offset(), suffix);
-            let (from, to) = (self.files.dir.join(name.clone() + from), self.files.dir.join(name + to));
-            self.files.disk.rename(&from, &to).context("renaming to", &to)
-        })
+            let old_path = self.files.dir.join(name.clone() + from);
+            let new_path = self.files.dir.join(name + to);
+            self.files.disk.rename(&old_path, &new_path).context("renaming to", &new_path)?;
+        }
+        Ok(())
     }
 
     /// Stage *replace*.
@@ -310,6 +350,7 @@ impl Log {
         let files = &self.files;
         for segment in replaced.iter().rev() {
             segment.rename_deleted(files, deleted)?;
+            // The producer snapshot at the new segment's base offset is still needed.
             if segment.base_offset != target.base_offset() {
                 files.rename_deleted(segment.base_offset, SNAPSHOT, deleted)?;
             }

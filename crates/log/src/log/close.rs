@@ -19,9 +19,11 @@ use crate::text::{Replacement, bad};
 /// The files that a close has written but not yet fsynced.
 #[derive(Debug)]
 pub(crate) struct Closing {
+    /// Checkpoints and the producer snapshot, under temporary names.
     small: Vec<Replacement>,
     /// A file that is already up to date but may not be durable.
     written: Option<PathBuf>,
+    /// Producer snapshots and blanks that the closed log does not need.
     strays: Vec<PathBuf>,
     /// The active segment's `.log` was trimmed.
     shortened: bool,
@@ -33,7 +35,10 @@ impl Closing {
         for stray in &self.strays {
             files.disk.remove_file(stray).context("removing", stray)?;
         }
-        self.small.iter().try_for_each(|small| small.rename(&*files.disk))
+        for small in &self.small {
+            small.rename(&*files.disk)?;
+        }
+        Ok(())
     }
 }
 
@@ -56,15 +61,17 @@ impl Log {
     fn sync_closing(&self, closing: &Closing) -> Result<()> {
         let files = &self.files;
         let last = self.segments.len() - 1;
-        let to_sync = |at: &usize| self.has_unsynced_data(*at) || (*at == last && closing.shortened);
-        for segment in (0..=last).filter(to_sync).map(|at| &self.segments[at]) {
-            segment.file(files)?.sync_data().context_at("syncing", || segment.path(files))?;
+        for (at, segment) in self.segments.iter().enumerate() {
+            if self.has_unsynced_data(at) || (at == last && closing.shortened) {
+                segment.file(files)?.sync_data().context_at("syncing", || segment.path(files))?;
+            }
         }
         for segment in self.segments.iter().filter(|segment| !segment.indexes_synced) {
             for (path, file) in segment.index_files(files)? {
                 file.sync_data().context("syncing", &path)?;
             }
         }
+
         for small in &closing.small {
             small.sync(&*files.disk)?;
         }
@@ -72,37 +79,45 @@ impl Log {
             let synced = files.disk.open(path, OpenMode::Write).and_then(|file| file.sync_data());
             synced.context("syncing", path)?;
         }
+
         closing.rename(files)?;
         files.disk.sync_dir(&files.dir).context("syncing", &files.dir)?;
-        let new = self.flushes.has_unsynced_parent();
-        if new { files.disk.sync_dir(files.parent()).context("syncing", files.parent()) } else { Ok(()) }
+        if self.flushes.has_unsynced_parent() {
+            files.disk.sync_dir(files.parent()).context("syncing", files.parent())?;
+        }
+        Ok(())
     }
 
     /// Stages *finish* and *spare*, then *snapshot* and *epochs* into temporary files. `None` if the log is clean, and
     /// now closed.
     pub(crate) fn begin_close(&mut self) -> Result<Option<Closing>> {
         self.writable()?;
+
         if self.config.tiering.is_some() {
-            // It is only evidence, so a failure must not prevent a clean shutdown.
-            _ = self
-                .files
-                .disk
-                .open(&self.files.segment_file(self.segments[0].base_offset, FIRST_SEGMENT), OpenMode::Create);
+            // This file names the first segment, so that startup can tell its loss from local retention. It is
+            // only evidence, so a failure must not prevent a clean shutdown.
+            let path = self.files.segment_file(self.segments[0].base_offset, FIRST_SEGMENT);
+            _ = self.files.disk.open(&path, OpenMode::Create);
         }
-        self.closed = self.closed_cleanly;
-        if self.closed {
+        if self.closed_cleanly {
+            self.closed = true;
             return Ok(None);
         }
+
         self.supersede_flushes();
         let files = &self.files;
         let active = self.segments.last_mut().expect("a log has a segment");
         let shortened = !active.indexes_synced && active.finish(files)?;
-        self.segments.iter_mut().try_for_each(|segment| segment.free_spare(files))?;
+        for segment in &mut self.segments {
+            segment.free_spare(files)?;
+        }
+
         let mut closing = Closing { small: Vec::new(), written: None, strays: Vec::new(), shortened };
         if self.flushes.has_unsynced_epochs(self.epochs.version()) && !self.lacks_only_empty_epoch() {
             let text = self.epochs.format();
             closing.small.push(Replacement::write(&*files.disk, &files.dir.join(EPOCHS), text.as_bytes())?);
         }
+        // The time at which a follower was last caught up changes only in memory.
         if self.config.compact && self.compaction.caught_up.log_end > Offset::ZERO {
             let text = self.compaction.format();
             closing.small.push(Replacement::write(&*files.disk, &files.dir.join(COMPACTION), text.as_bytes())?);
@@ -115,28 +130,30 @@ impl Log {
     /// needs no snapshot at its end.
     fn plan_snapshots(&self, closing: &mut Closing) -> Result<()> {
         let PartitionFiles { disk, dir } = &self.files;
-        let name = segment_name(self.log_end_offset, SNAPSHOT);
-        let mut needed = self.size() > 0 || !self.producers.is_empty();
-        needed &= self.synced_snapshot != Some(self.log_end_offset);
         for entry in disk.list(dir).context("listing", dir)? {
-            let is_stray =
-                |offset| offset != self.log_end_offset && self.segments[self.segment_at(offset)].base_offset != offset;
-            if segment_offset(&entry.name, SNAPSHOT).is_some_and(is_stray)
-                || BLANKS.iter().any(|(name, _)| *name == entry.name)
-            {
+            let is_stray = segment_offset(&entry.name, SNAPSHOT).is_some_and(|offset| self.is_stray_snapshot(offset));
+            if is_stray || BLANKS.iter().any(|(name, _)| *name == entry.name) {
                 closing.strays.push(dir.join(&entry.name));
             }
         }
-        if needed && self.written_snapshot == Some(self.log_end_offset) {
-            closing.written = Some(dir.join(name));
-        } else if needed {
-            closing.small.push(Replacement::write(
-                &**disk,
-                &dir.join(name),
-                &snapshot::format(self.producers.states()),
-            )?);
+
+        let has_state = self.size() > 0 || !self.producers.is_empty();
+        if !has_state || self.synced_snapshot == Some(self.log_end_offset) {
+            return Ok(());
+        }
+
+        let path = dir.join(segment_name(self.log_end_offset, SNAPSHOT));
+        if self.written_snapshot == Some(self.log_end_offset) {
+            closing.written = Some(path);
+        } else {
+            closing.small.push(Replacement::write(&**disk, &path, &snapshot::format(self.producers.states()))?);
         }
         Ok(())
+    }
+
+    /// Whether `offset` is neither the log end offset nor a segment's base offset.
+    fn is_stray_snapshot(&self, offset: Offset) -> bool {
+        offset != self.log_end_offset && self.segments[self.segment_at(offset)].base_offset != offset
     }
 
     /// Completes the close, or poisons the log if a sync stage failed.
@@ -145,6 +162,7 @@ impl Log {
             self.poison();
             return closed;
         }
+
         self.flushes.closed(self.log_end_offset, self.epochs.version());
         self.synced_snapshot = Some(self.log_end_offset);
         for segment in &mut self.segments {
@@ -171,7 +189,8 @@ impl Log {
         self.close_as(DirKind::Delete, unique)
     }
 
-    /// As [`rename_for_deletion`](Self::rename_for_deletion), but the directory becomes a stray, which no startup removes.
+    /// As [`rename_for_deletion`](Self::rename_for_deletion), but the directory becomes a stray, which no
+    /// startup removes.
     ///
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io).

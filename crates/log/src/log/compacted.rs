@@ -19,7 +19,7 @@ impl Log {
         self.compaction.compacted
     }
 
-    /// The offset below which the record does not tell whether tombstones or markers have expired.
+    /// The offset below which the record does not show whether tombstones or markers have expired.
     pub fn unrecorded_to(&self) -> Offset {
         if self.compaction.is_complete {
             self.compacted().unrecorded_to.min(self.log_end_offset)
@@ -92,8 +92,10 @@ impl Log {
         let needs_list = compacted.rewritten_to > cleaned_to
             || (cleaned_to > Offset::ZERO
                 && read_cleaned_segments(&self.files, ListEnd::Rewritten(cleaned_to)).is_some());
-        let rebuilt =
-            self.set_compacted(compacted).and_then(|()| if needs_list { self.list_rewritten() } else { Ok(()) });
+        let mut rebuilt = self.set_compacted(compacted);
+        if rebuilt.is_ok() && needs_list {
+            rebuilt = self.list_rewritten();
+        }
         match rebuilt.and_then(|()| self.track_compaction()) {
             // The next startup retries it.
             Err(error) if error.is_disk_full() => Ok(()),
@@ -121,11 +123,12 @@ impl Log {
         Ok(())
     }
 
-    /// Fits the record to a log that may have become shorter. From `diverged_at` on, it will get other records than it had.
+    /// Fits the record to a log that may have become shorter. From `diverged_at` on, the log will get other
+    /// records than it had.
     pub(super) fn trim_compaction(&mut self, diverged_at: Offset) -> Result<()> {
         let mut record = self.compaction;
         let compacted = &mut record.compacted;
-        // It must not explain the gap that a power loss leaves among later segments.
+        // The record must not explain the gap that a power loss leaves among later segments.
         compacted.rewritten_to = compacted.rewritten_to.min(self.active().base_offset);
         compacted.sparse_to = compacted.sparse_to.min(diverged_at);
         compacted.expired_to = compacted.expired_to.min(diverged_at);

@@ -20,7 +20,6 @@ use crate::error::{IoContext, LogError, Result};
 use crate::names::EPOCHS;
 use crate::partition_metadata;
 use crate::resume::Boundary;
-use crate::segment::Segment;
 use crate::text::replace_file;
 
 /// State shared between a log and its in-flight flushes and preparations.
@@ -55,12 +54,23 @@ pub struct Flush {
     dir: PathBuf,
     shared: Arc<Shared>,
     scope: FlushScope,
-    /// Files with space reserved past their end, and their sizes in bytes.
-    spare: Vec<(PathBuf, Arc<dyn File>, u64)>,
+    spare: Vec<SpareSpace>,
+    /// The `.log` files to fsync.
     data: Vec<(PathBuf, Arc<dyn File>)>,
     indexes: Vec<(PathBuf, Arc<dyn File>)>,
+    /// Base offsets of the rolled segments whose indexes become durable, ascending.
     finished: Vec<Offset>,
+    /// The text of the epoch checkpoint, if it has changed.
     epochs: Option<String>,
+}
+
+/// The `.log` file of a rolled segment with space reserved past its end.
+#[derive(Debug)]
+struct SpareSpace {
+    path: PathBuf,
+    file: Arc<dyn File>,
+    /// The segment's size, bytes.
+    size: u64,
 }
 
 impl Flush {
@@ -73,13 +83,15 @@ impl Flush {
     /// on disk I/O.
     ///
     /// # Errors
-    /// [`LogError::Io`]; a failed fsync cannot be retried, so the log then rejects every change. It does not when only *spare* has failed,
-    /// a file could not be opened for lack of descriptors, or the epochs found no space: the next flush retries.
+    /// [`LogError::Io`]. A failed fsync cannot be retried, so it poisons the log. The next flush retries
+    /// instead if only *spare* has failed, a file could not be opened for lack of descriptors, or the epochs
+    /// found no space.
     pub fn sync(&self) -> Result<()> {
         self.sync_with(|file| file.sync_data())
     }
 
-    /// As [`sync`](Self::sync), for a flush that no request waits for. It leaves the CPU to requests, and may take longer.
+    /// As [`sync`](Self::sync), for a flush that no request waits for. Leaves the CPU to requests, and may take
+    /// longer.
     ///
     /// # Errors
     /// As `sync`.
@@ -90,6 +102,7 @@ impl Flush {
 
     fn sync_with(&self, sync_data: fn(&dyn File) -> std::io::Result<()>) -> Result<()> {
         self.free_spare()?;
+
         let result = self.sync_all(sync_data);
         if result.as_ref().is_err_and(|error| !is_retriable(error)) {
             self.shared.poisoned.store(true, Ordering::Release);
@@ -97,37 +110,51 @@ impl Flush {
         result
     }
 
-    /// A truncation can make one of these segments active again, so it either waits on the gate or supersedes this
-    /// flush.
+    /// Stage *spare*. A truncation can make one of these segments active again, so it either waits on the gate
+    /// or supersedes this flush.
     fn free_spare(&self) -> Result<()> {
         if self.spare.is_empty() {
             return Ok(());
         }
+
         let mut gate = self.shared.gate.lock();
         if self.scope.generation < gate.generation {
             return Ok(());
         }
+
         gate.trimmed = gate.trimmed.max(self.scope.number);
-        self.spare.iter().try_for_each(|(path, file, end)| file.truncate(*end).context("trimming", path))
+        for SpareSpace { path, file, size } in &self.spare {
+            file.truncate(*size).context("trimming", path)?;
+        }
+        Ok(())
     }
 
+    /// Stages *data*, *indexes*, *epochs* and *names*.
     fn sync_all(&self, sync_data: fn(&dyn File) -> std::io::Result<()>) -> Result<()> {
+        // After a failed fsync, the kernel may have dropped the unwritten pages, and another fsync could
+        // succeed without them.
         if self.shared.poisoned.load(Ordering::Acquire) {
             return Err(LogError::Poisoned { dir: self.dir.clone() });
         }
+
         for (path, file) in self.data.iter().chain(&self.indexes) {
             sync_data(&**file).context("syncing", path)?;
         }
+
+        // The remaining stages go by path, which a superseded flush must not touch. `Log::flushed` rejects it.
         let mut gate = self.shared.gate.lock();
         if self.scope.generation < gate.generation {
             return Ok(());
         }
+
+        // A later flush may have overtaken this one, and its epochs must stay.
         if let Some(epochs) = &self.epochs
             && gate.newest <= self.scope.number
         {
             replace_file(&*self.disk, &self.dir.join(EPOCHS), epochs.as_bytes())?;
             gate.newest = self.scope.number;
         }
+
         if self.scope.has_parent() {
             partition_metadata::sync_if_exists(&*self.disk, &self.dir)?;
         }
@@ -171,21 +198,26 @@ impl Log {
     /// Prepares a flush of the `count` oldest segments.
     fn begin_flush_of(&mut self, count: usize) -> Result<Option<Flush>> {
         self.writable()?;
+
         let with_data: Vec<usize> = (0..count).filter(|at| self.has_unsynced_data(*at)).collect();
         let finished: Vec<usize> = (0..count).filter(|at| self.has_unsynced_indexes(*at)).collect();
         if with_data.is_empty() && !self.flushes.has_unsynced_changes(self.epochs.version()) {
             return Ok(None);
         }
+
         self.flushes.set_rolled(false);
-        let mut flush = self.new_flush(self.segments.get(count).map_or(self.log_end_offset, |next| next.base_offset));
+        let end_offset = self.segments.get(count).map_or(self.log_end_offset, |next| next.base_offset);
+        let mut flush = self.new_flush(end_offset);
         flush.finished = finished.iter().map(|at| self.segments[*at].base_offset).collect();
+
         let files = &self.files;
         for segment in with_data.into_iter().map(|at| &self.segments[at]) {
             flush.data.push((segment.path(files), Arc::clone(segment.file(files)?)));
         }
         for segment in finished.into_iter().map(|at| &self.segments[at]) {
             if segment.has_spare() {
-                flush.spare.push((segment.path(files), Arc::clone(segment.file(files)?), segment.size));
+                let path = segment.path(files);
+                flush.spare.push(SpareSpace { path, file: Arc::clone(segment.file(files)?), size: segment.size });
             }
             flush.indexes.extend(segment.index_files(files)?);
         }
@@ -208,6 +240,7 @@ impl Log {
         }
     }
 
+    /// Whether the flush is of this log, and was not superseded.
     fn is_current(&self, flush: &Flush) -> bool {
         flush.scope.generation == self.flushes.generation() && Arc::ptr_eq(&flush.shared, &self.shared)
     }
@@ -242,9 +275,13 @@ impl Log {
         if !self.is_current(&flush) {
             return false;
         }
+
         self.flushes.complete(&flush.scope);
-        let is_finished = |segment: &&mut Segment| flush.finished.binary_search(&segment.base_offset).is_ok();
-        self.segments.iter_mut().filter(is_finished).for_each(Segment::flushed);
+        for segment in &mut self.segments {
+            if flush.finished.binary_search(&segment.base_offset).is_ok() {
+                segment.flushed();
+            }
+        }
         true
     }
 

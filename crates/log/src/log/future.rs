@@ -19,6 +19,7 @@ impl Log {
         let common = ours.find(|epoch| source.leader_epochs().iter().any(|entry| entry.epoch == *epoch));
         let end = |log: &Log, epoch| log.end_offset_for_epoch(epoch).expect("both logs have this epoch").end_offset;
         let agreed = common.map_or(Offset::ZERO, |epoch| end(self, epoch).min(end(source, epoch)));
+
         if agreed < source.local_log_start_offset() || agreed < self.local_log_start_offset() {
             return self.restart_at_local_start(source);
         }
@@ -38,6 +39,8 @@ impl Log {
         self.writable()?;
         source.writable()?;
         assert_eq!(self.log_end_offset, source.log_end_offset, "the copy ends where the log does");
+
+        // Take over the state that the copied batches do not carry.
         self.set_log_start_offset(source.log_start_offset)?;
         for entry in source.leader_epochs() {
             self.epochs.assign(entry.epoch, entry.start_offset);
@@ -47,14 +50,20 @@ impl Log {
         }
         self.set_needs_remote_check(source.needs_remote_check())?;
         self.remote = source.remote;
-        source.damage().for_each(|damage| self.add_damage(damage.offsets.clone(), damage.kind));
+        for damage in source.damage() {
+            self.add_damage(damage.offsets.clone(), damage.kind);
+        }
         self.save_damage()?;
         self.inherit_compaction(source)?;
-        // Recovery cannot rebuild the epochs of remote records.
+
+        // Stage *keep*. A tiered log is always flushed, because recovery cannot rebuild the epochs of remote
+        // records.
         if self.flushed_to() < source.flushes.durable_to() || self.config.tiered {
             self.flush()?;
         }
         write_snapshot(&self.files, self.log_end_offset, &source.producers)?;
+
+        // Stages *leave*, *names* and *enter*. If one of the last two fails, the source gets its name back.
         let name = source.dir_name()?;
         let name = PartitionDirName::format(&name.topic, name.partition, DirKind::Current, 0);
         source.rename_for_deletion(unique)?;
@@ -66,6 +75,7 @@ impl Log {
             source.closed = false;
             return Err(error);
         }
+
         std::mem::swap(&mut self.producers, &mut source.producers);
         self.closed_cleanly = false;
         self.flushes.names_changed();

@@ -1,4 +1,9 @@
 //! Opens a log: lists its files, recovers from a crash and finds the log end offset.
+//!
+//! With segments at the offsets 0, 100 and 200 and the recovery point at 150, recovery trusts the first segment
+//! and scans the other two. If the batch at 180 is torn and no other replica can repair it, the log ends at
+//! 180, and the later data is quarantined in `.cut` files. A replicated log can record a hole instead; see
+//! [`Log::open_replica`].
 
 mod listing;
 mod producers;
@@ -46,7 +51,7 @@ pub struct Recovery {
     pub reason: Option<String>,
     /// The file and byte position of that batch.
     pub location: Option<(PathBuf, u64)>,
-    /// Files that preserve truncated data that may be valid.
+    /// The `.cut` files that quarantine truncated data that may be valid.
     pub kept: Vec<PathBuf>,
 }
 
@@ -55,8 +60,8 @@ impl Log {
     ///
     /// After a clean shutdown, reads only file names, sizes, the epoch checkpoint and the producer snapshot. Otherwise
     /// validates and reindexes every segment from the one that holds the recovery point on, and truncates at the first
-    /// invalid batch. It skips the batches below a valid resume point. A segment with missing index files is always read
-    /// and reindexed.
+    /// invalid batch. Batches below a valid resume point are skipped. A segment with missing index files is
+    /// always read and reindexed.
     ///
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io) if the disk fails. Corruption is repaired and reported in the
@@ -81,6 +86,7 @@ impl Log {
         if fresh {
             files.disk.create_dir(dir).context("creating", dir)?;
         }
+
         let mut loader = Loader {
             files,
             config,
@@ -95,6 +101,7 @@ impl Log {
             producers: None,
             resume_point: None,
         };
+
         let entries = loader.remove_temporary_files()?;
         let compaction = CompactionRecord::read(&loader.files, &entries)?;
         loader.compaction = compaction.unwrap_or_default();
@@ -102,6 +109,7 @@ impl Log {
         if entries.iter().any(|entry| entry.name == RESUME_POINT) {
             loader.resume_point = ResumePoint::read(&loader.files);
         }
+
         let is_tiered = loader.config.tiered;
         let mut is_marked = entries.iter().any(|entry| entry.name == REMOTE_CHECK);
         if is_tiered && found.segments.is_empty() {
@@ -109,11 +117,14 @@ impl Log {
             create_remote_check(&loader.files)?;
             is_marked = true;
         }
+
         let (segments, end) = loader.find_log_end(&mut found)?;
         let needs_check = is_tiered && (is_marked || loader.may_be_short(end, &found));
         let initial = InitialState { created: entries.is_empty(), fresh };
         let (mut log, recovery) = loader.finish(segments, end, &found, &initial)?;
         log.had_kept_files = !recovery.kept.is_empty() || entries.iter().any(|entry| entry.name.ends_with(".cut"));
+
+        // `open_replica` reads the damage checkpoint itself, and merges it with what recovery has found.
         if replica.is_none() && entries.iter().any(|entry| entry.name == DAMAGE) {
             log.damage = DamageList::read(&log.files)?;
             log.damage.truncate_from_end(end);
@@ -121,8 +132,11 @@ impl Log {
         }
         match compaction {
             Some(_) => log.trim_compaction(Offset::MAX)?,
+            // The record's file is corrupt.
             None => log.discard_compaction()?,
         }
+
+        // The setter creates or removes the file only on a change, so it must first know whether the file exists.
         log.remote.needs_check = is_marked;
         log.set_needs_remote_check(needs_check)?;
         Ok((log, recovery))
@@ -134,7 +148,7 @@ struct Loader {
     files: PartitionFiles,
     config: Arc<LogConfig>,
     params: OpenParams,
-    /// `None` for a sole replica.
+    /// `None` if no other replica can repair the log, as with replication factor 1.
     replica: Option<ReplicaParams>,
     /// The holes that recovery has passed.
     damage: DamageList,
@@ -165,6 +179,7 @@ impl Loader {
     fn find_log_end(&mut self, found: &mut DirContents) -> Result<(Vec<Segment>, Offset)> {
         let mut segments = std::mem::take(&mut found.segments);
         self.load_epochs(&segments)?;
+
         let mut end = None;
         if self.params.clean {
             end = self.index_missing(&mut segments, &found.unindexed)?;
@@ -176,8 +191,12 @@ impl Loader {
             (None, Some(last)) => self.end_of(last, &found.snapshots)?,
             (None, None) => self.params.log_start_offset,
         };
+
+        // A power loss can take unflushed records below the log start offset. The log then restarts at that
+        // offset, so that no offset is reused.
         if segments.is_empty() || end < self.params.log_start_offset {
-            return Ok((vec![self.reset_to_log_start(segments)?], self.params.log_start_offset.max(Offset::ZERO)));
+            let segment = self.reset_to_log_start(segments)?;
+            return Ok((vec![segment], self.params.log_start_offset.max(Offset::ZERO)));
         }
         Ok((segments, end))
     }
@@ -200,6 +219,7 @@ impl Loader {
             self.epochs = epochs;
             return Ok(());
         }
+
         let unread = if self.params.clean { segments.len() } else { self.first_to_recover(segments) };
         for segment in &segments[..unread] {
             let mut scan = segment.scan(&self.files, 0)?;
@@ -215,6 +235,7 @@ impl Loader {
         segments.partition_point(|segment| segment.base_offset <= self.params.recovery_point).saturating_sub(1)
     }
 
+    /// Scans a segment and rebuilds its indexes, and counts that work in the [`Recovery`].
     fn rebuild(
         &mut self,
         segment: &mut Segment,
@@ -234,7 +255,10 @@ impl Loader {
     fn index_missing(&mut self, segments: &mut [Segment], unindexed: &[Offset]) -> Result<Option<Offset>> {
         let Some((last, rolled)) = segments.split_last_mut() else { return Ok(None) };
         self.index_missing_before(rolled, unindexed)?;
-        unindexed.contains(&last.base_offset).then(|| self.reindex_last(last)).transpose()
+        if !unindexed.contains(&last.base_offset) {
+            return Ok(None);
+        }
+        self.reindex_last(last).map(Some)
     }
 
     /// Rebuilds the indexes of the last segment, and truncates it at an invalid batch. Returns the log end offset.
@@ -245,9 +269,11 @@ impl Loader {
         if let Some(tolerance) = &tolerance {
             self.record_holes(segment, rebuilt.next_offset, false, tolerance);
         }
+
         self.record_corruption(segment, rebuilt.valid, rebuilt.reason.as_ref());
         self.record_truncation(rebuilt.reason, rebuilt.next_offset, size - rebuilt.valid);
-        self.keep_tail(segment, size, rebuilt.next_offset, false)?;
+        self.quarantine_tail(segment, size, rebuilt.next_offset, false)?;
+        // A needless truncation would change the modification time, which may be the age of legacy records.
         if rebuilt.valid < size || !rebuilt.ends_with_legacy {
             segment.truncate_to_size(&self.files)?;
         }
@@ -260,43 +286,60 @@ impl Loader {
         let from = self.first_to_recover(segments);
         let first = segments[from].base_offset;
         self.index_missing_before(&mut segments[..from], &found.unindexed)?;
+
+        // Start from the state at the resume point, or else at the segment's base offset. The scan adds the
+        // later epochs again, from the batches.
         let (mut prefix, mut producers) = match self.resume(&segments[from], found)? {
             Some((prefix, producers)) => (Some(prefix), producers),
             None => (None, state_at(&self.source(segments, first), from, &found.snapshots)?),
         };
-        self.epochs.truncate_from_end(prefix.as_ref().map_or(first, |prefix| prefix.last_batch.last_offset + 1));
+        let scan_from = prefix.as_ref().map_or(first, |prefix| prefix.last_batch.last_offset + 1);
+        self.epochs.truncate_from_end(scan_from);
+
         let mut end = segments[from].base_offset;
         let mut compacted = self.config.compact;
         for at in from..segments.len() {
-            let size = segments[at].size;
-            if self.damage.iter().next_back().is_some_and(|hole| hole.offsets.end > segments[at - 1].base_offset)
-                && found.snapshots.contains(&segments[at].base_offset)
-            {
+            // No hole is known before the first scan, so `at - 1` exists if there is one.
+            let last_hole = self.damage.iter().next_back();
+            let follows_hole = last_hole.is_some_and(|hole| hole.offsets.end > segments[at - 1].base_offset);
+            if follows_hole && found.snapshots.contains(&segments[at].base_offset) {
                 // The snapshot includes the batches of the hole.
                 producers = state_at(&self.source(segments, first), at, &found.snapshots)?;
             }
+
+            // The scan reduces the segment's size to that of its valid batches.
+            let size = segments[at].size;
             let tolerance = self.tolerance(&segments[at + 1..])?;
             let mut rebuilt =
                 self.rebuild(&mut segments[at], Some(&mut producers), tolerance.as_ref(), prefix.take())?;
             end = rebuilt.next_offset;
+
+            // A gap before the next segment ends the log, unless compaction explains it or it is recorded as a
+            // hole.
             if !compacted && segments.get(at + 1).is_some_and(|next| next.base_offset > end) {
                 rebuilt.find_skipped_gaps(&segments[at], &self.files)?;
             }
             compacted |= rebuilt.has_gaps;
             let mut gap = self.gap(end, &segments[at + 1..], compacted)?;
-            if tolerance.is_some_and(|it| self.record_holes(&segments[at], end, gap.is_some(), &it)) {
+            if let Some(tolerance) = &tolerance
+                && self.record_holes(&segments[at], end, gap.is_some(), tolerance)
+            {
                 gap = None;
             }
+
             if rebuilt.reason.is_some() || gap.is_some() {
                 let later: u64 = segments[at + 1..].iter().map(|segment| segment.size).sum();
                 let reason = rebuilt.reason.or(gap);
                 self.record_corruption(&segments[at], rebuilt.valid, reason.as_ref());
                 self.record_truncation(reason, end, size - rebuilt.valid + later);
-                self.keep_tail(&segments[at], size, end, later > 0)?;
+                self.quarantine_tail(&segments[at], size, end, later > 0)?;
                 self.drop_after(segments, at)?;
                 segments[at].truncate_to_size(&self.files)?;
                 break;
             }
+
+            // The segment stays. Release the space that was reserved past its end, and complete its indexes
+            // unless it is the active one.
             if !rebuilt.ends_with_legacy {
                 let previous_size = segments[..at].last().map(|previous| previous.size);
                 segments[at].free_reserved(&self.files, previous_size)?;
@@ -305,12 +348,15 @@ impl Loader {
                 segments[at].finish(&self.files)?;
             }
         }
+
         self.restore_modification_time(&segments[from])?;
         self.recovered_from = Some(first);
         self.producers = Some(producers);
         Ok(end)
     }
 
+    /// Rebuilds the missing indexes of rolled segments that recovery does not scan. Corruption is reported, but
+    /// such a segment keeps its size.
     fn index_missing_before(&mut self, segments: &mut [Segment], unindexed: &[Offset]) -> Result<()> {
         for segment in segments.iter_mut().filter(|segment| unindexed.contains(&segment.base_offset)) {
             let size = segment.size;
@@ -335,6 +381,7 @@ impl Loader {
         if base == end || base <= self.rewritten_to() {
             return Ok(None);
         }
+
         // The cleaner keeps the log's last batch, so it leaves no gap at the log end. Readers could not get past one.
         if (compacted && has_batches(later, &self.files)?) || has_gaps(later, &self.files)? {
             return Ok(None);
@@ -355,7 +402,9 @@ impl Loader {
         }
     }
 
-    fn keep_tail(&mut self, segment: &Segment, size: u64, end: Offset, force: bool) -> Result<()> {
+    /// Copies the bytes after the segment's valid batches to a `.cut` file, if they contain a valid batch or
+    /// `force` is set. `size` is the file's length.
+    fn quarantine_tail(&mut self, segment: &Segment, size: u64, end: Offset, force: bool) -> Result<()> {
         let kept = keep_tail(&self.files, segment, size, end, force)?;
         self.recovery.kept.extend(kept);
         Ok(())
@@ -369,7 +418,7 @@ impl Loader {
         }
     }
 
-    /// Durably removes the segments after index `at`, newest first.
+    /// Durably removes the segments after index `at`, newest first, and quarantines their records.
     fn drop_after(&mut self, segments: &mut Vec<Segment>, at: usize) -> Result<()> {
         if segments.len() == at + 1 {
             return Ok(());
@@ -381,9 +430,10 @@ impl Loader {
         self.files.disk.sync_dir(&self.files.dir).context("syncing", &self.files.dir)
     }
 
-    /// The log end offset after a clean shutdown. Uses the recovery point if the newest snapshot confirms it, so that a
-    /// sole replica reuses no offset of [missing](crate::first_missing_offset) records. Otherwise scans the headers after the
-    /// last index entry. In a tiered log, such a gap would hide the remote copy of those records.
+    /// The log end offset after a clean shutdown. Uses the recovery point if the newest snapshot confirms it,
+    /// so that a log with replication factor 1 reuses no offset of [missing](crate::first_missing_offset)
+    /// records. In a tiered log, such a gap would hide the remote copy of those records. There, and without
+    /// that confirmation, scans the headers after the last index entry.
     fn end_of(&mut self, last: &mut Segment, snapshots: &[Offset]) -> Result<Offset> {
         let point = self.params.recovery_point;
         if point > last.base_offset && snapshots.iter().max() == Some(&point) && self.config.tiering.is_none() {
@@ -401,6 +451,7 @@ impl Loader {
             let bytes = segments.iter().map(|segment| segment.size).sum();
             let reason = format!("the log ends below its start offset {}", self.params.log_start_offset);
             self.record_truncation(Some(reason), self.params.log_start_offset, bytes);
+
             let path = first.path(&self.files);
             while let Some(segment) = segments.pop() {
                 let kept = keep_segment(&self.files, &segment)?;
@@ -408,12 +459,15 @@ impl Loader {
             }
             self.files.disk.sync_dir(&self.files.dir).context("syncing", &path)?;
         }
+
         self.epochs.clear();
         self.recovered_from = None;
         self.producers = None;
         Segment::create(&self.files, self.params.log_start_offset.max(Offset::ZERO), self.config.new_length())
     }
 
+    /// Fits the epochs and the producer state to a log that ends at `end`, and determines what is durable
+    /// already.
     fn finish(
         mut self,
         mut segments: Vec<Segment>,
@@ -421,39 +475,54 @@ impl Loader {
         found: &DirContents,
         initial: &InitialState,
     ) -> Result<(Log, Recovery)> {
+        // A tiered log may start below its first local segment.
         let first = segments[0].base_offset;
         let log_start_offset = self.params.log_start_offset.max(if self.config.tiered { Offset::ZERO } else { first });
-        let mut unchanged = self.epochs.version();
+
+        // Drop the epochs past the log end, and then one that starts at the log end. The next leader's epoch
+        // replaces one without records, so the second step does not make the log dirty.
+        let mut clean_version = self.epochs.version();
         self.epochs.truncate_from_end(end + 1);
-        let without_records = self.epochs.version();
+        let with_empty_epoch = self.epochs.version();
         self.epochs.truncate_from_end(end);
-        // The next leader's epoch replaces one without records, so dropping it does not make the log dirty.
-        unchanged += self.epochs.version() - without_records;
+        clean_version += self.epochs.version() - with_empty_epoch;
         self.epochs.truncate_from_start(log_start_offset);
+
         self.load_aborted(&mut segments, end, found)?;
         let resume_point = self.remaining_resume_point(end)?;
         let restored = self.restore_producers(&segments, end, found, resume_point.is_some())?;
         if !initial.created {
             // Close files that only startup needed: there may be thousands of logs.
-            segments.iter_mut().for_each(Segment::release);
+            for segment in &mut segments {
+                segment.release();
+            }
         }
+
+        // If the files are still as a clean shutdown left them, the next close has nothing to write.
         let Loader { files, config, params, recovery, mut epochs, epochs_in_file, mut damage, compaction, .. } = self;
-        let at_end = restored.snapshot == Some(end);
-        let complete = at_end || (segments.iter().all(|segment| segment.size == 0) && restored.producers.is_empty());
-        let lost = epochs_in_file.is_none() && !epochs.entries().is_empty();
-        let unread = recovery == Recovery::default() && epochs.version() == unchanged && !lost;
-        let untouched = params.clean && !initial.created && complete && unread;
+        let has_end_snapshot = restored.snapshot == Some(end);
+        let needs_no_snapshot =
+            has_end_snapshot || (segments.iter().all(|segment| segment.size == 0) && restored.producers.is_empty());
+        let has_lost_epochs = epochs_in_file.is_none() && !epochs.entries().is_empty();
+        let is_unrepaired = recovery == Recovery::default() && epochs.version() == clean_version && !has_lost_epochs;
+        let untouched = params.clean && !initial.created && needs_no_snapshot && is_unrepaired;
+
+        // Recovery may have rebuilt exactly the epochs that the checkpoint has. No flush needs to write them
+        // then.
         let with_records = |entry: &&EpochEntry| entry.start_offset != end;
         if epochs_in_file.is_some_and(|in_file| in_file.iter().filter(with_records).eq(epochs.entries())) {
             epochs.mark_unchanged();
         }
-        let mut flushes = FlushState::new(if params.clean { end } else { params.recovery_point.clamp(first, end) });
+
+        let flushed_to = if params.clean { end } else { params.recovery_point.clamp(first, end) };
+        let mut flushes = FlushState::new(flushed_to);
         if !untouched {
             flushes.names_changed();
         }
         if initial.fresh {
             flushes.parent_changed();
         }
+
         damage.truncate_from_end(end);
         let log = Log {
             files,
@@ -470,8 +539,8 @@ impl Loader {
             swaps: 0,
             recent: super::Recent::default(),
             producers: restored.producers,
-            synced_snapshot: (params.clean && at_end).then_some(end),
-            written_snapshot: at_end.then_some(end),
+            synced_snapshot: (params.clean && has_end_snapshot).then_some(end),
+            written_snapshot: has_end_snapshot.then_some(end),
             only_empty_epoch: 0,
             shared: Arc::new(Shared { resume_point: resume_point.into(), ..Shared::default() }),
             requested: Requested::default(),

@@ -37,7 +37,10 @@ impl Removal {
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io); nothing is removed then.
     pub fn sync(&self) -> Result<()> {
-        self.flush.as_ref().map_or(Ok(()), Flush::sync_in_background)?;
+        if let Some(flush) = &self.flush {
+            flush.sync_in_background()?;
+        }
+
         match self.disk.open(&self.snapshot, OpenMode::Write).and_then(|file| file.sync_data()) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             synced => synced.context("syncing", &self.snapshot),
@@ -46,7 +49,8 @@ impl Removal {
 }
 
 impl Log {
-    /// Renames the segments below a log start offset that may be wrong to `.cut` files, which retention leaves alone.
+    /// Quarantines the segments below a log start offset that may be wrong as `.cut` files, which retention
+    /// leaves alone.
     ///
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io).
@@ -95,6 +99,7 @@ impl Log {
     /// failed one stay removed.
     pub fn remove_segments(&mut self, removal: Removal, deleted: &mut Vec<PathBuf>) -> Result<()> {
         self.writable()?;
+
         let Removal { flush, shared, generation, below, .. } = removal;
         if !Arc::ptr_eq(&shared, &self.shared) || generation != self.flushes.generation() {
             return Ok(());
@@ -102,28 +107,23 @@ impl Log {
         if let Some(flush) = flush {
             self.flushed(flush);
         }
+
         let count = self.segments.partition_point(|segment| segment.base_offset < below);
-        let same = self.segments.get(count).is_some_and(|segment| segment.base_offset == below);
+        let is_boundary = self.segments.get(count).is_some_and(|segment| segment.base_offset == below);
         // The log may have become tiered since the segments were selected.
         let is_needed = self.config.tiered && below > self.copied_to();
-        if count == 0 || !same || is_needed || below > self.recovery_point() {
+        if count == 0 || !is_boundary || is_needed || below > self.recovery_point() {
             return Ok(());
         }
+
         if !self.config.tiered {
             self.set_log_start_offset(below)?;
         }
         self.recent.clear();
         self.closed_cleanly = false;
         self.flushes.segments_removed();
-        let mut gone = 0;
-        let files = &self.files;
-        let renamed = self.segments[..count].iter().try_for_each(|segment| {
-            let before = deleted.len();
-            let renamed = segment.rename_deleted(files, deleted);
-            gone += usize::from(renamed.is_ok() || deleted.len() > before);
-            renamed.and_then(|()| files.rename_deleted(segment.base_offset, SNAPSHOT, deleted))
-        });
-        self.segments.drain(..gone);
+        let renamed = self.rename_oldest(count, deleted);
+
         let first = self.segments[0].base_offset;
         let start = self.log_start_offset;
         assert!(
@@ -132,6 +132,29 @@ impl Log {
         );
         assert!(first <= self.copied_to(), "the records below {first} were removed before their copy");
         self.assert_invariants();
+        renamed
+    }
+
+    /// Stage *rename* for the `count` oldest segments, which then leave the log. Stops at the first failure.
+    fn rename_oldest(&mut self, count: usize, deleted: &mut Vec<PathBuf>) -> Result<()> {
+        let files = &self.files;
+        let mut gone = 0;
+        let mut renamed = Ok(());
+        for segment in &self.segments[..count] {
+            let before = deleted.len();
+            renamed = segment.rename_deleted(files, deleted);
+            // The `.log` is renamed first, so the segment is gone even if one of its index files fails.
+            if renamed.is_ok() || deleted.len() > before {
+                gone += 1;
+            }
+
+            renamed = renamed.and_then(|()| files.rename_deleted(segment.base_offset, SNAPSHOT, deleted));
+            if renamed.is_err() {
+                break;
+            }
+        }
+
+        self.segments.drain(..gone);
         renamed
     }
 }

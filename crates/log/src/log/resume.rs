@@ -32,13 +32,14 @@ pub struct PendingResumePoint {
 }
 
 impl PendingResumePoint {
-    /// An estimate of the memory that it holds, bytes.
+    /// An estimate of the memory that the point holds, bytes.
     pub fn size(&self) -> usize {
         let entries = self.segment.indexes(&self.files).map_or(0, |indexes| indexes.offsets.pending());
         size_of::<Self>() + entries * size_of::<(OffsetEntry, TimeEntry)>() + self.producers.0.len()
     }
 
-    /// Fsyncs the segment's index files, which a flush skips while it is active. A sync of the file system does as well.
+    /// Fsyncs the segment's index files, which a flush skips while it is active. A sync of the file system also
+    /// covers them.
     ///
     /// # Errors
     /// [`LogError::Io`]. A failed fsync poisons the log.
@@ -47,6 +48,7 @@ impl PendingResumePoint {
         let indexes = self.segment.indexes(files)?;
         let synced = indexes.offsets.sync_written(files).and_then(|()| indexes.times.sync_written(files));
         let synced = synced.and_then(|()| self.segment.aborted().map_or(Ok(()), |aborted| aborted.sync_written(files)));
+
         if synced.as_ref().is_err_and(|error| !error.is_out_of_files() && !error.is_not_found()) {
             self.shared.poisoned.store(true, Ordering::Release);
         }
@@ -65,12 +67,17 @@ impl PendingResumePoint {
             read => read?,
         };
         let Some(last) = last.filter(|last| last.last_offset + 1 == self.end_offset) else { return Ok(()) };
+
         let cache_id = shared.cache_id.get_or_init(|| files.disk.cache_id(&files.dir).unwrap_or_default());
         let content = ResumePoint::format(files, segment, &last, &self.producers, cache_id)?;
+
+        // A truncation takes the gate before it removes the point, so it either supersedes this write or sees
+        // its result.
         let gate = shared.gate.lock();
         if self.generation < gate.generation || shared.poisoned.load(Ordering::Acquire) {
             return Ok(());
         }
+
         let written = ResumePoint::write(files, &content);
         // After a failure the point is due again, and a truncation must still remove what is in the file.
         let position = if written.is_ok() { segment.size } else { 0 };
@@ -107,11 +114,13 @@ impl Log {
         if !is_due || self.active().size < min_bytes {
             return Ok(None);
         }
+
+        // Load the indexes under the lock. Later, their files may have the entries of further batches.
         let segment = self.active().clone();
-        // Later, the files may have the entries of further batches.
         segment.indexes(&self.files)?;
         let mut producers = Writer::default();
         self.producers.encode(&mut producers);
+
         Ok(Some(PendingResumePoint {
             files: self.files.clone(),
             shared: Arc::clone(&self.shared),
@@ -127,6 +136,7 @@ impl Log {
     pub(super) fn invalidate_from(&mut self, offset: Offset) -> Result<()> {
         self.supersede_flushes();
         self.flushes.rewriting_from(offset);
+
         let mut point = self.shared.resume_point.lock();
         if point.is_some_and(|point| point.next_offset > offset) {
             remove_if_exists(&self.files, &self.files.dir.join(RESUME_POINT))?;

@@ -15,11 +15,11 @@ const MIN_PACE_MS: i64 = 10_000;
 /// one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DueSegments {
-    /// Wholly below the log start offset.
+    /// Segments wholly below the log start offset.
     pub below_start: usize,
-    /// The log still has at least `retention.bytes` without them.
+    /// Segments without which the log still has at least `retention.bytes`.
     pub by_size: usize,
-    /// Their largest timestamp is older than `retention.ms`.
+    /// Segments whose largest timestamp is older than `retention.ms`.
     pub by_age: usize,
     /// The largest timestamp of the next segment, if that is in the future although the segment was last written more
     /// than `retention.ms` ago. It keeps all later segments too.
@@ -80,8 +80,8 @@ impl LogView {
         self.due_after_growth(0, high_watermark, now_ms)
     }
 
-    /// The first offset that retention will keep at a later time, if the log has grown by so many bytes. The active segment
-    /// counts as kept.
+    /// The first offset that retention will keep at a later time, if the log has grown by so many bytes. The
+    /// active segment counts as kept.
     ///
     /// # Errors
     /// As [`due_segments`](Self::due_segments).
@@ -95,6 +95,7 @@ impl LogView {
         if !config.delete || (config.tiered && config.tiering.is_none()) {
             return self.due_by(UNLIMITED, UNLIMITED, high_watermark, now_ms);
         }
+
         // The remote segments come first, and may have newer timestamps.
         let has_remote = self.log_start_offset < self.local_log_start_offset;
         let retention_ms = if has_remote { UNLIMITED } else { config.retention_ms };
@@ -102,8 +103,8 @@ impl LogView {
         self.due_by(retention_bytes, retention_ms, high_watermark, now_ms)
     }
 
-    /// As [`due_segments`](Self::due_segments), by `local.retention.*` and up to the offset `end`. It deletes no record,
-    /// so it applies to every `cleanup.policy`.
+    /// As [`due_segments`](Self::due_segments), by `local.retention.*` and up to the offset `end`. It deletes
+    /// no record, so it applies to every `cleanup.policy`.
     ///
     /// # Errors
     /// As `due_segments`.
@@ -112,13 +113,18 @@ impl LogView {
         self.due_by(tiering.local_retention_bytes, tiering.local_retention_ms, end, now_ms)
     }
 
+    /// The segments that end at or below `end` and exceed these limits. A negative limit is none.
     fn due_by(&self, retention_bytes: i64, retention_ms: i64, end: Offset, now_ms: i64) -> Result<DueSegments> {
         let mut due = DueSegments::default();
         let deletable = self.segments_below(end);
-        let next_base = |at: usize| self.segments.get(at + 1).map(|next| next.base_offset);
-        let starts_above = |at: usize| next_base(at).is_some_and(|next| next <= self.local_log_start_offset);
-        due.below_start = (0..deletable).take_while(|at| starts_above(*at)).count();
+
+        let is_below_start =
+            |at: &usize| self.segments.get(at + 1).is_some_and(|next| next.base_offset <= self.local_log_start_offset);
+        due.below_start = (0..deletable).take_while(is_below_start).count();
         let mut at = due.below_start;
+
+        // A segment is due by size only if all of it fits into the excess, so the log never falls below the
+        // limit.
         if let Ok(limit) = u64::try_from(retention_bytes) {
             let size: u64 = self.segments[at..].iter().map(|segment| segment.size).sum();
             let mut excess = size.checked_sub(limit);
@@ -130,6 +136,7 @@ impl LogView {
             }
             due.by_size = at - due.below_start;
         }
+
         while at < deletable && self.is_too_old(at, retention_ms, now_ms)? {
             at += 1;
             due.by_age += 1;
@@ -159,12 +166,14 @@ impl LogView {
         (0..count).take_while(|at| self.segment_end(*at) <= high_watermark).count()
     }
 
+    /// Whether the newest record of the segment at index `at` is older than `retention_ms`.
     fn is_too_old(&self, at: usize, retention_ms: i64, now_ms: i64) -> Result<bool> {
         let files = &self.files;
         let older = |timestamp: i64| now_ms.saturating_sub(timestamp) > retention_ms;
         if retention_ms < 0 {
             return Ok(false);
         }
+
         // Use a clone, so that an infrequent check leaves no files open or indexes loaded.
         let segment = self.segments[at].clone();
         let newest = segment.newest(files)?;
@@ -172,6 +181,7 @@ impl LogView {
         if newest.timestamp >= 0 && !older(newest.timestamp) {
             return Ok(false);
         }
+
         // Never delete on the evidence of the index alone.
         if newest.timestamp >= 0 && segment.holds(files, newest)? {
             // The index may lack its last entries.
@@ -180,6 +190,7 @@ impl LogView {
                 found => Ok(older(found?.timestamp)),
             };
         }
+
         Ok(older(self.modified_ms(&segment)?))
     }
 }

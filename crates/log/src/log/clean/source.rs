@@ -37,23 +37,25 @@ impl Source {
         if self.position >= self.end {
             return Ok(0);
         }
+
         loop {
             let want = usize::try_from(self.end - self.position).unwrap_or(usize::MAX).min(buf.len());
             let read = self.file.read_at(&mut buf[..want], self.position).context("reading", &self.path)?;
             if read < want {
                 return Err(self.corrupt(self.position + read as u64, "the file ends before its segment does"));
             }
+
             match whole(&buf[..read]) {
                 (0, Some(BatchError::Truncated { needed, .. })) if needed > buf.len() => {
                     // Allocate only if the claimed length fits into the file.
                     if needed as u64 > self.end - self.position {
-                        return Err(
-                            self.corrupt(self.position, format!("a batch of {needed} bytes goes beyond the end"))
-                        );
+                        let reason = format!("a batch of {needed} bytes goes beyond the end");
+                        return Err(self.corrupt(self.position, reason));
                     }
                     buf.resize(needed, 0);
                 }
                 (0, Some(error)) => return Err(self.corrupt(self.position, error)),
+                // An error after the first batch is left to the next call, which begins at that batch.
                 (len, _) => {
                     self.position += len as u64;
                     return Ok(len);
@@ -79,13 +81,17 @@ impl Source {
                 Batch::parse(converted)?
             }
         };
-        let (base, last) = (Offset(batch.base_offset()), Offset(batch.last_offset()));
+
+        // The CRC does not cover the base offset, so compare it with the previous batch and the next segment.
+        let base = Offset(batch.base_offset());
+        let last = Offset(batch.last_offset());
         let Range { start, end } = self.offsets;
         if base < start || last < base || last >= end {
             let reason =
                 format!("offsets {base} to {last} where the minimum is {start} and the next segment begins at {end}");
             return Err(self.corrupt(position, reason));
         }
+
         self.offsets.start = last + 1;
         Ok(batch)
     }

@@ -134,6 +134,7 @@ impl Target {
             let reason = format!("offset {last_offset} in {} bytes is too far for a segment", self.noted + size);
             return Err(LogError::Corrupt { path: self.log.path.clone(), position: self.noted, reason });
         }
+
         if max_timestamp > self.newest.timestamp {
             self.newest = TimeEntry { timestamp: max_timestamp, offset: last_offset };
         }
@@ -143,6 +144,7 @@ impl Target {
             self.push_time()?;
             self.since_entry = 0;
         }
+
         self.since_entry += size;
         self.noted += size;
         Ok(())
@@ -171,12 +173,16 @@ impl Target {
         if aborted.is_empty() {
             return Ok(());
         }
+
         let output = match &mut self.aborted {
             Some(output) => output,
             none => none.insert(Output::create(files, self.base_offset, TXN_INDEX)?),
         };
+
         let mut bytes = Vec::with_capacity(aborted.len() * AbortedTxn::SIZE);
-        aborted.iter().for_each(|aborted| aborted.encode(self.base_offset, &mut bytes));
+        for entry in aborted {
+            entry.encode(self.base_offset, &mut bytes);
+        }
         self.aborted_entries.extend(aborted);
         output.write(&[IoSlice::new(&bytes)])
     }
@@ -193,14 +199,16 @@ impl Target {
 
     /// Stage *clean*: completes and fsyncs the files, but not the directory.
     ///
-    /// The segment takes over the modification time of the last one that it replaces, as in Kafka: that is the age of records without a
-    /// timestamp.
+    /// The segment takes over the modification time of the last one that it replaces, as in Kafka: that is the
+    /// age of records without a timestamp.
     pub(crate) fn finish(&mut self, modified_ms: i64) -> Result<()> {
         // Some file systems cannot set times. Such records are then only retained for longer.
         let _ = self.log.file.set_modified_ms(modified_ms);
+
         self.push_time()?;
         self.offsets.write_out()?;
         self.times.write_out()?;
+
         for output in self.outputs() {
             output.file.sync_data_in_background().context("syncing", &output.path)?;
         }

@@ -29,12 +29,15 @@ impl JointFlush {
         if scope.generation < gate.generation {
             return Ok(());
         }
+
         let path = dir.join(NEXT_EPOCHS);
         let file = disk.open(&path, OpenMode::Create).context("creating", &path)?;
-        file.write_at(epochs.as_bytes(), 0).and_then(|()| file.truncate(epochs.len() as u64)).context("writing", &path)
+        file.write_at(epochs.as_bytes(), 0).context("writing", &path)?;
+        // A leftover of an earlier flush may be longer.
+        file.truncate(epochs.len() as u64).context("writing", &path)
     }
 
-    /// Renames that file, unless it is outdated. Returns whether it did.
+    /// Renames the new epoch checkpoint into place, unless it is outdated. Returns whether it did.
     ///
     /// # Errors
     /// As [`write_epochs`](Self::write_epochs).
@@ -43,12 +46,14 @@ impl JointFlush {
             return Ok(false);
         };
         let path = dir.join(NEXT_EPOCHS);
+
         let mut gate = shared.gate.lock();
         if scope.generation < gate.generation || scope.number < gate.newest {
             // Startup removes a leftover.
             _ = disk.remove_file(&path);
             return Ok(false);
         }
+
         disk.rename(&path, &dir.join(EPOCHS)).context("renaming", &path)?;
         gate.newest = scope.number;
         Ok(true)
@@ -56,20 +61,26 @@ impl JointFlush {
 }
 
 impl Log {
-    /// Prepares a joint flush of the whole log. Without `with_epochs` it writes no file. `None` if the log needs a flush
-    /// of its own, because it has rolled, or a link or a mount puts it on another file system than its log directory.
+    /// Prepares a joint flush of the whole log. Without `with_epochs` it writes no file. `None` if the log
+    /// needs a flush of its own, because it has rolled, or a link or a mount puts it on another file system
+    /// than its log directory.
     ///
     /// # Errors
     /// As [`begin_flush`](Self::begin_flush).
     pub fn begin_joint_flush(&mut self, with_epochs: bool) -> Result<Option<JointFlush>> {
         self.writable()?;
+
         let is_local = self.is_on_parent_file_system.unwrap_or_else(|| self.is_on_file_system_of(self.files.parent()));
         self.is_on_parent_file_system = Some(is_local);
         if !is_local || self.finished_segments().iter().any(|segment| !segment.indexes_synced) {
             return Ok(None);
         }
+
         let mut flush = self.new_flush(self.log_end_offset);
-        let skips_epochs = !with_epochs && flush.epochs.take().is_some();
+        let skips_epochs = !with_epochs && flush.epochs.is_some();
+        if skips_epochs {
+            flush.epochs = None;
+        }
         Ok(Some(JointFlush { flush, skips_epochs }))
     }
 
@@ -78,6 +89,7 @@ impl Log {
         if !self.is_current(&joint.flush) || self.is_poisoned() {
             return;
         }
+
         self.flushes.complete_batches(&joint.flush.scope);
         if !joint.skips_epochs {
             self.flushed(joint.flush);

@@ -1,4 +1,21 @@
 //! Tracks which of a log's changes are durable, and which flushes in flight still count.
+//!
+//! A flush is *begun* under the log's lock, which fixes its scope: an end offset and the counts of the other
+//! changes. After its fsyncs it is *completed*, unless it was *superseded* meanwhile, which starts a new
+//! generation.
+//!
+//! ```text
+//! event                            flushed to   generation
+//! flush 1 begins at log end 5      0            0
+//! flush 2 begins at log end 9      0            0
+//! flush 2 completes                9            0
+//! flush 1 completes late           9            0
+//! flush 3 begins at log end 12     9            0
+//! the log is truncated to 7        7            1
+//! flush 3 ends, and is ignored     7            1
+//! ```
+//!
+//! Flush 3 must not count, because the offsets 7..12 may have other records by then.
 
 use milena_types::Offset;
 
@@ -183,6 +200,13 @@ impl FlushState {
     /// Flushes complete in any order.
     pub(super) fn complete(&mut self, scope: &FlushScope) {
         assert_eq!(scope.generation, self.generation, "a superseded flush vouches for nothing");
+        debug_assert!(
+            scope.number <= self.begun,
+            "flush {} completes, but only {} have begun",
+            scope.number,
+            self.begun
+        );
+
         self.flushed_to = self.flushed_to.max(scope.end_offset);
         self.synced.names = self.synced.names.max(scope.changes.names);
         self.synced.parent = self.synced.parent.max(scope.changes.parent);

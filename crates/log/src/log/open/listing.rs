@@ -39,22 +39,22 @@ impl Loader {
     /// entries.
     pub(super) fn remove_temporary_files(&self) -> Result<Vec<Entry>> {
         let entries = self.list()?;
-        let temporary = |entry: &Entry| {
-            entry.name != COMPACTION_TRACKED
-                && [DELETED, CLEANED, SWAP].iter().any(|suffix| entry.name.ends_with(suffix))
-        };
-        if !entries.iter().any(temporary) {
+        if !entries.iter().any(is_temporary) {
             return Ok(entries);
         }
-        let cleaned = |entry: &Entry| offset_before(&entry.name, CLEANED);
-        let min_cleaned = entries.iter().filter_map(cleaned).min().unwrap_or(Offset::MAX);
-        for entry in entries.iter().filter(|entry| temporary(entry)) {
-            let swap = offset_before(&entry.name, SWAP).is_some_and(|offset| offset >= min_cleaned);
-            let deleted = entry.name.ends_with(DELETED) && !entry.name.ends_with(".checkpoint.deleted");
-            if deleted || entry.name.ends_with(CLEANED) || swap {
+
+        // A `.cleaned` file shows that stage *swap* did not complete, so the `.swap` files from its offset on
+        // are an incomplete set. The old segments are still in place.
+        let cleaned_offsets = entries.iter().filter_map(|entry| offset_before(&entry.name, CLEANED));
+        let min_cleaned = cleaned_offsets.min().unwrap_or(Offset::MAX);
+        for entry in entries.iter().filter(|entry| is_temporary(entry)) {
+            let is_incomplete = offset_before(&entry.name, SWAP).is_some_and(|offset| offset >= min_cleaned);
+            let is_deleted = entry.name.ends_with(DELETED) && !entry.name.ends_with(".checkpoint.deleted");
+            if is_deleted || entry.name.ends_with(CLEANED) || is_incomplete {
                 self.remove(&entry.name)?;
             }
         }
+
         self.complete_swap()?;
         self.list()
     }
@@ -63,7 +63,10 @@ impl Loader {
     fn complete_swap(&self) -> Result<()> {
         let entries = self.list()?;
         let swapped: Vec<&Entry> = entries.iter().filter(|entry| offset_before(&entry.name, SWAP).is_some()).collect();
-        let (mut min, mut end) = (Offset::MAX, Offset::MIN);
+
+        // The new segments replace every file that is named after one of their offsets.
+        let mut min = Offset::MAX;
+        let mut end = Offset::MIN;
         for entry in &swapped {
             if let Some(base) = entry.name.strip_suffix(SWAP).and_then(|name| segment_offset(name, LOG)) {
                 min = min.min(base);
@@ -75,6 +78,7 @@ impl Loader {
                 self.remove(&entry.name)?;
             }
         }
+
         for entry in swapped {
             let from = self.files.dir.join(&entry.name);
             let to = self.files.dir.join(entry.name.trim_end_matches(SWAP));
@@ -88,6 +92,7 @@ impl Loader {
         let path = self.files.dir.join(name);
         let file = self.files.disk.open(&path, milena_io::OpenMode::Read).context("opening", &path)?;
         let len = file.len().context("checking the size of", &path)?;
+
         let mut scan = crate::scan::HeaderScan::new(&*file, 0, len);
         let mut end = base;
         while let Ok(Some(header)) = scan.next() {
@@ -100,6 +105,7 @@ impl Loader {
     pub(super) fn load_segments(&self, entries: &[Entry]) -> Result<DirContents> {
         let mut found = DirContents::default();
         let has = |name: &str| entries.binary_search_by(|entry| entry.name.as_str().cmp(name)).is_ok();
+
         for Entry { name, .. } in entries {
             if let Some(base) = segment_offset(name, LOG) {
                 found.segments.push(Segment::load(&self.files, base)?);
@@ -119,7 +125,14 @@ impl Loader {
                 self.remove(name)?;
             }
         }
+
         found.segments.sort_indirect_by_key(|segment| segment.base_offset);
         Ok(found)
     }
+}
+
+/// Whether a file may be a leftover of a deletion or a compaction. [`COMPACTION_TRACKED`] is none: it has such
+/// a suffix so that Kafka and earlier releases remove it.
+fn is_temporary(entry: &Entry) -> bool {
+    entry.name != COMPACTION_TRACKED && [DELETED, CLEANED, SWAP].iter().any(|suffix| entry.name.ends_with(suffix))
 }

@@ -24,14 +24,18 @@ impl Loader {
             if base >= recovered || !found.aborting.contains(&base) {
                 continue;
             }
+
             let end = segments.get(at + 1).map_or(end, |next| next.base_offset);
             if let Some(valid) = Index::load_valid(&self.files, base, end)? {
                 segments[at].set_aborted(valid);
                 continue;
             }
+
             self.replace_aborted(segments, at, end, &found.snapshots)?;
-            let valid = Index::load_valid(&self.files, base, end)?;
-            valid.into_iter().for_each(|valid| segments[at].set_aborted(valid));
+            if let Some(valid) = Index::load_valid(&self.files, base, end)? {
+                segments[at].set_aborted(valid);
+            }
+
             self.recovery.segments_scanned += 1;
             self.recovery.bytes_scanned += segments[at].size;
             let path = self.files.segment_file(base, TXN_INDEX);
@@ -49,6 +53,7 @@ impl Loader {
             aborted.encode(base, &mut bytes);
             Ok(())
         })?;
+
         replace_file(&*self.files.disk, &self.files.segment_file(base, TXN_INDEX), &bytes)?;
         self.files.disk.sync_dir(&self.files.dir).context("syncing", &self.files.dir)
     }
@@ -65,8 +70,10 @@ impl Loader {
         let resumed = self.producers.take_if(|_| has_resumed);
         let known = resumed.as_ref().map(|_| (end, Producers::default()));
         let mut restored = restore(&self.source(segments, end), &found.snapshots, known)?;
-        // Without a valid snapshot, recovery misses producers whose batches were deleted. A later snapshot may have
-        // them.
+
+        // Prefer the state that recovery has built, which has each producer's recent batches, if it agrees with
+        // the restored one. Without a valid snapshot, recovery misses producers whose batches were deleted. A
+        // later snapshot may have them.
         let recovered_producers = self.producers.take().filter(|recovered| {
             // The replay stops at a corrupt header, whereas recovery continues after it.
             let has_stopped = self.damage.iter().any(|hole| Some(hole.offsets.end) > restored.snapshot);

@@ -21,6 +21,8 @@ impl Loader {
         Ok(resumed)
     }
 
+    /// Kafka and earlier releases ignore the point and may have changed the log under it, so it must agree with
+    /// the files, the recovery point and the epoch checkpoint.
     fn check_resume_point(&self, segment: &Segment, found: &DirContents) -> Option<(Prefix, Producers)> {
         let point = self.resume_point.as_ref()?;
         let base = segment.base_offset;
@@ -28,6 +30,7 @@ impl Loader {
         if is_damaged || found.unindexed.contains(&base) || point.is_overwritten(&self.files, segment) {
             return None;
         }
+
         let (prefix, producers) = point.resume(&self.files, segment)?;
         let last = &prefix.last_batch;
         // The recovery point stays below the end of an active segment, but a flush covers whole batches.
@@ -37,10 +40,14 @@ impl Loader {
     }
 
     fn remove_resume_point(&mut self) -> Result<()> {
-        self.resume_point.take().map_or(Ok(()), |_| remove_if_exists(&self.files, &self.files.dir.join(RESUME_POINT)))
+        if self.resume_point.take().is_some() {
+            remove_if_exists(&self.files, &self.files.dir.join(RESUME_POINT))?;
+        }
+        Ok(())
     }
 
-    /// Undoes the effect of recovery's trim on the modification time, which the next start would take for a foreign write.
+    /// Undoes the effect of recovery's trim on the modification time, which the next start would take for a
+    /// foreign write.
     pub(super) fn restore_modification_time(&self, segment: &Segment) -> Result<()> {
         if let Some(point) = self.resume_point.as_ref().filter(|point| point.boundary.position == segment.size) {
             // Only the file's owner may do this. Without it, another crash costs a full scan.
