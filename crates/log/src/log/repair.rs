@@ -2,6 +2,17 @@
 //!
 //! A repair collects another replica's batches in a [`Patch`], rewrites the affected segments as compaction does, and
 //! [replays](replay_restored) the transactions. The damage checkpoint names the range until the last step is durable.
+//!
+//! For a corrupt batch with the offsets 120..130, in a segment with the offsets 100..200:
+//!
+//! ```text
+//! step                                  recorded damage
+//! the scrubber finds the hole           120..130 missing
+//! a patch collects the batch            120..130 missing
+//! the segment is rewritten              120..130 missing, 100..200 restored
+//! the patch is applied                  100..200 restored
+//! the replay ends, the caller flushes   none
+//! ```
 
 mod epochs;
 mod indexes;
@@ -60,8 +71,11 @@ impl SegmentView {
 
     /// `None` if the file was removed, and the log does not hold it open.
     fn file(&self) -> Result<Option<Arc<dyn File>>> {
-        let opened = self.segment.file(&self.files);
-        match opened.and_then(|file| self.reading(file.len()).map(|_| Arc::clone(file))) {
+        let opened = self.segment.file(&self.files).and_then(|file| {
+            self.reading(file.len())?;
+            Ok(Arc::clone(file))
+        });
+        match opened {
             Err(error) if error.is_missing_data() => Ok(None),
             opened => opened.map(Some),
         }
@@ -129,7 +143,8 @@ impl Log {
             || self.producers().any(|state| state.coordinator_epoch >= 0 || state.current_txn_first_offset.is_some())
     }
 
-    /// When the last record was written, ms since 1970: its timestamp, unless its file is older. `None` without records.
+    /// When the last record was written, ms since 1970: its timestamp, unless its file is older. `None` without
+    /// records.
     ///
     /// # Errors
     /// [`LogError::Io`].
@@ -146,7 +161,10 @@ impl Log {
     /// As [`roll`](Self::roll).
     pub fn roll_below(&mut self, offset: Offset, now_ms: i64) -> Result<()> {
         self.writable()?;
-        if self.active().base_offset < offset { self.roll_to(self.log_end_offset, now_ms) } else { Ok(()) }
+        if self.active().base_offset < offset {
+            self.roll_to(self.log_end_offset, now_ms)?;
+        }
+        Ok(())
     }
 
     /// Lowers the offset of a truncation, so that the log does not end in a hole.
@@ -158,6 +176,7 @@ impl Log {
         offset
     }
 
+    /// A view of the segment that would hold `offset`. Does no I/O.
     pub(super) fn segment_view(&self, offset: Offset) -> SegmentView {
         let at = self.segment_at(offset);
         SegmentView {

@@ -33,7 +33,9 @@ impl RemoteProgress {
     /// Call when the remote segments with offsets from `offset` on may have left the log's lineage.
     pub(super) fn invalidate_from(&mut self, offset: Offset) {
         self.lineage_version += 1;
-        self.highest_offset.take_if(|highest| *highest >= offset);
+        if self.highest_offset.is_some_and(|highest| highest >= offset) {
+            self.highest_offset = None;
+        }
     }
 }
 
@@ -129,6 +131,8 @@ impl Log {
         if self.has_all_epochs() {
             return;
         }
+
+        // The local epochs win: a remote one counts only if it fits before the first of them.
         let local_start = self.local_log_start_offset();
         let first = self.leader_epochs().first().copied();
         let precedes = |entry: &&EpochEntry| {
@@ -136,9 +140,12 @@ impl Log {
                 && first.is_none_or(|first| entry.epoch <= first.epoch && entry.start_offset < first.start_offset)
         };
         let mut earlier = EpochCache::default();
-        remote.iter().filter(precedes).for_each(|entry| earlier.assign(entry.epoch, entry.start_offset));
+        for entry in remote.iter().filter(precedes) {
+            earlier.assign(entry.epoch, entry.start_offset);
+        }
         earlier.truncate_from_start(self.log_start_offset);
         self.epochs.merge(&earlier);
+
         let start = self.leader_epochs().first().map_or(local_start, |first| first.start_offset.min(local_start));
         self.raise_log_start(start);
         self.remote.lineage_version += 1;
@@ -156,6 +163,7 @@ impl Log {
     pub fn abort_transactions_below(&mut self, remote_end: Offset, epoch: LeaderEpoch, now_ms: i64) -> Result<usize> {
         let mut open = Vec::from_iter(self.producers());
         open.retain(|state| state.current_txn_first_offset.is_some_and(|first| first < remote_end));
+
         for state in &open {
             let marker = TxnMarker {
                 producer_id: state.producer_id,

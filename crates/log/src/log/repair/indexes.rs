@@ -28,12 +28,15 @@ const MAX_PRODUCERS: usize = 10_000;
 /// The transactions in the batches below `end`, by producer id.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
+    /// The first offset seen of each open transaction.
     first_offsets: BTreeMap<i64, Offset>,
+    /// The offset of each producer's last marker.
     markers: BTreeMap<i64, Offset>,
     end: Option<Offset>,
 }
 
-/// Kafka has indexed formats 0 and 1 in several ways, so those always match.
+/// Whether the segment's indexes agree with these batches. An index that can't be read does not. Kafka has
+/// indexed formats 0 and 1 in several ways, so those always match.
 pub(super) fn indexes_match(
     view: &SegmentView,
     batches: &[CheckedBatch],
@@ -43,6 +46,7 @@ pub(super) fn indexes_match(
     if batches.iter().any(|batch| batch.header.is_legacy()) {
         return Ok(true);
     }
+
     let run = Run { view, batches, first: first.header, last: last.header };
     match run.matches_lookups().and_then(|matches| Ok(matches && run.matches_aborted(transactions)?)) {
         Err(error) if !error.is_out_of_files() => Ok(false),
@@ -50,8 +54,9 @@ pub(super) fn indexes_match(
     }
 }
 
-/// Repairs [wrong files](DamageKind::Files) of a finished and flushed segment without copying its batches. The transaction
-/// index is left to the replay. Returns false if the `.log` file must be rewritten too, or there is no space.
+/// Repairs [wrong files](DamageKind::Files) of a finished and flushed segment without copying its batches. The
+/// transaction index is left to the replay. Returns false if the `.log` file must be rewritten too, or there is
+/// no space.
 ///
 /// # Errors
 /// [`LogError::Interrupted`] or [`LogError::Io`].
@@ -62,11 +67,15 @@ pub fn rebuild_segment_indexes(log: &Mutex<Log>, damage: &Damage, host: &dyn Rep
     if view.reading(files.disk.metadata(&segment.path(files)))?.is_none() {
         return Ok(false);
     }
+
+    // Build both indexes in memory, without the lock.
     let mut rebuilt = IndexFiles::new(offsets.start);
     let mut walk = view.walk_in_background(&**segment.file(files)?);
     while let Some(step) = view.reading(walk.next())? {
+        if !host.should_continue() {
+            return Err(LogError::Interrupted);
+        }
         match step {
-            _ if !host.should_continue() => return Err(LogError::Interrupted),
             Step::Batch(batch) => rebuilt.add(&batch, interval),
             Step::Hole(_) => return Ok(false),
         }
@@ -75,18 +84,23 @@ pub fn rebuild_segment_indexes(log: &Mutex<Log>, damage: &Damage, host: &dyn Rep
     if !host.may_write((rebuilt.offsets.len() + rebuilt.times.len()) as u64) {
         return Ok(false);
     }
+
     let mut log = log.lock();
     let at = log.index_of(&view).filter(|at| *at < log.finished_segments().len()).ok_or(LogError::Interrupted)?;
     log.invalidate_from(Offset::ZERO)?;
     log.closed_cleanly = false;
+
     replace_file(&*files.disk, &files.segment_file(offsets.start, INDEX), &rebuilt.offsets)?;
     replace_file(&*files.disk, &files.segment_file(offsets.start, TIME_INDEX), &rebuilt.times)?;
     let indexes = Indexes { offsets: Index::load(files, offsets.start)?, times: Index::load(files, offsets.start)? };
     log.segments[at].set_indexes(indexes, rebuilt.newest);
     log.segments[at].release_indexes();
+
+    // A restored range is replayed, which rebuilds its transaction index.
     Ok(log.reclassify(damage, Some(DamageKind::Restored)))
 }
 
+/// Consecutive intact batches of one segment.
 struct Run<'r> {
     view: &'r SegmentView,
     batches: &'r [CheckedBatch],
@@ -95,22 +109,37 @@ struct Run<'r> {
 }
 
 impl Run<'_> {
-    fn matches_lookups(&self) -> Result<bool> {
+    /// Whether no index file is missing. Only the run at the start of the segment checks that.
+    fn has_index_files(&self) -> Result<bool> {
+        if self.first.position != 0 {
+            return Ok(true);
+        }
+
         let SegmentView { files, segment, offsets, .. } = self.view;
         for suffix in [INDEX, TIME_INDEX, TXN_INDEX] {
             let path = files.segment_file(offsets.start, suffix);
+            // A transaction index has no file until its first entry is written out.
             let is_expected = suffix != TXN_INDEX || segment.aborted().is_some_and(|it| it.len() > it.pending() as u64);
-            if is_expected
-                && self.first.position == 0
-                && files.disk.metadata(&path).context("checking", &path)?.is_none()
-            {
+            if is_expected && files.disk.metadata(&path).context("checking", &path)?.is_none() {
                 return Ok(false);
             }
         }
+        Ok(true)
+    }
+
+    /// Whether the offset index and the time index agree with the batches.
+    fn matches_lookups(&self) -> Result<bool> {
+        if !self.has_index_files()? {
+            return Ok(false);
+        }
+
+        let SegmentView { files, segment, offsets, .. } = self.view;
         let indexes = segment.indexes(files)?;
         // An entry for the timestamp 0 at the base offset looks like padding.
         let newest = segment.newest(files)?.timestamp.max(0);
         let mut matches = self.batches.iter().all(|batch| batch.header.max_timestamp <= newest);
+
+        // Each offset entry within the run must point to the start of a batch.
         indexes.offsets.for_each_after(
             files,
             |entry| entry.position < self.first.position,
@@ -123,6 +152,8 @@ impl Run<'_> {
                 matches && is_here
             },
         )?;
+
+        // Each time entry within the run must have the largest timestamp of its batch.
         indexes.times.for_each_after(
             files,
             |entry| entry.offset < self.first.base_offset,
@@ -136,6 +167,8 @@ impl Run<'_> {
         Ok(matches)
     }
 
+    /// Whether the transaction index agrees with the markers among the batches. `transactions` carries the
+    /// state from one run to the next.
     fn matches_aborted(&self, transactions: &mut Transactions) -> Result<bool> {
         let mut entries = BTreeMap::new();
         if let Some(index) = self.view.segment.aborted() {
@@ -147,6 +180,7 @@ impl Run<'_> {
                 },
             )?;
         }
+
         let Transactions { mut first_offsets, mut markers, end } = std::mem::take(transactions);
         let covered: i64 = self.batches.iter().map(|it| it.header.last_offset - it.header.base_offset + 1).sum();
         // A gap may hide a lost marker.
@@ -156,6 +190,7 @@ impl Run<'_> {
         if end > Some(self.first.base_offset) || markers.len() > MAX_PRODUCERS {
             markers.clear();
         }
+
         for CheckedBatch { header, end } in self.batches {
             let Some(end) = end else {
                 if header.is_transactional() && !header.is_control() && header.count > 0 {
@@ -163,20 +198,27 @@ impl Run<'_> {
                 }
                 continue;
             };
+
             let first_offset = first_offsets.remove(&header.producer_id);
             let previous_marker = markers.insert(header.producer_id, header.last_offset);
-            let matches =
-                entries.remove(&header.last_offset).map_or(end.committed || first_offset.is_none(), |entry| {
+            let matches = match entries.remove(&header.last_offset) {
+                // Only an abort of an open transaction needs an entry.
+                None => end.committed || first_offset.is_none(),
+                // The transaction may have begun before the first batch that this check has seen.
+                Some(entry) => {
                     !end.committed
                         && entry.producer_id == header.producer_id
                         && previous_marker < Some(entry.first_offset)
                         && first_offset.is_none_or(|first| entry.first_offset <= first)
-                });
+                }
+            };
             if !matches {
                 return Ok(false);
             }
         }
+
         *transactions = Transactions { first_offsets, markers, end: Some(self.last.last_offset + 1) };
+        // An entry that is left has no marker.
         Ok(entries.is_empty())
     }
 }

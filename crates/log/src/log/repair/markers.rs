@@ -13,33 +13,43 @@ use crate::error::{LogError, Result};
 use crate::log::Log;
 use crate::scan::Step;
 
-/// Whether the `lost` offsets may hold a marker that the cleaner or a new replica would miss. They know only the batches,
-/// and end a transaction at its producer's next marker. Reads the log without its lock.
+/// Whether the `lost` offsets may hold a marker that the cleaner or a new replica would miss. Both know only
+/// the batches, and end a transaction at its producer's next marker. Reads the log without its lock.
 ///
 /// # Errors
 /// [`LogError::Interrupted`] or [`LogError::Io`].
 pub fn may_hold_marker(log: &Mutex<Log>, lost: &Range<Offset>, host: &dyn RepairHost) -> Result<bool> {
-    let (bases, ongoing) = {
-        let log = log.lock();
-        let ongoing = log.producers().filter(|it| it.current_txn_first_offset.is_some_and(|first| first < lost.start));
-        (Vec::from_iter(log.segment_base_offsets()), ongoing.map(|state| state.producer_id).collect_set())
-    };
+    let locked = log.lock();
+    let bases = Vec::from_iter(locked.segment_base_offsets());
+    // A transaction that began before the range and is still open has no marker in it.
+    let ongoing = locked
+        .producers()
+        .filter(|state| state.current_txn_first_offset.is_some_and(|first| first < lost.start))
+        .map(|state| state.producer_id)
+        .collect_set();
+    drop(locked);
+
     // The producers whose last batch before the range is in a transaction that has not been seen to end.
     let mut open = BTreeSet::new();
     for base in bases {
         if base >= lost.end && open.is_empty() {
             break;
         }
+
         let view = log.lock().segment_view(base);
-        let Some(aborted) = view.aborted()?.filter(|all| all.iter().all(|it| !lost.contains(&it.last_offset))) else {
+        // The transaction index lists any abort marker in the range. An unreadable index cannot rule one out.
+        let Some(aborted) = view.aborted()? else { return Ok(true) };
+        if aborted.iter().any(|entry| lost.contains(&entry.last_offset)) {
             return Ok(true);
-        };
+        }
+
         let Some(file) = view.file()? else { continue };
         let mut walk = view.walk(&*file);
         while let Some(step) = view.reading(walk.next())? {
             if !host.should_continue() {
                 return Err(LogError::Interrupted);
             }
+
             let Step::Batch(batch) = step else { continue };
             let is_before = batch.last_offset < lost.start;
             let Some(end) = view.reading(walk.end_transaction(&batch))? else {
@@ -48,12 +58,16 @@ pub fn may_hold_marker(log: &Mutex<Log>, lost: &Range<Offset>, host: &dyn Repair
                 }
                 continue;
             };
+
+            let was_open = open.remove(&batch.producer_id);
             let spans_range = |it: &AbortedTxn| it.last_offset == batch.last_offset && it.first_offset < lost.start;
-            // This abort is of a later transaction, so the open one was committed in the range.
-            if open.remove(&batch.producer_id) && !is_before && !end.committed && !aborted.iter().any(spans_range) {
+            if was_open && !is_before && !end.committed && !aborted.iter().any(spans_range) {
+                // This abort is of a later transaction, so the open one was committed in the range.
                 return Ok(true);
             }
         }
     }
+
+    // A transaction that has ended without a visible marker had it in the range.
     Ok(!open.is_empty())
 }

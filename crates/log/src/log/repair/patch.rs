@@ -39,12 +39,14 @@ pub struct Patch {
     pub(super) size: u64,
     /// The epochs of its batches.
     pub(super) epochs: EpochCache,
+    /// The log's epochs when the patch began.
     lineage: EpochCache,
     is_compacted: bool,
-    /// Its epochs replace those that the log has listed for its offsets.
+    /// The patch's epochs replace those that the log has listed for its offsets.
     pub(super) overrules_epochs: bool,
     accepts_uncommitted: bool,
     pub(super) is_given_up: bool,
+    /// The number of records in its batches.
     records: i64,
     /// The size of the damaged bytes, if it is known.
     hole_size: Option<u64>,
@@ -74,7 +76,7 @@ impl Log {
 }
 
 impl Patch {
-    /// The offsets that it replaces so far.
+    /// The offsets that the patch replaces so far.
     pub fn offsets(&self) -> Range<Offset> {
         self.offsets.clone()
     }
@@ -94,13 +96,13 @@ impl Patch {
         self.hole_size?.checked_sub(self.size).filter(|left| *left > 0)
     }
 
-    /// Whether it is exactly as large as the damaged bytes.
+    /// Whether the patch is exactly as large as the damaged bytes.
     pub fn fills_hole(&self) -> bool {
         self.hole_size == Some(self.size)
     }
 
-    /// Whether compaction has removed the same records from it as from the damaged range, in a log that is compacted
-    /// below `cleaned_to`.
+    /// Whether compaction has removed the same records from the patch as from the damaged range, in a log that
+    /// is compacted below `cleaned_to`.
     pub fn is_equivalent(&self, cleaned_to: Offset) -> bool {
         self.fills_hole() || (self.is_dense() && self.offsets.start >= cleaned_to)
     }
@@ -109,13 +111,13 @@ impl Patch {
         self.records == self.offsets.end - self.offsets.start
     }
 
-    /// Whether it leaves gaps of compaction that the log may not have had.
+    /// Whether the patch leaves gaps of compaction that the log may not have had.
     pub(super) fn adds_gaps(&self) -> bool {
         self.is_compacted && !self.is_dense() && (self.size == 0 || !self.fills_hole())
     }
 
-    /// Also takes committed batches that contradict the epoch checkpoint, if they fit between the range's neighbours. No
-    /// batch of this log vouches for the entries in a hole.
+    /// Also takes committed batches that contradict the epoch checkpoint, if they fit between the range's
+    /// neighbours. No batch of this log vouches for the entries in a hole.
     pub fn overrule_epochs(&mut self) {
         self.overrules_epochs = true;
     }
@@ -146,32 +148,43 @@ impl Patch {
         let mut outcome = Accepted::Nothing;
         let mut len = 0;
         for batch in any_batches(records).map_while(std::result::Result::ok) {
+            // The first batch may begin before the fetch offset, but not before the damage.
             let min = if self.offsets.is_empty() { self.damage.offsets.start } else { self.offsets.end };
-            let Some(offsets) = batch.verify_crc().ok().and_then(|()| check_offsets(&batch, min).ok()) else { break };
-            if offsets.end <= self.offsets.end || (offsets.start > self.offsets.end && !self.is_compacted) {
+            if batch.verify_crc().is_err() {
+                break;
+            }
+            let Ok(offsets) = check_offsets(&batch, min) else { break };
+
+            let follows_gap = offsets.start > self.offsets.end;
+            if offsets.end <= self.offsets.end || (follows_gap && !self.is_compacted) {
                 break;
             }
             // In a compacted log, only the next batch shows a base offset that is too high.
             let next = AnyBatch::first(&records[len + batch.size()..]);
-            if offsets.start > self.offsets.end && next.is_ok_and(|next| Offset(next.base_offset()) < offsets.end) {
+            if follows_gap && next.is_ok_and(|next| Offset(next.base_offset()) < offsets.end) {
                 break;
             }
+
             if offsets.end > self.damage.offsets.end {
+                // The replica has no batch in the rest of the range and has committed it, so that is a gap.
                 if offsets.start >= self.damage.offsets.end && offsets.start <= high_watermark {
                     self.offsets.end = self.damage.offsets.end;
                 }
                 break;
             }
+
             let epoch = LeaderEpoch::from_wire(batch.partition_leader_epoch());
             outcome = self.check_epoch(epoch, offsets.end - 1, high_watermark);
             if outcome != Accepted::Progress {
                 break;
             }
+
             self.epochs.assign_if_newer(epoch, offsets.start);
             self.records += if let AnyBatch::Batch(batch) = batch { i64::from(batch.count()) } else { 1 };
             self.offsets = self.offsets.start.min(offsets.start)..offsets.end;
             len += batch.size();
         }
+
         if len > 0 {
             self.write(&records[..len])?;
         }
@@ -185,11 +198,15 @@ impl Patch {
         let known = self.lineage.epoch_of(offset);
         let next = self.lineage.entries().iter().find(|entry| (offset + 1..=end).contains(&entry.start_offset));
         let max = next.map(|next| next.epoch).or(known);
+
+        // An epoch that contradicts the log's epochs, or descends within the patch, is of another lineage.
         if epoch < known.max(self.epochs.latest()) || (max.is_some() && epoch > max) {
             let min = self.lineage.epoch_of(self.damage.offsets.start - 1).max(self.epochs.latest());
             let fits = offset < high_watermark && (min..=self.lineage.epoch_of(end)).contains(&epoch);
             return if self.overrules_epochs && fits { Accepted::Progress } else { Accepted::Nothing };
         }
+
+        // Any other epoch is possible. If the log cannot confirm it, the replica must have committed the batch.
         let is_certain = epoch == max || (epoch == known && self.damage.kind != DamageKind::Torn);
         if is_certain || offset < high_watermark || self.accepts_uncommitted {
             Accepted::Progress
@@ -198,7 +215,7 @@ impl Patch {
         }
     }
 
-    /// Startup removes a file with this suffix, also Kafka's.
+    /// The temporary file. Startup removes a file with this suffix, and so does Kafka's.
     pub(super) fn path(&self) -> std::path::PathBuf {
         self.files.dir.join(format!("patch-{}.deleted", self.damage.kind as u8))
     }

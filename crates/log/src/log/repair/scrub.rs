@@ -13,7 +13,8 @@ use crate::error::{IoContext, Result};
 use crate::log::{Log, LogVersion};
 use crate::scan::{BACKGROUND_BYTES, Header, Hole, Step, Walk, Window, check_batch};
 
-/// Bytes checked in one step, unless a batch or a hole is larger. Longer steps delay requests, and shorter ones cost seeks.
+/// Bytes checked in one step, unless a batch or a hole is larger. Longer steps delay requests, and shorter ones
+/// cost seeks.
 const STEP_BYTES: u64 = 256 << 10;
 
 /// Where a check continues.
@@ -60,7 +61,8 @@ impl ScrubCursor {
         self.kind = if is_sole { DamageKind::Lost } else { DamageKind::Missing };
     }
 
-    /// Also records the offsets between two segments, from `cleaned_to` on, if nothing shows that the log was compacted.
+    /// Also records the offsets between two segments, from `cleaned_to` on, if nothing shows that the log was
+    /// compacted.
     pub fn find_gaps_from(&mut self, cleaned_to: Offset) {
         self.dense_from = cleaned_to;
     }
@@ -80,6 +82,7 @@ pub struct Scrubbed {
     pub findings: Vec<String>,
 }
 
+/// What one step has found, before it is recorded in the log.
 struct Checked {
     next: Place,
     /// The offset after the last batch or hole.
@@ -109,28 +112,36 @@ pub fn scrub(log: &Mutex<Log>, cursor: &mut ScrubCursor) -> Result<Option<Scrubb
         if cursor.offset() >= log.log_end_offset || log.check_open().is_err() {
             return Ok(None);
         }
+
+        // The transactions of the earlier steps are void if the log was truncated or a segment was replaced.
         let seen = cursor.seen.replace((log.version(), log.swaps));
         if !seen.is_some_and(|(version, swaps)| log.is_version(&version) && log.swaps == swaps) {
             cursor.transactions = Transactions::default();
         }
         log.segment_view(cursor.offset())
     };
+
+    // If the segment changes during the check, its result or error is dropped, and the next step repeats it.
     let checked = view.check(cursor.place, &mut cursor.transactions);
     let mut log = log.lock();
     let Some(at) = log.index_of(&view) else { return Ok(Some(Scrubbed::default())) };
     let mut checked = checked?;
+
+    // Offsets between the end of a segment and the next one are a hole, unless compaction can explain them.
     let gap = checked.end..checked.next.offset;
     let dense_from = cursor.dense_from.max(log.compacted().rewritten_to);
     if checked.is_dense && !log.config.compact && gap.start >= dense_from && !gap.is_empty() {
         let bytes = checked.bytes.end..checked.bytes.end;
         checked.holes.push(Hole { offsets: gap, bytes, reason: "the next records are missing".to_owned() });
     }
+
     if checked.is_gone {
         // Flushes need a file until the repair.
         let path = view.segment.path(&view.files);
         view.files.disk.open(&path, OpenMode::Create).context("creating", &path)?;
         log.segments[at].release();
     }
+
     log.forget_outdated(at, cursor.offset(), &checked);
     cursor.place = checked.next;
     Ok(Some(log.record_check(at, checked, cursor.kind)))
@@ -152,9 +163,9 @@ impl Log {
         Ok(end..view.offsets.end)
     }
 
-    /// Records the holes among the batches that a truncation to `offset` reads, and returns the new findings. The
-    /// truncation trusts their headers, so it would fail or cut in the wrong place. An I/O error only ends the check: as a
-    /// hole, it would make the truncation remove the whole segment.
+    /// Records the holes among the batches that a truncation to `offset` reads, and returns the new findings.
+    /// The truncation trusts their headers, so it would fail or end in the wrong place. An I/O error only ends
+    /// the check: as a hole, it would make the truncation remove the whole segment.
     pub fn scrub_before_truncation(&mut self, offset: Offset) -> Vec<String> {
         let offset = self.before_holes(offset);
         let last = (offset - 1).max(self.segments[0].base_offset);
@@ -162,11 +173,14 @@ impl Log {
         // The search for the newest timestamp may begin much earlier.
         let newest = segment.newest_below(&self.files, offset);
         let mut cursor = ScrubCursor::at(if newest.is_ok() { last } else { segment.base_offset });
+
         let mut findings = Vec::new();
         while cursor.offset() <= offset.min(self.log_end_offset - 1) {
-            let (at, view) = (self.segment_at(cursor.offset()), self.segment_view(cursor.offset()));
+            let at = self.segment_at(cursor.offset());
+            let view = self.segment_view(cursor.offset());
             let Ok(file) = view.segment.file(&view.files) else { break };
             let Ok(checked) = view.check_file(&**file, cursor.place, &mut cursor.transactions) else { break };
+
             cursor.place = checked.next;
             let holes = Checked { disputed: Vec::new(), has_wrong_files: false, ..checked };
             findings.extend(self.record_check(at, holes, cursor.kind).findings);
@@ -174,8 +188,8 @@ impl Log {
         findings
     }
 
-    /// Forgets damage that is readable, as after a transient I/O error, a restore from a backup, or a wrong line in the damage
-    /// checkpoint. The check has started at `from`.
+    /// Forgets damage that is readable, as after a transient I/O error, a restore from a backup, or a wrong
+    /// line in the damage checkpoint. The check has started at `from`.
     fn forget_outdated(&mut self, at: usize, from: Offset, checked: &Checked) {
         if let Some(intact) = &checked.intact {
             let applies = |kind| matches!(kind, DamageKind::Missing | DamageKind::Lost);
@@ -186,13 +200,19 @@ impl Log {
             }
             self.segments[at].remove_holes(&checked.bytes);
         }
-        checked.present.iter().for_each(|offsets| self.damage.subtract(offsets, DamageKind::is_hole));
+
+        for offsets in &checked.present {
+            self.damage.subtract(offsets, DamageKind::is_hole);
+        }
     }
 
+    /// Records the damage that a step has found in the segment at index `at`. Holes are recorded as `kind`.
     fn record_check(&mut self, at: usize, checked: Checked, kind: DamageKind) -> Scrubbed {
         let path = self.segments[at].path(&self.files);
         let offsets = self.segments[at].base_offset..self.segment_end(at);
+        // A hole without offsets has lost no record, but its bytes must leave the file.
         let has_wrong_files = checked.has_wrong_files || checked.holes.iter().any(|hole| hole.offsets.is_empty());
+
         let mut findings = Vec::new();
         for hole in checked.holes {
             let is_needed = hole.offsets.end > self.log_start_offset;
@@ -203,33 +223,44 @@ impl Log {
                 self.segments[at].add_hole(hole);
             }
         }
+
         for Header { base_offset, last_offset, .. } in checked.disputed {
             if self.damage.add(base_offset..last_offset + 1, DamageKind::Disputed) {
                 findings.push(format!("{} has an unexpected leader epoch at offset {base_offset}", path.display()));
             }
         }
+
         if has_wrong_files && !self.damage().any(|damage| overlap(&damage.offsets, &offsets)) {
             self.damage.add(offsets, DamageKind::Files);
             findings.push(format!("{} is removed, or does not match its indexes", path.display()));
         }
+
         Scrubbed { bytes: checked.bytes.end - checked.bytes.start, findings }
     }
 }
 
 impl SegmentView {
+    /// Checks one step from `cursor` on. If the segment's file can't be read, the whole segment is a hole.
     fn check(&self, cursor: Place, transactions: &mut Transactions) -> Result<Checked> {
         let path = self.segment.path(&self.files);
         // A handle of its own shows that the name exists, and leaves the readers' readahead alone.
         let checked = match self.files.disk.open(&path, OpenMode::Read).context("opening", &path) {
             Ok(file) => self.check_file(&*file, cursor, transactions),
-            Err(error) if error.is_not_found() => self.file()?.ok_or(error).and_then(|held| {
-                Ok(Checked { has_wrong_files: true, ..self.check_file(&*held, cursor, transactions)? })
-            }),
+            // The log may still have the removed file open.
+            Err(error) if error.is_not_found() => match self.file()? {
+                Some(held) => self
+                    .check_file(&*held, cursor, transactions)
+                    .map(|checked| Checked { has_wrong_files: true, ..checked }),
+                None => Err(error),
+            },
             Err(error) => return Err(error),
         };
+
         match checked {
             Err(error) if error.is_disk_failure() => {
+                // If the directory can't be read either, the error is returned and no damage is recorded.
                 self.files.disk.list(&self.files.dir).context("listing", &self.files.dir)?;
+
                 let hole =
                     Hole { offsets: self.offsets.clone(), bytes: 0..self.segment.size, reason: error.to_string() };
                 let next = Place { offset: self.offsets.end, previous: None, ..cursor };
@@ -252,13 +283,19 @@ impl SegmentView {
 
     fn check_file(&self, file: &dyn File, cursor: Place, transactions: &mut Transactions) -> Result<Checked> {
         let os_file = file.os_file().ok().filter(|_| cursor.is_background);
-        os_file.iter().for_each(|file| platform::disable_readahead(file));
+        if let Some(file) = &os_file {
+            platform::disable_readahead(file);
+        }
+
         let mut walk = if cursor.is_background { self.walk_in_background(file) } else { self.walk(file) };
         let first = self.seek(file, &mut walk, cursor)?;
         let start = walk.position;
         let from = walk.offsets.start;
         let limit = self.segment.size.min(start + STEP_BYTES);
+        // The pages are evicted afterwards only if the step's last one was not cached before.
         let cold = os_file.filter(|file| !platform::is_cached(file, limit.saturating_sub(1)));
+
+        // The step ends after the first batch that reaches the limit, or else at the end of the segment.
         let mut next = Place { offset: self.offsets.end, previous: None, ..cursor };
         let mut batches = Vec::new();
         let mut holes = Vec::new();
@@ -267,8 +304,11 @@ impl SegmentView {
             match step {
                 Step::Hole(hole) => holes.push(hole),
                 Step::Batch(header) => {
-                    batches.push(CheckedBatch { header, end: self.reading(walk.end_transaction(&header))? });
-                    disputed.extend(self.reading(walk.is_disputed(&self.epochs))?.then_some(header));
+                    let end = self.reading(walk.end_transaction(&header))?;
+                    batches.push(CheckedBatch { header, end });
+                    if self.reading(walk.is_disputed(&self.epochs))? {
+                        disputed.push(header);
+                    }
                     if (limit..self.segment.size).contains(&walk.position) {
                         next = Place { offset: walk.offsets.start, previous: Some(header), ..cursor };
                         break;
@@ -276,6 +316,7 @@ impl SegmentView {
                 }
             }
         }
+
         if let Some(file) = &cold {
             // A few pages at a time, and one piece more, because the walk has read ahead.
             for piece in first / BACKGROUND_BYTES..=walk.position.div_ceil(BACKGROUND_BYTES) {
@@ -283,6 +324,7 @@ impl SegmentView {
                 background::yield_if_due();
             }
         }
+
         let has_wrong_files = holes.is_empty() && !indexes_match(self, &batches, transactions)?;
         let intact =
             batches.first().filter(|_| holes.is_empty()).map(|first| first.header.base_offset..walk.offsets.start);
@@ -290,6 +332,7 @@ impl SegmentView {
         let in_holes: i64 = holes.iter().map(|hole| hole.offsets.end - hole.offsets.start).sum();
         let is_dense = in_batches + in_holes == walk.offsets.start - from;
         let present = self.present(from, &batches);
+
         Ok(Checked {
             next,
             end: walk.offsets.start,
@@ -304,8 +347,8 @@ impl SegmentView {
         })
     }
 
-    /// A batch with a gap on both sides may have a wrong base offset. One with another epoch than the log's is of a patch
-    /// that was interrupted.
+    /// See [`Checked::present`]. A batch with a gap on both sides may have a wrong base offset. One with
+    /// another epoch than the log's is of a patch that was interrupted.
     fn present(&self, from: Offset, batches: &[CheckedBatch]) -> Vec<Range<Offset>> {
         let runs = batches.chunk_by(|one, next| one.header.last_offset + 1 == next.header.base_offset);
         let offsets = |run: &[CheckedBatch]| {
@@ -325,6 +368,8 @@ impl SegmentView {
             Some((entry.position, entry.offset))
         };
         let known = cursor.previous.map(|batch| (batch.position, batch.last_offset)).or_else(indexed);
+
+        // The position is only a hint, so the batch there must confirm it.
         let size = self.segment.size;
         if let Some((position, last_offset)) = known.filter(|(position, _)| *position < size)
             && let Ok(batch) = self.reading(check_batch(&mut Window::new(file, 16 << 10), position, size))?

@@ -45,11 +45,13 @@ impl SegmentBuilder {
         let header = Header::parse(batch.bytes(), self.bytes.len() as u64, u64::MAX).map_err(io::Error::other)?;
         let indexes = self.indexes.get_or_insert_with(|| IndexFiles::new(header.base_offset));
         indexes.add(&header, LogConfig::default().index_interval_bytes);
+
         self.epochs.assign_if_newer(header.leader_epoch, header.base_offset);
         if let Some(aborted) = ProducerBatch::of(batch).and_then(|batch| self.producers.apply(&batch)) {
             aborted.encode(indexes.base_offset, &mut indexes.aborted);
         }
         self.producers.replicated_to(Offset::MAX);
+
         self.bytes.extend_from_slice(batch.bytes());
         Ok(())
     }
@@ -67,6 +69,8 @@ impl SegmentBuilder {
     ) -> Option<(SegmentExport, RemoteState)> {
         let mut indexes = self.indexes.take()?;
         indexes.add_time();
+
+        // The export lists only the segment's own epochs, but its checkpoint has the earlier ones too.
         let mut own_epochs = self.epochs.clone();
         own_epochs.truncate_from_start(indexes.base_offset);
         let export = SegmentExport {
@@ -83,6 +87,7 @@ impl SegmentBuilder {
             epoch_checkpoint: self.epochs.format().into_bytes(),
             check: None,
         };
+
         let producers = self.producers.states().collect();
         Some((export, RemoteState { next_offset: indexes.next_offset, epochs: self.epochs.clone(), producers }))
     }

@@ -1,7 +1,7 @@
 //! Prepares a rolled segment for its copy to tiered storage.
 //!
-//! The copy outlives all replicas and cannot be repaired, so every batch is verified. The indexes have no checksums, and
-//! are derived in the same pass.
+//! The copy outlives all replicas and cannot be repaired, so every batch is verified. The indexes have no
+//! checksums, and are derived in the same pass.
 
 use std::fmt;
 use std::ops::Range;
@@ -25,7 +25,8 @@ use crate::text::{bad, read_file};
 /// A verified segment and its other files, in Kafka's formats.
 #[derive(Debug)]
 pub struct SegmentExport {
-    /// Its base offset. If all its batches are copied already, this is the start of the gap after them, and `size` is 0.
+    /// The segment's base offset. If all its batches are copied already, this is the start of the gap after
+    /// them, and `size` is 0.
     pub base_offset: Offset,
     /// The next segment's base offset.
     pub end_offset: Offset,
@@ -88,8 +89,11 @@ pub fn export_segment(log: &Mutex<Log>, base_offset: Offset) -> Result<SegmentEx
     let index_interval = locked.config.index_interval_bytes;
     locked.check_exportable(&view, base_offset)?;
     drop(locked);
+
     let snapshot = repair_snapshot(log, view.offsets.end);
     let export = snapshot.and_then(|snapshot| view.export(first_offset, copied_to, index_interval, snapshot));
+
+    // If the segment has changed meanwhile, that takes precedence over the result and over any error.
     log.lock().check_exportable(&view, base_offset)?;
     export
 }
@@ -104,6 +108,7 @@ pub fn repair_snapshot(log: &Mutex<Log>, base_offset: Offset) -> Result<Vec<u8>>
     if let Some(producers) = read_snapshot(&files, base_offset)? {
         return Ok(snapshot::format(producers.states()));
     }
+
     let (producers, mut log) = read_optimistically(log, Log::view_of_all, |view| view.producers_at(base_offset));
     let producers = producers?;
     log.writable()?;
@@ -125,9 +130,13 @@ impl Log {
         if !is_rolled || start != base_offset || end <= self.log_start_offset {
             return Err(LogError::Interrupted);
         }
+
         // The producer state depends on the earlier segments too.
         let damage = self.damage().find(|damage| damage.kind != DamageKind::Lost && damage.offsets.start < end);
-        damage.map_or(Ok(()), |damage| Err(LogError::Damaged { offset: damage.offsets.start }))
+        match damage {
+            Some(damage) => Err(LogError::Damaged { offset: damage.offsets.start }),
+            None => Ok(()),
+        }
     }
 }
 
@@ -173,15 +182,19 @@ impl SegmentView {
         let mut epochs = self.epochs.clone();
         epochs.truncate_from_end(end_offset);
         let epoch_checkpoint = epochs.format().into_bytes();
+
         let file = Arc::clone(self.segment.file(&self.files)?);
         let mut indexes = self.verify(&*file, index_interval)?;
         if (indexes.next_offset..end_offset).contains(&copied_to) {
             // The gap may be one of removed files. A copy that covered it would displace their remote segments.
             indexes = IndexFiles { newest: indexes.newest, ..IndexFiles::new(copied_to) };
         }
+
+        // The log has no epochs below its start offset, so the first one is extended back to the base offset.
         let base_offset = indexes.base_offset;
         let mut epochs = self.epochs_from(epochs, first_offset.max(base_offset))?;
         epochs[0].start_offset = base_offset;
+
         Ok(SegmentExport {
             base_offset,
             end_offset,
@@ -207,12 +220,14 @@ impl SegmentView {
         Ok(epochs.entries().to_vec())
     }
 
+    /// Verifies every batch, and derives the three indexes from them.
     fn verify(&self, file: &dyn File, index_interval: u64) -> Result<IndexFiles> {
         let base_offset = self.offsets.start;
         let snapshot = read_snapshot(&self.files, base_offset)?;
         // Without a snapshot, only the index knows the transactions that began before the segment.
         let stored = if snapshot.is_none() && base_offset > Offset::ZERO { self.aborted()? } else { None };
         let mut producers = snapshot.unwrap_or_default();
+
         let mut aborted = Vec::new();
         let mut indexes = IndexFiles::new(base_offset);
         let mut walk = self.walk_in_background(file);
@@ -220,12 +235,17 @@ impl SegmentView {
             indexes.add(&batch, index_interval);
             if batch.is_transactional() {
                 let end = self.reading(walk.end_transaction(&batch))?;
-                aborted.extend(ProducerBatch::of_header(&batch, end).and_then(|batch| producers.apply(&batch)));
+                if let Some(batch) = ProducerBatch::of_header(&batch, end) {
+                    aborted.extend(producers.apply(&batch));
+                }
                 producers.replicated_to(Offset::MAX);
             }
         }
+
         indexes.add_time();
-        stored.unwrap_or(aborted).iter().for_each(|entry| entry.encode(base_offset, &mut indexes.aborted));
+        for entry in stored.unwrap_or(aborted) {
+            entry.encode(base_offset, &mut indexes.aborted);
+        }
         Ok(indexes)
     }
 }

@@ -32,6 +32,7 @@ impl RemoteState {
         if epochs.latest().is_none() {
             return Err(bad(Path::new(EPOCHS), format!("has no epoch below offset {next_offset}")));
         }
+
         let is_earlier = |it: &ProducerState| it.last_offset.max(it.current_txn_first_offset) < Some(next_offset);
         let producers = snapshot::parse(producer_snapshot)
             .map(Vec::from_iter)
@@ -90,8 +91,8 @@ impl ProducerReplay {
 }
 
 impl Log {
-    /// Whether a remote segment reaches further than this log, by the last leader epoch and then the end offset. A longer
-    /// segment of an older epoch is what an unclean election has left behind.
+    /// Whether a remote segment reaches further than this log, by the last leader epoch and then the end
+    /// offset. A longer segment of an older epoch is what an unclean election has left behind.
     pub fn is_behind(&self, state: &RemoteState) -> bool {
         let theirs = state.epochs.latest();
         let ours = self.epoch_for_offset(self.log_end_offset - 1).or(theirs);
@@ -102,7 +103,8 @@ impl Log {
     ///
     /// A log with epoch 0 at the offsets 0 to 599 diverges at 100 from a segment whose epoch 1 begins there.
     pub fn diverges_from(&self, state: &RemoteState) -> Option<Offset> {
-        // Its epochs begin at the log start offset of the time of the copy. The earlier offsets are deleted, not lost.
+        // The remote epochs begin at the log start offset of the time of the copy. The earlier offsets are
+        // deleted, not lost.
         let remote_start = state.epochs().first().map_or(Offset::ZERO, |entry| entry.start_offset);
         let local = self.local_log_start_offset().max(remote_start)..self.log_end_offset;
         let is_shared =
@@ -123,7 +125,8 @@ impl Log {
     /// Removes all segments of a tiered log, which then continues after `state`. It starts at `log_start`, or with the
     /// first epoch of `state` if that is later. The caller writes the checkpoints.
     ///
-    /// The new segment is created last, so a crash leaves a prefix of the old log, an empty log, or the whole new state.
+    /// The new segment is created last, so a crash leaves a prefix of the old log, an empty log, or the whole
+    /// new state.
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
@@ -132,17 +135,22 @@ impl Log {
         self.writable()?;
         self.invalidate_from(Offset::ZERO)?;
         self.recent.clear();
+
+        // The state in memory is replaced even if the removal fails. The error then poisons the log below.
         let dropped = self.drop_segments(|_| true);
         let offset = state.next_offset;
         // A placeholder until the files are created. It stays if that fails.
         self.segments = vec![Segment::existing(offset, 0)];
         self.log_end_offset = offset;
         self.flushes.restarted_at(offset);
-        self.log_start_offset = state.epochs().first().map_or(offset, |it| it.start_offset).max(log_start).min(offset);
+
+        let remote_start = state.epochs().first().map_or(offset, |first| first.start_offset);
+        self.log_start_offset = remote_start.max(log_start).min(offset);
         self.epochs.clear();
         self.epochs.merge(&state.epochs);
         self.epochs.truncate_from_start(self.log_start_offset);
         self.epochs.truncate_from_end(offset);
+
         self.producers = Producers::from_states(state.producers.iter().copied());
         self.synced_snapshot = Some(offset);
         self.written_snapshot = None;
@@ -150,14 +158,17 @@ impl Log {
         self.remote.lineage_version += 1;
         self.set_highest_remote_offset(Some(offset - 1));
         self.closed_cleanly = false;
+
         dropped.and_then(|()| self.write_restarted()).inspect_err(|_| self.poison())?;
         self.assert_invariants();
         Ok(())
     }
 
+    /// Durably writes the files of the restarted log, its segment last.
     fn write_restarted(&mut self) -> Result<()> {
         self.save_damage()?;
         self.trim_compaction(Offset::MAX)?;
+
         let files = &self.files;
         let offset = self.log_end_offset;
         remove_snapshots(files)?;
@@ -167,8 +178,8 @@ impl Log {
         files.disk.sync_dir(&files.dir).context("syncing", &files.dir)
     }
 
-    /// Empties this copy of `source`, and restarts it at the local log start offset. It takes over the transactions that
-    /// begin in remote segments, without which their abort markers would not be indexed.
+    /// Empties this copy of `source`, and restarts it at the local log start offset. It takes over the
+    /// transactions that begin in remote segments, without which their abort markers would not be indexed.
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
