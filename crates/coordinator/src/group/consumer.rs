@@ -7,7 +7,7 @@
 //! | Reconciling | a member has not reached the target assignment |
 //! | Stable | every member is in the assignment epoch and owns its target |
 //!
-//! Each member has its own [`MemberState`], because a partition moves only after its previous owner has revoked it
+//! Each member has its own `MemberState`, because a partition moves only after its previous owner has revoked it
 //! (KIP-848). For example, A owns all four partitions of a topic in epoch 2. B joins, which bumps the group epoch to
 //! 3, with the targets 0 and 1 for A, and 2 and 3 for B:
 //!

@@ -68,7 +68,7 @@ impl Log {
     #[inline]
     pub(super) fn roll_if_unusable(&mut self, now_ms: i64) -> Result<()> {
         let active = self.active();
-        // A segment has a tail once this process has created it or appended to it.
+        // A segment has a tail from its creation or first append in this process, until it is truncated or sealed.
         if active.tail().is_some() || (active.size == 0 && active.base_offset == self.log_end_offset) {
             return Ok(());
         }
