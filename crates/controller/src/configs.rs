@@ -14,8 +14,8 @@ pub fn with_overrides(config: &BrokerConfig, image: &Image) -> BrokerConfig {
     config.with_dynamic(DynamicConfig { broker, default: overrides(ConfigResource::default_broker()) }).0
 }
 
-/// Logs the static settings that dynamic ones hide, unless the node has a broker, which logs them.
-pub(crate) fn warn_of_hidden(config: &BrokerConfig) {
+/// Logs the static settings that dynamic ones override, unless the node has a broker, which logs them.
+pub(crate) fn warn_of_overridden(config: &BrokerConfig) {
     if !config.is_broker() {
         for setting in hidden::find(config.statics(), config.dynamic()) {
             tracing::warn!("{setting}. {}", setting.remedy(config.node_id().0));

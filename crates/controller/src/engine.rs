@@ -1,8 +1,27 @@
 //! The controller's state machine.
 //!
+//! | state | entered by | behaviour |
+//! |---|---|---|
+//! | standby | the start, or [`Event::LeadershipLost`] | follows the committed image; requests get NOT_CONTROLLER |
+//! | active | [`Event::LeadershipGained`] | also has the pending image, broker sessions and deferred responses |
+//!
 //! Requests are handled against the pending image, which includes uncommitted records, so that many decisions can share
 //! one fsync. Each response is deferred until every record that it has seen is committed. If the records cannot be
 //! committed, the pending image is reset to the committed one and the deferred requests fail.
+//!
+//! # Example
+//!
+//! The log ends at offset 100, and all of it is committed.
+//!
+//! ```text
+//! event                                  effects                    log end  high watermark
+//! Request 1 creates t with 2 partitions  Append of offsets 100-102  103      100
+//! Request 2 creates t too                none                       103      100
+//! Committed                              Respond to 1 and 2         103      103
+//! ```
+//!
+//! Request 2 has no records, but its TOPIC_ALREADY_EXISTS rests on those of request 1, so it waits as well. After
+//! [`Event::WriteFailed`] in place of the commit, both get KAFKA_STORAGE_ERROR, and the log ends at 100 again.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,7 +29,7 @@ use std::time::Duration;
 
 use milena_config::BrokerConfig;
 use milena_io::Rng;
-use milena_metadata::{ConfigResourceType, Image, KRAFT_VERSION, ReplayError, VersionedRecord};
+use milena_metadata::{ConfigResourceType, Image, KRAFT_VERSION, PartitionSet, ReplayError, VersionedRecord};
 use milena_protocol::messages::NoOpRecord;
 use milena_protocol::{ApiKey, ErrorCode, MetadataRecord, Uuid};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
@@ -18,10 +37,10 @@ use milena_types::{BrokerEpoch, BrokerId, Offset};
 use crate::apis::{self, Context};
 use crate::cluster::heartbeat;
 use crate::cluster::sessions::BrokerSessions;
-use crate::configs::{warn_of_hidden, with_overrides};
-use crate::failover::Failover;
+use crate::configs::{warn_of_overridden, with_overrides};
+use crate::failover::{Failover, SilentBroker};
 use crate::mutations::MutationBuckets;
-use crate::partitions::change::{BrokerChange, elect_all, leaves_single_copy};
+use crate::partitions::change::{BrokerChange, PartitionChangeBuilder, elect_all};
 use crate::partitions::periodic_elections::PeriodicElections;
 use crate::policies::PartitionTotals;
 use crate::reports::BrokerReports;
@@ -73,7 +92,7 @@ pub enum Event {
     Fetched(BrokerId),
     /// A NoOpRecord is due.
     Idle,
-    /// A request. It gets exactly one [`Effect::Respond`].
+    /// A request, which gets exactly one [`Effect::Respond`].
     Request(RequestId, Request),
     /// The time of [`Engine::next_deadline`] may have come.
     Tick,
@@ -88,7 +107,7 @@ pub enum Effect {
     Respond(RequestId, Result<Vec<u8>, RequestError>),
 }
 
-/// The records of one decision. They apply to the image of all earlier records.
+/// The records of one decision, which apply to the image of all earlier records.
 #[derive(Debug)]
 pub struct Append {
     /// The log end offset before the append.
@@ -114,7 +133,7 @@ pub struct Engine {
     mutations: MutationBuckets,
     /// Milliseconds since 1970.
     wall_ms: i64,
-    /// When to look for expired delegation tokens.
+    /// When to check for expired delegation tokens.
     token_check_at: Duration,
 }
 
@@ -184,24 +203,10 @@ impl Engine {
         if let Some(active) = &mut self.active {
             active.reports.set_clock(now);
         }
+
         match event {
             Event::Committed(committed) => self.on_committed(*committed, effects),
-            Event::LeadershipGained => {
-                assert!(self.active.is_none(), "the controller is already active");
-                let timeout = self.static_config.broker_session_timeout();
-                let local = (self.static_config.node_id(), self.incarnation_id);
-                let sessions = BrokerSessions::new(local, timeout, &self.committed.image, now);
-                let mut pending = Pending::new(&self.committed, &self.static_config, now);
-                warn_of_hidden(&pending.config);
-                let own = pending.image.cluster().broker(local.0);
-                let has_survivor = own.is_some_and(|own| !own.fenced && own.incarnation_id == self.incarnation_id);
-                let failover = Failover::new(&self.static_config, self.last_leader.take(), now);
-                let reports = BrokerReports::new(timeout, now, pending.end_offset, has_survivor, failover);
-                if pending.image.cluster().brokers().any(|it| reports.may_be_in_session(pending.image.cluster(), it)) {
-                    pending.elections.schedule_unclean(now + timeout);
-                }
-                self.active = Some(Active { pending, sessions, reports, deferred: VecDeque::new() });
-            }
+            Event::LeadershipGained => self.on_leadership_gained(now),
             Event::LeadershipLost => {
                 if let Some(mut active) = self.active.take() {
                     active.fail_deferred(ErrorCode::NOT_CONTROLLER, effects);
@@ -216,13 +221,16 @@ impl Engine {
             }
             Event::VotersAppended => self.active.as_mut().expect("only the leader appends").pending.end_offset += 1,
             Event::BrokerExited(id, epoch) => {
-                self.active.iter_mut().for_each(|active| active.reports.record_survivor());
+                if let Some(active) = &mut self.active {
+                    active.reports.record_survivor();
+                }
                 self.on_broker_exited(now, id, epoch, effects);
             }
             Event::BrokerReplaced(id, epoch, disconnected) => {
                 if let Some(active) = &mut self.active {
-                    let remote = disconnected.into_iter().filter(|id| *id != self.static_config.node_id());
-                    remote.for_each(|id| active.reports.record_silence(id));
+                    for remote in disconnected.into_iter().filter(|id| *id != self.static_config.node_id()) {
+                        active.reports.record_silence(remote);
+                    }
                 }
                 self.on_broker_exited(now, id, epoch, effects);
             }
@@ -240,10 +248,35 @@ impl Engine {
         }
     }
 
+    fn on_leadership_gained(&mut self, now: Duration) {
+        assert!(self.active.is_none(), "the controller is already active");
+
+        let timeout = self.static_config.broker_session_timeout();
+        let node_id = self.static_config.node_id();
+        let sessions = BrokerSessions::new(node_id, self.incarnation_id, timeout, &self.committed.image, now);
+        let mut pending = Pending::new(&self.committed, &self.static_config, now);
+        warn_of_overridden(&pending.config);
+
+        // If the broker of this process is unfenced already, it has run since before the election.
+        let cluster = pending.image.cluster();
+        let own = cluster.broker(node_id);
+        let has_survivor = own.is_some_and(|own| !own.fenced && own.incarnation_id == self.incarnation_id);
+        let failover = Failover::new(&self.static_config, self.last_leader.take(), now);
+        let reports = BrokerReports::new(timeout, now, pending.end_offset, has_survivor, failover);
+
+        // The previous controller may have fenced a broker early, so unclean elections wait for one session.
+        if cluster.brokers().any(|broker| reports.may_be_in_session(cluster, broker)) {
+            pending.elections.schedule_unclean(now + timeout);
+        }
+
+        self.active = Some(Active { pending, sessions, reports, deferred: VecDeque::new() });
+    }
+
     fn on_committed(&mut self, committed: Committed, effects: &mut Vec<Effect>) {
         let high_watermark = committed.high_watermark;
         assert!(high_watermark >= self.committed.high_watermark, "the high watermark fell to {high_watermark}");
         self.committed = committed;
+
         let Some(Active { pending, deferred, .. }) = &mut self.active else { return };
         assert!(high_watermark <= pending.end_offset, "{high_watermark} is past the log end {}", pending.end_offset);
         pending.voters.clone_from(&self.committed.voters);
@@ -251,6 +284,7 @@ impl Engine {
             // The two images are equal. Sharing one halves the memory.
             pending.image = self.committed.image.clone();
         }
+
         let released = deferred.partition_point(|deferred| deferred.offset <= high_watermark);
         effects.extend(deferred.drain(..released).map(|deferred| Effect::Respond(deferred.id, Ok(deferred.response))));
     }
@@ -260,11 +294,14 @@ impl Engine {
         let Some(Active { pending, sessions, reports, deferred }) = &mut self.active else {
             return effects.push(reject(ErrorCode::NOT_CONTROLLER));
         };
+
+        // Handlers can only read the reports, and a heartbeat's own decision must see the evidence that it brings.
         if request.key == ApiKey::BROKER_HEARTBEAT
             && let Ok(heartbeat) = request.decode()
         {
             reports.record(&pending.image, heartbeat);
         }
+
         let quota = self.mutations.quota(&request, &pending.image, &pending.config, now);
         let context = Context {
             view: pending.view(reports),
@@ -275,6 +312,8 @@ impl Engine {
             now,
             wall_ms: self.wall_ms,
         };
+
+        // A handler returns its records and does not apply them, so its panic leaves the metadata as it was.
         let (records, response) = match catch_unwind(AssertUnwindSafe(|| apis::handle(context, &request))) {
             Ok(Ok(decision)) => decision,
             Ok(Err(error)) => return effects.push(Effect::Respond(id, Err(error))),
@@ -283,9 +322,12 @@ impl Engine {
                 return effects.push(reject(ErrorCode::UNKNOWN_SERVER_ERROR));
             }
         };
+
         if !records.is_empty() {
+            // A metadata transaction is atomic by its markers, and may span batches.
             let is_transaction = matches!(records[0], MetadataRecord::BeginTransaction(_));
-            match pending.append(records, apis::is_atomic(request.key) && !is_transaction, now) {
+            let is_one_batch = apis::is_atomic(request.key) && !is_transaction;
+            match pending.append(records, is_one_batch, now) {
                 Ok(append) => effects.push(Effect::Append(append)),
                 Err(error) => {
                     tracing::error!(api = request.key.name(), %error, "a request's records contradict the metadata");
@@ -293,9 +335,17 @@ impl Engine {
                 }
             }
         }
+
+        // Even a response without records of its own may rest on uncommitted ones.
         if pending.end_offset == self.committed.high_watermark {
             effects.push(Effect::Respond(id, Ok(response)));
         } else {
+            debug_assert!(
+                deferred.back().is_none_or(|last| last.offset <= pending.end_offset),
+                "a response waits for {:?}, past the log end {}",
+                deferred.back().map(|last| last.offset),
+                pending.end_offset
+            );
             deferred.push_back(DeferredResponse { offset: pending.end_offset, id, request, response });
         }
     }
@@ -303,32 +353,43 @@ impl Engine {
     /// Makes one decision per step, so that each leader election sees the result of the previous one.
     fn on_tick(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let Some(active) = &mut self.active else { return };
+
         let fencing = active.expire_session(now, self.static_config.node_id()).or_else(|| active.fence_silent());
+        if let Some(records) = fencing {
+            return self.append_own(now, records, effects);
+        }
+
+        // `Pending::view` would borrow `elections` too.
         let Active { pending, reports, .. } = active;
         let Pending { image, kraft_version, voters, config, end_offset, elections, totals } = pending;
         let view =
             View { image, kraft_version: *kraft_version, voters, config, totals, reports, next_offset: *end_offset };
-        let records = match fencing {
-            Some(records) => records,
-            None if self.token_check_at <= now && !image.delegation_tokens().is_empty() => {
-                let removals = tokens::remove_expired(view, self.wall_ms);
-                if removals.is_empty() {
-                    self.token_check_at = now + config.delegation_token_expiry_check_interval();
-                }
-                removals
+
+        let records = if self.token_check_at <= now && !image.delegation_tokens().is_empty() {
+            // One step removes a limited number of tokens, so the check stays due until it finds none.
+            let removals = tokens::remove_expired(view, self.wall_ms);
+            if removals.is_empty() {
+                self.token_check_at = now + config.delegation_token_expiry_check_interval();
             }
-            None => elections.run_due(view, now),
+            removals
+        } else {
+            elections.run_due(view, now)
         };
         self.append_own(now, records, effects);
     }
 
+    /// Ends the session of a broker whose process has ended, and fences it.
     fn on_broker_exited(&mut self, now: Duration, id: BrokerId, epoch: BrokerEpoch, effects: &mut Vec<Effect>) {
         let Some(Active { pending, sessions, reports, .. }) = &mut self.active else { return };
-        let broker = pending.image.cluster().broker(id).filter(|broker| broker.epoch == epoch);
-        let Some(broker) = broker.filter(|it| !sessions.is_local(id, it.incarnation_id)) else { return };
+        let Some(broker) = pending.image.cluster().broker(id) else { return };
+        if broker.epoch != epoch || sessions.is_local(id, broker.incarnation_id) {
+            return;
+        }
+
         reports.record_silence(id);
         reports.failover.on_session_ended(id);
         sessions.end(id);
+
         if !broker.fenced {
             tracing::info!(broker = id.0, "fencing a broker whose process has ended");
             let records = heartbeat::fence(pending.view(reports), broker);
@@ -350,25 +411,34 @@ impl Engine {
 impl Active {
     /// The records for the first expired session that has consequences.
     fn expire_session(&mut self, now: Duration, local: BrokerId) -> Option<Records> {
-        std::iter::from_fn(|| self.sessions.take_expired(now)).find_map(|id| {
+        while let Some(id) = self.sessions.take_expired(now) {
             let was_fenced_early = self.reports.failover.on_session_ended(id);
             let view = self.pending.view(&self.reports);
-            let broker = view.image.cluster().broker(id)?;
-            if broker.fenced {
-                return was_fenced_early.then(|| elect_all(view, BrokerChange::Leaving(id), |it| it.leader.is_none()));
+            let Some(broker) = view.image.cluster().broker(id) else { continue };
+
+            if !broker.fenced {
+                // The session of this node's previous process has not timed out. It was expired from the start.
+                if id != local {
+                    tracing::info!(broker = id.0, "fencing a broker whose session has timed out");
+                }
+                return Some(heartbeat::fence(view, broker));
             }
-            if id != local {
-                tracing::info!(broker = id.0, "fencing a broker whose session has timed out");
+
+            // Unclean elections have waited for the end of this session.
+            if was_fenced_early {
+                return Some(elect_all(view, BrokerChange::Leaving(id), |it| it.leader.is_none()));
             }
-            Some(heartbeat::fence(view, broker))
-        })
+        }
+        None
     }
 
-    /// The session goes on, because the broker may be alive.
+    /// The records that fence one silent broker early, by the rules of [`crate::failover`]. Its session goes on,
+    /// because the broker may be alive.
     fn fence_silent(&mut self) -> Option<Records> {
         let cluster = self.pending.image.cluster();
-        let silent = Vec::from_iter(self.reports.failover.silent(cluster));
-        let &(broker, witness) = silent.iter().find(|(broker, _)| self.reports.failover.may_fence(cluster, broker))?;
+        let silent = Vec::from_iter(self.reports.failover.silent_brokers(cluster));
+        let &SilentBroker { broker, witness } =
+            silent.iter().find(|it| self.reports.failover.may_fence(cluster, it.broker))?;
         if leaves_single_copy(self.pending.view(&self.reports), broker.id) {
             self.reports.failover.on_needed(broker);
             return None;
@@ -378,8 +448,12 @@ impl Active {
             "Fencing broker {} early: neither this controller nor broker {witness} hears from it",
             broker.id
         );
+
         // If a whole ISR is silent, all its members stay eligible.
-        silent.iter().for_each(|(broker, _)| self.reports.record_silence(broker.id));
+        for SilentBroker { broker, .. } in &silent {
+            self.reports.record_silence(broker.id);
+        }
+
         self.reports.failover.on_fenced(broker, self.pending.end_offset);
         Some(heartbeat::fence(self.pending.view(&self.reports), broker))
     }
@@ -421,9 +495,12 @@ impl Pending {
         let kraft_version = take_kraft_version(&mut records);
         let version = self.image.features().metadata_version();
         let (image, delta) = self.image.apply(&records)?;
+
         self.totals.update(self.config.policies(), &self.image, &image, &delta);
         self.image = image;
         self.elections.watch_changed(&self.image, &delta, now);
+
+        // The totals are valid for one set of policies, which are part of the brokers' dynamic config.
         if delta.configs.iter().any(|resource| resource.kind == ConfigResourceType::BROKER) {
             let config = with_overrides(&self.config, &self.image);
             if !config.shares_policies(&self.config) {
@@ -431,15 +508,25 @@ impl Pending {
             }
             self.config = config;
         }
+
         let base_offset = self.end_offset;
         if let Some(level) = kraft_version {
             self.kraft_version = level;
             self.end_offset += KRAFT_UPGRADE_RECORDS;
         }
         self.end_offset += records.len() as i64;
+
         let records = records.into_iter().map(|record| VersionedRecord::at(record, version)).collect();
         Ok(Append { base_offset, kraft_version, records, atomic })
     }
+}
+
+/// Whether, without the broker, some partition would commit records that only one replica has.
+fn leaves_single_copy(view: View<'_>, id: BrokerId) -> bool {
+    view.image.topics().partitions_in(PartitionSet::OnBroker(id)).any(|(topic, index, partition)| {
+        let is_one_of_two = partition.isr.len() == 2 && partition.isr.contains(&id);
+        is_one_of_two && PartitionChangeBuilder::new(view, topic, index, partition).min_isr() <= 1
+    })
 }
 
 /// Removes the record that sets `kraft.version`, which only control records store, and returns its level. A no-op
@@ -449,6 +536,7 @@ fn take_kraft_version(records: &mut Records) -> Option<i16> {
         MetadataRecord::FeatureLevel(feature) if feature.name == KRAFT_VERSION => Some((index, feature.feature_level)),
         _ => None,
     })?;
+
     records.remove(index);
     records.push(NoOpRecord {}.into());
     Some(level)

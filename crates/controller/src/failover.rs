@@ -1,6 +1,57 @@
-//! Decides which brokers are replaced during their sessions: the silent ones are fenced, and the slow ones give up
-//! their leaderships. The evidence is not in the metadata log. The brokers repeat it in their heartbeats.
-//! Only a broker that has called itself replaceable is replaced.
+//! Decides when a broker is replaced *early*, which is before its session has expired.
+//!
+//! The evidence is not in the metadata log. Every broker probes its peers, and repeats its *findings* in its
+//! heartbeats. A peer is *silent* once a probe has waited for 1 s. It is *slow* if it was more than 250 ms late for
+//! over half of the last 10 s, and twice as late as some other peer.
+//!
+//! # When a broker is replaced
+//!
+//! Every early replacement needs all of these:
+//!
+//! - `milena.fast.failover.enable` is on, and `broker.session.timeout.ms` is at most its default of 9 s.
+//! - The broker has called itself *replaceable*. Kafka's brokers never do. Milena's are *exempt* for 5 minutes after
+//!   a write with acks=0 or acks=1, which a successor would lack, and for 10 minutes after a return from a failover.
+//! - The replaced brokers, with this one, are in one rack and are fewer than half of all ([`Failover::may_replace`]).
+//!
+//! A **silent** broker is fenced if, in addition:
+//!
+//! 1. it has not fetched the metadata log for 2 s ([`Failover::may_fence`]);
+//! 2. a *witness* has reported it as silent within the last second, and neither of the two is on the controller's
+//!    node ([`Failover::silent_brokers`]);
+//! 3. it is not one of two ISR members of a partition with `min.insync.replicas=1`, because the other would commit
+//!    alone. `fence_silent` in `engine.rs` checks that, and fences the broker.
+//!
+//! A **slow** broker gives up its leaderships if, in addition:
+//!
+//! 1. all peers that have reached it, and at least two, find it slow ([`Failover::is_found_slow`]);
+//! 2. its heartbeat confirms that it knows so ([`Failover::gives_up_leaderships`]);
+//! 3. the rest of the partition's ISR is well, has `min.insync.replicas` members and at least two, and spans two
+//!    racks if the ISR did. `hand_over` in `cluster/heartbeat.rs` checks that, and elects the new leaders.
+//!
+//! A broker whose process is known to have ended needs no such evidence. `on_broker_exited` in `engine.rs` ends its
+//! session and fences it at once.
+//!
+//! # States of a broker
+//!
+//! | state | meaning | ends |
+//! |---|---|---|
+//! | well | no peer finds it silent or slow | with such a finding |
+//! | silent | it has a witness, and has not fetched for 1.5 s | with its next fetch, or its fencing |
+//! | fenced early | it is fenced, but its session goes on | when it has read its fencing, or its session ends |
+//! | slow | its peers have agreed on that | 10 s after they last did |
+//! | demoted | it is slow and replaceable, so preferred elections skip it | when it is no longer both |
+//!
+//! # Example
+//!
+//! The controller runs on node 1 of three. Broker 2 leads one partition, and has read the metadata up to offset 499.
+//!
+//! ```text
+//! 0.0 s  Broker 2 fetches the metadata log, and then its process pauses.
+//! 1.5 s  Its lease has lapsed, and broker 3 reports it as silent.
+//! 2.0 s  The controller appends the partition's new leader at offset 500, and the fencing at 501.
+//! 5.0 s  Broker 2 resumes. Its heartbeat reports offset 499, so it stays fenced.
+//! 5.1 s  Its heartbeat reports offset 501. It knows that it has been replaced, and is unfenced.
+//! ```
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,13 +64,14 @@ use milena_protocol::extended::broker_heartbeat_request::PeerReport;
 use milena_protocol::extended::broker_heartbeat_response::{FailoverState, ProbedBroker};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
-/// A broker fetches the metadata log twice a second.
+/// The time without a fetch of the metadata log after which a broker may be fenced. It fetches twice a second.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
-/// The term of `milena_isr::Lease`.
+/// The term of `milena_isr::Lease`: for this long after a fetch, a broker assumes that it has no successor.
 const LEASE: Duration = Duration::from_millis(1500);
-/// A witness repeats its report four times a second.
+/// The age up to which a witness's report counts. A witness repeats it four times a second.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(1);
-/// The fetches of any broker cause steps more often, so a longer gap is a pause of this process.
+/// The most that one step advances the clock. The fetches of any broker cause steps more often, so a longer gap is a
+/// pause of this process, which must not count as a broker's silence.
 const MAX_STEP: Duration = Duration::from_millis(600);
 /// A broker whose heartbeats are further apart has paused.
 const MAX_HEARTBEAT_GAP: Duration = Duration::from_secs(4);
@@ -32,17 +84,20 @@ const CONVALESCENCE: Duration = Duration::from_secs(10);
 /// Kafka's default `broker.session.timeout.ms`. An operator who raises it wants to wait for brokers.
 const DEFAULT_SESSION_TIMEOUT: Duration = Duration::from_secs(9);
 
+/// The active controller's evidence on silent and slow brokers.
 #[derive(Default)]
 pub(crate) struct Failover {
+    /// The id of this node.
     local: Option<BrokerId>,
+    /// Whether leaders may remove silent and slow followers from their ISRs.
     shrinks_early: bool,
+    /// Whether the settings allow early replacements.
     fences_early: bool,
     /// The monotonic clock at the last step.
     stepped_at: Duration,
     /// The time for which this controller has been running and active. All other times are on this clock.
     now: Duration,
-    /// The previous controller, and how long it had been silent at the activation.
-    predecessor: Option<(BrokerId, Duration)>,
+    predecessor: Option<Predecessor>,
     /// When each registered broker last fetched the metadata log.
     fetched_at: BTreeMap<BrokerId, Duration>,
     brokers: BTreeMap<BrokerId, Process>,
@@ -50,18 +105,43 @@ pub(crate) struct Failover {
     needed_at: BTreeMap<BrokerId, Duration>,
 }
 
-/// What is known of one process of a broker.
+/// The previous active controller.
+#[derive(Clone, Copy)]
+struct Predecessor {
+    id: BrokerId,
+    /// How long it had been silent when this controller became active.
+    silence: Duration,
+}
+
+/// The state of one process of a broker, according to its heartbeats.
 #[derive(Default)]
 struct Process {
     epoch: Option<BrokerEpoch>,
-    /// Its findings, by broker. `None` for Kafka and older releases.
+    /// The findings of its probes, by peer. `None` for Kafka and older releases.
     peers: Option<BTreeMap<BrokerId, PeerReport>>,
     reported_at: Duration,
     /// The offset of its early fencing, until its session ends or it returns.
     fenced_at: Option<Offset>,
     is_replaceable: bool,
+    /// The broker counts as slow until this time.
     slow_until: Duration,
+    /// Whether the broker has confirmed that it is slow and replaceable.
     gives_up_leaderships: bool,
+}
+
+/// An active broker that probes the broker in question.
+struct Observer<'a> {
+    id: BrokerId,
+    process: &'a Process,
+    /// `None` if it has not reached that broker's current process.
+    finding: Option<&'a PeerReport>,
+}
+
+/// A broker that neither the controller nor a witness hears.
+#[derive(Clone, Copy)]
+pub(crate) struct SilentBroker<'a> {
+    pub(crate) broker: &'a Broker,
+    pub(crate) witness: BrokerId,
 }
 
 impl Failover {
@@ -73,16 +153,18 @@ impl Failover {
             shrinks_early,
             fences_early: shrinks_early && config.broker_session_timeout() <= DEFAULT_SESSION_TIMEOUT,
             stepped_at: now,
-            predecessor: predecessor.map(|(id, heard_at)| (id, now.saturating_sub(heard_at))),
+            predecessor: predecessor.map(|(id, heard_at)| Predecessor { id, silence: now.saturating_sub(heard_at) }),
             ..Self::default()
         }
     }
 
+    /// Advances the clock to the monotonic time `now`, but by at most [`MAX_STEP`].
     pub(crate) fn set_clock(&mut self, now: Duration) {
         self.now += now.saturating_sub(self.stepped_at).min(MAX_STEP);
         self.stepped_at = now;
     }
 
+    /// The state of the broker's registered process. That of an earlier process does not count.
     fn of(&self, broker: &Broker) -> Option<&Process> {
         self.brokers.get(&broker.id).filter(|process| process.epoch == Some(broker.epoch))
     }
@@ -100,11 +182,13 @@ impl Failover {
         self.fetched_at.insert(broker.id, self.now);
     }
 
-    /// Records a heartbeat.
+    /// Records a heartbeat: the broker's findings on its peers, and its own state. Also decides whether it is slow.
     pub(crate) fn on_heartbeat(&mut self, cluster: &Cluster, broker: &Broker, heartbeat: &BrokerHeartbeatRequest<'_>) {
         let now = self.now;
+        // The limit on replacements applies only when a broker becomes slow.
         let is_slow =
             self.is_found_slow(cluster, broker) && (self.is_slow(broker) || self.may_replace(cluster, broker));
+
         let process = self.entry(broker);
         let Some(peers) = &heartbeat.peers else { return };
 
@@ -114,33 +198,38 @@ impl Failover {
         process.is_replaceable = heartbeat.is_replaceable;
         process.gives_up_leaderships = heartbeat.gives_up_leaderships && heartbeat.is_replaceable;
 
-        // A broker that can only send never reads its fencing.
-        process.fenced_at.take_if(|fenced_at| Offset(heartbeat.current_metadata_offset) >= *fenced_at);
+        // A heartbeat alone does not end an early fencing, because a broker that can only send never reads it.
+        if process.fenced_at.is_some_and(|fenced_at| Offset(heartbeat.current_metadata_offset) >= fenced_at) {
+            process.fenced_at = None;
+        }
+
         if is_slow {
             process.slow_until = now + CONVALESCENCE;
         }
     }
 
-    /// The other active brokers that probe, each with its finding if it has reached `broker`.
-    fn observers<'a>(
-        &'a self,
-        cluster: &'a Cluster,
-        broker: &'a Broker,
-    ) -> impl Iterator<Item = (BrokerId, &'a Process, Option<&'a PeerReport>)> {
+    /// The other active brokers that probe their peers.
+    fn observers<'a>(&'a self, cluster: &'a Cluster, broker: &'a Broker) -> impl Iterator<Item = Observer<'a>> {
         cluster.brokers().filter(|other| other.id != broker.id && other.is_active()).filter_map(|other| {
             let process = self.of(other)?;
             let finding = process.peers.as_ref()?.get(&broker.id).filter(|it| it.broker_epoch == broker.epoch.0);
-            Some((other.id, process, finding))
+            Some(Observer { id: other.id, process, finding })
         })
     }
 
+    /// The findings on `broker` of the observers that have reached it.
+    fn findings<'a>(&'a self, cluster: &'a Cluster, broker: &'a Broker) -> impl Iterator<Item = &'a PeerReport> {
+        self.observers(cluster, broker).filter_map(|observer| observer.finding)
+    }
+
+    /// Whether the broker's peers agree that it is slow.
     fn is_found_slow(&self, cluster: &Cluster, broker: &Broker) -> bool {
-        let findings = || self.observers(cluster, broker).filter_map(|(.., finding)| finding);
         // Right after a pause, its peers have yet to notice its return.
         let has_paused = self.of(broker).is_some_and(|process| self.now - process.reported_at > MAX_HEARTBEAT_GAP);
         let agrees = |finding: &PeerReport| finding.is_slow && !(finding.is_silent && has_paused);
+
         // A single peer cannot tell a slow broker from a slow link.
-        self.fences_early && findings().all(agrees) && findings().count() >= 2
+        self.fences_early && self.findings(cluster, broker).all(agrees) && self.findings(cluster, broker).count() >= 2
     }
 
     /// Whether its peers have found the broker slow lately.
@@ -160,7 +249,8 @@ impl Failover {
 
     /// Whether the broker is not slow, and no other than `accuser` finds fault with it.
     pub(crate) fn is_well(&self, cluster: &Cluster, broker: &Broker, accuser: BrokerId) -> bool {
-        let mut findings = self.observers(cluster, broker).filter(|(id, ..)| *id != accuser).filter_map(|(.., it)| it);
+        let others = self.observers(cluster, broker).filter(|observer| observer.id != accuser);
+        let mut findings = others.filter_map(|observer| observer.finding);
         !self.is_slow(broker) && findings.all(|finding| !finding.is_silent && !finding.is_slow)
     }
 
@@ -169,39 +259,54 @@ impl Failover {
         self.of(broker).is_some_and(|process| process.fenced_at.is_some())
     }
 
-    /// More failures at once are more likely those of the network, or of this controller.
+    /// Whether the broker may be replaced in addition to those that are already: all must be in one rack, and be
+    /// fewer than half of the cluster. More failures at once are more likely those of the network, or of this
+    /// controller.
     fn may_replace(&self, cluster: &Cluster, broker: &Broker) -> bool {
         let others = cluster.brokers().filter(|other| other.id != broker.id);
         let replaced = Vec::from_iter(others.filter(|other| self.is_fenced_early(other) || self.is_demoted(other)));
+
         let is_one_rack = replaced.iter().all(|other| other.rack.is_some() && other.rack == broker.rack);
         is_one_rack && 2 * (replaced.len() + 1) < cluster.brokers().count()
     }
 
+    /// The time since the broker last fetched the metadata log.
     fn silence(&self, id: BrokerId) -> Duration {
-        match (self.fetched_at.get(&id), self.predecessor) {
-            (Some(fetched_at), _) => self.now - *fetched_at,
-            (None, Some((predecessor, before))) if predecessor == id => self.now + before,
-            (None, Some((_, before))) => self.now + before.min(MAX_SILENCE - DISCOVERY),
-            (None, None) => self.now,
+        if let Some(fetched_at) = self.fetched_at.get(&id) {
+            return self.now - *fetched_at;
+        }
+
+        // The time without a controller counts too, but the other brokers keep `DISCOVERY` to find this one.
+        match self.predecessor {
+            Some(predecessor) if predecessor.id == id => self.now + predecessor.silence,
+            Some(predecessor) => self.now + predecessor.silence.min(MAX_SILENCE - DISCOVERY),
+            None => self.now,
         }
     }
 
-    /// The brokers whose leases have lapsed, each with a witness. Brokers probe only those that have a lease, so none is Kafka's.
-    pub(crate) fn silent<'c>(&self, cluster: &'c Cluster) -> impl Iterator<Item = (&'c Broker, BrokerId)> {
-        let is_remote = move |id: BrokerId| Some(id) != self.local;
+    /// The unfenced brokers whose leases have lapsed, and that have a witness. Brokers probe only peers that have a
+    /// lease, so none of these is Kafka's.
+    pub(crate) fn silent_brokers<'c>(&self, cluster: &'c Cluster) -> impl Iterator<Item = SilentBroker<'c>> {
         let unheard = cluster
             .brokers()
-            .filter(move |it| self.fences_early && !it.fenced && is_remote(it.id) && self.silence(it.id) >= LEASE);
-        unheard.filter_map(move |broker| {
-            let (witness, ..) = self.observers(cluster, broker).find(|(id, process, finding)| {
-                let is_recent = self.now - process.reported_at <= MAX_REPORT_AGE;
-                is_remote(*id) && is_recent && finding.is_some_and(|finding| finding.is_silent)
-            })?;
-            Some((&**broker, witness))
-        })
+            .filter(move |it| self.fences_early && !it.fenced && self.is_remote(it.id) && self.silence(it.id) >= LEASE);
+        unheard.filter_map(move |broker| Some(SilentBroker { broker, witness: self.witness(cluster, broker)? }))
     }
 
-    /// Whether a [`silent`](Self::silent) broker may be fenced now.
+    /// A broker on another node than the controller's that has just reported `broker` as silent.
+    fn witness(&self, cluster: &Cluster, broker: &Broker) -> Option<BrokerId> {
+        let witness = self.observers(cluster, broker).find(|observer| {
+            let is_recent = self.now - observer.process.reported_at <= MAX_REPORT_AGE;
+            self.is_remote(observer.id) && is_recent && observer.finding.is_some_and(|finding| finding.is_silent)
+        });
+        witness.map(|observer| observer.id)
+    }
+
+    fn is_remote(&self, id: BrokerId) -> bool {
+        Some(id) != self.local
+    }
+
+    /// Whether one of the [`silent_brokers`](Self::silent_brokers) may be fenced now, unless a partition needs it.
     pub(crate) fn may_fence(&self, cluster: &Cluster, broker: &Broker) -> bool {
         let is_needed = self.needed_at.get(&broker.id).is_some_and(|at| self.now < *at + RESCAN);
         !is_needed
@@ -210,9 +315,10 @@ impl Failover {
             && self.may_replace(cluster, broker)
     }
 
-    /// A new controller has never heard a silent broker, and knows its last word only from the peers that it has probed.
+    /// Whether neither the broker nor any peer has reported an exemption of it. A new controller has never heard a
+    /// silent broker, and learns of its exemption only from the peers that it has probed.
     fn is_replaceable(&self, cluster: &Cluster, broker: &Broker) -> bool {
-        let mut findings = self.observers(cluster, broker).filter_map(|(.., finding)| finding);
+        let mut findings = self.findings(cluster, broker);
         self.of(broker).is_none_or(|process| process.is_replaceable) && findings.all(|finding| finding.is_replaceable)
     }
 
@@ -221,7 +327,7 @@ impl Failover {
         self.fences_early && cluster.brokers().count() >= 3
     }
 
-    /// Records that a partition cannot do without a silent broker.
+    /// Records that a partition cannot do without a silent broker. The next attempt to fence it waits for [`RESCAN`].
     pub(crate) fn on_needed(&mut self, broker: &Broker) {
         self.needed_at.insert(broker.id, self.now);
     }
@@ -231,25 +337,28 @@ impl Failover {
         self.entry(broker).fenced_at = Some(offset);
     }
 
-    /// Returns whether the broker was fenced early.
+    /// Records the end of a broker's session, and returns whether the broker was fenced early.
     pub(crate) fn on_session_ended(&mut self, id: BrokerId) -> bool {
         self.needed_at.remove(&id);
         self.brokers.get_mut(&id).and_then(|process| process.fenced_at.take()).is_some()
     }
 
-    /// The response to a heartbeat with findings.
+    /// The part of a heartbeat's response that tells the broker the rules, and which peers to probe. `None` for
+    /// a broker that sends no findings.
     pub(crate) fn state(&self, cluster: &Cluster, broker: &Broker) -> Option<FailoverState> {
         self.of(broker)?.peers.as_ref()?;
-        let probed = self.observers(cluster, broker).map(|(id, process, _)| ProbedBroker {
-            broker_id: id.0,
-            broker_epoch: BrokerEpoch::to_wire(process.epoch),
+
+        let probed = self.observers(cluster, broker).map(|observer| ProbedBroker {
+            broker_id: observer.id.0,
+            broker_epoch: BrokerEpoch::to_wire(observer.process.epoch),
         });
+        // An active broker that this controller has not heard yet may be an observer without a finding.
         let has_unheard = cluster.brokers().any(|other| other.is_active() && self.of(other).is_none());
         Some(FailoverState {
             shrinks_early: self.shrinks_early,
             fences_early: self.fences_early(cluster),
             is_slow: self.is_slow(broker),
-            is_unreached: has_unheard || self.observers(cluster, broker).any(|(.., finding)| finding.is_none()),
+            is_unreached: has_unheard || self.observers(cluster, broker).any(|observer| observer.finding.is_none()),
             probed: probed.collect(),
         })
     }

@@ -8,7 +8,7 @@
 //! | `engine` | the committed and the pending image, deferred responses, leadership |
 //! | `apis`, `request` | decodes a request, calls its handler, encodes the response |
 //! | `cluster` | registrations, heartbeats, broker sessions, feature levels, producer ids |
-//! | `reports`, `failover` | the logs that brokers report; the brokers that are silent or slow |
+//! | `reports`, `failover` | the logs that brokers report; when a silent or slow broker is replaced early |
 //! | `partitions` | leader elections, ISR changes, reassignments, replica directories |
 //! | `topics` | topic creation and deletion, replica placement |
 //! | `mutations` | the quota on created and deleted partitions |

@@ -1,5 +1,5 @@
-//! What the active controller has heard from the brokers: when they last spoke, and how far the logs of their leaderless
-//! partitions reach. It is not in the metadata log. The brokers repeat it in their heartbeats.
+//! The brokers' reports to the active controller: when each last sent a heartbeat, and how far the logs of its
+//! leaderless partitions reach. The reports are not in the metadata log. The brokers repeat them in their heartbeats.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,8 +25,10 @@ pub(crate) struct BrokerReports {
     pub(crate) failover: Failover,
     /// `broker.session.timeout.ms`.
     session_timeout: Duration,
-    /// When, and at which offset, this controller became active.
-    active_since: (Duration, Offset),
+    /// When this controller became active.
+    activated_at: Duration,
+    /// The log end at that time. A broker with a lower epoch has registered with an earlier controller.
+    activation_offset: Offset,
     /// Whether a node has run since before then. Otherwise all nodes may have crashed together.
     has_survivor: bool,
     now: Duration,
@@ -36,13 +38,13 @@ pub(crate) struct BrokerReports {
 struct Heard {
     epoch: BrokerEpoch,
     first_at: Duration,
-    /// When it last reported a log for the first time in an epoch.
+    /// When the process last reported a log for the first time in an epoch.
     new_log_at: Duration,
     /// `None` if the process seems to have ended.
     last_at: Option<Duration>,
     /// `None` for Kafka and older releases.
     logs: Option<BTreeMap<PartitionId, ReplicaLog>>,
-    /// Likewise.
+    /// The retention defaults in the broker's static config. `None` for Kafka and older releases.
     static_retention: Option<Overrides>,
 }
 
@@ -55,7 +57,15 @@ impl BrokerReports {
         has_survivor: bool,
         failover: Failover,
     ) -> Self {
-        Self { brokers: BTreeMap::new(), failover, session_timeout, active_since: (now, offset), has_survivor, now }
+        Self {
+            brokers: BTreeMap::new(),
+            failover,
+            session_timeout,
+            activated_at: now,
+            activation_offset: offset,
+            has_survivor,
+            now,
+        }
     }
 
     pub(crate) fn set_clock(&mut self, now: Duration) {
@@ -67,28 +77,31 @@ impl BrokerReports {
     pub(crate) fn record(&mut self, image: &Image, heartbeat: BrokerHeartbeatRequest<'_>) {
         let id = BrokerId(heartbeat.broker_id);
         let Some(broker) = image.cluster().broker(id).filter(|it| it.epoch.0 == heartbeat.broker_epoch) else { return };
+
         self.failover.on_heartbeat(image.cluster(), broker, &heartbeat);
         if heartbeat.want_shut_down {
             self.failover.on_session_ended(id);
         }
-        self.has_survivor |= !broker.fenced && broker.epoch.0 < self.active_since.1.0;
+
+        if !broker.fenced && broker.epoch.0 < self.activation_offset.0 {
+            self.has_survivor = true;
+        }
+
         let earlier = self.brokers.remove(&id).filter(|heard| heard.epoch == broker.epoch);
         let first_at = earlier.as_ref().map_or(self.now, |heard| heard.first_at);
         let mut new_log_at = earlier.as_ref().map_or(self.now, |heard| heard.new_log_at);
-        let logs = heartbeat.logs.map(|new| {
-            let mut logs = earlier.and_then(|heard| heard.logs).unwrap_or_default();
-            for (id, log) in new.into_iter().filter_map(into_entry) {
+        let mut logs = None;
+        if let Some(reported) = heartbeat.logs {
+            let logs = logs.insert(earlier.and_then(|heard| heard.logs).unwrap_or_default());
+            for (id, log) in reported.into_iter().filter_map(into_entry) {
                 let epoch = log.leader_epoch;
-                if logs.insert(id, log).is_none_or(|known| known.leader_epoch != epoch) {
+                let replaced = logs.insert(id, log);
+                if replaced.is_none_or(|known| known.leader_epoch != epoch) {
                     new_log_at = self.now;
                 }
             }
-            logs.retain(|&(topic, index), log| {
-                let partition = image.topics().get_by_id(topic).and_then(|topic| topic.partition(index));
-                partition.is_some_and(|it| it.leader.is_none() && it.leader_epoch.0 == log.leader_epoch)
-            });
-            logs
-        });
+            logs.retain(|id, log| is_current(image, *id, log));
+        }
 
         let static_retention = heartbeat.static_retention.map(|settings| {
             let known = settings.iter().filter(|it| is_retention_default(&it.name));
@@ -106,7 +119,9 @@ impl BrokerReports {
 
     /// The broker does not count as running until its next heartbeat.
     pub(crate) fn record_silence(&mut self, id: BrokerId) {
-        self.brokers.entry(id).and_modify(|heard| heard.last_at = None);
+        if let Some(heard) = self.brokers.get_mut(&id) {
+            heard.last_at = None;
+        }
     }
 
     fn of(&self, broker: &Broker) -> Option<&Heard> {
@@ -132,7 +147,7 @@ impl BrokerReports {
         self.now.saturating_sub(at) <= self.session_timeout / 2
     }
 
-    /// Whether the broker sends heartbeats. It may still be opening its logs.
+    /// Whether the broker sends heartbeats, although it may still be opening its logs.
     pub(crate) fn is_running(&self, broker: &Broker) -> bool {
         self.of(broker).and_then(|heard| heard.last_at).is_some_and(|at| self.is_recent(at))
     }
@@ -150,11 +165,10 @@ impl BrokerReports {
     /// Whether the broker may be fenced although its session lasts. The metadata does not show why the previous
     /// controller has fenced a broker, so that one gets a new session.
     pub(crate) fn may_be_in_session(&self, cluster: &Cluster, broker: &Broker) -> bool {
-        let (activated_at, first_offset) = self.active_since;
         let is_inherited = broker.fenced
             && !broker.in_controlled_shutdown
-            && broker.epoch.0 < first_offset.0
-            && self.now < activated_at + self.session_timeout;
+            && broker.epoch.0 < self.activation_offset.0
+            && self.now < self.activated_at + self.session_timeout;
         self.failover.is_fenced_early(broker) || (is_inherited && self.failover.fences_early(cluster))
     }
 
@@ -162,9 +176,15 @@ impl BrokerReports {
     pub(crate) fn is_silent(&self, broker: &Broker) -> bool {
         match self.of(broker) {
             Some(_) => !self.is_running(broker),
-            None => !self.has_survivor || !self.is_recent(self.active_since.0),
+            None => !self.has_survivor || !self.is_recent(self.activated_at),
         }
     }
+}
+
+/// Whether the log's partition is still without a leader, in the leader epoch of the report.
+fn is_current(image: &Image, (topic, index): PartitionId, log: &ReplicaLog) -> bool {
+    let partition = image.topics().get_by_id(topic).and_then(|topic| topic.partition(index));
+    partition.is_some_and(|it| it.leader.is_none() && it.leader_epoch.0 == log.leader_epoch)
 }
 
 fn into_entry(log: LogReport<'_>) -> Option<(PartitionId, ReplicaLog)> {

@@ -44,20 +44,21 @@ pub(crate) fn update_features<'a>(
         };
         (&*update.feature, (update.max_version_level, kind))
     });
-    match decide(view, &updates.collect_map()) {
-        Err(error) => (Records::new(), reject(error)),
-        Ok(records) => {
-            let records = if request.validate_only { Records::new() } else { records };
-            let reported = request.feature_updates.iter().filter(|_| version <= 1);
-            let results = reported.map(|update| UpdatableFeatureResult {
-                feature: update.feature.clone(),
-                error_message: Some("NONE".into()),
-                ..Default::default()
-            });
-            let results = results.collect();
-            (records, UpdateFeaturesResponse { results, error_message: None, ..Default::default() })
-        }
-    }
+
+    let records = match decide(view, &updates.collect_map()) {
+        Ok(_) if request.validate_only => Records::new(),
+        Ok(records) => records,
+        Err(error) => return (Records::new(), reject(error)),
+    };
+
+    // From version 2 on, the response has no result for each feature.
+    let reported = request.feature_updates.iter().filter(|_| version <= 1);
+    let results = reported.map(|update| UpdatableFeatureResult {
+        feature: update.feature.clone(),
+        error_message: Some("NONE".into()),
+        ..Default::default()
+    });
+    (records, UpdateFeaturesResponse { results: results.collect(), error_message: None, ..Default::default() })
 }
 
 /// Builds an error response.
@@ -69,8 +70,8 @@ fn reject(error: ApiError) -> UpdateFeaturesResponse<'static> {
 }
 
 fn decide(view: View<'_>, updates: &Updates<'_>) -> Result<Records, ApiError> {
-    let keeps_eligible = updates.get(ELR_VERSION).is_some_and(|(level, _)| *level > 0);
-    let mut records = if keeps_eligible { min_insync_replicas(view) } else { Records::new() };
+    let enables_elr = updates.get(ELR_VERSION).is_some_and(|(level, _)| *level > 0);
+    let mut records = if enables_elr { min_insync_replicas(view) } else { Records::new() };
     for (name, (level, kind)) in updates {
         records.extend(update(view, updates, name, *level, *kind)?);
     }
@@ -89,6 +90,7 @@ fn update(
         let message = format!("Invalid update version {level} for feature {}. {why}", truncated(name));
         Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message))
     };
+
     let Some(kind) = kind else { return invalid("The controller does not support the given upgrade type.") };
     if level < 0 {
         return invalid("A feature version cannot be less than 0.");
@@ -96,6 +98,7 @@ fn update(
     if let Some(why) = not_supported(view, name, level) {
         return invalid(&why);
     }
+
     let is_kraft = name == KRAFT_VERSION;
     let current = if is_kraft { view.kraft_version } else { view.image.features().level(name) };
     if level < current && kind == UpgradeType::Upgrade && !is_kraft {
@@ -106,6 +109,7 @@ fn update(
     if level > current && kind != UpgradeType::Upgrade {
         return invalid("Can't downgrade to a newer version.");
     }
+
     match name {
         METADATA_VERSION => check_metadata_version(view, level, kind)?,
         KRAFT_VERSION if level < current => return invalid("Can't downgrade the version of this feature."),
@@ -114,6 +118,8 @@ fn update(
         _ => {
             // Level 0 of an unknown feature passes the range checks above.
             let Some(found) = feature(name) else { return invalid(&format!("Feature {} not found.", truncated(name))) };
+
+            // The same request may raise the metadata version that this level depends on.
             let version = updates.get(METADATA_VERSION).map(|(level, _)| *level);
             let version = version.unwrap_or(view.image.features().level(METADATA_VERSION));
             if let Some(needed) = found.dependency(level).filter(|needed| needed.level() > version) {
@@ -122,6 +128,7 @@ fn update(
             }
         }
     }
+
     Ok(Some(FeatureLevelRecord { name: Cow::Owned(name.to_owned()), feature_level: level }.into()))
 }
 
@@ -138,24 +145,29 @@ fn not_supported(view: View<'_>, name: &str, level: i16) -> Option<String> {
         };
         Some(format!("{node} {why}"))
     };
+
     let own = view.config.node_id();
     let local = feature(name).map(|feature| VersionRange { min: feature.min, max: feature.max });
     if let Some(why) = check(format!("Local controller {own}"), local) {
         return Some(why);
     }
+
     let cluster = view.image.cluster();
     let mut brokers = cluster.brokers();
     if let Some(why) = brokers.find_map(|it| check(format!("Broker {}", it.id), it.features.get(name).copied())) {
         return Some(why);
     }
+
     if !view.image.features().metadata_version().supports_controller_registration() {
         return None;
     }
     let mut others = cluster.controllers().filter(|controller| controller.id != own);
-    others.find_map(|it| check(format!("Controller {}", it.id), it.features.get(name).copied())).or_else(|| {
-        let id = view.voters.iter().copied().find(|id| *id != own && cluster.controller(*id).is_none())?;
-        Some(format!("controller {id} has not registered, and may not support this feature"))
-    })
+    if let Some(why) = others.find_map(|it| check(format!("Controller {}", it.id), it.features.get(name).copied())) {
+        return Some(why);
+    }
+
+    let unregistered = view.voters.iter().copied().find(|id| *id != own && cluster.controller(*id).is_none());
+    unregistered.map(|id| format!("controller {id} has not registered, and may not support this feature"))
 }
 
 fn check_metadata_version(view: View<'_>, level: i16, kind: UpgradeType) -> Result<(), ApiError> {
@@ -164,10 +176,12 @@ fn check_metadata_version(view: View<'_>, level: i16, kind: UpgradeType) -> Resu
         let (min, max) = (MetadataVersion::MINIMUM.level(), MetadataVersion::LATEST.level());
         return invalid(format!("Invalid metadata.version {level}. Valid versions are from {min} to {max}."));
     };
+
     let current = view.image.features().metadata_version();
     if !current.has_more_records_than(requested) {
         return Ok(());
     }
+
     let why = match kind {
         UpgradeType::UnsafeDowngrade => "Unsafe metadata downgrade is not supported in this version.",
         _ => "Refusing to perform the requested downgrade because it might delete metadata information.",
@@ -187,14 +201,19 @@ fn min_insync_replicas(view: View<'_>) -> Records {
         };
         record.into()
     };
-    let cluster = configs.value(&ConfigResource::default_broker(), MIN_INSYNC_REPLICAS).is_none();
-    let cluster = cluster.then(|| record(String::new(), Some(view.config.min_insync_replicas().to_string())));
-    let brokers = configs.iter().filter(|(resource, values)| {
-        resource.kind == ConfigResourceType::BROKER
-            && !resource.name.is_empty()
-            && values.contains_key(MIN_INSYNC_REPLICAS)
-    });
-    cluster.into_iter().chain(brokers.map(|(resource, _)| record(resource.name.clone(), None))).collect()
+
+    let mut records = Records::new();
+    if configs.value(&ConfigResource::default_broker(), MIN_INSYNC_REPLICAS).is_none() {
+        records.push(record(String::new(), Some(view.config.min_insync_replicas().to_string())));
+    }
+
+    for (resource, values) in configs.iter() {
+        let is_one_broker = resource.kind == ConfigResourceType::BROKER && !resource.name.is_empty();
+        if is_one_broker && values.contains_key(MIN_INSYNC_REPLICAS) {
+            records.push(record(resource.name.clone(), None));
+        }
+    }
+    records
 }
 
 #[cfg(test)]

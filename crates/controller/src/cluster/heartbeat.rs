@@ -61,6 +61,7 @@ pub(crate) fn heartbeat(
     } else {
         next_state(view, broker, request, is_caught_up)
     };
+
     let is_fenced = matches!(next, BrokerState::Fenced | BrokerState::ShutdownNow);
     let mut records = match next {
         _ if is_fenced && !broker.fenced => fence(view, broker),
@@ -78,12 +79,15 @@ pub(crate) fn heartbeat(
         }
         _ => Records::new(),
     };
+
+    // These elections are built from the same image as the records above, so a heartbeat has only one of the three.
     if next == BrokerState::Unfenced && records.is_empty() && view.reports.failover.gives_up_leaderships(broker) {
         records = hand_over(view, broker);
     }
     if next == BrokerState::Unfenced && records.is_empty() {
         records = return_leaderships(view, broker, &request.handovers);
     }
+
     fail_directories(view, broker, &request.offline_log_dirs, &mut records);
     if let Some(cordoned) = request.cordoned_log_dirs.as_deref()
         && view.image.features().metadata_version().supports_cordoned_directories()
@@ -104,20 +108,19 @@ pub(crate) fn heartbeat(
         // The broker is fenced for good, so its successor need not wait for the session to expire.
         sessions.end(broker.id);
     }
+
     let elections = waiting_elections(view, broker, &records);
     let failover = view.reports.failover.state(view.image.cluster(), broker);
-    Ok((
-        records,
-        BrokerHeartbeatResponse {
-            is_caught_up,
-            is_fenced,
-            should_shut_down,
-            elections,
-            failover,
-            barrier_offset,
-            ..Default::default()
-        },
-    ))
+    let response = BrokerHeartbeatResponse {
+        is_caught_up,
+        is_fenced,
+        should_shut_down,
+        elections,
+        failover,
+        barrier_offset,
+        ..Default::default()
+    };
+    Ok((records, response))
 }
 
 /// The next state of a broker that is fenced or active.
@@ -133,6 +136,7 @@ fn next_state(
             !broker.fenced && !request.want_fence && partitions.any(|(_, _, p)| p.leader == Some(broker.id));
         return if must_hand_over { BrokerState::ControlledShutdown } else { BrokerState::ShutdownNow };
     }
+
     let stays_fenced = broker.fenced
         && (!is_caught_up || broker.in_controlled_shutdown || view.reports.failover.is_fenced_early(broker));
     if request.want_fence || stays_fenced { BrokerState::Fenced } else { BrokerState::Unfenced }
@@ -153,19 +157,30 @@ pub(crate) fn fence(view: View<'_>, broker: &Broker) -> Records {
     records
 }
 
-/// Takes a slow broker out of the ISRs that it leads, where the rest is well and can spare it.
+/// Takes a slow broker out of the ISRs that it leads, where the rest is well and is safe enough without it.
+/// [`crate::failover`] decides whether a broker is slow.
 fn hand_over(view: View<'_>, broker: &Broker) -> Records {
     let cluster = view.image.cluster();
     let well = cluster.brokers().filter(|it| it.is_active() && view.reports.failover.is_well(cluster, it, broker.id));
     let well = well.map(|it| it.id).collect_set();
-    let hosted = view.image.topics().partitions_in(PartitionSet::OnBroker(broker.id));
-    let changes = hosted.filter(|(.., it)| it.leader == Some(broker.id)).filter_map(|(topic, index, partition)| {
+
+    let mut records = Records::new();
+    for (topic, index, partition) in view.image.topics().partitions_in(PartitionSet::OnBroker(broker.id)) {
+        if partition.leader != Some(broker.id) {
+            continue;
+        }
+
         let builder = PartitionChangeBuilder::new(view, topic, index, partition);
-        let is_spare = partition.isr.iter().all(|id| *id == broker.id || well.contains(id))
-            && cluster.can_spare(&partition.isr, broker.id, builder.min_isr());
-        is_spare.then_some(builder)?.broker_change(BrokerChange::Leaving(broker.id)).build()
-    });
-    let records = Records::from_iter(changes.filter(|change| change.record.leader >= 0).map(Into::into));
+        let is_rest_well = partition.isr.iter().all(|id| *id == broker.id || well.contains(id));
+        if is_rest_well
+            && cluster.can_spare(&partition.isr, broker.id, builder.min_isr())
+            && let Some(change) = builder.broker_change(BrokerChange::Leaving(broker.id)).build()
+            && change.sets_leader()
+        {
+            records.push(change.into());
+        }
+    }
+
     if !records.is_empty() {
         tracing::warn!(
             partitions = records.len(),
@@ -176,7 +191,7 @@ fn hand_over(view: View<'_>, broker: &Broker) -> Records {
     records
 }
 
-/// Elects the successors that a leader names. It stays in the ISRs.
+/// Elects the successors that an interim leader names. The interim leader stays in the ISRs.
 fn return_leaderships(view: View<'_>, broker: &Broker, handovers: &[Handover]) -> Records {
     let distinct = handovers.iter().map(|it| ((it.topic_id, it.partition), it)).collect_map();
     let changes = distinct.into_iter().filter_map(|((topic, index), handover)| {
@@ -203,6 +218,7 @@ fn unfence(view: View<'_>, broker: &Broker) -> Records {
     records
 }
 
+/// Runs an election for each `affected` partition that has a replica on the broker and no leader.
 fn elect_leaderless(view: View<'_>, broker: &Broker, affected: fn(&Partition) -> bool) -> Records {
     let leaderless = view.image.topics().partitions_in(PartitionSet::Leaderless);
     let own = leaderless.filter(|(.., it)| affected(it) && it.replicas.contains(&broker.id));
@@ -227,6 +243,7 @@ fn waiting_elections(view: View<'_>, broker: &Broker, records: &Records) -> Opti
             _ => None,
         })
         .collect_set();
+
     let waiting = reported.filter(|id| !elected.contains(id)).filter_map(|&(topic, index)| {
         let topic = view.image.topics().get_by_id(topic)?;
         let builder = PartitionChangeBuilder::new(view, topic, index, topic.partition(index)?);
@@ -247,10 +264,12 @@ fn fail_directories(view: View<'_>, broker: &Broker, offline: &[Uuid], records: 
     if failed.is_empty() {
         return;
     }
+
     // The same heartbeat may have elected this broker.
     let (image, _) = view.image.apply(&*records).expect("the records were built from this image");
     let in_failed = |p: &Partition| p.directory_of(broker.id).is_some_and(|dir| failed.contains(&dir));
     records.extend(leave_isr(View { image: &image, ..view }, broker, in_failed));
+
     // An empty list means "unchanged" in the record. A broker without directories stops.
     if !online.is_empty() {
         records.push(BrokerRegistrationChangeRecord { log_dirs: online.into(), ..change_of(broker) }.into());

@@ -16,6 +16,7 @@ pub(crate) fn allocate_producer_ids(
 ) -> Result<(Records, AllocateProducerIdsResponse), ErrorCode> {
     let AllocateProducerIdsRequest { broker_id, broker_epoch } = *request;
     view.broker(BrokerId(broker_id), BrokerEpoch(broker_epoch))?;
+
     let producer_id_start = view.image.next_producer_id();
     let next_producer_id = producer_id_start.checked_add(BLOCK_LENGTH.into()).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
     let response =

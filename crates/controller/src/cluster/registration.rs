@@ -53,6 +53,7 @@ pub(crate) fn register_controller(
         let error_code = ErrorCode::UNSUPPORTED_VERSION.0;
         return (Records::new(), ControllerRegistrationResponse { error_code, error_message, ..Default::default() });
     }
+
     let record = RegisterControllerRecord {
         controller_id: request.controller_id,
         incarnation_id: request.incarnation_id,
@@ -79,11 +80,15 @@ pub(crate) fn register_broker(
         return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
     }
     let id = BrokerId::from_wire(request.broker_id).ok_or(ErrorCode::INVALID_REGISTRATION)?;
+
+    // The id may be registered for this process, which then amends its registration, or for a previous one.
     let registered = view.image.cluster().broker(id);
+    let amended = registered.filter(|broker| broker.incarnation_id == request.incarnation_id);
     let previous = registered.filter(|broker| broker.incarnation_id != request.incarnation_id);
     if previous.is_some_and(|broker| sessions.get(broker).is_some()) {
         return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
     }
+
     if request.is_migrating_zk_broker {
         return Err(ErrorCode::BROKER_ID_NOT_REGISTERED);
     }
@@ -93,21 +98,28 @@ pub(crate) fn register_broker(
         check_features(view, request)?;
         support::check_broker(view.image, request)?;
     }
-    let amended = registered.filter(|_| previous.is_none());
+
+    // The broker's files may show that the metadata has been rolled back.
     let mut records = rollback::skip_epochs(view, request, amended.is_none());
     records.extend(rollback::skip_producer_ids(view, request.next_producer_id).map(Into::into));
+
     if let Some(previous) = previous {
         assert!(previous.fenced, "broker {id} is unfenced but has no session");
+        // Only a clean shutdown leaves the broker's last epoch for its next process to report.
         if previous.epoch != BrokerEpoch(request.previous_broker_epoch) {
             let (image, _) = view.image.apply(&records).expect("the records were built from this image");
             records.extend(distrust_replicas(View { image: &image, ..view }, previous, &log_dirs));
         }
     }
-    let epoch = amended.map_or(BrokerEpoch(view.next_offset.0), |broker| broker.epoch);
-    match amended {
-        Some(broker) => _ = sessions.touch(broker, now),
-        None => sessions.start(id, request.incarnation_id, view.next_offset + records.len() as i64, now),
+
+    if let Some(broker) = amended {
+        sessions.touch(broker, now);
+    } else {
+        let registration_offset = view.next_offset + records.len() as i64;
+        sessions.start(id, request.incarnation_id, registration_offset, now);
     }
+
+    let epoch = amended.map_or(BrokerEpoch(view.next_offset.0), |broker| broker.epoch);
     let record = RegisterBrokerRecord {
         broker_id: id.0,
         incarnation_id: request.incarnation_id,
@@ -135,8 +147,10 @@ fn checked_directories(view: View<'_>, request: &BrokerRegistrationRequest<'_>) 
     if !view.image.features().metadata_version().supports_directories() {
         return Ok(Vec::new());
     }
+
     let mut dirs = request.log_dirs.to_vec();
     dirs.sort_unstable_by_key(Uuid::kafka_order);
+
     let owns_one =
         |other: &Broker| other.id != BrokerId(request.broker_id) && other.directories.iter().any(|d| dirs.contains(d));
     let is_invalid = dirs.is_empty()
@@ -152,7 +166,9 @@ fn check_features(view: View<'_>, request: &BrokerRegistrationRequest<'_>) -> Re
     let level = |name: &str| if name == KRAFT_VERSION { view.kraft_version } else { features.level(name) };
     let supports_listed =
         request.features.iter().all(|f| (f.min_supported_version..=f.max_supported_version).contains(&level(&f.name)));
+
     let mut finalized = features.iter().map(|(name, _)| name).chain((view.kraft_version > 0).then_some(KRAFT_VERSION));
     let lists_finalized = finalized.all(|name| request.features.iter().any(|feature| feature.name == name));
+
     if supports_listed && lists_finalized { Ok(()) } else { Err(ErrorCode::UNSUPPORTED_VERSION) }
 }

@@ -1,4 +1,4 @@
-//! Broker sessions: when each broker was last heard from, and how far it has read the metadata log. They are not
+//! Broker sessions: when each broker was last heard from, and how far it has read the metadata log. Sessions are not
 //! recorded in the log, so a new active controller starts them all afresh.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ pub(crate) struct BrokerSession {
     incarnation_id: Uuid,
     /// `None` for the broker in this process, which cannot die without the controller.
     expires_at: Option<Duration>,
-    /// A broker that has read this record is caught up. It is its registration, or a record after its fencing.
+    /// The record that the broker must read to be caught up: its registration, or a record after its fencing.
     pub(crate) required_offset: Offset,
     /// The last metadata offset that the broker has reported.
     pub(crate) metadata_offset: Option<Offset>,
@@ -22,8 +22,10 @@ pub(crate) struct BrokerSession {
 }
 
 pub(crate) struct BrokerSessions {
-    /// This node's id and incarnation id.
-    local: (BrokerId, Uuid),
+    /// The id of this node.
+    local_id: BrokerId,
+    /// The incarnation id of this process.
+    local_incarnation_id: Uuid,
     /// `broker.session.timeout.ms`.
     timeout: Duration,
     sessions: BTreeMap<BrokerId, BrokerSession>,
@@ -32,11 +34,20 @@ pub(crate) struct BrokerSessions {
 impl BrokerSessions {
     /// Starts a session for every unfenced broker. A broker with this node's id but another incarnation id ran in this
     /// process's predecessor and is known to be dead, so its session expires at once.
-    pub(crate) fn new(local: (BrokerId, Uuid), timeout: Duration, image: &Image, now: Duration) -> Self {
-        let mut sessions = Self { local, timeout, sessions: BTreeMap::new() };
+    pub(crate) fn new(
+        local_id: BrokerId,
+        local_incarnation_id: Uuid,
+        timeout: Duration,
+        image: &Image,
+        now: Duration,
+    ) -> Self {
+        let mut sessions = Self { local_id, local_incarnation_id, timeout, sessions: BTreeMap::new() };
         sessions.restore(image, now);
-        if let Some(predecessor) = sessions.sessions.get_mut(&local.0).filter(|own| own.incarnation_id != local.1) {
-            predecessor.expires_at = Some(now);
+
+        if let Some(session) = sessions.sessions.get_mut(&local_id)
+            && session.incarnation_id != local_incarnation_id
+        {
+            session.expires_at = Some(now);
         }
         sessions
     }
@@ -48,6 +59,8 @@ impl BrokerSessions {
             if !broker.fenced && self.get(broker).is_none() {
                 self.touch(broker, now);
             }
+
+            // Both offsets may name discarded records.
             if let Some(session) = self.sessions.get_mut(&broker.id) {
                 session.shutdown_offset = None;
                 if session.incarnation_id == broker.incarnation_id {
@@ -59,7 +72,7 @@ impl BrokerSessions {
 
     /// Whether this is the broker in the controller's own process.
     pub(crate) fn is_local(&self, id: BrokerId, incarnation_id: Uuid) -> bool {
-        (id, incarnation_id) == self.local
+        id == self.local_id && incarnation_id == self.local_incarnation_id
     }
 
     /// The session of a registered broker, unless it has expired.
@@ -86,8 +99,11 @@ impl BrokerSessions {
         if self.get(broker).is_none() {
             self.start(id, broker.incarnation_id, Offset(broker.epoch.0), now);
         }
+
         let session = self.sessions.get_mut(&id).expect("the session was started above");
-        session.expires_at = session.expires_at.map(|_| now + self.timeout);
+        if let Some(expires_at) = &mut session.expires_at {
+            *expires_at = now + self.timeout;
+        }
         session
     }
 

@@ -30,11 +30,13 @@ fn unregister(view: View<'_>, controller_id: BrokerId) -> Result<Records, ApiErr
         let message = "Controller cannot unregister itself while it is active.";
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
+
     // A node of an older release stops at a record type that it does not know.
     if !view.image.features().metadata_version().supports_controller_unregistration() {
         let message = "The metadata.version is too old for controller unregistration.";
         return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message));
     }
+
     match view.image.cluster().controller(controller_id) {
         Some(_) => Ok(vec![UnregisterControllerRecord { controller_id: controller_id.0 }.into()]),
         None => {

@@ -27,24 +27,42 @@ pub(crate) fn alter_partition(
 ) -> Result<(Records, AlterPartitionResponse<'static>), ErrorCode> {
     let leader = BrokerId(request.broker_id);
     view.broker(leader, BrokerEpoch(request.broker_epoch))?;
-    let (mut records, mut topics, mut altered) = (Records::new(), Vec::new(), BTreeSet::new());
+
+    let mut records = Records::new();
+    let mut topics = Vec::new();
+    let mut altered = BTreeSet::new();
     for requested in &request.topics {
         let topic = view.image.topics().get_by_id(requested.topic_id);
-        let partitions = requested.partitions.iter().map(|change| {
-            let partition_index = change.partition_index;
-            let result = match topic {
-                None => Err(ErrorCode::UNKNOWN_TOPIC_ID),
-                // A second change would be checked against a partition epoch that the first one has ended.
-                Some(topic) if altered.contains(&(&*topic.name, partition_index)) => Err(ErrorCode::INVALID_REQUEST),
-                Some(topic) => alter(view, leader, topic, change, version, &mut records).inspect(|_| {
-                    altered.insert((&*topic.name, partition_index));
-                }),
+        let mut partitions = Vec::with_capacity(requested.partitions.len());
+        for change in &requested.partitions {
+            let index = change.partition_index;
+            let Some(topic) = topic else {
+                partitions.push(rejected(index, ErrorCode::UNKNOWN_TOPIC_ID));
+                continue;
             };
-            result.unwrap_or_else(|code| PartitionData { partition_index, error_code: code.0, ..Default::default() })
-        });
-        topics.push(TopicData { topic_id: requested.topic_id, partitions: partitions.collect() });
+
+            // A second change would be checked against a partition epoch that the first one has ended.
+            if altered.contains(&(&*topic.name, index)) {
+                partitions.push(rejected(index, ErrorCode::INVALID_REQUEST));
+                continue;
+            }
+
+            match alter(view, leader, topic, change, version, &mut records) {
+                Ok(state) => {
+                    altered.insert((&*topic.name, index));
+                    partitions.push(state);
+                }
+                Err(code) => partitions.push(rejected(index, code)),
+            }
+        }
+        topics.push(TopicData { topic_id: requested.topic_id, partitions });
     }
+
     Ok((records, AlterPartitionResponse { topics, ..Default::default() }))
+}
+
+fn rejected(partition_index: i32, code: ErrorCode) -> PartitionData<'static> {
+    PartitionData { partition_index, error_code: code.0, ..Default::default() }
 }
 
 /// Validates one change, adds its record, and returns the partition's new state.
@@ -58,6 +76,7 @@ fn alter(
 ) -> Result<PartitionData<'static>, ErrorCode> {
     let partition = topic.partition(change.partition_index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     check_epochs(leader, partition, change)?;
+
     let members: Vec<Member> = if version < FIRST_VERSION_WITH_BROKER_EPOCHS {
         change.new_isr.iter().map(|id| (BrokerId(*id), None)).collect()
     } else {
@@ -66,12 +85,17 @@ fn alter(
     };
     let isr: Vec<BrokerId> = members.iter().map(|(id, _)| *id).collect();
     let recovery_state = check_isr(partition, &isr, change.leader_recovery_state)?;
+
+    // A replica whose directory is lost cannot join the ISR.
     let is_lost = |id: &BrokerId| !partition.isr.contains(id) && partition.directory_of(*id) == Some(directory_lost());
     if isr.iter().any(is_lost) || !members.iter().all(|member| is_eligible(view, *member)) {
         return Err(ErrorCode::INELIGIBLE_REPLICA);
     }
+
     let builder = PartitionChangeBuilder::new(view, topic, change.partition_index, partition);
     let built = builder.isr(isr, recovery_state).build();
+
+    // The image does not have the record yet, so the new state is derived from it.
     let record = built.as_ref().map(|built| &built.record);
     let bumps_leader_epoch = record.is_some_and(|record| record.leader != NO_LEADER_CHANGE);
     let keeps_leader = record.is_none_or(|record| [NO_LEADER_CHANGE, leader.0].contains(&record.leader));
@@ -86,16 +110,20 @@ fn alter(
         leader_recovery_state: recovery_state.value(),
         partition_epoch: partition.partition_epoch.0.wrapping_add(i32::from(record.is_some())),
     };
-    records.extend(built.map(Into::into));
-    let partition_index = change.partition_index;
-    let deposed = PartitionData { partition_index, error_code: ErrorCode::NEW_LEADER_ELECTED.0, ..Default::default() };
-    Ok(if keeps_leader { response } else { deposed })
+
+    if let Some(built) = built {
+        records.push(built.into());
+    }
+
+    // A completed reassignment may have removed the leader's own replica. The change is still made.
+    Ok(if keeps_leader { response } else { rejected(change.partition_index, ErrorCode::NEW_LEADER_ELECTED) })
 }
 
 /// The sender must be the leader and know the current epochs. A sender that knows newer ones has heard from a newer
 /// controller.
 fn check_epochs(sender: BrokerId, partition: &Partition, change: &RequestedChange<'_>) -> Result<(), ErrorCode> {
-    let (leader_epoch, partition_epoch) = (LeaderEpoch(change.leader_epoch), PartitionEpoch(change.partition_epoch));
+    let leader_epoch = LeaderEpoch(change.leader_epoch);
+    let partition_epoch = PartitionEpoch(change.partition_epoch);
     match (leader_epoch.cmp(&partition.leader_epoch), partition_epoch.cmp(&partition.partition_epoch)) {
         (Ordering::Greater, _) | (_, Ordering::Greater) => Err(ErrorCode::NOT_CONTROLLER),
         (Ordering::Less, _) => Err(ErrorCode::FENCED_LEADER_EPOCH),
@@ -112,6 +140,7 @@ fn check_isr(partition: &Partition, isr: &[BrokerId], recovery_state: i8) -> Res
     if distinct_replicas != isr.len() || !partition.leader.is_some_and(|leader| isr.contains(&leader)) {
         return Err(ErrorCode::INVALID_REQUEST);
     }
+
     if recovery_state == LeaderRecoveryState::Recovered.value() {
         return Ok(LeaderRecoveryState::Recovered);
     }

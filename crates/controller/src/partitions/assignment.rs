@@ -30,7 +30,8 @@ impl<'a> Assignment<'a> {
 
     /// A reassignment to `target`, which replaces an ongoing one.
     pub(crate) fn moving_to(&self, target: &[BrokerId]) -> Self {
-        let (mut adding, mut removing) = (without(target, &self.reverted().replicas), without(&self.replicas, target));
+        let mut adding = without(target, &self.reverted().replicas);
+        let mut removing = without(&self.replicas, target);
         adding.sort_unstable();
         removing.sort_unstable();
         Self { replicas: [target, &removing].concat().into(), adding: adding.into(), removing: removing.into() }
@@ -47,10 +48,13 @@ impl<'a> Assignment<'a> {
         if !self.is_reassigning() {
             return;
         }
-        let (replicas, remaining_isr) = (without(&self.replicas, &self.removing), without(isr, &self.removing));
+
+        let replicas = without(&self.replicas, &self.removing);
+        let remaining_isr = without(isr, &self.removing);
         let required = if self.adding.len() < self.removing.len() { &replicas[..] } else { &self.adding[..] };
         if !remaining_isr.is_empty() && required.iter().all(|id| remaining_isr.contains(id)) {
-            (*self, *isr) = (Self { replicas: replicas.into(), ..Self::default() }, remaining_isr);
+            *self = Self { replicas: replicas.into(), ..Self::default() };
+            *isr = remaining_isr;
         }
     }
 }

@@ -27,6 +27,13 @@ pub(crate) struct PartitionChange {
     replacement: Option<MetadataRecord<'static>>,
 }
 
+impl PartitionChange {
+    /// Whether the record names a broker as the leader, as opposed to no leader or no change of it.
+    pub(crate) fn sets_leader(&self) -> bool {
+        self.record.leader >= 0
+    }
+}
+
 impl From<PartitionChange> for MetadataRecord<'static> {
     fn from(change: PartitionChange) -> Self {
         change.replacement.unwrap_or_else(|| change.record.into())
@@ -37,6 +44,7 @@ impl From<PartitionChange> for MetadataRecord<'static> {
 pub(super) fn replacement(view: View<'_>, (topic, index): PartitionId, state: &Partition) -> MetadataRecord<'static> {
     let versioned = state.to_record(topic, index, view.image.features().metadata_version());
     let MetadataRecord::Partition(record) = versioned.record else { unreachable!("it is a partition's record") };
+
     let owned = |ids: Cow<'_, [i32]>| Cow::Owned(ids.into_owned());
     MetadataRecord::Partition(PartitionRecord {
         replicas: owned(record.replicas),
@@ -66,11 +74,11 @@ pub(crate) enum Election {
 /// A change of a broker that the image does not show yet.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BrokerChange {
-    /// It may lead.
+    /// The broker may lead.
     Unfenced(BrokerId),
-    /// It leaves the ISR but keeps its data.
+    /// The broker leaves the ISR but keeps its data.
     Leaving(BrokerId),
-    /// It may have lost data, so it leaves the ELR too.
+    /// The broker may have lost data, so it leaves the ELR too.
     UncleanShutdown(BrokerId),
 }
 
@@ -84,20 +92,13 @@ pub(crate) fn elect_all(view: View<'_>, change: BrokerChange, affected: impl Fn(
     changes.map(Into::into).collect()
 }
 
-/// Whether, without the broker, some partition would commit records that only one replica has.
-pub(crate) fn leaves_single_copy(view: View<'_>, id: BrokerId) -> bool {
-    view.image.topics().partitions_in(PartitionSet::OnBroker(id)).any(|(topic, index, partition)| {
-        let is_one_of_two = partition.isr.len() == 2 && partition.isr.contains(&id);
-        is_one_of_two && PartitionChangeBuilder::new(view, topic, index, partition).min_isr() <= 1
-    })
-}
-
 /// Removes a fenced broker that may have lost data from every ISR and ELR. Without ELR it is at most the last member of
 /// an ISR, and stays there.
 pub(crate) fn distrust_replicas(view: View<'_>, broker: &Broker, directories: &[Uuid]) -> Records {
     if !view.image.features().elr_enabled() {
         return Records::new();
     }
+
     let id = broker.id;
     let mut records = replace_lost_last_leader(view, broker, directories);
     let (image, _) = view.image.apply(&records).expect("the records were built from this image");
@@ -113,15 +114,25 @@ fn replace_lost_last_leader(view: View<'_>, broker: &Broker, directories: &[Uuid
     if directories.iter().all(|directory| broker.directories.contains(directory)) {
         return Records::new();
     }
+
+    let mut records = Records::new();
     let hosted = view.image.topics().partitions_in(PartitionSet::OnBroker(broker.id));
-    let changes = hosted.filter(|(.., it)| it.last_known_elr == [broker.id]).filter_map(|(topic, index, partition)| {
-        partition.directory_of(broker.id).filter(|it| !it.is_reserved() && !directories.contains(it))?;
-        let successor = *partition.eligible_leader_replicas.iter().chain(&partition.replicas).find(|id| **id != broker.id)?;
+    for (topic, index, partition) in hosted.filter(|(.., it)| it.last_known_elr == [broker.id]) {
+        let is_lost =
+            partition.directory_of(broker.id).is_some_and(|it| !it.is_reserved() && !directories.contains(&it));
+        if !is_lost {
+            continue;
+        }
+
+        let mut candidates = partition.eligible_leader_replicas.iter().chain(&partition.replicas);
+        let Some(&successor) = candidates.find(|id| **id != broker.id) else { continue };
         tracing::warn!(topic = %topic.name, index, %successor, "the last leader of an offline partition has lost its disk");
         let last_known_elr = Some(id_list(&[successor]));
-        Some(ChangeRecord { partition_id: index, topic_id: topic.id, last_known_elr, ..Default::default() }.into())
-    });
-    changes.collect()
+        records.push(
+            ChangeRecord { partition_id: index, topic_id: topic.id, last_known_elr, ..Default::default() }.into(),
+        );
+    }
+    records
 }
 
 /// Builds the change of one partition. The leader stays unless an election is requested or its replica is removed.
@@ -195,23 +206,32 @@ impl<'a> PartitionChangeBuilder<'a> {
         let features = self.view.image.features();
         let unchanged = ChangeRecord { partition_id: self.index, topic_id: self.topic.id, ..Default::default() };
         let mut record = unchanged.clone();
+
+        // A leader whose replica is removed must be replaced, whichever election was requested.
         self.assignment.complete_if_ready(&mut self.isr);
         if partition.leader.is_some_and(|leader| !self.target_replicas().contains(&leader)) {
-            self.election = Some(self.election.filter(|kind| *kind == Election::Unclean).unwrap_or(Election::Online));
+            let is_unclean = self.election == Some(Election::Unclean);
+            self.election = Some(if is_unclean { Election::Unclean } else { Election::Online });
         }
+
+        // The election may change the ISR and the ELR, so it precedes the fields of the record.
         let mut elr = self.target_elr();
         let leader = self.elect(&mut elr);
+
         // Without ELR, the last member of the ISR is never removed.
         if self.isr != partition.isr && (features.elr_enabled() || !self.isr.is_empty()) {
             record.isr = Some(id_list(&self.isr));
         }
+
+        // A record that has a leader raises the leader epoch, even if the leader is the same. A new leader epoch also
+        // fences the fetches of removed replicas.
         let isr_shrinks = record.isr.is_some() && partition.isr.iter().any(|id| !self.isr.contains(id));
-        // A new leader epoch also fences the fetches of removed replicas.
         let bumps_leader_epoch = partition.replicas.iter().any(|id| !self.target_replicas().contains(id))
             || (isr_shrinks && features.metadata_version().bumps_leader_epoch_on_isr_shrink());
         if leader != partition.leader || bumps_leader_epoch {
             record.leader = BrokerId::to_wire(leader);
         }
+
         if self.recovery_state != partition.leader_recovery_state {
             record.leader_recovery_state = self.recovery_state.value();
         }
@@ -220,10 +240,12 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
         self.set_last_known_leader(&mut record);
         self.set_assignment(&mut record);
+
         (record != unchanged).then(|| PartitionChange { replacement: self.with_epoch_step(&record), record })
     }
 
-    /// The step makes the other replicas keep the records that they truncate.
+    /// The replacement for `record` if the election may lose records. Its leader epoch is a whole step higher, which
+    /// makes the other replicas quarantine the records that they truncate.
     fn with_epoch_step(&self, record: &ChangeRecord) -> Option<MetadataRecord<'static>> {
         let leader_epoch = stepped_epoch(self.partition.leader_epoch).filter(|_| self.may_lose_records)?;
         let mut next = self.partition.clone();
@@ -235,12 +257,13 @@ impl<'a> PartitionChangeBuilder<'a> {
         &self.assignment.replicas
     }
 
-    /// While the ISR is below `min.insync.replicas` the high watermark stands still, so the replicas that leave it keep
-    /// all committed records.
+    /// The ELR after this change. While the ISR is below `min.insync.replicas` the high watermark stands still,
+    /// so the replicas that leave it keep all committed records.
     fn target_elr(&self) -> Vec<BrokerId> {
         if !self.view.image.features().elr_enabled() || self.isr.len() >= self.min_isr() {
             return Vec::new();
         }
+
         let is_eligible = |id: &BrokerId| {
             let lost_data = self.broker_change == Some(BrokerChange::UncleanShutdown(*id));
             !self.isr.contains(id) && !lost_data && self.target_replicas().contains(id)
@@ -260,14 +283,18 @@ impl<'a> PartitionChangeBuilder<'a> {
             let has_committed_records = self.isr.contains(id) || (self.isr.is_empty() && elr.contains(id));
             has_committed_records && self.may_lead(*id) && !self.is_incomplete(*id)
         };
+
+        // A clean election takes a member of the ISR, or one of the ELR if the ISR is empty.
         let clean = match self.election {
             None => return current,
             Some(election @ (Election::Preferred | Election::Of(_))) => {
                 let wanted = if let Election::Of(id) = election { Some(id) } else { replicas.first().copied() };
-                match wanted.filter(|id| is_valid(id) && (current.is_none() || !self.is_too_slow(*id))) {
-                    None => return current,
-                    preferred => preferred,
+                // A slow leader is better than none.
+                let wanted = wanted.filter(|id| is_valid(id) && (current.is_none() || !self.is_too_slow(*id)));
+                if wanted.is_none() {
+                    return current;
                 }
+                wanted
             }
             Some(_) => current.into_iter().chain(replicas.iter().copied()).find(is_valid),
         };
@@ -279,6 +306,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             }
             return clean;
         }
+
         let leader = self.compare_logs(elr)?;
         self.isr = vec![leader];
         elr.clear();
@@ -291,20 +319,25 @@ impl<'a> PartitionChangeBuilder<'a> {
         let last_leader = self.last_known_leader(elr);
         let winner = if self.partition.replicas.len() == 1 { last_leader } else { comparison.winner(last_leader) };
         if winner.is_some() && comparison.awaited().is_empty() && comparison.has_intact_member() {
-            // It takes over a recovery that its predecessor has not finished.
+            // The winner takes over a recovery that its predecessor has not finished.
             return winner;
         }
+
+        // An operator's request does not wait. The topic's config takes effect only when no better log is about
+        // to come.
         let is_unclean = self.election == Some(Election::Unclean)
             || (allows_unclean_election(self.view, self.topic)
                 && !comparison.expects_report()
                 && !self.awaits_session());
         let winner = winner.or_else(|| comparison.unclean_winner().filter(|_| is_unclean))?;
+
         self.recovery_state = LeaderRecoveryState::Recovering;
         self.may_lose_records |= self.partition.replicas.iter().any(|id| !comparison.rules_out(*id, winner));
         Some(winner)
     }
 
-    /// A leadership returns only to a broker that is well. A preferred election is Kafka's for one that is exempt.
+    /// Whether an election must skip a slow broker. A leadership returns only to a broker that is well, but a
+    /// preferred election treats an exempt one as Kafka does.
     fn is_too_slow(&self, id: BrokerId) -> bool {
         let Some(broker) = self.view.image.cluster().broker(id) else { return false };
         let failover = &self.view.reports.failover;
@@ -324,7 +357,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         Comparison::new(self.view, id, self.partition, self.target_replicas(), |replica| self.may_lead(replica))
     }
 
-    /// For whom a leaderless partition waits.
+    /// The replicas for which a leaderless partition waits, and the one that an unclean election would pick.
     pub(crate) fn waiting_election(&self) -> WaitingElection<'static> {
         let comparison = self.comparison();
         let best = BrokerId::to_wire(comparison.unclean_winner());
@@ -346,6 +379,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         trusted().next().or(last).filter(|id| self.may_lead(*id) && trusted().all(|id| self.is_incomplete(id)))
     }
 
+    /// Whether the broker has reported its log as incomplete.
     fn is_incomplete(&self, id: BrokerId) -> bool {
         reported_log(self.view, (self.topic.id, self.index), self.partition, id).is_some_and(|log| log.is_incomplete)
     }
@@ -373,6 +407,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             && (reports_first || has_rival())
     }
 
+    /// Whether the broker is active and has the replica's directory online, once this change is made.
     fn may_lead(&self, id: BrokerId) -> bool {
         let Some(broker) = self.view.image.cluster().broker(id) else { return false };
         let is_active = match self.broker_change {
@@ -380,6 +415,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             Some(BrokerChange::Leaving(changed) | BrokerChange::UncleanShutdown(changed)) if changed == id => false,
             _ => broker.is_active() && !self.awaits_heartbeat(broker),
         };
+
         let assigned = self.directory.filter(|(assigned, _)| *assigned == id).map(|(_, directory)| directory);
         is_active && assigned.or(self.partition.directory_of(id)).is_none_or(|directory| broker.has_online(directory))
     }
@@ -404,6 +440,8 @@ impl<'a> PartitionChangeBuilder<'a> {
         record.replicas = changed(&self.assignment.replicas, &partition.replicas);
         record.adding_replicas = changed(&self.assignment.adding, &partition.adding_replicas);
         record.removing_replicas = changed(&self.assignment.removing, &partition.removing_replicas);
+
+        // The directories are listed in the order of the replicas, so they change with them.
         let may_move = record.replicas.is_some() || self.directory.is_some();
         if may_move && image.features().metadata_version().supports_directories() {
             let directory_of = |id: &BrokerId| match self.directory {

@@ -17,7 +17,7 @@ struct Replica<'a> {
     log: Option<&'a ReplicaLog>,
     may_lead: bool,
     has_directory: bool,
-    /// It had all committed records until it crashed.
+    /// Whether the replica had all committed records until it crashed.
     was_in_sync: bool,
 }
 
@@ -52,6 +52,7 @@ impl Replica<'_> {
         log.end_offset >= end && (is_same || log.high_watermark > end)
     }
 
+    /// Whether this log reaches further than `other`'s, by last epoch and then by end offset.
     fn outranks(&self, other: &Self) -> bool {
         match (self.reach(), other.reach()) {
             (own, theirs) if own == theirs => other.is_incomplete() && !self.is_incomplete(),
@@ -87,14 +88,17 @@ impl<'a> Comparison<'a> {
         Self { view, replicas: replicas.collect() }
     }
 
+    /// The replicas that may lead.
     fn available(&self) -> impl Iterator<Item = &Replica<'a>> {
         self.replicas.iter().filter(|replica| replica.may_lead)
     }
 
+    /// The available replicas that have reported their logs.
     fn candidates(&self) -> impl Iterator<Item = &Replica<'a>> {
         self.available().filter(|replica| replica.log.is_some())
     }
 
+    /// The candidates of the last ISR and ELR.
     fn members(&self) -> impl Iterator<Item = &Replica<'a>> {
         self.candidates().filter(|replica| replica.was_in_sync)
     }
@@ -122,14 +126,18 @@ impl<'a> Comparison<'a> {
         self.replicas.iter().filter(|replica| self.awaits(replica)).map(|replica| replica.broker.id).collect()
     }
 
+    /// Whether the election waits for this replica.
     fn awaits(&self, replica: &Replica<'_>) -> bool {
         let broker = replica.broker;
         if replica.log.is_some() {
+            // Its log is known, so it matters only if that is better than the best one that is available.
             let is_better = self.best().is_none_or(|best| replica.reach() != best.reach() && replica.outranks(best));
             return !replica.may_lead && is_better && !self.has_intact_member();
         }
+
         let is_running =
             replica.has_directory && !broker.in_controlled_shutdown && self.view.reports.is_running(broker);
+        // A replica that went offline before the end of a member's log is covered by that log.
         let is_covered = self.members().filter_map(|member| member.log).any(|log| log.covered.contains(&broker.id.0));
         let cannot_help = is_covered && !replica.was_in_sync;
         let is_expected = if self.cannot_report(replica) { !cannot_help } else { !self.is_overdue() };
@@ -155,19 +163,23 @@ impl<'a> Comparison<'a> {
         winner.map(|winner| winner.broker.id)
     }
 
+    /// The winner if an awaited replica is on a broker that reports no logs, such as Kafka's.
     fn beside_kafka<'s>(&'s self, last_leader: &'s Replica<'a>) -> Option<&'s Replica<'a>> {
         let mut members = self.replicas.iter().filter(|replica| replica.was_in_sync && self.awaits(replica));
         let complete = self.best().filter(|best| !best.is_incomplete());
+
         if last_leader.is_incomplete() {
             let unknown = self.available().filter(|replica| self.cannot_report(replica));
             let other = complete.into_iter().chain(unknown).min_by_key(|replica| !replica.was_in_sync);
             return other.filter(|other| other.was_in_sync || members.next().is_none());
         }
-        // It has taken the place of a leader that has lost its disk.
+
+        // A last leader that was not in sync has taken the place of one that has lost its disk.
         let is_substitute = !last_leader.was_in_sync;
         if is_substitute && members.any(|member| !self.cannot_report(member)) {
             return None;
         }
+
         if self.cannot_report(last_leader) {
             return complete.filter(|best| is_substitute && best.was_in_sync).or(Some(last_leader));
         }

@@ -21,24 +21,33 @@ pub(crate) fn assign_replicas_to_dirs(
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
     let broker = view.broker(BrokerId(request.broker_id), BrokerEpoch(request.broker_epoch))?;
-    let (mut changes, mut directories) = (BTreeMap::new(), Vec::new());
+
+    let mut changes = BTreeMap::new();
+    let mut directories = Vec::new();
     for directory in &request.directories {
         let mut topics = Vec::new();
         for requested in &directory.topics {
-            let topic = view.image.topics().get_by_id(requested.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID);
-            let partitions = requested.partitions.iter().map(|partition| {
+            let topic = view.image.topics().get_by_id(requested.topic_id);
+            let mut partitions = Vec::with_capacity(requested.partitions.len());
+            for partition in &requested.partitions {
                 let partition_index = partition.partition_index;
-                let result = topic.and_then(|topic| {
-                    let change = assign(view, broker, topic, partition_index, directory.id)?;
-                    changes.insert((&*topic.name, partition_index), change);
-                    Ok(())
-                });
-                PartitionData { partition_index, error_code: result.err().unwrap_or(ErrorCode::NONE).0 }
-            });
-            topics.push(TopicData { topic_id: requested.topic_id, partitions: partitions.collect() });
+                let code = match topic {
+                    None => ErrorCode::UNKNOWN_TOPIC_ID,
+                    Some(topic) => match assign(view, broker, topic, partition_index, directory.id) {
+                        Ok(change) => {
+                            changes.insert((&*topic.name, partition_index), change);
+                            ErrorCode::NONE
+                        }
+                        Err(code) => code,
+                    },
+                };
+                partitions.push(PartitionData { partition_index, error_code: code.0 });
+            }
+            topics.push(TopicData { topic_id: requested.topic_id, partitions });
         }
         directories.push(DirectoryData { id: directory.id, topics });
     }
+
     let records = changes.into_values().flatten().map(Into::into).collect();
     Ok((records, AssignReplicasToDirsResponse { directories, ..Default::default() }))
 }
@@ -56,11 +65,14 @@ fn assign(
     if !partition.replicas.contains(&broker.id) {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
+
     let id = broker.id;
     let builder = PartitionChangeBuilder::new(view, topic, index, partition).directory(id, directory);
     if !broker.has_online(directory) {
         return Ok(builder.broker_change(BrokerChange::Leaving(id)).build());
     }
+
     let elects = partition.leader.is_none() && partition.replicas.len() > 1 && view.reports.logs(broker).is_some();
-    Ok(if elects { builder.election(Election::Online) } else { builder }.build())
+    let builder = if elects { builder.election(Election::Online) } else { builder };
+    Ok(builder.build())
 }

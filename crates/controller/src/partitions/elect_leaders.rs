@@ -48,19 +48,16 @@ fn decide<'a>(
         1 => Election::Unclean,
         other => return Err(ApiError::new(ErrorCode::INVALID_REQUEST, format!("Unknown election type {other}"))),
     };
-    let (mut records, mut results, mut messages) = (Records::new(), Vec::new(), MessageBudget::new());
-    let mut elect = |index: i32, change: Result<PartitionChange, ApiError>| {
-        let response = result(index, change.as_ref().map(|_| ()), &mut messages);
-        // Past the limit the whole request fails, so stop collecting. A partition may be listed many times.
-        if records.len() <= MAX_RECORDS {
-            records.extend(change.ok().map(Into::into));
-        }
-        response
-    };
+
+    let mut elections = Elections { records: Records::new(), messages: MessageBudget::new() };
+    let mut results = Vec::new();
     if let Some(topics) = &request.topic_partitions {
         for requested in topics {
-            let change = |index| change_in(view, &requested.topic, index, kind);
-            let partition_result = requested.partitions.iter().map(|&index| elect(index, change(index))).collect();
+            let mut partition_result = Vec::with_capacity(requested.partitions.len());
+            for &index in requested.partitions.iter() {
+                let change = change_in(view, &requested.topic, index, kind);
+                partition_result.push(elections.add(index, change));
+            }
             results.push(ReplicaElectionResult { topic: requested.topic.clone(), partition_result });
         }
     } else {
@@ -69,14 +66,36 @@ fn decide<'a>(
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let change = change(view, topic, index, partition, kind);
                 if !is_not_needed(&change) {
-                    partition_result.push(elect(index, change));
+                    partition_result.push(elections.add(index, change));
                 }
             }
             results.push(ReplicaElectionResult { topic: (&*topic.name).into(), partition_result });
         }
     }
-    check_records(&records)?;
-    Ok((records, ElectLeadersResponse { replica_election_results: results, ..Default::default() }))
+
+    check_records(&elections.records)?;
+    Ok((elections.records, ElectLeadersResponse { replica_election_results: results, ..Default::default() }))
+}
+
+/// The elections of one request.
+struct Elections {
+    records: Records,
+    messages: MessageBudget,
+}
+
+impl Elections {
+    /// Adds a partition's record, if it has one, and returns its result.
+    fn add(&mut self, index: i32, change: Result<PartitionChange, ApiError>) -> PartitionResult<'static> {
+        let response = result(index, change.as_ref().map(|_| ()), &mut self.messages);
+
+        // Past the limit the whole request fails, so stop collecting. A partition may be listed many times.
+        if self.records.len() <= MAX_RECORDS
+            && let Ok(change) = change
+        {
+            self.records.push(change.into());
+        }
+        response
+    }
 }
 
 fn result(partition_id: i32, outcome: Result<(), &ApiError>, messages: &mut MessageBudget) -> PartitionResult<'static> {
@@ -116,8 +135,9 @@ fn change(
         let message = "Leader election not needed for topic partition.";
         return Err(ApiError::new(ErrorCode::ELECTION_NOT_NEEDED, message));
     }
+
     let record = PartitionChangeBuilder::new(view, topic, partition_id, partition).election(kind).build();
-    record.filter(|change| change.record.leader >= 0).ok_or_else(|| match kind {
+    record.filter(PartitionChange::sets_leader).ok_or_else(|| match kind {
         Election::Preferred => {
             ApiError::new(ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE, "The preferred leader was not available.")
         }

@@ -26,17 +26,23 @@ impl PeriodicElections {
     pub(crate) fn new(config: &BrokerConfig, image: &Image, now: Duration) -> Self {
         let timer = |election, interval| Timer { election, interval, due_at: None, resume_at: PartitionId::default() };
         let rebalances = config.auto_leader_rebalance_enable();
+        // An online election is unclean for the topics that allow it.
         let unclean = timer(Election::Online, config.unclean_leader_election_interval());
         let preferred = timer(Election::Preferred, config.leader_imbalance_check_interval());
+
         let mut elections = Self([unclean].into_iter().chain(rebalances.then_some(preferred)).collect());
-        elections.0.iter_mut().for_each(|timer| timer.watch(image, now));
+        for timer in &mut elections.0 {
+            timer.watch(image, now);
+        }
         elections
     }
 
     /// Starts the timers that the changed partitions need.
     pub(crate) fn watch_changed(&mut self, image: &Image, delta: &Delta, now: Duration) {
         if !delta.topics.changed.is_empty() {
-            self.0.iter_mut().for_each(|timer| timer.watch(image, now));
+            for timer in &mut self.0 {
+                timer.watch(image, now);
+            }
         }
     }
 
@@ -53,8 +59,9 @@ impl PeriodicElections {
 
     /// The records of one timer that is due.
     pub(crate) fn run_due(&mut self, view: View<'_>, now: Duration) -> Records {
-        let timer = self.0.iter_mut().find(|timer| timer.due_at.is_some_and(|at| at <= now));
-        timer.map_or_else(Records::new, |timer| timer.run(view, now))
+        let due = self.0.iter_mut().find(|timer| timer.due_at.is_some_and(|at| at <= now));
+        let Some(timer) = due else { return Records::new() };
+        timer.run(view, now)
     }
 }
 
@@ -63,6 +70,7 @@ impl Timer {
         if self.election == Election::Preferred { PartitionSet::Imbalanced } else { PartitionSet::Leaderless }
     }
 
+    /// Starts the timer if it is not running, and some partition may need its election.
     fn watch(&mut self, image: &Image, now: Duration) {
         if self.due_at.is_none() && image.topics().partitions_in(self.candidates()).next().is_some() {
             self.due_at = Some(now.saturating_add(self.interval));
@@ -70,17 +78,25 @@ impl Timer {
     }
 
     fn run(&mut self, view: View<'_>, now: Duration) -> Records {
-        let (mut records, from) = (Records::new(), std::mem::take(&mut self.resume_at));
+        let from = std::mem::take(&mut self.resume_at);
+        let mut records = Records::new();
         for (topic, index, partition) in view.image.topics().partitions_from(self.candidates(), from) {
+            // The timer stays due, so the next step continues the pass.
             if records.len() == MAX_ELECTIONS {
                 self.resume_at = (topic.id, index);
                 return records;
             }
-            let change = PartitionChangeBuilder::new(view, topic, index, partition).election(self.election).build();
-            records.extend(change.filter(|change| change.record.leader >= 0).map(Into::into));
+
+            let builder = PartitionChangeBuilder::new(view, topic, index, partition);
+            if let Some(change) = builder.election(self.election).build()
+                && change.sets_leader()
+            {
+                records.push(change.into());
+            }
         }
+
+        // If there are records, `watch_changed` restarts the timer, with the image that has them.
         self.due_at = None;
-        // Otherwise `watch_changed` follows, with the image that has the records.
         if records.is_empty() {
             self.watch(view.image, now);
         }

@@ -40,6 +40,7 @@ pub(crate) fn alter_partition_reassignments<'a>(
     if request.timeout_ms <= 0 {
         return (Vec::new(), reject(request, &ApiError::code(ErrorCode::REQUEST_TIMED_OUT)));
     }
+
     let same_factor = !request.allow_replication_factor_change;
     let checks = ConfigChecks::new(view.image, view.config, view.reports);
     // Every change is built from the same image, so only a partition's last one counts.
@@ -52,10 +53,12 @@ pub(crate) fn alter_partition_reassignments<'a>(
         }
         Ok(())
     });
+
     let records: Records = changes.into_values().map(Into::into).collect();
     if let Err(error) = check_records(&records) {
         return (Vec::new(), reject(request, &error));
     }
+
     let allow_replication_factor_change = request.allow_replication_factor_change;
     let response = AlterPartitionReassignmentsResponse {
         allow_replication_factor_change,
@@ -79,24 +82,27 @@ fn reject<'a>(
     }
 }
 
+/// Calls `outcome` for each requested partition, and returns the results.
 fn respond<'a>(
     request: &AlterPartitionReassignmentsRequest<'a>,
     mut outcome: impl FnMut(&str, &ReassignablePartition<'a>) -> Result<(), ApiError>,
 ) -> Vec<ReassignableTopicResponse<'a>> {
     let mut messages = MessageBudget::new();
-    let mut respond = |topic: &str, partition: &ReassignablePartition<'a>| {
-        let error = outcome(topic, partition).err();
-        ReassignablePartitionResponse {
-            partition_index: partition.partition_index,
-            error_code: error.as_ref().map_or(ErrorCode::NONE, |error| error.code).0,
-            error_message: error.and_then(|error| messages.take(&error)),
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in &request.topics {
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for partition in &topic.partitions {
+            let (code, error_message) = match outcome(&topic.name, partition) {
+                Ok(()) => (ErrorCode::NONE, None),
+                Err(error) => (error.code, messages.take(&error)),
+            };
+
+            let partition_index = partition.partition_index;
+            partitions.push(ReassignablePartitionResponse { partition_index, error_code: code.0, error_message });
         }
-    };
-    let topics = request.topics.iter().map(|topic| ReassignableTopicResponse {
-        name: topic.name.clone(),
-        partitions: topic.partitions.iter().map(|partition| respond(&topic.name, partition)).collect(),
-    });
-    topics.collect()
+        topics.push(ReassignableTopicResponse { name: topic.name.clone(), partitions });
+    }
+    topics
 }
 
 /// Returns the record for the requested change, or `None` if nothing would change.
@@ -116,10 +122,14 @@ fn alter(
     let index = requested.partition_index;
     let partition = topic.partition(index);
     let partition = partition.ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
+
+    // A null list of replicas cancels the reassignment.
     let Some(target) = requested.replicas.as_deref().map(BrokerId::list_from_wire) else {
         return cancel(view, topic, index, partition);
     };
     check_manual(image.cluster(), target, None)?;
+
+    // During a reassignment, the replication factor is that from before it.
     let current = Assignment::of(partition);
     let factor = current.reverted().replicas.len();
     if same_factor && factor != target.len() {
@@ -128,6 +138,7 @@ fn alter(
     }
     view.config.policies().check_reassignment(name, factor, target.len()).map_err(violated)?;
     checks.check_move(name, &partition.replicas, target)?;
+
     Ok(PartitionChangeBuilder::new(view, topic, index, partition).assignment(current.moving_to(target)).build())
 }
 
@@ -143,17 +154,20 @@ fn cancel(
     if !current.is_reassigning() {
         return Err(ApiError::code(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS));
     }
-    let (reverted, mut isr) = (current.reverted(), without(&partition.isr, &current.adding));
+
+    let reverted = current.reverted();
+    let mut isr = without(&partition.isr, &current.adding);
     if isr.is_empty() {
-        let first = reverted.replicas.first().filter(|_| allows_unclean_election(view, topic)).ok_or_else(|| {
+        let Some(first) = reverted.replicas.first().filter(|_| allows_unclean_election(view, topic)) else {
             let message = format!(
                 "Unable to revert partition assignment for {}:{index} because it would require an unclean leader election.",
                 topic.name
             );
-            ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)
-        })?;
+            return Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
+        };
         isr.push(*first);
     }
+
     let builder = PartitionChangeBuilder::new(view, topic, index, partition).election(Election::Online);
     Ok(builder.isr(isr, partition.leader_recovery_state).assignment(reverted).build())
 }
@@ -164,22 +178,26 @@ pub(crate) fn list_partition_reassignments<'a>(
     request: &ListPartitionReassignmentsRequest<'a>,
 ) -> ListPartitionReassignmentsResponse<'a> {
     let topics = match &request.topics {
-        None => {
-            let mut all: Vec<_> = image.topics().partitions_in(PartitionSet::Reassigning).collect();
-            all.sort_indirect_by_key(|(topic, ..)| &topic.name);
-            let by_topic = all.chunk_by(|(a, ..), (b, ..)| a.id == b.id);
-            by_topic
-                .filter_map(|of_topic| ongoing(of_topic[0].0, of_topic.iter().map(|(_, index, _)| *index)))
-                .collect()
-        }
-        Some(requested) => {
-            let of = |requested: &ListPartitionReassignmentsTopics<'_>| {
-                ongoing(image.topics().get(&requested.name)?, requested.partition_indexes.iter().copied())
-            };
-            requested.iter().filter_map(of).collect()
-        }
+        None => all_ongoing(image),
+        Some(requested) => requested.iter().filter_map(|topic| requested_ongoing(image, topic)).collect(),
     };
     ListPartitionReassignmentsResponse { error_message: None, topics, ..Default::default() }
+}
+
+/// All ongoing reassignments, in the order of their topics' names.
+fn all_ongoing(image: &Image) -> Vec<OngoingTopicReassignment<'_>> {
+    let mut all: Vec<_> = image.topics().partitions_in(PartitionSet::Reassigning).collect();
+    all.sort_indirect_by_key(|(topic, ..)| &topic.name);
+
+    let by_topic = all.chunk_by(|(a, ..), (b, ..)| a.id == b.id);
+    by_topic.filter_map(|of_topic| ongoing(of_topic[0].0, of_topic.iter().map(|(_, index, _)| *index))).collect()
+}
+
+fn requested_ongoing<'a>(
+    image: &'a Image,
+    requested: &ListPartitionReassignmentsTopics<'_>,
+) -> Option<OngoingTopicReassignment<'a>> {
+    ongoing(image.topics().get(&requested.name)?, requested.partition_indexes.iter().copied())
 }
 
 /// The ongoing reassignments among these partitions of a topic, or `None` if there are none.
@@ -194,6 +212,7 @@ fn ongoing(topic: &Topic, indexes: impl Iterator<Item = i32>) -> Option<OngoingT
             removing_replicas: Cow::Borrowed(BrokerId::list_to_wire(&partition.removing_replicas)),
         })
     };
+
     let partitions: Vec<_> = indexes.filter_map(one).collect();
     (!partitions.is_empty()).then(|| OngoingTopicReassignment { name: (&*topic.name).into(), partitions })
 }
