@@ -1,4 +1,4 @@
-//! The rights, topic states and errors that the APIs of mirrors share.
+//! The permissions, topic states and errors that the APIs of mirrors share.
 
 pub(crate) mod support;
 pub(crate) mod transition;
@@ -31,19 +31,22 @@ pub(crate) fn config_conflict(error: ApiError) -> ApiError {
     ApiError::new(error.code, message)
 }
 
+/// Prefixes an error's message with the topic's name.
 pub(crate) fn about_topic(name: &str, error: ApiError) -> ApiError {
     ApiError::new(error.code, format!("Topic {}: {}", truncated(name), error.message.unwrap_or_default()))
 }
 
+/// The error for a malformed change.
 pub(crate) fn invalid(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::INVALID_REQUEST, message.into())
 }
 
+/// The error for a well-formed change that the state of the topic or the cluster does not allow.
 pub(crate) fn refused(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::POLICY_VIOLATION, message.into())
 }
 
-/// The caller has decided on older metadata.
+/// The error for a change that its sender has decided on older metadata.
 pub(crate) fn stale(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message.into())
 }

@@ -39,6 +39,7 @@ pub(crate) fn change_mirror(
         Ok(records) => (records, ApiError::code(ErrorCode::NONE)),
         Err(error) => (Records::new(), error),
     };
+
     // The log may end with control records, which no image covers.
     let metadata_end_offset = match records.len() {
         0 => view.image.provenance().end_offset().0,
@@ -48,34 +49,43 @@ pub(crate) fn change_mirror(
     (records, IncrementalAlterConfigsResponse { mirror: Some(result), ..Default::default() })
 }
 
+/// The records of a change: those of its topics, of its ACLs, and last of the mirror's settings.
 fn decide(view: View<'_>, cluster_id: &str, change: &MirrorChange<'_>, rng: &mut dyn Rng) -> Result<Records, ApiError> {
     check_shape(change)?;
+
     let stored = settings::stored(view.image, &change.name);
     let mut settings = settings::changed(view, cluster_id, &stored, change)?;
     let old = settings::parse(&change.name, &stored);
     let mirror = settings::parse(&change.name, &settings);
+
     let mut records = Records::new();
     if change.is_new {
         support::check_nodes(view.image, view.voters)?;
         records.extend(raise_producer_ids(view, rng)?);
     }
+
     let checks = ConfigChecks::new(view.image, view.config, view.reports);
     for topic in &change.topics {
         let changed = topics::change(view, &mirror, topic, &checks, &mut settings);
         records.extend(changed.map_err(|error| about_topic(&topic.name, error))?);
     }
     records.extend(clear_elr_records(view.image.features(), &records));
+
     if let Some(acls) = &change.acls {
-        // The change that ends the copying may still remove them.
-        if ![&old, &mirror].iter().any(|it| it.copies_acls && !it.is_promoted) {
+        // The change that ends the copying may still remove the ACLs.
+        let copies_acls = |mirror: &Mirror| mirror.copies_acls && !mirror.is_promoted;
+        if !copies_acls(&old) && !copies_acls(&mirror) {
             return Err(stale(format!("Mirror {} does not copy ACLs.", mirror.name)));
         }
         records.extend(copied_acls::replace(view, &mirror, acls, rng)?);
     }
+
+    // The same change may promote the last topics, so the check needs the image with its records.
     if change.is_deleted || (mirror.is_promoted && !old.is_promoted) {
         let (image, _) = view.image.apply(&records).expect("the records were built from this image");
         check_ended(&image, change)?;
     }
+
     if change.is_deleted {
         settings.clear();
     }
@@ -88,20 +98,27 @@ fn check_shape(change: &MirrorChange<'_>) -> Result<(), ApiError> {
     if change.settings.len() > MAX_RECORDS {
         return Err(invalid(format!("One change can have at most {MAX_RECORDS} settings.")));
     }
+
     let duplicates = Duplicates::of(change.topics.iter().map(|topic| &topic.name));
-    duplicates.in_order.first().map_or(Ok(()), |name| Err(about_topic(name, invalid("it is listed twice."))))
+    if let Some(name) = duplicates.in_order.first() {
+        return Err(about_topic(name, invalid("it is listed twice.")));
+    }
+    Ok(())
 }
 
-/// Copied batches keep their producer ids, and a leader would drop a new producer's batches with such an id as duplicates.
-/// The step is random, because the source may have taken one too.
+/// Raises the next producer id for the cluster's first mirror. Copied batches keep their producer ids, and a
+/// leader would drop a new producer's batches with such an id as duplicates. The step is random, because the
+/// source may have taken one too.
 fn raise_producer_ids(view: View<'_>, rng: &mut dyn Rng) -> Result<Records, ApiError> {
     let cluster = ConfigResource::default_broker();
     if view.image.configs().value(&cluster, PRODUCER_ID_FLOOR_KEY).is_some() {
         return Ok(Records::new());
     }
+
     let mut random = [0; 4];
     rng.fill(&mut random);
     let steps = PRODUCER_ID_STEPS.start + u32::from_le_bytes(random) % PRODUCER_ID_STEPS.len() as u32;
+
     let floor = view.image.next_producer_id();
     let next = (floor / PRODUCER_ID_STEP + i64::from(steps)).saturating_mul(PRODUCER_ID_STEP);
     let skip = skip_producer_ids(view, next).ok_or_else(|| refused("Too few producer ids are left for a mirror."))?;
@@ -116,6 +133,7 @@ fn check_ended(image: &Image, change: &MirrorChange<'_>) -> Result<(), ApiError>
             && topic.origin.as_ref().is_some_and(|origin| origin.mirror == name)
     };
     let Some((topic, _)) = support::topics(image).find(|(_, topic)| is_left(topic)) else { return Ok(()) };
+
     if !change.is_deleted {
         return Err(stale(format!("Mirror {name} also copies topic {topic}, which the promotion leaves out.")));
     }
@@ -127,8 +145,10 @@ fn check_ended(image: &Image, change: &MirrorChange<'_>) -> Result<(), ApiError>
 /// Puts records that exceed one batch into a metadata transaction (KIP-868).
 fn atomic(view: View<'_>, mut records: Records) -> Result<Records, ApiError> {
     if records.len() <= MAX_RECORDS || !view.image.features().metadata_version().supports_transactions() {
-        return check_records(&records).map(|()| records);
+        check_records(&records)?;
+        return Ok(records);
     }
+
     records.insert(0, BeginTransactionRecord { name: Some("Change of a mirror".into()) }.into());
     records.push(EndTransactionRecord {}.into());
     Ok(records)
@@ -155,6 +175,7 @@ fn config_record(resource: &ConfigResource, name: String, value: Option<String>)
     }
 }
 
+/// Sets a value, or removes the key for `None`.
 fn set(overrides: &mut Overrides, name: &str, value: Option<&str>) {
     match value {
         Some(value) => overrides.insert(name.to_owned(), value.to_owned()),

@@ -1,4 +1,12 @@
-//! A topic's next state and leader epoch, as pure functions.
+//! The states of a mirrored topic, and its leader epochs, as pure functions.
+//!
+//! | state | appends come from |
+//! |---|---|
+//! | `copying` | the mirror, which has not caught up yet |
+//! | `following` | the mirror, which has caught up once |
+//! | `promoting` | the leaders, which end the copied transactions |
+//! | `promoted`, or no state | producers |
+//! | `frozen` | only the local transaction coordinators |
 //!
 //! | from | to | leader epochs |
 //! |---|---|---|
@@ -8,6 +16,35 @@
 //! | `copying` | `following` | stay |
 //! | `following`, or `copying` by force | `promoting` | rise |
 //! | `promoting` | `promoted` | stay |
+//!
+//! # When a topic may be promoted
+//!
+//! The controller checks only what the metadata shows ([`promote`]):
+//!
+//! - A *planned* promotion needs a `following` topic without a halted partition, and leaves no gap in its offsets.
+//! - A *forced* one takes any `copying` or `following` topic, and may skip up to [`MAX_GAP`] offsets.
+//!
+//! The controller knows neither the lag nor whether the source still takes writes. The command waits for those
+//! conditions before it requests a planned promotion: see `operations/src/mirror/promote/readiness.rs`.
+//!
+//! A broker requests the last step, to `promoted`, once every partition has committed the end of its copied
+//! transactions. A mirror is promoted as a whole only by a change that leaves none of its topics `copying` or
+//! `following`.
+//!
+//! # Example
+//!
+//! The topic has one partition, and the source's highest leader epoch is 7. The epochs that a copy skips are
+//! *foreign*.
+//!
+//! ```text
+//! state      leader epoch
+//! copying    100007        The epochs 0 to 100006 are foreign. The mirror copies the offsets 0 to 119.
+//! following  100007        The copy has caught up.
+//! promoting  100008        The new epoch fences the mirror's appends. It starts at the promotion offset, 120.
+//! promoted   100008        Producers write the offsets 120 to 149.
+//! frozen     100008        An operator prepares a rejoin.
+//! copying    200009        The rejoin point is 200009:120, so the replicas truncate to 120 and copy from there.
+//! ```
 
 use std::ops::Range;
 
@@ -23,7 +60,7 @@ use crate::error::ApiError;
 
 /// Clients ignore a lower leader epoch than they have seen, so a copy starts this far ahead of its source.
 const EPOCH_LEAD: i32 = 100_000;
-/// Limit on the cuts of one partition.
+/// Limit on the rejoin points of one partition.
 const MAX_REJOIN_POINTS: usize = 16;
 
 /// A topic before a change.
@@ -37,7 +74,7 @@ pub(crate) struct Current {
 /// A topic after a change.
 pub(crate) struct Next {
     pub(crate) value: Option<TopicMirror>,
-    /// The new leader epoch of all partitions. It fences the appends in flight, and ends all halts.
+    /// The new leader epoch of all partitions, if it rises. A rise fences the appends in flight, and ends all halts.
     pub(crate) epoch: Option<LeaderEpoch>,
 }
 
@@ -49,35 +86,39 @@ pub(crate) fn created(mirror: Option<&Mirror>, topic: &MirroredTopic<'_>) -> Res
     Ok(copying(mirror, topic.source_topic_id, foreign_epochs(LeaderEpoch(0), topic.source_epoch)?))
 }
 
-/// The leader epoch of a new partition. It is never foreign, and after a promotion it has no copied records.
+/// The leader epoch of a new partition: never a foreign one, and after a promotion one without copied records.
 pub(crate) fn first_epoch(topic: Option<&TopicMirror>) -> LeaderEpoch {
-    let origin = topic.and_then(|topic| topic.origin.as_ref());
-    origin.map_or(LeaderEpoch(0), |origin| origin.promotion.map_or(origin.foreign_epochs.end, |it| it.epoch))
+    let Some(origin) = topic.and_then(|topic| topic.origin.as_ref()) else { return LeaderEpoch(0) };
+    origin.promotion.map_or(origin.foreign_epochs.end, |promotion| promotion.epoch)
 }
 
-/// `mirror` is the one that the change names. Its name is empty if there is none.
+/// Applies a change to a topic. `mirror` is the one that the change names, and has an empty name if there is none.
 pub(crate) fn next(current: Current, mirror: &Mirror, change: &TopicChange<'_>) -> Result<Next, ApiError> {
     use State::{Copying, Following, Frozen, Promoted, Promoting};
     check_not_internal(&change.name)?;
+
     let state = current.value.as_ref().map(|value| value.state);
     let origin = current.value.as_ref().and_then(|value| value.origin.clone());
-    let own =
+    let own_origin =
         || origin.clone().filter(|it| it.mirror == mirror.name).ok_or_else(|| invalid("it is not in this mirror."));
     let becomes = |state, origin| Ok(Next { value: Some(TopicMirror { state, origin }), epoch: None });
+
+    // A change without a state leaves it as it is, and an empty one unfreezes the topic.
     let target = match change.state.as_deref() {
-        None => return own().map(|_| Next { value: current.value, epoch: None }),
+        None => return own_origin().map(|_| Next { value: current.value, epoch: None }),
         Some("") => None,
         Some(name) => Some(State::from_name(name).ok_or_else(|| invalid("the requested state is unknown."))?),
     };
+
     match (state, target) {
         (None | Some(Frozen | Promoted), Some(Frozen)) => becomes(Frozen, origin),
         (Some(Frozen), None) if origin.is_none() => Ok(Next { value: None, epoch: None }),
         (Some(Frozen), None) if origin.as_ref().is_some_and(|it| it.promotion.is_some()) => becomes(Promoted, origin),
         (Some(Frozen | Copying | Following), Some(Copying)) => rejoin(current, mirror, change),
-        (Some(Copying), Some(Following)) => becomes(Following, Some(own()?)),
+        (Some(Copying), Some(Following)) => becomes(Following, Some(own_origin()?)),
         (Some(Copying), Some(Promoting)) if !change.is_forced => Err(refused("it has not caught up with the source.")),
-        (Some(Copying | Following), Some(Promoting)) => promote(&current, own()?, change),
-        (Some(Promoting), Some(Promoted)) => becomes(Promoted, Some(own()?)),
+        (Some(Copying | Following), Some(Promoting)) => promote(&current, own_origin()?, change),
+        (Some(Promoting), Some(Promoted)) => becomes(Promoted, Some(own_origin()?)),
         _ => Err(refused(format!(
             "it is {}, and cannot become {}.",
             state.map_or("writable", State::name),
@@ -86,50 +127,58 @@ pub(crate) fn next(current: Current, mirror: &Mirror, change: &TopicChange<'_>) 
     }
 }
 
+/// Makes an existing topic follow the source of `mirror`, in a leader epoch that it has not used.
 fn rejoin(current: Current, mirror: &Mirror, change: &TopicChange<'_>) -> Result<Next, ApiError> {
     if mirror.name.is_empty() {
         return Err(invalid("a rejoin needs a mirror."));
     }
+
     let unused = epoch_after(current.epoch)?;
     let copied = current.value.filter(|value| value.state.is_mirrored()).and_then(|value| value.origin);
-    // The source's consumers still come with the epochs of that range.
+    // The foreign epochs stay while they cover the source's, because its consumers still come with those epochs.
     let kept = copied.filter(|it| it.cluster_id == mirror.cluster_id && change.source_epoch < it.foreign_epochs.end.0);
     let foreign = match kept {
         Some(origin) => origin.foreign_epochs,
         None => foreign_epochs(unused, change.source_epoch)?,
     };
+
     Ok(Next { epoch: Some(unused.max(foreign.end)), value: Some(copying(mirror, change.source_topic_id, foreign)) })
 }
 
+/// Begins the promotion of a `copying` or `following` topic. [`next`] has checked that a `copying` one is forced.
 fn promote(current: &Current, origin: Origin, change: &TopicChange<'_>) -> Result<Next, ApiError> {
     let &TopicChange { is_forced, gap, .. } = change;
     if current.is_halted && !is_forced {
         return Err(refused("a partition has halted. Rejoin the topic, or force the promotion."));
     }
-    if !(0..=if is_forced { MAX_GAP } else { 0 }).contains(&gap) {
+    let max_gap = if is_forced { MAX_GAP } else { 0 };
+    if !(0..=max_gap).contains(&gap) {
         return Err(invalid(format!("a gap needs a forced promotion, and has at most {MAX_GAP} offsets.")));
     }
+
     let epoch = epoch_after(current.epoch)?;
     let origin = Some(Origin { promotion: Some(Promotion { epoch, is_forced, gap }), ..origin });
     Ok(Next { value: Some(TopicMirror { state: State::Promoting, origin }), epoch: Some(epoch) })
 }
 
-/// A partition's cuts after one more. `is_in_sync`: all replicas are in the ISR, so none has yet to apply the oldest cut.
+/// A partition's rejoin points after one more, the oldest first. `is_in_sync`: all replicas are in the ISR, so
+/// all have applied the oldest point, and it may be dropped.
 pub(crate) fn with_rejoin_point(
-    mut cuts: Vec<RejoinPoint>,
+    mut points: Vec<RejoinPoint>,
     new: RejoinPoint,
     is_in_sync: bool,
 ) -> Result<Vec<RejoinPoint>, ApiError> {
-    // The new cut covers all older epochs, and so every cut at a later offset.
-    cuts.retain(|cut| cut.offset < new.offset);
-    cuts.push(new);
-    let excess = cuts.len().saturating_sub(MAX_REJOIN_POINTS);
+    // The new point covers all older epochs, and so every point at the same or a later offset.
+    points.retain(|point| point.offset < new.offset);
+    points.push(new);
+
+    let excess = points.len().saturating_sub(MAX_REJOIN_POINTS);
     if excess > 0 && !is_in_sync {
         return Err(refused(format!(
             "after {MAX_REJOIN_POINTS} rejoins, a further one needs all replicas in the ISR."
         )));
     }
-    Ok(cuts.split_off(excess))
+    Ok(points.split_off(excess))
 }
 
 fn copying(mirror: &Mirror, source_topic_id: Uuid, foreign_epochs: Range<LeaderEpoch>) -> TopicMirror {

@@ -1,4 +1,7 @@
 //! Ends the copying of topics, so that they take writes.
+//!
+//! The command waits until `promote/readiness.rs` finds nothing missing, has the controller store the promotion,
+//! and then waits until the leaders have *sealed* their logs by ending the copied transactions.
 
 mod readiness;
 
@@ -18,7 +21,7 @@ pub struct Promotion {
     pub mirror: String,
     /// Patterns. Without any, the whole mirror is promoted, and creates no more topics.
     pub topics: Vec<String>,
-    /// Whether records that are not copied yet are given up.
+    /// Whether to promote at once, without the records that are not copied yet.
     pub is_forced: bool,
     /// The offsets that a forced promotion skips in each partition.
     pub gap: i64,
@@ -38,16 +41,19 @@ impl Promotion {
         readiness::pending(self, report, None)
     }
 
+    /// Whether the metadata has this promotion already, for example from an interrupted run of the command.
     fn is_stored(&self, report: &Report) -> Result<bool, MirrorError> {
         let is_ended = !self.topics.is_empty() || report.mirror(&self.mirror)?.settings.is_promoted;
         Ok(is_ended && !self.select(report)?.iter().any(|topic| topic.state.is_mirrored()))
     }
 
+    /// Asks the controller to make the selected topics `promoting`, all in one change.
     async fn store(&self, target: &Admin, report: &Report) -> Result<i64, MirrorError> {
         let topics = self.select(report)?.into_iter().filter(|topic| topic.state.is_mirrored()).map(|topic| {
             let change = transition(report, &topic.name, topic.id, State::Promoting.name());
             TopicChange { is_forced: self.is_forced, gap: self.gap, ..change }
         });
+
         let whole = self.topics.is_empty().then(|| (key::PROMOTED.to_owned(), Some(true.to_string())));
         let settings: Settings = whole.into_iter().collect_map();
         send(target, MirrorChange { topics: topics.collect(), ..of_settings(&self.mirror, &settings) }, false).await
@@ -59,19 +65,24 @@ pub async fn execute(target: &Admin, promotion: &Promotion, wait: &mut Wait) -> 
     let began = Instant::now();
     wait.outcome = "nothing was changed";
     wait.restart();
+
     loop {
         let pending = |report: &Report, requested| readiness::pending(promotion, report, Some(requested - began));
         let report = wait.until(target, pending).await?;
         if promotion.is_stored(&report)? {
             break;
         }
+
         wait.outcome = "the promotion may be stored; run the command again";
         match promotion.store(target, &report).await {
             Ok(_) => break,
+            // The metadata has changed since the report, so the conditions are checked again.
             Err(error) if error.is_stale() => wait.pause(vec![error.to_string()]).await?,
             Err(error) => return Err(error),
         }
     }
+
+    // The wait for the seals has a time limit of its own.
     wait.restart();
     let unsealed = |report: &Report, _| Ok(promotion.select(report)?.into_iter().filter_map(unsealed).collect());
     wait.outcome = "the promotion is stored, and the brokers will finish it";
@@ -85,10 +96,12 @@ pub async fn await_complete(target: &Admin, name: &str, wait: &mut Wait) -> Resu
     wait.until(target, |report, at| readiness::incomplete(report, name, at - began)).await
 }
 
+/// Why a topic's promotion is not finished, if it is not.
 fn unsealed(topic: &TopicReport) -> Option<String> {
     if matches!(topic.state, State::Promoted | State::Frozen) {
         return None;
     }
+
     let open = (0..).zip(&topic.partitions).filter(|(_, partition)| !partition.is_sealed);
     Some(match abbreviate(open.map(|(index, _)| format!("{}-{index}", topic.name))).as_str() {
         "" => format!("topic {} is {}", topic.name, topic.state.name()),

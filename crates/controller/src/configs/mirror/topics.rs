@@ -1,4 +1,4 @@
-//! The records of one topic's change: its state, leader epochs, cuts, halts and copied configs.
+//! The records of one topic's change: its state, leader epochs, rejoin points, halts and copied configs.
 
 use std::collections::BTreeSet;
 
@@ -22,11 +22,11 @@ use crate::partitions::rollback::with_epoch;
 use crate::policies::{ConfigChecks, violated};
 use crate::view::{Records, View};
 
-/// A longer reason for a halt is cut, so that a batch holds as many halts as other records.
+/// A longer reason for a halt is truncated, so that a batch holds as many halts as other records.
 const MAX_REASON_BYTES: usize = 500;
 const MAX_CHECKPOINT_BYTES: usize = 500;
 
-/// Also updates what the mirror's `settings` say about promotions.
+/// The records of one topic's change. Also updates the promotions that the mirror's `settings` list.
 pub(super) fn change(
     view: View<'_>,
     mirror: &Mirror,
@@ -34,63 +34,76 @@ pub(super) fn change(
     checks: &ConfigChecks<'_>,
     settings: &mut Overrides,
 ) -> Result<Records, ApiError> {
+    // The change names the topic id and the state on which its sender has decided.
     let topic = view.image.topics().get(&change.name).filter(|topic| topic.id == change.topic_id);
     let topic = topic.ok_or_else(|| stale("it was deleted meanwhile."))?;
     let stored = view.image.configs().topic(&topic.name).cloned().unwrap_or_default();
     if stored.get(TOPIC_KEY).map(String::as_str) != change.expected.as_deref() {
         return Err(stale("its state has changed meanwhile."));
     }
+
     let current = Current {
         value: TopicMirror::of(&stored),
         epoch: topic.partitions.iter().map(|partition| partition.leader_epoch).max().unwrap_or_default(),
         is_halted: mirror::halts(&stored).next().is_some(),
     };
     let Next { value, epoch } = transition::next(current, mirror, change)?;
+
     let state = value.as_ref().map(|value| value.state);
     if state == Some(State::Frozen) {
         support::check_nodes(view.image, view.voters)?;
     }
     let is_mirrored = state.is_some_and(State::is_mirrored);
-    if !(is_mirrored || (change.halts.is_empty() && change.configs.is_empty())) {
+    if !is_mirrored && (!change.halts.is_empty() || !change.configs.is_empty()) {
         return Err(stale("it is not being copied."));
     }
+
+    // All of the topic's state is in its configs. Edit a copy, whose differences become the records.
     let mut configs = Overrides::clone(&stored);
     set(&mut configs, TOPIC_KEY, value.map(|value| value.to_string()).as_deref());
     set_configs(view, topic, &change.configs, &mut configs)?;
     checks.check_copy(&topic.name, &configs).map_err(violated)?;
+
     if state == Some(State::Promoted) {
         configs.remove(KEEPS_HISTORY_KEY);
-        // Without a metadata transaction, their removal could be too large. They do no harm.
+        // Without a metadata transaction, removing the checkpoints could exceed a batch. They do no harm.
         if view.image.features().metadata_version().supports_transactions() {
             configs.retain(|key, _| Checkpoint::partition_of(key).is_none());
         }
     }
+
     add_halts(topic, &change.halts, &mut configs)?;
     if !change.cuts.is_empty() {
         let epoch = epoch.filter(|_| is_mirrored).ok_or_else(|| invalid("only a rejoin has cuts."))?;
-        check_protected_cuts(view, change)?;
-        add_cuts(topic, &change.cuts, epoch, &mut configs)?;
+        check_protected_rejoin(view, change)?;
+        add_rejoin_points(topic, &change.cuts, epoch, &mut configs)?;
     }
+
+    // A rejoin and a promotion raise the leader epochs of all partitions, which ends their halts.
     let mut raised = Records::new();
     if let Some(epoch) = epoch {
         for (index, partition) in (0..).zip(&topic.partitions) {
             configs.remove(&mirror::halt_key(index));
             raised.extend(with_epoch(view, (topic.id, index), partition, epoch));
         }
-        set(settings, &format!("{}{}", key::PROMOTED_TOPIC, topic.name), (!is_mirrored).then_some("true"));
+        let promoted_key = format!("{}{}", key::PROMOTED_TOPIC, topic.name);
+        set(settings, &promoted_key, (!is_mirrored).then_some("true"));
     }
+
     // A standby that stayed promoted after a drill would copy the offsets of jobs without their new topics. That includes
     // the topics which the drill has deleted here.
     if is_mirrored && settings.remove(key::PROMOTED).is_some() {
         let exists = |name: &str| view.image.topics().get(name).is_some();
         settings.retain(|setting, _| setting.strip_prefix(key::PROMOTED_TOPIC).is_none_or(exists));
     }
+
     let mut records = config_records(&ConfigResource::topic(&topic.name), &stored, &configs, str::to_owned);
     records.extend(raised);
     Ok(records)
 }
 
-/// The leaders and the commands send a few keys of mirroring in the same field as the source's configs.
+/// Applies the configs of a change. The leaders and the commands send a few keys of mirroring in the same field
+/// as the source's configs.
 fn set_configs(
     view: View<'_>,
     topic: &Topic,
@@ -110,14 +123,17 @@ fn set_configs(
             copied.push(config);
         }
     }
+
     copy_configs(view, &copied, configs)
 }
 
 /// Only the current leader may store a checkpoint, because the next one relies on it.
 fn checkpoint(topic: &Topic, index: i32, config: &CopiedConfig<'_>) -> Result<Checkpoint, ApiError> {
-    let checkpoint =
-        config.value.as_deref().filter(|text| text.len() <= MAX_CHECKPOINT_BYTES).and_then(Checkpoint::parse);
-    let checkpoint = checkpoint.ok_or_else(|| invalid(format!("the checkpoint of partition {index} is malformed.")))?;
+    let text = config.value.as_deref().filter(|text| text.len() <= MAX_CHECKPOINT_BYTES);
+    let Some(checkpoint) = text.and_then(Checkpoint::parse) else {
+        return Err(invalid(format!("the checkpoint of partition {index} is malformed.")));
+    };
+
     if topic.partition(index).is_none_or(|partition| partition.leader_epoch != checkpoint.leader_epoch) {
         return Err(stale(format!("partition {index} is not in leader epoch {}.", checkpoint.leader_epoch)));
     }
@@ -129,6 +145,7 @@ fn copy_configs(view: View<'_>, copied: &[&CopiedConfig<'_>], configs: &mut Over
         return Ok(());
     }
     mirror::reject_keys(copied.iter().map(|config| &*config.name)).map_err(config_error)?;
+
     let old = Resource::Topic.supported(configs);
     let mut new = old.clone();
     for CopiedConfig { name, value } in copied {
@@ -138,7 +155,7 @@ fn copy_configs(view: View<'_>, copied: &[&CopiedConfig<'_>], configs: &mut Over
     topic::validate(view.config, &new, &old).map_err(|error| config_conflict(config_error(error)))
 }
 
-/// A partition keeps its first reason.
+/// Stores the halts that the current leaders report. A partition keeps its first reason.
 fn add_halts(topic: &Topic, halts: &[PartitionHalt<'_>], configs: &mut Overrides) -> Result<(), ApiError> {
     for PartitionHalt { partition, leader_epoch, reason } in halts {
         if topic.partition(*partition).is_none_or(|it| it.leader_epoch.0 != *leader_epoch) {
@@ -150,27 +167,39 @@ fn add_halts(topic: &Topic, halts: &[PartitionHalt<'_>], configs: &mut Overrides
     Ok(())
 }
 
-/// Every rejoin has cuts, and only its sender has compared them with the logs. One that does not know of the protection,
-/// such as an earlier release's command, is refused.
-fn check_protected_cuts(view: View<'_>, change: &TopicChange<'_>) -> Result<(), ApiError> {
+/// Rejects the rejoin of a protected topic, unless its sender states that it truncates no record. Every rejoin
+/// has rejoin points, and only its sender has compared them with the logs. A sender that does not know of the
+/// protection, such as an earlier release's command, is therefore rejected.
+fn check_protected_rejoin(view: View<'_>, change: &TopicChange<'_>) -> Result<(), ApiError> {
     if change.configs.iter().any(|config| config.name == KEEPS_RECORDS_KEY) {
         return Ok(());
     }
     view.config.policies().check_unprotected(&change.name, "a rejoin cannot cut its records").map_err(violated)
 }
 
-fn add_cuts(topic: &Topic, cuts: &[PartitionCut], epoch: LeaderEpoch, configs: &mut Overrides) -> Result<(), ApiError> {
+fn add_rejoin_points(
+    topic: &Topic,
+    points: &[PartitionCut],
+    epoch: LeaderEpoch,
+    configs: &mut Overrides,
+) -> Result<(), ApiError> {
     let mut earlier = mirror::rejoin_points(configs).collect_map();
     let mut seen = BTreeSet::new();
-    for &PartitionCut { partition: index, offset } in cuts {
-        let partition = topic.partition(index).filter(|_| offset >= 0 && seen.insert(index)).ok_or_else(|| {
-            invalid(format!("partition {index} does not exist, is cut twice, or is cut at a negative offset."))
-        })?;
+    for &PartitionCut { partition: index, offset } in points {
+        let partition = match topic.partition(index) {
+            Some(partition) if offset >= 0 && seen.insert(index) => partition,
+            _ => {
+                let message =
+                    format!("partition {index} does not exist, is cut twice, or is cut at a negative offset.");
+                return Err(invalid(message));
+            }
+        };
+
         let is_in_sync = partition.replicas.iter().all(|replica| partition.isr.contains(replica));
         let new = RejoinPoint { epoch, offset: Offset(offset) };
         let all = transition::with_rejoin_point(earlier.remove(&index).unwrap_or_default(), new, is_in_sync)?;
-        configs
-            .insert(mirror::rejoin_points_key(index), Vec::from_iter(all.iter().map(RejoinPoint::to_string)).join(","));
+        let text = Vec::from_iter(all.iter().map(RejoinPoint::to_string)).join(",");
+        configs.insert(mirror::rejoin_points_key(index), text);
     }
     Ok(())
 }

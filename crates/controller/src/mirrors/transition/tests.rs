@@ -140,8 +140,8 @@ fn internal_topics_are_neither_frozen_nor_mirrored() {
 }
 
 #[test]
-fn a_cut_is_forgotten_only_if_a_later_one_covers_it_or_all_replicas_have_applied_it() {
-    let cuts = |range: Range<i32>| range.map(|n| RejoinPoint { epoch: LeaderEpoch(n), offset: Offset(n.into()) });
+fn a_rejoin_point_is_forgotten_only_if_a_later_one_covers_it_or_all_replicas_have_applied_it() {
+    let points = |range: Range<i32>| range.map(|n| RejoinPoint { epoch: LeaderEpoch(n), offset: Offset(n.into()) });
     for (earlier, offset, is_in_sync, kept) in [
         (1..4, 4, false, Some(1..4)),
         (1..4, 3, false, Some(1..3)),
@@ -152,7 +152,7 @@ fn a_cut_is_forgotten_only_if_a_later_one_covers_it_or_all_replicas_have_applied
         (1..17, 50, false, None),
     ] {
         let new = RejoinPoint { epoch: LeaderEpoch(99), offset: Offset(offset) };
-        let expected = kept.map(|kept| cuts(kept).chain([new]).collect::<Vec<_>>());
-        assert_eq!(with_rejoin_point(cuts(earlier).collect(), new, is_in_sync).ok(), expected, "{offset}");
+        let expected = kept.map(|kept| points(kept).chain([new]).collect::<Vec<_>>());
+        assert_eq!(with_rejoin_point(points(earlier).collect(), new, is_in_sync).ok(), expected, "{offset}");
     }
 }

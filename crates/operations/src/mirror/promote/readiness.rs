@@ -1,4 +1,26 @@
 //! Decides from a report whether a planned promotion would lose nothing.
+//!
+//! A forced promotion waits for none of this. For both kinds, the controller then checks the topics' states: see
+//! `controller/src/mirrors/transition.rs`.
+//!
+//! A planned promotion fails at once if the mirror is paused, or a selected topic has a halted partition, because
+//! waiting cannot help ([`obstacles`]). Otherwise it waits until:
+//!
+//! 1. the brokers can read the source, and one has reported on the group offsets ([`source_problems`]);
+//! 2. no selected topic has failed, or is left out because its name exists here ([`taken_names`]);
+//! 3. each topic is `following` with a lag of 0, and its source neither grows nor has an open transaction
+//!    ([`backlog`]);
+//! 4. no topic lacks old records that the source still retains;
+//! 5. the source has taken no record in these topics for 5 s since the command began, and the group offsets from the
+//!    end of that time are here ([`is_quiet`]);
+//! 6. for a whole mirror, the mirror itself is complete as of the command's start, so the source has no further topic.
+//!
+//! # Example
+//!
+//! The command begins at 10 s. The source has ended at offset 7 since 1 s, and the copy ends there too. The
+//! quiet time before the command does not count, so the topic is ready once it is complete as of 15 s. If the
+//! source takes offset
+//! 7 at 12 s, the copy must reach 8, and the 5 s begin again with the first reading of that end.
 
 use std::time::Duration;
 
@@ -7,10 +29,11 @@ use crate::abbreviate;
 use crate::mirror::selection::filter;
 use crate::mirror::{MirrorError, MirrorReport, Report, State, SyncReport, TopicReport};
 
-/// For how long the source must have taken no record.
+/// For how long the source must have taken no record, counted from the start of the promotion at the earliest.
 const QUIET_MS: i64 = 5000;
 
 /// The conditions that are not met. `elapsed` is the time from the start of the promotion to the request for the report.
+/// Without it, the conditions that depend on the start count as met.
 pub(super) fn pending(
     promotion: &Promotion,
     report: &Report,
@@ -19,28 +42,34 @@ pub(super) fn pending(
     if promotion.is_stored(report)? || promotion.is_forced {
         return Ok(Vec::new());
     }
+
     let mirror = report.mirror(&promotion.mirror)?;
     let mut topics = promotion.select(report)?;
     topics.retain(|topic| topic.state.is_mirrored());
-    let selection = filter(&promotion.topics);
-    let failed = mirror.notices().iter().filter(|it| it.kind == "topic-failed" && selection.matches(&it.resource));
     MirrorError::check(&obstacles(mirror, &topics))?;
+
+    // The other conditions need current readings of the source.
     let mut pending = source_problems(mirror);
     let Some(sync) = &mirror.sync else { return Ok(pending) };
-    let began_ms = elapsed.map(|elapsed| began_ms(sync, elapsed));
     if !pending.is_empty() {
         pending.push("if the source is lost, `promote --force` fails over without it".to_owned());
         return Ok(pending);
     }
+
+    let selection = filter(&promotion.topics);
+    let failed = mirror.notices().iter().filter(|it| it.kind == "topic-failed" && selection.matches(&it.resource));
     pending.extend(taken_names(mirror, &promotion.topics));
     pending.extend(failed.map(|notice| format!("topic {}: {}", notice.resource, notice.detail)));
     pending.extend(topics.iter().filter_map(|topic| backlog(topic)));
     pending.extend(topics.iter().filter_map(|topic| topic.missing_history()));
+
+    let began_ms = elapsed.map(|elapsed| began_ms(sync, elapsed));
     let unconfirmed = abbreviate(topics.iter().filter(|topic| !is_quiet(topic, began_ms)).map(|topic| &topic.name));
     if pending.is_empty() && !unconfirmed.is_empty() {
         pending.push(format!("the source must take no record for {} s in {unconfirmed}", QUIET_MS / 1000));
         pending.extend(sync.held_back_by.clone());
     }
+
     // Only the mirror's own time shows that the source has no further topic.
     if pending.is_empty() && promotion.topics.is_empty() && sync.complete_as_of_ms < began_ms {
         pending.push(held_back(sync));
@@ -48,7 +77,7 @@ pub(super) fn pending(
     Ok(pending)
 }
 
-/// Why the state of the source of `elapsed` before the request for the report is not all here.
+/// Why the copy is not complete as of the start of the wait, which was `elapsed` before the request for the report.
 pub(super) fn incomplete(report: &Report, name: &str, elapsed: Duration) -> Result<Vec<String>, MirrorError> {
     let mirror = report.mirror(name)?;
     let topics: Vec<_> = report.topics_of(mirror).filter(|topic| topic.state.is_mirrored()).collect();
@@ -56,20 +85,24 @@ pub(super) fn incomplete(report: &Report, name: &str, elapsed: Duration) -> Resu
         return Ok(Vec::new());
     }
     MirrorError::check(&obstacles(mirror, &topics))?;
+
     let mut pending = source_problems(mirror);
     pending.extend(taken_names(mirror, &[]));
     pending.extend(topics.into_iter().filter(|topic| topic.state == State::Copying).filter_map(backlog));
-    pending.extend(
-        mirror.sync.iter().filter(|sync| sync.complete_as_of_ms < Some(began_ms(sync, elapsed))).map(held_back),
-    );
+    if let Some(sync) = &mirror.sync
+        && sync.complete_as_of_ms < Some(began_ms(sync, elapsed))
+    {
+        pending.push(held_back(sync));
+    }
     Ok(pending)
 }
 
-/// The start by the broker's clock. The travel time of the request can only make it later.
+/// The start of the command by the broker's clock. The travel time of the request can only make it later.
 fn began_ms(sync: &SyncReport, elapsed: Duration) -> i64 {
     sync.now_ms - elapsed.as_millis() as i64
 }
 
+/// The conditions that only an operator can change.
 fn obstacles(mirror: &MirrorReport, topics: &[&TopicReport]) -> Vec<String> {
     let name = &mirror.settings.name;
     let paused = mirror.settings.is_paused.then(|| format!("mirror {name} is paused; `resume` it first"));
@@ -83,12 +116,13 @@ fn obstacles(mirror: &MirrorReport, topics: &[&TopicReport]) -> Vec<String> {
     paused.into_iter().chain(halts).collect()
 }
 
-/// Not empty if there is no [`SyncReport`].
+/// Why the state of the source is unknown. The list is never empty if there is no [`SyncReport`].
 fn source_problems(mirror: &MirrorReport) -> Vec<String> {
     let silent = mirror.sync.is_none().then(|| "no broker has reported on the group offsets".to_owned());
     mirror.problems().chain(silent).collect()
 }
 
+/// The selected topics of the source that are not copied, because this cluster has a topic of the same name.
 fn taken_names(mirror: &MirrorReport, patterns: &[String]) -> Vec<String> {
     let selection = filter(patterns);
     let names = mirror.notices().iter().filter(|it| it.kind == "topic-exists").map(|it| &it.resource);
@@ -122,7 +156,8 @@ fn backlog(topic: &TopicReport) -> Option<String> {
     })
 }
 
-/// End offsets only rise, so they were the same at every moment between two readings that agree.
+/// Whether the source has taken no record for [`QUIET_MS`] since `began_ms`. End offsets only rise, so they were
+/// the same at every moment between two readings that agree.
 fn is_quiet(topic: &TopicReport, began_ms: Option<i64>) -> bool {
     let Some(began_ms) = began_ms else { return true };
     let readings = topic.sync.quiet_since_ms.zip(topic.sync.complete_as_of_ms);

@@ -22,8 +22,8 @@ fn add_partition(cluster: &mut Cluster, is_mirrored: bool) -> ErrorCode {
     ErrorCode(response.results[0].error_code)
 }
 
-fn rejoin(cluster: &Cluster, cuts: &[(i32, i64)]) -> TopicChange<'static> {
-    let cuts = cuts.iter().map(|&(partition, offset)| PartitionCut { partition, offset });
+fn rejoin(cluster: &Cluster, points: &[(i32, i64)]) -> TopicChange<'static> {
+    let cuts = points.iter().map(|&(partition, offset)| PartitionCut { partition, offset });
     TopicChange { cuts: cuts.collect(), ..cluster.to("copying") }
 }
 
@@ -83,16 +83,16 @@ fn only_the_current_leader_halts_and_a_rejoin_or_force_ends_that() {
 }
 
 #[test]
-fn cuts_come_with_their_epoch_and_outlive_a_promotion() {
+fn rejoin_points_come_with_their_epoch_and_outlive_a_promotion() {
     let mut cluster = copying(3);
     let outside_rejoin =
         TopicChange { state: Some("promoting".into()), is_forced: true, ..rejoin(&cluster, &[(0, 1)]) };
-    let invalid = [&[(3, 1)][..], &[(0, -1)], &[(0, 1), (0, 2)]].map(|cuts| rejoin(&cluster, cuts));
+    let invalid = [&[(3, 1)][..], &[(0, -1)], &[(0, 1), (0, 2)]].map(|points| rejoin(&cluster, points));
     for change in invalid.into_iter().chain([outside_rejoin]) {
         assert_eq!(cluster.change_topic(change).code, ErrorCode::INVALID_REQUEST);
     }
-    for cuts in [[(0, 5), (1, 5)], [(0, 9), (1, 0)]] {
-        assert_eq!(cluster.change_topic(rejoin(&cluster, &cuts)).code, OK);
+    for points in [[(0, 5), (1, 5)], [(0, 9), (1, 0)]] {
+        assert_eq!(cluster.change_topic(rejoin(&cluster, &points)).code, OK);
     }
     cluster.go_through(&["following", "promoting", "promoted"]);
     let stored =
@@ -139,8 +139,8 @@ fn a_raise_starts_above_every_partition_and_changes_nothing_but_the_epochs() {
 #[test]
 fn a_change_that_exceeds_a_batch_is_a_transaction() {
     let mut cluster = copying(5001);
-    for (cut, is_transaction) in [(4999, false), (5000, true)] {
-        let topics = vec![rejoin(&cluster, &Vec::from_iter((0..cut).map(|index| (index, 0))))];
+    for (partitions, is_transaction) in [(4999, false), (5000, true)] {
+        let topics = vec![rejoin(&cluster, &Vec::from_iter((0..partitions).map(|index| (index, 0))))];
         cluster.send(encoded(&request(MirrorChange { topics, ..with_settings(&[]) }), 1));
         let Append { records, atomic, .. } = &cluster.uncommitted[0];
         let ends = [records.first(), records.last()].map(|it| it.unwrap().record.name());
