@@ -54,7 +54,7 @@ pub(crate) fn is_atomic(key: ApiKey) -> bool {
 }
 
 /// Whether the engine authorizes each resource of this API. Every other API has access to all metadata, so its listener
-/// must require a right on the cluster.
+/// must require a permission on the cluster.
 pub const fn authorizes_resources(key: ApiKey) -> bool {
     guarded_handler(key).is_some()
 }
@@ -91,6 +91,8 @@ const fn guarded_handler(key: ApiKey) -> Option<GuardedHandler> {
 
 pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision, RequestError> {
     let Context { view, quota, cluster_id, sessions, rng, now, wall_ms } = context;
+
+    // The change of a mirror comes in a tagged field, and must be the request's only change.
     if request.key == ApiKey::INCREMENTAL_ALTER_CONFIGS
         && let extended::IncrementalAlterConfigsRequest { mirror: Some(change), resources, validate_only } =
             request.decode()?
@@ -100,10 +102,13 @@ pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision
         let decision = admitted.map(|()| change_mirror(view, cluster_id, &change, validate_only, rng));
         return encode_or_reject(request, decision);
     }
+
     if let Some(handler) = guarded_handler(request.key) {
         let (records, response) = handler(GuardedView::new(view, &request.sender, quota), request, rng, wall_ms)?;
         return Ok((records.into(), response));
     }
+
+    // The listener has authorized the remaining APIs on the cluster, so their handlers get the whole view.
     let version = request.version;
     match request.key {
         ApiKey::ELECT_LEADERS => {
@@ -116,10 +121,10 @@ pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision
             check_response_size(body.topics.iter().map(|t| (&*t.name, t.partitions.len())))?;
             encode(request, reassignments::alter_partition_reassignments(view, &body))
         }
-        ApiKey::LIST_PARTITION_REASSIGNMENTS => encode(
-            request,
-            (Records::new(), reassignments::list_partition_reassignments(view.image, &request.decode()?)),
-        ),
+        ApiKey::LIST_PARTITION_REASSIGNMENTS => {
+            let response = reassignments::list_partition_reassignments(view.image, &request.decode()?);
+            encode(request, (Records::new(), response))
+        }
         ApiKey::CREATE_ACLS => encode_or_reject(request, acls::create_acls(view, &request.decode()?, rng)),
         ApiKey::DELETE_ACLS => encode_or_reject(request, acls::delete_acls(view, &request.decode()?)),
         ApiKey::ALTER_CLIENT_QUOTAS => {

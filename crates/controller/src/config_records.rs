@@ -31,6 +31,7 @@ pub(crate) fn clear_elr_records(
     if !features.elr_enabled() {
         return Vec::new();
     }
+
     let clear = |record: &MetadataRecord<'static>| match record {
         MetadataRecord::Config(config) if config.name == MIN_INSYNC_REPLICAS => {
             let of_topic = config.resource_type == ConfigResourceType::TOPIC.0;

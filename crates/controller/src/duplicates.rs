@@ -13,7 +13,8 @@ pub(crate) struct Duplicates<T> {
 impl<T: Copy + Eq + Hash> Duplicates<T> {
     /// Finds the duplicates in `all`.
     pub(crate) fn of(all: impl Iterator<Item = T>) -> Self {
-        let (mut seen, mut duplicates) = (HashSet::new(), Self { in_order: Vec::new(), all: HashSet::new() });
+        let mut seen = HashSet::new();
+        let mut duplicates = Self { in_order: Vec::new(), all: HashSet::new() };
         for one in all {
             if !seen.insert(one) && duplicates.all.insert(one) {
                 duplicates.in_order.push(one);

@@ -1,5 +1,5 @@
 //! The metadata for the APIs that authorize each resource. Their handlers get a topic, a config or a token only as a
-//! proof of the sender's right to change it, and [`GuardedRecords`] takes no change without one.
+//! proof of the sender's permission to change it, and [`GuardedRecords`] takes no change without one.
 //!
 //! By name, permission is checked before existence, so that a client learns nothing about a topic that it may not see.
 
@@ -73,7 +73,8 @@ impl<'a> GuardedView<'a> {
 
     /// Charges the partitions that are created or deleted for one topic. Fails with THROTTLING_QUOTA_EXCEEDED.
     pub(crate) fn charge(&self, partitions: usize) -> Result<(), ApiError> {
-        self.quota.map_or(Ok(()), |quota| quota.charge(partitions))
+        let Some(quota) = self.quota else { return Ok(()) };
+        quota.charge(partitions)
     }
 
     /// The throttle time after the charges so far.
@@ -104,7 +105,10 @@ impl<'a> GuardedView<'a> {
     /// Fails with TOPIC_AUTHORIZATION_FAILED or UNKNOWN_TOPIC_OR_PARTITION. Describe is enough to learn that a topic
     /// does not exist.
     pub(crate) fn deletable(&self, name: &str) -> Result<DeletableTopic<'a>, ErrorCode> {
-        let topic = self.image.topics().get(name).map(|topic| self.deletable_by_id(topic.id)).transpose()?;
+        let topic = match self.image.topics().get(name) {
+            Some(topic) => Some(self.deletable_by_id(topic.id)?),
+            None => None,
+        };
         if !self.caller().may_on_cluster(Operation::Delete) {
             self.caller().topic(Operation::Describe, name)?;
         }
@@ -150,13 +154,18 @@ impl<'a> GuardedView<'a> {
             let held =
                 self.image.delegation_tokens().iter().filter(|(_, it)| it.owner == *user || it.requester == *user);
             let (expired, valid): (Vec<_>, Vec<_>) = held.partition(|(_, token)| token.expires_at() < now_ms);
+
             if valid.len() >= limit {
                 return Err(ErrorCode::POLICY_VIOLATION);
             }
-            if valid.len() + expired.len() >= limit {
-                displaced.extend(expired.first().map(|&(id, token)| RenewableToken(KnownToken { id, token })));
+            if valid.len() + expired.len() >= limit
+                && let Some(&(id, token)) = expired.first()
+            {
+                displaced.push(RenewableToken(KnownToken { id, token }));
             }
         }
+
+        // The owner and the requester may both have displaced the same token.
         displaced.dedup_by_key(|token| token.0.id);
         Ok(displaced)
     }
@@ -170,12 +179,14 @@ impl<'a> GuardedView<'a> {
     /// Fails with DELEGATION_TOKEN_OWNER_MISMATCH. Neither the requester nor a super user may renew or expire a token.
     pub(crate) fn renewable(&self, known: KnownToken<'a>) -> Result<RenewableToken<'a>, ErrorCode> {
         let sender = principal_text(self.principal());
-        let is_allowed = known.token.owner == sender || known.token.renewers.contains(&sender);
-        is_allowed.then_some(RenewableToken(known)).ok_or(ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH)
+        if known.token.owner != sender && !known.token.renewers.contains(&sender) {
+            return Err(ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH);
+        }
+        Ok(RenewableToken(known))
     }
 }
 
-/// Proof of the right to create a topic with this name.
+/// Proof of the permission to create a topic with this name.
 pub(crate) struct CreatableName<'a> {
     image: &'a Image,
     name: &'a str,
@@ -189,6 +200,7 @@ impl CreatableName<'_> {
         let Some(&RestoredTopic { topic_id, leader_epoch, next_producer_id, .. }) = self.restored else {
             return Ok(());
         };
+
         let message = if topic_id.is_reserved() || self.image.topics().get_by_id(topic_id).is_some() {
             format!("Topic id {topic_id} is reserved or in use.")
         } else if !(0..i32::MAX / 2).contains(&leader_epoch) {
@@ -205,7 +217,8 @@ impl CreatableName<'_> {
         self.mirror.is_some()
     }
 
-    /// A mirror or a restore must reproduce the original topic, whatever the bounds of policies are.
+    /// Whether the bounds of policies apply. A mirror or a restore must reproduce the original topic, whatever
+    /// they are.
     pub(crate) fn is_bounded(&self) -> bool {
         self.mirror.is_none() && self.restored.is_none()
     }
@@ -214,13 +227,13 @@ impl CreatableName<'_> {
         self.image.topics().get(self.name).is_some()
     }
 
-    /// The topic whose name differs only in `.` and `_`. As in Kafka, it is shown without a right on it.
+    /// The topic whose name differs only in `.` and `_`. As in Kafka, it is shown without a permission on it.
     pub(crate) fn colliding(&self) -> Option<&str> {
         self.image.topics().colliding(self.name)
     }
 }
 
-/// Proof of the right to add partitions to a topic.
+/// Proof of the permission to add partitions to a topic.
 #[derive(Clone, Copy)]
 pub(crate) struct AlterableTopic<'a> {
     image: &'a Image,
@@ -237,7 +250,7 @@ impl<'a> AlterableTopic<'a> {
     }
 }
 
-/// Proof of the right to delete a topic.
+/// Proof of the permission to delete a topic.
 #[derive(Clone, Copy)]
 pub(crate) struct DeletableTopic<'a>(&'a Topic);
 
@@ -247,7 +260,7 @@ impl<'a> DeletableTopic<'a> {
     }
 }
 
-/// Proof of the right to alter the configs of a resource, which need not exist.
+/// Proof of the permission to alter the configs of a resource, which need not exist.
 pub(crate) struct AlterableConfigs<'a> {
     image: &'a Image,
     resource: ConfigResource,
@@ -267,7 +280,7 @@ impl AlterableConfigs<'_> {
     }
 }
 
-/// Proof of the right to create this token.
+/// Proof of the permission to create this token.
 pub(crate) struct CreatableToken(DelegationToken);
 
 /// A token whose HMAC the sender knows.
@@ -284,5 +297,5 @@ impl KnownToken<'_> {
     }
 }
 
-/// Proof of the right to renew or expire a token, or to remove an expired one.
+/// Proof of the permission to renew or expire a token, or to remove an expired one.
 pub(crate) struct RenewableToken<'a>(KnownToken<'a>);

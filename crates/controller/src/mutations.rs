@@ -56,12 +56,16 @@ impl MutationBuckets {
             ApiKey::CREATE_PARTITIONS => 3,
             _ => return None,
         };
+
         let (user, client_id) = request.sender.client.as_ref()?;
         let quota = image.client_quotas().resolve("controller_mutation_rate", user, client_id)?;
+
+        // A full bucket is the same as a new one, so it need not be kept.
         self.0.retain(|_, bucket| bucket.used_at(now) > 0.0);
         let fits = self.0.len() < MAX_BUCKETS || self.0.contains_key(&quota.account);
         let bucket = self.0.entry(if fits { quota.account } else { 0 }).or_default();
         *bucket = Bucket { used: bucket.used_at(now).into(), updated: now, rate: quota.limit };
+
         let window = config.controller_quota_window_size() * config.controller_quota_window_num().unsigned_abs();
         let capacity = quota.limit * window.as_secs_f64();
         let is_strict = request.version >= first_strict_version;
@@ -72,14 +76,22 @@ impl MutationBuckets {
 impl MutationQuota<'_> {
     /// Takes a token for each partition of one topic. The topic that overdraws the bucket still passes.
     pub(crate) fn charge(&self, partitions: usize) -> Result<(), ApiError> {
-        let Bucket { used, rate, .. } = self.bucket;
-        let is_rejected = self.is_strict && used.get() > self.capacity;
-        if !is_rejected {
-            used.set(used.get() + partitions as f64);
+        let used = &self.bucket.used;
+        if self.is_strict && used.get() > self.capacity {
+            self.throttle();
+            return Err(ApiError::described(ErrorCode::THROTTLING_QUOTA_EXCEEDED));
         }
-        if is_rejected || !self.is_strict {
-            self.throttle_ms.set(((used.get() - self.capacity) / rate * 1e3).ceil().max(0.0) as i32);
+
+        used.set(used.get() + partitions as f64);
+        if !self.is_strict {
+            self.throttle();
         }
-        if is_rejected { Err(ApiError::described(ErrorCode::THROTTLING_QUOTA_EXCEEDED)) } else { Ok(()) }
+        Ok(())
+    }
+
+    /// Sets the throttle time to the time until the bucket is no longer overdrawn.
+    fn throttle(&self) {
+        let seconds = (self.bucket.used.get() - self.capacity) / self.bucket.rate;
+        self.throttle_ms.set((seconds * 1e3).ceil().max(0.0) as i32);
     }
 }

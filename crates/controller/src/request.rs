@@ -23,7 +23,7 @@ pub struct Request {
 /// The client behind a request. The listener has checked the operations that the API needs on the cluster.
 #[derive(Debug, Clone)]
 pub struct Sender {
-    /// Its rights.
+    /// The client's permissions.
     pub caller: Caller,
     /// The type of its principal.
     pub principal_type: Cow<'static, str>,

@@ -123,7 +123,7 @@ impl TestNode {
         }
     }
 
-    /// The view of a client with all rights.
+    /// The view of a client with all permissions.
     pub(crate) fn guarded(&self) -> GuardedView<'_> {
         GuardedView::new(self.view(), &Sender::NODE, None)
     }

@@ -1,4 +1,5 @@
-//! The state and the records of the controller's own decisions, and of the APIs that need a right on the cluster.
+//! The state and the records of the controller's own decisions, and of the APIs that need a permission on the
+//! cluster.
 
 use milena_config::BrokerConfig;
 use milena_metadata::{Broker, Image};
@@ -12,7 +13,7 @@ use crate::reports::BrokerReports;
 /// metadata version requires, and sets only fields of that version.
 pub(crate) type Records = Vec<MetadataRecord<'static>>;
 
-/// The state that a request is handled against. It includes the records of all earlier requests, committed or not.
+/// The state that a request is handled against, including the records of all earlier requests, committed or not.
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
     pub(crate) image: &'a Image,

@@ -92,7 +92,7 @@ struct AlterOutcome<'a> {
     kind: i8,
     /// Resource name.
     name: Str<'a>,
-    /// The error. Its code is NONE on success.
+    /// The error, whose code is NONE on success.
     error: ApiError,
 }
 
@@ -120,27 +120,30 @@ fn decide<'a>(
     validate_only: bool,
 ) -> (GuardedRecords, Vec<AlterOutcome<'a>>) {
     let duplicates = Duplicates::of(alterations.iter().map(|alteration| (alteration.kind, &alteration.name)));
-    let mut records = GuardedRecords::default();
     let copies = Copies::default();
     let mut checks = view.config_checks();
-    let decide = |alteration: &Alteration<'a, '_>| {
-        let error = if duplicates.contains((alteration.kind, &alteration.name)) {
-            ApiError::new(ErrorCode::INVALID_REQUEST, "Each resource must appear at most once.")
+    let mut records = GuardedRecords::default();
+
+    let mut outcomes = Vec::with_capacity(alterations.len());
+    for alteration in &alterations {
+        let result = if duplicates.contains((alteration.kind, &alteration.name)) {
+            Err(ApiError::new(ErrorCode::INVALID_REQUEST, "Each resource must appear at most once."))
         } else {
             resource::alter(view, alteration, &copies, &mut checks, &mut records)
-                .err()
-                .unwrap_or(ApiError::code(ErrorCode::NONE))
         };
-        AlterOutcome { kind: alteration.kind, name: alteration.name.clone(), error }
-    };
-    let mut outcomes: Vec<AlterOutcome<'a>> = alterations.iter().map(decide).collect();
+        let error = result.err().unwrap_or(ApiError::code(ErrorCode::NONE));
+        outcomes.push(AlterOutcome { kind: alteration.kind, name: alteration.name.clone(), error });
+    }
     records.clear_elr(view.features());
+
+    // The records must fit into one batch. Otherwise the valid resources fail too.
     if let Err(error) = check_records(&records) {
         records.clear();
         for outcome in outcomes.iter_mut().filter(|outcome| outcome.error.code == ErrorCode::NONE) {
             outcome.error = error.clone();
         }
     }
+
     if validate_only {
         records.clear();
     }

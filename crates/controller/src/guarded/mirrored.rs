@@ -1,4 +1,5 @@
-//! The proofs with which a mirror creates topics and adds partitions. A right on the cluster replaces those on the topic.
+//! The proofs with which a mirror creates topics and adds partitions. A permission on the cluster replaces the
+//! topic's.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use milena_protocol::extended::create_topics_request::MirroredTopic;
 use super::{AlterableConfigs, AlterableTopic, CreatableName, GuardedView};
 use crate::mirrors::{about_topic, authorize, support, transition};
 
-/// Proof of the right to create the topics of mirrors, in a cluster whose nodes all support them.
+/// Proof of the permission to create the topics of mirrors, in a cluster whose nodes all support them.
 pub(crate) struct Mirrors<'a> {
     image: &'a Image,
     by_name: BTreeMap<String, Mirror>,

@@ -39,11 +39,13 @@ impl GuardedRecords {
             None => ids.find(|id| image.topics().get_by_id(*id).is_none()).expect("the ids never end"),
         };
         self.0.push(TopicRecord { name: name.to_owned().into(), topic_id }.into());
+
         let first_config = self.0.len();
         let state =
             mirror.as_ref().map(|mirror| Change { name: TOPIC_KEY.to_owned(), value: Some(mirror.to_string()) });
         self.push_configs(ConfigResourceType::TOPIC, name, configs.into_iter().chain(state));
         self.0.extend(clear_elr_records(image.features(), &self.0[first_config..]));
+
         let leader_epoch = restored.map_or(first_epoch(mirror.as_ref()).0, |restored| restored.leader_epoch);
         self.push_partitions(topic_id, partitions.into_iter().map(|record| PartitionRecord { leader_epoch, ..record }));
         topic_id
@@ -97,7 +99,8 @@ impl GuardedRecords {
         self.0.clear();
     }
 
-    /// Kafka's controller cannot replay a record that does not raise the next producer id.
+    /// Raises the next producer id, unless it is that high already. Kafka's controller cannot replay a record
+    /// that does not raise it.
     fn skip_producer_ids(&mut self, image: &Image, next_producer_id: i64) {
         let pending = self.0.iter().rev().find_map(|record| match record {
             MetadataRecord::ProducerIds(record) => Some(record.next_producer_id),
@@ -114,7 +117,8 @@ impl GuardedRecords {
 
     fn push_configs(&mut self, kind: ConfigResourceType, resource: &str, changes: impl IntoIterator<Item = Change>) {
         self.0.extend(changes.into_iter().map(|Change { name, value }| {
-            let (resource_name, value) = (resource.to_owned().into(), value.map(Into::into));
+            let resource_name = resource.to_owned().into();
+            let value = value.map(Into::into);
             ConfigRecord { resource_type: kind.0, resource_name, name: name.into(), value }.into()
         }));
     }

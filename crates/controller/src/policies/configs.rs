@@ -42,6 +42,13 @@ struct OwnDefaults {
     dynamic: Overrides,
 }
 
+/// The change of a topic config's effective value on one broker.
+struct ValueChange {
+    config: &'static Definition,
+    before: Value,
+    after: Value,
+}
+
 impl<'a> ConfigChecks<'a> {
     pub(crate) fn new(image: &'a Image, config: &'a BrokerConfig, reports: &'a BrokerReports) -> Self {
         Self { image, config, reports, accepted: BTreeMap::new(), brokers: OnceCell::new() }
@@ -61,9 +68,9 @@ impl<'a> ConfigChecks<'a> {
         Ok(())
     }
 
-    /// Judges the new overrides that a mirror gives its copy. They need not be within the bounds.
+    /// Judges the new overrides that a mirror gives its copy. The overrides need not be within the bounds.
     pub(crate) fn check_copy(&self, topic: &str, new: &Overrides) -> Result<(), Violation> {
-        for (config, before, after) in self.topic_changes(topic, new) {
+        for ValueChange { config, before, after } in self.topic_changes(topic, new) {
             self.config.policies().check_protected_config(topic, config.name, &before, &after)?;
         }
         Ok(())
@@ -86,6 +93,7 @@ impl<'a> ConfigChecks<'a> {
                 let before = present.iter().map(|old| effective_value(old, overrides, config));
                 let verdicts =
                     before.map(|before| policies.check_protected_config(topic, config.name, &before, &after));
+                // The move is allowed if the change from any one present replica is.
                 if let Some(Err(violation)) = verdicts.reduce(Result::or) {
                     return Err(inherited(&violation, config));
                 }
@@ -102,11 +110,12 @@ impl<'a> ConfigChecks<'a> {
         }
 
         if resource.kind == ConfigResourceType::TOPIC {
-            for (config, before, after) in self.topic_changes(&resource.name, &new) {
+            for ValueChange { config, before, after } in self.topic_changes(&resource.name, &new) {
                 policies.check_config(&resource.name, config.name, &before, &after).map_err(violated)?;
             }
         } else if resource.kind == ConfigResourceType::BROKER {
             self.check_defaults(resource, &new)?;
+            // The cached configs have the old defaults.
             self.brokers.take();
         }
 
@@ -115,7 +124,7 @@ impl<'a> ConfigChecks<'a> {
     }
 
     /// The effective values before and after, on each broker, of the overrides that differ.
-    fn topic_changes(&self, topic: &str, new: &Overrides) -> Vec<(&'static Definition, Value, Value)> {
+    fn topic_changes(&self, topic: &str, new: &Overrides) -> Vec<ValueChange> {
         let mut changes = Vec::new();
         if self.config.policies().of(topic).next().is_none() {
             return changes;
@@ -124,12 +133,15 @@ impl<'a> ConfigChecks<'a> {
         let old = self.overrides(&ConfigResource::topic(topic));
         for config in definition::topic().iter().filter(|config| old.get(config.name) != new.get(config.name)) {
             for broker in self.brokers().values() {
-                changes.push((config, effective_value(broker, old, config), effective_value(broker, new, config)));
+                let before = effective_value(broker, old, config);
+                let after = effective_value(broker, new, config);
+                changes.push(ValueChange { config, before, after });
             }
         }
         changes
     }
 
+    /// Judges a change of one broker's or the cluster's defaults, for each topic that inherits them.
     fn check_defaults(&self, resource: &ConfigResource, new: &Overrides) -> Result<(), ApiError> {
         let old = topic_defaults(self.overrides(resource));
         let new = topic_defaults(new);
@@ -138,18 +150,18 @@ impl<'a> ConfigChecks<'a> {
         }
         self.reject_references(&old, &new)?;
 
+        // The config before and after the change, for each distinct broker that it reaches.
         let affected = if resource.name.is_empty() {
             let pair = |own: &OwnDefaults| [&old, &new].map(|cluster| self.broker_with(cluster, own));
             self.own_defaults().iter().map(pair).collect()
         } else {
             let cluster = self.cluster_defaults();
-            vec![
-                [old, new]
-                    .map(|dynamic| self.broker_with(&cluster, &OwnDefaults { dynamic, ..self.defaults_of(resource) })),
-            ]
+            let config_with =
+                |dynamic| self.broker_with(&cluster, &OwnDefaults { dynamic, ..self.defaults_of(resource) });
+            vec![[config_with(old), config_with(new)]]
         };
 
-        // The topics are scanned only for a change that some policy refuses, and once for all brokers that it reaches.
+        // The topics are scanned only for a change that a policy may reject, and once for all brokers that it reaches.
         let mut scanned = Vec::new();
         for brokers in &affected {
             for config in definition::topic().iter() {
@@ -180,6 +192,7 @@ impl<'a> ConfigChecks<'a> {
         Ok(())
     }
 
+    /// Judges the change of a default for every topic that does not override it.
     fn check_inheritors(&self, config: &Definition, before: &Value, after: &Value) -> Result<(), ApiError> {
         for topic in self.image.topics().iter() {
             if override_value(self.overrides(&ConfigResource::topic(&topic.name)), config).is_some() {

@@ -29,26 +29,35 @@ pub(crate) fn create_acls(
     rng: &mut dyn Rng,
 ) -> Result<(Records, CreateAclsResponse<'static>), ErrorCode> {
     check_count(view, request.creations.len())?;
+
     let mut new = BTreeSet::new();
-    let results = request.creations.iter().map(|creation| match check(view, creation).map(|acl| new.insert(acl)) {
-        Ok(_) => AclCreationResult::default(),
-        Err(error) => AclCreationResult { error_code: error.code.0, error_message: error.message },
-    });
-    let response = CreateAclsResponse { results: results.collect(), ..Default::default() };
-    let mut records = Records::new();
+    let mut results = Vec::with_capacity(request.creations.len());
+    for creation in &request.creations {
+        match check(view, creation) {
+            Ok(acl) => {
+                new.insert(acl);
+                results.push(AclCreationResult::default());
+            }
+            Err(error) => results.push(AclCreationResult { error_code: error.code.0, error_message: error.message }),
+        }
+    }
+
     // A copied ACL becomes a local one, which the source cannot revoke.
+    let mut records = Records::new();
     for (id, acl) in copied_acls::all(view.image).filter(|(_, acl)| new.contains(*acl)) {
         records.push(RemoveAccessControlEntryRecord { id }.into());
         records.push(record(Uuid::random(|bytes| rng.fill(bytes)), acl.clone()));
     }
+
     new.retain(|acl| !view.image.acls().contains(acl));
     for (acl, cause) in new.iter().filter_map(|acl| Some((acl, acl.mismatch()?))).take(MAX_WARNINGS) {
         let Acl { principal, resource_name, host, .. } = acl;
         tracing::warn!(principal, name = resource_name, host, "a new ACL may never match: {cause}");
     }
     records.extend(new.into_iter().map(|acl| record(Uuid::random(|bytes| rng.fill(bytes)), acl)));
+
     check_records(&records).map_err(|error| error.code)?;
-    Ok((records, response))
+    Ok((records, CreateAclsResponse { results, ..Default::default() }))
 }
 
 pub(super) fn record(id: Uuid, acl: Acl) -> MetadataRecord<'static> {
@@ -82,7 +91,10 @@ pub(super) fn check_acl(view: View<'_>, acl: Acl) -> Result<Acl, ApiError> {
     if acl.has_cidr_host() && !view.image.features().metadata_version().supports_cidr_acls() {
         return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, "A CIDR host needs metadata.version 4.4-IV1."));
     }
-    acl.defect().map_or(Ok(acl), |message| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message)))
+    if let Some(message) = acl.defect() {
+        return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+    }
+    Ok(acl)
 }
 
 /// Handles a DeleteAcls request. Each filter deletes all of its ACLs or none.
@@ -91,30 +103,52 @@ pub(crate) fn delete_acls<'v>(
     request: &DeleteAclsRequest<'_>,
 ) -> Result<(Records, DeleteAclsResponse<'v>), ErrorCode> {
     check_count(view, request.filters.len())?;
-    let (all, mut deleted, mut matches): (Vec<_>, _, _) = (view.image.acls().iter().collect(), BTreeSet::new(), 0);
-    let mut delete = |filter: AclFilter<'_>| {
+
+    let all = view.image.acls().iter().map(|(id, acl)| (id, &**acl)).collect();
+    let mut deletions = Deletions { all, deleted: BTreeSet::new(), matches: 0 };
+    let mut filter_results = Vec::with_capacity(request.filters.len());
+    for filter in &request.filters {
+        filter_results.push(match deletions.add(view, filter.into()) {
+            Ok(matching_acls) => DeleteAclsFilterResult { error_code: 0, error_message: None, matching_acls },
+            Err(error) => DeleteAclsFilterResult {
+                error_code: error.code.0,
+                error_message: error.message,
+                matching_acls: Vec::new(),
+            },
+        });
+    }
+
+    let records = deletions.deleted.into_iter().map(|id| RemoveAccessControlEntryRecord { id }.into()).collect();
+    Ok((records, DeleteAclsResponse { filter_results, ..Default::default() }))
+}
+
+/// The deletions of one request. Every filter is matched against the ACLs from before the request.
+struct Deletions<'v> {
+    all: Vec<(Uuid, &'v Acl)>,
+    deleted: BTreeSet<Uuid>,
+    /// The number of ACLs in the response so far.
+    matches: usize,
+}
+
+impl<'v> Deletions<'v> {
+    /// Deletes the ACLs that match a filter, and returns them.
+    fn add(&mut self, view: View<'_>, filter: AclFilter<'_>) -> Result<Vec<DeleteAclsMatchingAcl<'v>>, ApiError> {
         check_enabled(view)?;
         if !filter.is_valid() {
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, "The filter has an unknown element."));
         }
-        let found: Vec<_> = all.iter().filter(|(_, acl)| filter.matches(acl)).collect();
-        let additional = found.iter().filter(|(id, _)| !deleted.contains(id));
-        if matches + found.len() > MAX_MATCHES || deleted.len() + additional.count() > MAX_RECORDS {
+
+        let found: Vec<_> = self.all.iter().filter(|(_, acl)| filter.matches(acl)).collect();
+        let additional = found.iter().filter(|(id, _)| !self.deleted.contains(id));
+        if self.matches + found.len() > MAX_MATCHES || self.deleted.len() + additional.count() > MAX_RECORDS {
             let message = format!("One request can delete at most {MAX_RECORDS} ACLs. Use narrower filters.");
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         }
-        matches += found.len();
-        deleted.extend(found.iter().map(|(id, _)| *id));
+
+        self.matches += found.len();
+        self.deleted.extend(found.iter().map(|(id, _)| *id));
         Ok(found.into_iter().map(|&(_, acl)| matching(acl)).collect())
-    };
-    let results = request.filters.iter().map(|filter| match delete(filter.into()) {
-        Ok(matching_acls) => DeleteAclsFilterResult { error_code: 0, error_message: None, matching_acls },
-        Err(error) => {
-            DeleteAclsFilterResult { error_code: error.code.0, error_message: error.message, matching_acls: Vec::new() }
-        }
-    });
-    let response = DeleteAclsResponse { filter_results: results.collect(), ..Default::default() };
-    Ok((deleted.into_iter().map(|id| RemoveAccessControlEntryRecord { id }.into()).collect(), response))
+    }
 }
 
 fn matching(acl: &Acl) -> DeleteAclsMatchingAcl<'_> {
@@ -132,13 +166,16 @@ fn matching(acl: &Acl) -> DeleteAclsMatchingAcl<'_> {
 }
 
 fn check_enabled(view: View<'_>) -> Result<(), ApiError> {
-    let disabled = ApiError::new(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured.");
-    view.config.has_authorizer().then_some(()).ok_or(disabled)
+    if !view.config.has_authorizer() {
+        return Err(ApiError::new(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured."));
+    }
+    Ok(())
 }
 
 fn check_count(view: View<'_>, count: usize) -> Result<(), ErrorCode> {
     if count <= MAX_RECORDS {
         return Ok(());
     }
-    Err(check_enabled(view).map_or_else(|error| error.code, |()| ErrorCode::POLICY_VIOLATION))
+    check_enabled(view).map_err(|error| error.code)?;
+    Err(ErrorCode::POLICY_VIOLATION)
 }

@@ -1,6 +1,7 @@
 //! AlterClientQuotas (KIP-546). v1: flexible.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::net::IpAddr;
 
 use milena_metadata::QuotaEntity;
@@ -28,20 +29,29 @@ pub(crate) fn alter_client_quotas(
     if request.entries.len() > MAX_RECORDS {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
+
     let mut outcomes = BTreeMap::new();
     for entry in &request.entries {
         let parts =
             entry.entity.iter().map(|it| (it.entity_type.to_string(), it.entity_name.as_deref().map(Into::into)));
-        let duplicate = |outcome: &mut _| *outcome = Err(invalid("Ignoring duplicate entity".into()));
-        outcomes
-            .entry(parts.collect_map())
-            .and_modify(duplicate)
-            .or_insert_with_key(|entity| alter(view, entity, &entry.ops));
+        match outcomes.entry(parts.collect_map()) {
+            Entry::Occupied(mut earlier) => *earlier.get_mut() = Err(invalid("Ignoring duplicate entity".into())),
+            Entry::Vacant(vacant) => {
+                let outcome = alter(view, vacant.key(), &entry.ops);
+                vacant.insert(outcome);
+            }
+        }
     }
-    let (mut records, mut entries, mut messages) = (Records::new(), Vec::new(), MessageBudget::new());
+
+    let mut records = Records::new();
+    let mut entries = Vec::new();
+    let mut messages = MessageBudget::new();
     for (entity, outcome) in outcomes {
-        let (code, error_message) = match outcome.map(|changes| records.extend(changes)) {
-            Ok(()) => (ErrorCode::NONE, None),
+        let (code, error_message) = match outcome {
+            Ok(changes) => {
+                records.extend(changes);
+                (ErrorCode::NONE, None)
+            }
             Err(error) => (error.code, messages.take(&error)),
         };
         let parts = entity
@@ -49,6 +59,7 @@ pub(crate) fn alter_client_quotas(
             .map(|(kind, name)| EntityData { entity_type: kind.into(), entity_name: name.map(Into::into) });
         entries.push(EntryData { error_code: code.0, error_message, entity: parts.collect() });
     }
+
     check_records(&records).map_err(|error| error.code)?;
     if request.validate_only {
         records.clear();
@@ -65,34 +76,47 @@ fn alter(view: View<'_>, entity: &QuotaEntity, ops: &[OpData<'_>]) -> Result<Rec
     if view.image.client_quotas().get(entity).is_none() {
         check_entity(entity)?;
     }
-    ops.iter().filter(|op| !op.remove).try_for_each(|op| check_value(entity, &op.key, op.value))?;
-    let current = |key: &str| view.image.client_quotas().get(entity)?.get(key).copied();
-    let record = |op: &OpData<'_>| {
-        let parts = entity.iter().map(|(kind, name)| client_quota_record::EntityData {
-            entity_type: kind.clone().into(),
-            entity_name: name.clone().map(Into::into),
-        });
-        let (key, value) = (op.key.to_string().into(), if op.remove { 0.0 } else { op.value });
-        ClientQuotaRecord { entity: parts.collect(), key, value, remove: op.remove }.into()
-    };
-    Ok(ops.iter().filter(|op| current(&op.key) != (!op.remove).then_some(op.value)).map(record).collect())
+    for op in ops.iter().filter(|op| !op.remove) {
+        check_value(entity, &op.key, op.value)?;
+    }
+
+    let mut records = Records::new();
+    for op in ops {
+        let current = view.image.client_quotas().get(entity).and_then(|quotas| quotas.get(&*op.key)).copied();
+        let wanted = (!op.remove).then_some(op.value);
+        if current != wanted {
+            records.push(record(entity, op).into());
+        }
+    }
+    Ok(records)
+}
+
+fn record(entity: &QuotaEntity, op: &OpData<'_>) -> ClientQuotaRecord<'static> {
+    let parts = entity.iter().map(|(kind, name)| client_quota_record::EntityData {
+        entity_type: kind.clone().into(),
+        entity_name: name.clone().map(Into::into),
+    });
+    let value = if op.remove { 0.0 } else { op.value };
+    ClientQuotaRecord { entity: parts.collect(), key: op.key.to_string().into(), value, remove: op.remove }
 }
 
 fn check_entity(entity: &QuotaEntity) -> Result<(), ApiError> {
     if entity.is_empty() {
         return Err(invalid("Invalid empty client quota entity".into()));
     }
-    entity.iter().try_for_each(|(kind, name)| {
+
+    for (kind, name) in entity {
         let message = match (kind.as_str(), name.as_deref()) {
             ("user" | "client-id" | "ip", Some("")) => format!("Empty {kind} not supported"),
             ("ip", _) if entity.len() > 1 => "An IP entity cannot be combined with a user or a client id".into(),
             // Kafka also takes a host name, but a DNS lookup would stall the controller.
             ("ip", Some(name)) if name.parse::<IpAddr>().is_err() => format!("{name} is not a valid IP address."),
-            ("user" | "client-id" | "ip", _) => return Ok(()),
+            ("user" | "client-id" | "ip", _) => continue,
             _ => format!("Unhandled client quota entity type: {kind}"),
         };
-        Err(invalid(message))
-    })
+        return Err(invalid(message));
+    }
+    Ok(())
 }
 
 fn check_value(entity: &QuotaEntity, key: &str, value: f64) -> Result<(), ApiError> {
@@ -102,6 +126,7 @@ fn check_value(entity: &QuotaEntity, key: &str, value: f64) -> Result<(), ApiErr
         (true, "connection_creation_rate") => Some(("an INT", f64::from(i32::MAX))),
         _ => return Err(invalid(format!("Invalid configuration key {key}"))),
     };
+
     let message = match whole_number {
         _ if value <= 0.0 || value.is_nan() => format!("Quota {key} must be greater than 0"),
         Some((kind, max)) if value > max => format!("Proposed value for {key} is too large for {kind}."),

@@ -28,12 +28,16 @@ pub(crate) fn replace(
 ) -> Result<Records, ApiError> {
     let mut missing = wanted(view, copied)?;
     let prefix = id_prefix(mirror);
+
+    // An ACL that exists is not missing. One of this mirror's that is no longer wanted is removed.
     let mut records = Records::new();
     for (id, acl) in view.image.acls().iter() {
-        if !missing.remove(&**acl) && id.as_bytes().starts_with(&prefix) {
+        let is_wanted = missing.remove(&**acl);
+        if !is_wanted && id.as_bytes().starts_with(&prefix) {
             records.push(RemoveAccessControlEntryRecord { id }.into());
         }
     }
+
     for acl in missing {
         let mut id = Uuid::random(|bytes| rng.fill(bytes)).to_bytes();
         id[..PREFIX_BYTES].copy_from_slice(&prefix);
@@ -42,12 +46,14 @@ pub(crate) fn replace(
     Ok(records)
 }
 
-/// Leaves out the ACLs on the cluster. An ALLOW that cannot be stored here is left out too, so that it does not hold back
-/// revocations. Without such a DENY, the others would allow too much.
+/// The source's ACLs that this cluster should have, which excludes those on the cluster itself. An ALLOW that
+/// cannot be stored here is left out too, so that it does not hold back revocations. Such a DENY is an error,
+/// because without it the others would allow too much.
 fn wanted(view: View<'_>, copied: &[CopiedAcl<'_>]) -> Result<BTreeSet<Acl>, ApiError> {
     if copied.len() > MAX_ACLS {
         return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, format!("A mirror copies at most {MAX_ACLS} ACLs.")));
     }
+
     let mut wanted = BTreeSet::new();
     for it in copied.iter().filter(|it| ResourceType::from_code(it.resource_type) != Some(ResourceType::Cluster)) {
         let acl = Acl {
@@ -60,7 +66,9 @@ fn wanted(view: View<'_>, copied: &[CopiedAcl<'_>]) -> Result<BTreeSet<Acl>, Api
             permission_type: it.permission_type,
         };
         match check_acl(view, acl) {
-            Ok(acl) => _ = wanted.insert(acl),
+            Ok(acl) => {
+                wanted.insert(acl);
+            }
             Err(_) if it.permission_type == Acl::ALLOW => {}
             Err(ApiError { code, message }) => {
                 let cause = message.unwrap_or_default();

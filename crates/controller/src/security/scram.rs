@@ -1,6 +1,7 @@
 //! AlterUserScramCredentials (KIP-554).
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use milena_ordered::SortIndirect;
 use milena_protocol::messages::alter_user_scram_credentials_request::{
@@ -31,23 +32,37 @@ pub(crate) fn alter_user_scram_credentials<'a>(
     if request.deletions.len() + request.upsertions.len() > MAX_RECORDS {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
+
     let deletions = request.deletions.iter().map(|deletion| (&deletion.name, delete(view, deletion)));
     let upsertions = request.upsertions.iter().map(|upsertion| (&upsertion.name, upsert(view, upsertion)));
-    let duplicate = |earlier: &mut Outcome| {
-        if earlier.is_ok() {
-            let message = "A user credential cannot be altered twice in the same request";
-            *earlier = Err(ApiError::new(ErrorCode::DUPLICATE_RESOURCE, message));
-        }
-    };
     let mut outcomes = BTreeMap::new();
     for (user, outcome) in deletions.chain(upsertions) {
-        outcomes.entry(user.clone()).and_modify(duplicate).or_insert(outcome);
+        match outcomes.entry(user.clone()) {
+            Entry::Vacant(vacant) => {
+                vacant.insert(outcome);
+            }
+            Entry::Occupied(mut earlier) if earlier.get().is_ok() => {
+                let message = "A user credential cannot be altered twice in the same request";
+                *earlier.get_mut() = Err(ApiError::new(ErrorCode::DUPLICATE_RESOURCE, message));
+            }
+            // A user keeps the first error.
+            Entry::Occupied(_) => {}
+        }
     }
-    let (mut records, mut results) = (Records::new(), Vec::new());
+
+    let mut records = Records::new();
+    let mut results = Vec::new();
     for (user, outcome) in outcomes {
-        let error = outcome.map(|record| records.push(record)).err().unwrap_or(ApiError::code(ErrorCode::NONE));
+        let error = match outcome {
+            Ok(record) => {
+                records.push(record);
+                ApiError::code(ErrorCode::NONE)
+            }
+            Err(error) => error,
+        };
         results.push(AlterUserScramCredentialsResult { user, error_code: error.code.0, error_message: error.message });
     }
+
     // Kafka lists the failures last.
     results.sort_indirect_by_key(|result| result.error_code != ErrorCode::NONE.0);
     Ok((records, AlterUserScramCredentialsResponse { results, ..Default::default() }))
@@ -65,16 +80,28 @@ fn delete(view: View<'_>, &ScramCredentialDeletion { ref name, mechanism }: &Scr
 fn upsert(view: View<'_>, upsertion: &ScramCredentialUpsertion<'_>) -> Outcome {
     let &ScramCredentialUpsertion { ref name, mechanism, iterations, ref salt, ref salted_password } = upsertion;
     let scram = check(view, name, mechanism)?;
+
     let unacceptable = |message| Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, message));
-    let (stored_key, server_key) = match iterations {
-        _ if iterations < MIN_ITERATIONS => return unacceptable("Too few iterations"),
-        _ if iterations > MAX_ITERATIONS => return unacceptable("Too many iterations"),
-        _ if salted_password.is_empty() => return unacceptable("The salted password must not be empty"),
-        _ => scram.server_keys(salted_password),
+    if iterations < MIN_ITERATIONS {
+        return unacceptable("Too few iterations");
+    }
+    if iterations > MAX_ITERATIONS {
+        return unacceptable("Too many iterations");
+    }
+    if salted_password.is_empty() {
+        return unacceptable("The salted password must not be empty");
+    }
+
+    let (stored_key, server_key) = scram.server_keys(salted_password);
+    let record = UserScramCredentialRecord {
+        name: name.to_string().into(),
+        mechanism,
+        salt: salt.to_vec().into(),
+        stored_key: stored_key.into(),
+        server_key: server_key.into(),
+        iterations,
     };
-    let (name, [salt, stored_key, server_key]) =
-        (name.to_string().into(), [salt.to_vec(), stored_key, server_key].map(Into::into));
-    Ok(UserScramCredentialRecord { name, mechanism, salt, stored_key, server_key, iterations }.into())
+    Ok(record.into())
 }
 
 fn check(view: View<'_>, user: &str, mechanism: i8) -> Result<ScramMechanism, ApiError> {

@@ -15,7 +15,7 @@ use crate::guarded::{GuardedRecords, GuardedView, KnownToken};
 use crate::request::principal_text;
 use crate::view::{Records, View};
 
-/// Limit on all principals of a token together. It is that of one string in a record.
+/// Limit on all principals of a token together, which is that of one string in a record.
 const MAX_PRINCIPAL_BYTES: usize = i16::MAX as usize;
 /// Limit on the removals of one step, so that requests are served in between.
 const MAX_REMOVALS: usize = 1000;
@@ -27,16 +27,19 @@ pub(crate) struct Tokens<'a> {
 }
 
 impl<'a> Tokens<'a> {
+    /// Handles a CreateDelegationToken request of `version`. The sender owns the token, unless it names another
+    /// owner.
     pub(crate) fn create(
         &self,
         request: &'a CreateDelegationTokenRequest<'_>,
         version: i16,
         rng: &mut dyn Rng,
     ) -> (GuardedRecords, CreateDelegationTokenResponse<'a>) {
-        let (sender, mut records) = (self.view.principal(), GuardedRecords::default());
+        let sender = self.view.principal();
         let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty());
         let owner = request.owner_principal_type.as_deref().zip(name).unwrap_or(sender);
         let mut response = DelegationToken::empty_response(version, owner, sender);
+
         let max_timestamp = self.after(request.max_lifetime_ms, self.view.config.delegation_token_max_lifetime_ms());
         let expiration_timestamp = self.after(0, self.view.config.delegation_token_expiry_time_ms()).min(max_timestamp);
         let token = DelegationToken {
@@ -51,39 +54,64 @@ impl<'a> Tokens<'a> {
             max_timestamp,
             expiration_timestamp,
         };
-        let is_too_large = token.principals().map(str::len).sum::<usize>() > MAX_PRINCIPAL_BYTES;
-        let secret = if is_too_large { Err(ErrorCode::POLICY_VIOLATION) } else { self.secret() };
-        let creatable = self.view.creatable_token(token);
-        match creatable.and_then(|token| Ok((secret?, self.view.displaced_tokens(&token, self.now_ms)?, token))) {
-            Err(code) => response.error_code = code.0,
-            Ok((secret, displaced, token)) => {
-                displaced.into_iter().for_each(|expired| records.remove_token(expired));
-                let id = records.create_token(token, rng);
-                (response.issue_timestamp_ms, response.max_timestamp_ms) = (self.now_ms, max_timestamp);
+
+        let mut records = GuardedRecords::default();
+        match self.issue(token, &mut records, rng) {
+            Ok((id, secret)) => {
+                response.issue_timestamp_ms = self.now_ms;
+                response.max_timestamp_ms = max_timestamp;
                 response.expiry_timestamp_ms = expiration_timestamp;
-                (response.hmac, response.token_id) = (secret.hmac(&id).into(), id.into());
+                response.hmac = secret.hmac(&id).into();
+                response.token_id = id.into();
             }
+            Err(code) => response.error_code = code.0,
         }
         (records, response)
     }
 
+    /// Checks a new token and adds its records. Returns its id, and the secret that signs it.
+    fn issue(
+        &self,
+        token: DelegationToken,
+        records: &mut GuardedRecords,
+        rng: &mut dyn Rng,
+    ) -> Result<(String, TokenSecret), ErrorCode> {
+        let principal_bytes: usize = token.principals().map(str::len).sum();
+        let token = self.view.creatable_token(token)?;
+        if principal_bytes > MAX_PRINCIPAL_BYTES {
+            return Err(ErrorCode::POLICY_VIOLATION);
+        }
+        let secret = self.secret()?;
+
+        for expired in self.view.displaced_tokens(&token, self.now_ms)? {
+            records.remove_token(expired);
+        }
+        Ok((records.create_token(token, rng), secret))
+    }
+
+    /// Handles a RenewDelegationToken request.
     pub(crate) fn renew(
         &self,
         request: &RenewDelegationTokenRequest<'_>,
     ) -> Result<(GuardedRecords, RenewDelegationTokenResponse), ErrorCode> {
-        let (token, mut records) = (self.view.token(&self.secret()?, &request.hmac)?, GuardedRecords::default());
+        let token = self.view.token(&self.secret()?, &request.hmac)?;
         self.check_unexpired(token)?;
+
+        let mut records = GuardedRecords::default();
         let at_ms = self.after(request.renew_period_ms, self.view.config.delegation_token_expiry_time_ms());
         let expiry_timestamp_ms = records.set_token_expiry(self.view.renewable(token)?, at_ms);
         Ok((records, RenewDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() }))
     }
 
+    /// Handles an ExpireDelegationToken request. A negative period removes the token at once.
     pub(crate) fn expire(
         &self,
         request: &ExpireDelegationTokenRequest<'_>,
     ) -> Result<(GuardedRecords, ExpireDelegationTokenResponse), ErrorCode> {
-        let (token, mut records) = (self.view.token(&self.secret()?, &request.hmac)?, GuardedRecords::default());
+        let token = self.view.token(&self.secret()?, &request.hmac)?;
         let renewable = self.view.renewable(token)?;
+
+        let mut records = GuardedRecords::default();
         let expiry_timestamp_ms = if request.expiry_time_period_ms < 0 {
             records.remove_token(renewable);
             self.now_ms
@@ -97,8 +125,10 @@ impl<'a> Tokens<'a> {
     fn secret(&self) -> Result<TokenSecret, ErrorCode> {
         let secret = TokenSecret::new(self.view.config.delegation_token_secret_key());
         let secret = secret.ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)?;
-        let is_supported = self.view.features().metadata_version().supports_delegation_tokens();
-        is_supported.then_some(secret).ok_or(ErrorCode::UNSUPPORTED_VERSION)
+        if !self.view.features().metadata_version().supports_delegation_tokens() {
+            return Err(ErrorCode::UNSUPPORTED_VERSION);
+        }
+        Ok(secret)
     }
 
     /// The time after a period. `limit_ms` caps it, and replaces one that is not positive.

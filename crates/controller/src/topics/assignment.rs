@@ -26,6 +26,8 @@ pub(crate) fn check_manual(
     if replicas.is_empty() {
         return fail("an empty replica list.".to_owned());
     }
+
+    // In ascending order, a duplicate follows its first occurrence.
     let mut sorted = replicas.to_vec();
     sorted.sort_unstable();
     let mut previous = None;
@@ -39,6 +41,7 @@ pub(crate) fn check_manual(
             Some(_) => previous = Some(id),
         }
     }
+
     match replication_factor {
         Some(factor) if factor != replicas.len() => fail(format!(
             "a partition with {} replica(s), but this is not consistent with previous partitions, which have {factor} \
@@ -90,6 +93,7 @@ pub(crate) fn partition_record(
     let supported = features.metadata_version().supports_directories();
     let directories: Vec<Uuid> =
         replicas.assigned.iter().filter(|_| supported).map(|id| initial_directory(cluster, *id)).collect();
+
     PartitionRecord {
         partition_id,
         leader: replicas.in_sync[0].0,

@@ -67,12 +67,18 @@ fn decide<'a>(
     let duplicates =
         Duplicates::of(request.topics.iter().map(|topic| &topic.name).filter(|name| *name != METADATA_TOPIC));
     let is_valid = |t: &&CreatableTopic<'a>| t.name != METADATA_TOPIC && !duplicates.contains(&t.name);
+
+    // The topics are checked against the image, which does not show the ids that the same request restores.
     let mut ids = HashSet::new();
-    if !restored.iter().all(|topic| ids.insert(topic.topic_id)) {
-        return Err(ApiError::new(ErrorCode::INVALID_REQUEST, "Duplicate topic id."));
+    for topic in restored {
+        if !ids.insert(topic.topic_id) {
+            return Err(ApiError::new(ErrorCode::INVALID_REQUEST, "Duplicate topic id."));
+        }
     }
+
+    // A mirror's topics are authorized on the cluster, and all others by name.
     let restored = restored.iter().map(|topic| (&*topic.name, topic)).collect_map();
-    let mirrors = (!mirrored.is_empty()).then(|| view.mirrors()).transpose()?;
+    let mirrors = if mirrored.is_empty() { None } else { Some(view.mirrors()?) };
     let mirrored = mirrored.iter().map(|topic| (&*topic.name, topic)).collect_map();
     let mut requested = Vec::new();
     let mut denied = Vec::new();
@@ -88,6 +94,7 @@ fn decide<'a>(
             Err(error) => denied.push(rejected(&topic.name, &error)),
         }
     }
+
     let mut records = GuardedRecords::default();
     let mut results = Vec::with_capacity(request.topics.len());
     if !requested.is_empty() {
@@ -95,6 +102,7 @@ fn decide<'a>(
             return Err(ApiError::code(ErrorCode::REQUEST_TIMED_OUT));
         }
         check_partition_count(view, &requested)?;
+
         let configs = view.config_checks();
         let mut budget = view.partition_budget();
         for (name, topic) in requested {
@@ -105,6 +113,7 @@ fn decide<'a>(
             check_records(&records)?;
         }
     }
+
     for name in duplicates.in_order {
         results.push(rejected(name, &ApiError::new(ErrorCode::INVALID_REQUEST, "Duplicate topic name.")));
     }
@@ -112,6 +121,7 @@ fn decide<'a>(
         results.push(rejected(&topic.name, &prohibited()));
     }
     results.extend(denied);
+
     if request.validate_only {
         records.clear();
     }
@@ -145,10 +155,11 @@ fn check_name(creatable: &CreatableName<'_>, name: &str) -> Result<(), ApiError>
         return Err(ApiError::new(ErrorCode::TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists.")));
     }
     validate_topic_name(name)?;
-    creatable.colliding().map_or(Ok(()), |other| {
+    if let Some(other) = creatable.colliding() {
         let message = format!("Topic '{name}' collides with existing topic: {other}");
-        Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message))
-    })
+        return Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message));
+    }
+    Ok(())
 }
 
 /// A topic that passed every check.
@@ -208,6 +219,7 @@ impl NewTopic {
         rng: &mut dyn Rng,
     ) -> CreatableTopicResult<'a> {
         let mut result = CreatableTopicResult { name: topic.name.clone(), error_message: None, ..Default::default() };
+        // Creating a topic does not permit reading its configs, which include the brokers' defaults.
         if view.caller().may(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
             // The count was checked to be at most 10,000, and replicas are distinct brokers.
             result.num_partitions = i32::try_from(self.partitions.len()).unwrap_or(i32::MAX);
@@ -216,6 +228,7 @@ impl NewTopic {
         } else {
             result.topic_config_error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
         }
+
         let configs =
             config_names(topic).map(|key| Change { name: key.to_owned(), value: self.overrides.get(key).cloned() });
         let record = |(index, replicas)| partition_record(view.cluster(), view.features(), index, replicas);
@@ -236,6 +249,7 @@ fn check_configs(view: GuardedView<'_>, topic: &CreatableTopic<'_>) -> Result<Ov
         let message = format!("Null value not supported for topic configs: {}", nulls.join(","));
         return Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
     }
+
     let set = topic.configs.iter().filter_map(|c| Some((c.name.to_string(), c.value.as_deref()?.to_owned())));
     let overrides: Overrides = set.collect_map();
     if overrides.values().any(|value| value.len() > MAX_VALUE_LENGTH) {
@@ -245,6 +259,7 @@ fn check_configs(view: GuardedView<'_>, topic: &CreatableTopic<'_>) -> Result<Ov
     Ok(overrides)
 }
 
+/// The replicas that the request lists, in the order of the partitions.
 fn manually_assigned(view: GuardedView<'_>, topic: &CreatableTopic<'_>) -> Result<Vec<Replicas>, ApiError> {
     let not_default = match (topic.replication_factor, topic.num_partitions) {
         (-1, -1) => None,
@@ -255,6 +270,7 @@ fn manually_assigned(view: GuardedView<'_>, topic: &CreatableTopic<'_>) -> Resul
         let message = format!("A manual partition assignment was specified, but {field} was not set to -1.");
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
+
     let fail = |message: String| ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message);
     let mut by_index = BTreeMap::new();
     let mut replication_factor = None;
@@ -263,21 +279,26 @@ fn manually_assigned(view: GuardedView<'_>, topic: &CreatableTopic<'_>) -> Resul
         if by_index.contains_key(&index) {
             return Err(fail(format!("Found multiple manual partition assignments for partition {index}")));
         }
+
+        // Every partition must have as many replicas as the one before it.
         let brokers = BrokerId::list_from_wire(&assignment.broker_ids);
         check_manual(view.cluster(), brokers, replication_factor)?;
         replication_factor = Some(assignment.broker_ids.len());
+
         let replicas = Replicas::new(view.cluster(), brokers.to_vec());
         if !replicas.has_leader() {
             return Err(no_active_broker(index));
         }
         by_index.insert(index, replicas);
     }
+
     if by_index.keys().copied().ne((0..).take(by_index.len())) {
         return Err(fail("partitions should be a consecutive 0-based integer sequence".to_owned()));
     }
     Ok(by_index.into_values().collect())
 }
 
+/// The replicas that the controller places. A count or a factor of -1 stands for the default.
 fn assigned(view: GuardedView<'_>, topic: &CreatableTopic<'_>, rng: &mut dyn Rng) -> Result<Vec<Replicas>, ApiError> {
     let replication_factor = match topic.replication_factor {
         -1 => i16::try_from(view.config.default_replication_factor()).unwrap_or(i16::MAX),
@@ -287,17 +308,17 @@ fn assigned(view: GuardedView<'_>, topic: &CreatableTopic<'_>, rng: &mut dyn Rng
         let message = "Replication factor must be larger than 0, or -1 to use the default value.";
         return Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message));
     }
+
     let partitions = if topic.num_partitions == -1 { view.config.num_partitions() } else { topic.num_partitions };
-    let partitions = usize::try_from(partitions).ok().filter(|n| *n > 0);
-    let partitions = partitions.ok_or_else(|| {
+    let Some(partitions) = usize::try_from(partitions).ok().filter(|n| *n > 0) else {
         let message = "Number of partitions was set to an invalid non-positive value.";
-        ApiError::new(ErrorCode::INVALID_PARTITIONS, message)
-    })?;
-    let fail = |reason: String| {
+        return Err(ApiError::new(ErrorCode::INVALID_PARTITIONS, message));
+    };
+
+    let placed = place(view.cluster(), partitions, replication_factor, rng).map_err(|reason| {
         let message = format!("Unable to replicate the partition {replication_factor} time(s): {reason}");
         ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message)
-    };
-    let placed = place(view.cluster(), partitions, replication_factor, rng).map_err(|e| fail(e.to_string()))?;
+    })?;
     Ok(placed.into_iter().map(|replicas| Replicas::new(view.cluster(), replicas)).collect())
 }
 

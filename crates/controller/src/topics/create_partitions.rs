@@ -22,7 +22,7 @@ use crate::topics::placement::place;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Plain,
-    /// They continue those of a backup.
+    /// The partitions continue those of a backup.
     Restore,
     /// The source of a mirror has them.
     Mirror,
@@ -63,6 +63,7 @@ fn decide<'a>(
     let duplicates = Duplicates::of(request.topics.iter().map(|topic| &topic.name));
     let twice = ApiError::new(ErrorCode::INVALID_REQUEST, "Duplicate topic name.");
     let mut results: Vec<_> = duplicates.in_order.iter().map(|name| result(name, Err(&twice))).collect();
+
     let mut requested = Vec::new();
     for topic in request.topics.iter().filter(|topic| !duplicates.contains(&topic.name)) {
         let name = &topic.name;
@@ -72,6 +73,7 @@ fn decide<'a>(
             Err(code) => results.push(result(&topic.name, Err(&ApiError::code(code)))),
         }
     }
+
     if requested.is_empty() {
         return Ok((GuardedRecords::default(), results));
     }
@@ -79,6 +81,7 @@ fn decide<'a>(
         return Err(ApiError::code(ErrorCode::REQUEST_TIMED_OUT));
     }
     check_partition_count(&requested)?;
+
     let mut records = GuardedRecords::default();
     let mut budget = view.partition_budget();
     for (found, topic) in requested {
@@ -86,6 +89,7 @@ fn decide<'a>(
         results.push(result(&topic.name, created.as_ref().copied()));
         check_records(&records)?;
     }
+
     if request.validate_only {
         records.clear();
     }
@@ -120,6 +124,7 @@ fn grow(
 ) -> Result<(), ApiError> {
     let alterable = found.ok_or(ApiError::code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
     check_state(alterable, purpose)?;
+
     let topic = alterable.topic();
     let present = topic.partitions.len();
     let count = usize::try_from(request.count).unwrap_or(0);
@@ -132,6 +137,7 @@ fn grow(
         };
         return Err(ApiError::new(ErrorCode::INVALID_PARTITIONS, message));
     }
+
     let additional = match &request.assignments {
         Some(assignments) => manually_assigned(view, topic, assignments, count - present)?,
         None => assigned(view, topic, count - present, rng)?,
@@ -139,7 +145,7 @@ fn grow(
 
     let is_bounded = match purpose {
         Purpose::Plain => true,
-        // Any client can set the flag, so it counts only with the right that a restore needs.
+        // Any client can set the flag, so it counts only with the permission that a restore needs.
         Purpose::Restore => !view.caller().may_on_cluster(Operation::Alter),
         Purpose::Mirror => false,
     };
@@ -190,13 +196,18 @@ fn manually_assigned(
         );
         return Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
     }
-    let check = |(index, assignment): (i32, &CreatePartitionsAssignment<'_>)| {
+
+    let mut partitions = Vec::new();
+    for (index, assignment) in (partition_index(topic)..).zip(assignments) {
         let brokers = BrokerId::list_from_wire(&assignment.broker_ids);
         check_manual(view.cluster(), brokers, Some(replication_factor(topic)))?;
         let replicas = Replicas::new(view.cluster(), brokers.to_vec());
-        if replicas.has_leader() { Ok(replicas) } else { Err(no_active_broker(index)) }
-    };
-    (partition_index(topic)..).zip(assignments).map(check).collect()
+        if !replicas.has_leader() {
+            return Err(no_active_broker(index));
+        }
+        partitions.push(replicas);
+    }
+    Ok(partitions)
 }
 
 fn assigned(

@@ -35,9 +35,11 @@ fn decide<'a>(
     version: i16,
 ) -> Result<(GuardedRecords, Results<'a>), ErrorCode> {
     if !view.config.delete_topic_enable() {
+        // Clients before version 3 do not know TOPIC_DELETION_DISABLED.
         let disabled = if version < 3 { ErrorCode::INVALID_REQUEST } else { ErrorCode::TOPIC_DELETION_DISABLED };
         return Err(disabled);
     }
+
     let mut results = Vec::new();
     let named = RequestedTopics::of(request, &mut results);
     if named.is_empty() {
@@ -46,6 +48,7 @@ fn decide<'a>(
     if request.timeout_ms <= 0 {
         return Err(ErrorCode::REQUEST_TIMED_OUT);
     }
+
     let mut records = GuardedRecords::default();
     for deletable in named.resolve(view, &mut results) {
         let topic = deletable.topic();
@@ -118,8 +121,11 @@ struct RequestedTopics<'a> {
 impl<'a> RequestedTopics<'a> {
     /// Collects the request's names and ids. Adds an error to `results` for each invalid or duplicate entry.
     fn of(request: &DeleteTopicsRequest<'a>, results: &mut Results<'a>) -> Self {
-        let (mut names, mut ids) = (Distinct::new(), Distinct::new());
-        request.topic_names.iter().for_each(|name| names.add(name.clone()));
+        let mut names = Distinct::new();
+        let mut ids = Distinct::new();
+        for name in &request.topic_names {
+            names.add(name.clone());
+        }
         for topic in &request.topics {
             match (&topic.name, topic.topic_id) {
                 (None, Uuid::ZERO) => {
@@ -132,6 +138,7 @@ impl<'a> RequestedTopics<'a> {
                 }
             }
         }
+
         for (name, _) in names.iter().filter(|(_, duplicates)| *duplicates) {
             results.push(invalid(Some(name.clone()), Uuid::ZERO, "Duplicate topic name."));
         }
@@ -158,18 +165,21 @@ impl<'a> RequestedTopics<'a> {
                 }
             }
         }
+
         let mut twice: HashSet<Uuid> = self.ids.duplicates.clone();
         for name in self.names.unique() {
-            match view.deletable(name).map(|deletable| (deletable, deletable.topic().id)) {
-                Ok((_, id)) if self.ids.seen.contains(&id) => {
+            match view.deletable(name) {
+                Ok(deletable) if self.ids.seen.contains(&deletable.topic().id) => {
+                    let id = deletable.topic().id;
                     twice.insert(id);
                     let message = "The provided topic name maps to an ID that was already supplied.";
                     results.push(invalid(Some(name.clone()), id, message));
                 }
-                Ok((deletable, _)) => to_delete.push(deletable),
+                Ok(deletable) => to_delete.push(deletable),
                 Err(code) => results.push(result(Some(name.clone()), Uuid::ZERO, &lookup_error(code))),
             }
         }
+
         to_delete.retain(|deletable| !twice.contains(&deletable.topic().id));
         to_delete
     }

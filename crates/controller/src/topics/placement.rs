@@ -36,6 +36,7 @@ pub(crate) fn place(
     rng: &mut dyn Rng,
 ) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
     let mut racks = Racks::new(cluster, rng);
+
     let requested = usize::try_from(replication_factor).ok().filter(|n| *n > 0);
     let requested = requested.ok_or(PlacementError::NonPositive(replication_factor))?;
     if racks.unfenced == 0 {
@@ -44,6 +45,7 @@ pub(crate) fn place(
     if requested > racks.brokers {
         return Err(PlacementError::TooFewBrokers { requested: replication_factor, brokers: racks.brokers });
     }
+
     Ok((0..partitions).map(|_| racks.place(requested, rng)).collect())
 }
 
@@ -70,11 +72,13 @@ impl Ring {
         if len == 0 {
             return None;
         }
+
         if self.round != round {
             self.round = round;
             self.given = 0;
             self.start = (self.start + 1) % len;
         }
+
         if self.given == len {
             return None;
         }
@@ -103,16 +107,18 @@ impl Racks {
     fn new(cluster: &Cluster, rng: &mut dyn Rng) -> Self {
         let mut all = Self { racks: Vec::new(), brokers: 0, unfenced: 0, round: 0, start: 0 };
         for broker in cluster.brokers().filter(|it| !it.is_stopping() && has_uncordoned_directory(it)) {
-            let at = all.racks.iter().position(|rack| rack.name == broker.rack).unwrap_or_else(|| {
+            let at = all.racks.iter().position(|rack| rack.name == broker.rack).unwrap_or(all.racks.len());
+            if at == all.racks.len() {
                 all.racks.push(Rack { name: broker.rack.clone(), ..Rack::default() });
-                all.racks.len() - 1
-            });
+            }
+
             let rack = &mut all.racks[at];
             let ring = if broker.fenced { &mut rack.fenced } else { &mut rack.unfenced };
             ring.brokers.push(broker.id);
             all.brokers += 1;
             all.unfenced += usize::from(!broker.fenced);
         }
+
         all.racks.sort_indirect_by(|a, b| a.name.cmp(&b.name));
         for rack in &mut all.racks {
             rack.unfenced.start = random_index(rack.unfenced.brokers.len(), rng);
@@ -129,23 +135,31 @@ impl Racks {
             self.shuffle(rng);
             self.round = 0;
         }
+
+        // The leader is from the first rack that has an unfenced broker left in this round.
         let racks = self.racks.len();
         self.start %= racks;
         let (leader_rack, leader) = (0..racks)
             .map(|i| (self.start + i) % racks)
             .find_map(|at| Some((at, self.racks[at].unfenced.next(self.round)?)))
             .expect("one broker is not fenced, and a round asks once for a leader");
+
+        // The followers come from the racks in turn. The leader has used the first turn of its rack.
         let mut replicas = vec![leader];
-        let (mut at, mut skip) = (self.start, Some(leader_rack));
+        let mut at = self.start;
+        let mut skip = Some(leader_rack);
         while replicas.len() < requested {
             if skip == Some(at) {
                 skip = None;
             } else {
                 let rack = &mut self.racks[at];
-                replicas.extend(rack.unfenced.next(self.round).or_else(|| rack.fenced.next(self.round)));
+                if let Some(broker) = rack.unfenced.next(self.round).or_else(|| rack.fenced.next(self.round)) {
+                    replicas.push(broker);
+                }
             }
             at = (at + 1) % racks;
         }
+
         self.round += 1;
         self.start += 1;
         replicas

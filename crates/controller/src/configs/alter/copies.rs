@@ -11,11 +11,12 @@ use crate::error::ApiError;
 use crate::guarded::AlterableConfigs;
 use crate::mirrors::refused;
 
-/// The mirrors are parsed once for a request, which may change thousands of topics.
+/// The cluster's mirrors, parsed once for a request, which may change thousands of topics.
 #[derive(Default)]
 pub(super) struct Copies(OnceCell<BTreeMap<String, Mirror>>);
 
 impl Copies {
+    /// Fails for the first change of a config that the topic's mirror would set back.
     pub(super) fn check(&self, configs: &AlterableConfigs<'_>, changes: &[Change]) -> Result<(), ApiError> {
         let Some(mirror) = self.mirror_of(configs) else { return Ok(()) };
         let topic = &configs.resource().name;
@@ -36,7 +37,7 @@ impl Copies {
         )))
     }
 
-    /// The mirror that sets the configs of this resource. It sets none after a halt.
+    /// The mirror that sets the configs of this resource. A mirror sets none after a halt.
     fn mirror_of(&self, configs: &AlterableConfigs<'_>) -> Option<&Mirror> {
         let stored = configs.overrides().filter(|_| configs.is_existing_topic())?;
         let TopicMirror { state, origin } = TopicMirror::of(stored)?;

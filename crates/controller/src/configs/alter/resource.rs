@@ -28,8 +28,11 @@ pub(super) fn alter(
     check_shape(alteration)?;
     let resource = Resource::from_code(alteration.kind)
         .ok_or_else(|| invalid_request(format!("Unknown resource type {}", alteration.kind)))?;
+
+    // Only a sender that may alter the resource gets its configs.
     let changed = ConfigResource { kind: ConfigResourceType(alteration.kind), name: alteration.name.to_string() };
     let configs = view.alterable_configs(changed).map_err(ApiError::described)?;
+
     let edits = alteration.edits().map_err(|_| ApiError::code(ErrorCode::UNKNOWN_SERVER_ERROR))?;
     mirror::reject_keys(edits.iter().map(|edit| edit.name)).map_err(config_error)?;
     let existing = configs.overrides().map(|stored| resource.supported(stored)).unwrap_or_default();
@@ -38,11 +41,14 @@ pub(super) fn alter(
     } else {
         alter::incremental(resource, &existing, &edits).map_err(config_error)?
     };
+
     for change in &changes {
         check_change(view, configs.resource(), change)?;
     }
     check_outcome(view, resource, &configs, &existing, &changes)?;
     copies.check(&configs, &changes)?;
+
+    // The policies come last, because they judge the request's later resources on top of the accepted ones.
     checks.accept(configs.resource(), alter::apply(&existing, &changes))?;
     records.alter_configs(&configs, changes);
     Ok(())
@@ -69,6 +75,7 @@ fn check_node(view: GuardedView<'_>, name: &str) -> Result<(), ApiError> {
     }
     let id = name.parse().map_err(|_| invalid_request("Unable to parse broker name as a base 10 number."))?;
     let cluster = view.cluster();
+
     match BrokerId::from_wire(id) {
         None => Err(invalid_request("Invalid negative broker ID.")),
         Some(id) if id == view.config.node_id() || cluster.broker(id).is_some() || cluster.controller(id).is_some() => {
@@ -87,6 +94,8 @@ fn check_change(view: GuardedView<'_>, resource: &ConfigResource, change: &Chang
     let fail = |message: &'static str| Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
     let features = view.features();
     let of_broker = resource.kind == ConfigResourceType::BROKER;
+
+    // The ELR is derived from `min.insync.replicas`, so all brokers must have the same value.
     if of_broker && change.name == MIN_INSYNC_REPLICAS && features.elr_enabled() {
         match (&*resource.name, &change.value) {
             ("", Some(_)) => {}
@@ -94,11 +103,13 @@ fn check_change(view: GuardedView<'_>, resource: &ConfigResource, change: &Chang
             _ => return fail("Broker-level min.insync.replicas cannot be altered while ELR is enabled."),
         }
     }
+
     if of_broker && change.name == "cordoned.log.dirs" && !features.metadata_version().supports_cordoned_directories() {
         return fail(
             "The cordoned.log.dirs configuration value cannot be set because it requires metadata.version >= 4.3-IV0",
         );
     }
+
     match &change.value {
         Some(value) if value.len() > MAX_VALUE_LENGTH => Err(value_too_long()),
         _ => Ok(()),
@@ -113,7 +124,9 @@ fn check_outcome(
     existing: &Overrides,
     changes: &[Change],
 ) -> Result<(), ApiError> {
-    let (name, new) = (&*configs.resource().name, alter::apply(existing, changes));
+    let name = &*configs.resource().name;
+    let new = alter::apply(existing, changes);
+
     match resource {
         Resource::Topic if name.is_empty() => Err(invalid_request("Default topic resources are not allowed.")),
         Resource::Topic => {
