@@ -86,6 +86,8 @@ pub struct TooFewBrokers {
 /// Returns the new replicas of the partitions that change.
 pub fn plan(current: &Assignment, brokers: &Brokers, goal: Goal, sizes: &Sizes) -> Result<Assignment, TooFewBrokers> {
     let mut planner = Planner::new(current, brokers, goal);
+
+    // The racks come first: give each partition all its replicas, and spread them.
     for index in 0..planner.partitions.len() {
         planner.fill(index)?;
         while let Some((from, to)) = planner.rack_repair(index) {
@@ -93,6 +95,8 @@ pub fn plan(current: &Assignment, brokers: &Brokers, goal: Goal, sizes: &Sizes) 
         }
         planner.is_pinned[index] = planner.fills_racks_evenly(index);
     }
+
+    // The moves that even out the load never narrow that spread.
     match goal {
         Goal::Balance { by: Measure::Bytes, .. } => {
             let sizes = Vec::from_iter(current.keys().map(|name| sizes.get(name).copied().unwrap_or(0)));
@@ -100,13 +104,17 @@ pub fn plan(current: &Assignment, brokers: &Brokers, goal: Goal, sizes: &Sizes) 
         }
         _ => while planner.balance() {},
     }
+
+    // The leaders come last, because reordering replicas copies no data.
     let Planner { mut partitions, available, .. } = planner;
     leaders::balance(&mut partitions, &available, goal);
+
     partitions.retain(Partition::is_changed);
     partitions.sort_unstable_by_key(|it| it.rank);
     Ok(partitions.into_iter().map(|it| (it.name.clone(), it.replicas)).collect())
 }
 
+/// The number of partitions to compare for one move, in a cluster with this many.
 fn max_candidates(partitions: usize) -> usize {
     (MAX_CANDIDATES * MANY_PARTITIONS / partitions.max(1)).clamp(MIN_CANDIDATES, MAX_CANDIDATES)
 }
@@ -119,7 +127,7 @@ fn moves_at_once(gap: i64, brokers: usize) -> usize {
 struct Partition<'a> {
     name: &'a TopicPartition,
     topic: usize,
-    /// Its position in the order of the names.
+    /// The partition's position in the order of the names.
     rank: usize,
     original: &'a [i32],
     replicas: Vec<i32>,
@@ -164,11 +172,30 @@ impl Load {
     }
 }
 
+/// A replica that may leave its broker. Those without data sort first, because moving them again costs nothing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Movable {
+    /// Whether the broker has the replica already. Otherwise it is only planned.
+    has_data: bool,
+    /// The partition's index in `Planner::partitions`.
+    index: usize,
+}
+
+/// Two brokers whose replica counts differ.
+#[derive(Clone, Copy)]
+struct Gap {
+    /// How many more replicas `from` has than `to`.
+    width: i64,
+    from: i32,
+    to: i32,
+}
+
 /// The search for moves between two brokers, which visits each entry of `Planner::movable` once.
 #[derive(Default)]
 struct Scan {
-    candidates: Vec<(bool, usize)>,
-    next: (bool, usize),
+    candidates: Vec<Movable>,
+    /// Where the scan continues.
+    next: Movable,
 }
 
 struct Planner<'a> {
@@ -177,48 +204,56 @@ struct Planner<'a> {
     unavailable: &'a BTreeSet<i32>,
     /// The brokers of one rack have the same number.
     racks: FxHashMap<i32, usize>,
+    /// An available broker of each rack, which stands for that rack.
     one_per_rack: Vec<i32>,
     partitions: Vec<Partition<'a>>,
     /// By partition: no replica can change its rack. Scans ask for this most often.
     is_pinned: Vec<bool>,
     load: Load,
-    /// The replicas that may leave each broker, as whether the data is there already and the partition's index. Those
-    /// that are only planned come first, because moving them again costs nothing.
-    movable: FxHashMap<i32, BTreeSet<(bool, usize)>>,
+    /// The replicas that may leave each broker.
+    movable: FxHashMap<i32, BTreeSet<Movable>>,
+}
+
+/// The partitions, still without replicas. The topics are interleaved in proportion to their sizes, so that any
+/// run of candidates is a fair sample.
+fn interleaved(current: &Assignment) -> Vec<Partition<'_>> {
+    let all: Vec<_> = current.iter().collect();
+    let mut ranked = Vec::new();
+    for (topic, chunk) in all.chunk_by(|(one, _), (other, _)| one.topic == other.topic).enumerate() {
+        let first = ranked.len();
+        ranked.extend(chunk.iter().enumerate().map(|(at, &(name, original))| {
+            let position = (at as f64 + 0.5) / chunk.len() as f64;
+            (position, Partition { name, topic, rank: first + at, original, replicas: Vec::new() })
+        }));
+    }
+
+    ranked.sort_by(|(one, _), (other, _)| one.total_cmp(other));
+    ranked.into_iter().map(|(_, partition)| partition).collect()
 }
 
 impl<'a> Planner<'a> {
     fn new(current: &'a Assignment, brokers: &'a Brokers, goal: Goal) -> Self {
         let stays = |id: &i32| goal.drained() != Some(*id);
-        // Interleave the topics in proportion to their sizes, so that any run of candidates is a fair sample.
-        let all: Vec<_> = current.iter().collect();
-        let mut ranked = Vec::new();
-        for (topic, chunk) in all.chunk_by(|one, other| one.0.topic == other.0.topic).enumerate() {
-            let first = ranked.len();
-            ranked.extend(chunk.iter().enumerate().map(|(at, &(name, original))| {
-                (
-                    (at as f64 + 0.5) / chunk.len() as f64,
-                    Partition { name, topic, rank: first + at, original, replicas: Vec::new() },
-                )
-            }));
-        }
-        ranked.sort_by(|one, other| one.0.total_cmp(&other.0));
         let rack_number = |rack| brokers.racks.values().position(|other| other == rack);
+        let by_rack = BTreeMap::from_iter(brokers.available.iter().map(|id| (brokers.racks.get(id), *id)));
         let mut planner = Self {
             goal,
             available: brokers.available.iter().copied().filter(stays).collect(),
             unavailable: &brokers.unavailable,
             racks: brokers.racks.iter().filter_map(|(id, rack)| Some((*id, rack_number(rack)?))).collect(),
-            one_per_rack: BTreeMap::from_iter(brokers.available.iter().map(|id| (brokers.racks.get(id), *id)))
-                .into_values()
-                .collect(),
-            partitions: ranked.into_iter().map(|(_, partition)| partition).collect(),
+            one_per_rack: by_rack.into_values().collect(),
+            partitions: interleaved(current),
             is_pinned: vec![false; current.len()],
             load: Load::default(),
             movable: FxHashMap::default(),
         };
+
+        // The replicas of a drained broker are left out, so that `fill` replaces them.
         for index in 0..planner.partitions.len() {
-            planner.partitions[index].original.iter().copied().filter(stays).for_each(|id| planner.add(index, id));
+            let original = planner.partitions[index].original;
+            for id in original.iter().copied().filter(stays) {
+                planner.add(index, id);
+            }
         }
         planner
     }
@@ -227,19 +262,24 @@ impl<'a> Planner<'a> {
         let partition = &mut self.partitions[index];
         partition.replicas.push(broker);
         self.load.add(partition.topic, broker, 1);
+
+        // Only a balance by count moves replicas that exist. `bytes::balance` keeps its own state.
         let has_data = partition.original.contains(&broker);
         if !has_data || matches!(self.goal, Goal::Balance { by: Measure::Count, .. }) {
-            self.movable.entry(broker).or_default().insert((has_data, index));
+            self.movable.entry(broker).or_default().insert(Movable { has_data, index });
         }
     }
 
     fn relocate(&mut self, index: usize, from: i32, to: i32) {
         self.add(index, to);
+
         let partition = &mut self.partitions[index];
         let at = partition.replicas.iter().position(|&id| id == from).expect("only a replica is relocated");
         partition.replicas.swap_remove(at);
         self.load.add(partition.topic, from, -1);
-        self.movable.entry(from).or_default().remove(&(partition.original.contains(&from), index));
+
+        let has_data = partition.original.contains(&from);
+        self.movable.entry(from).or_default().remove(&Movable { has_data, index });
     }
 
     /// The number of a partition's replicas in the rack of `broker`.
@@ -248,6 +288,7 @@ impl<'a> Planner<'a> {
         self.partitions[index].replicas.iter().filter(|id| self.racks.get(id) == rack).count()
     }
 
+    /// Whether every rack has the same number of the partition's replicas.
     fn fills_racks_evenly(&self, index: usize) -> bool {
         let replicas = self.partitions[index].replicas.len();
         self.one_per_rack.iter().all(|&id| self.in_rack(index, id) * self.one_per_rack.len() == replicas)
@@ -267,6 +308,8 @@ impl<'a> Planner<'a> {
             Goal::Balance { min_replicas, .. } => (original.len().max(min_replicas), false),
             Goal::Drain { may_reduce, .. } => (original.len(), may_reduce),
         };
+
+        // A drain drops a replica only if another remains, and no fenced or cordoned broker could take it later.
         let unavailable = self.unavailable.iter().copied().find(|id| !original.contains(id));
         for found in self.partitions[index].replicas.len()..needed {
             match self.destination(index) {
@@ -278,11 +321,12 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// A move that spreads a partition more evenly over the racks.
+    /// The source and the destination of a move that spreads a partition more evenly over the racks.
     fn rack_repair(&self, index: usize) -> Option<(i32, i32)> {
         if self.racks.is_empty() || matches!(self.goal, Goal::Drain { .. }) {
             return None;
         }
+
         let sources = self.partitions[index].replicas.iter().copied().filter(|id| self.available.contains(id));
         let crowded = sources.filter(|&id| self.in_rack(index, id) > 1);
         let from = crowded.max_by_key(|&id| (self.in_rack(index, id), self.load.of(id)))?;
@@ -296,8 +340,8 @@ impl<'a> Planner<'a> {
         let mut exhausted = FxHashSet::default();
         let mut scans = FxHashMap::default();
         let mut moved = false;
-        while let Some((gap, from, to)) = self.widest_gap(&exhausted) {
-            for _ in 0..moves_at_once(gap, self.available.len()) {
+        while let Some(Gap { width, from, to }) = self.widest_gap(&exhausted) {
+            for _ in 0..moves_at_once(width, self.available.len()) {
                 let Some(index) = self.candidate(from, to, scans.entry((from, to)).or_default()) else {
                     exhausted.extend(self.ruled_out(from, to).map(|to| (from, to)));
                     break;
@@ -309,14 +353,19 @@ impl<'a> Planner<'a> {
         moved
     }
 
-    /// The largest difference of at least two replicas, with its source and destination.
-    fn widest_gap(&self, exhausted: &FxHashSet<(i32, i32)>) -> Option<(i64, i32, i32)> {
+    /// The largest difference of at least two replicas, among the pairs of brokers that are not `exhausted`.
+    fn widest_gap(&self, exhausted: &FxHashSet<(i32, i32)>) -> Option<Gap> {
         let order = Vec::from_iter(self.load.ascending(&self.available).into_iter().map(|id| (id, self.load.of(id))));
-        let mut widest = None;
+
+        let mut widest: Option<Gap> = None;
         for &(from, load) in order.iter().rev() {
-            let gaps = order.iter().map(|&(to, other)| (load - other, from, to));
-            let mut wider = gaps.take_while(|(gap, ..)| *gap > widest.map_or(1, |(widest, _, _)| widest));
-            widest = wider.find(|&(_, from, to)| !exhausted.contains(&(from, to))).or(widest);
+            // The emptiest broker comes first, so these gaps only get narrower.
+            let gaps = order.iter().map(|&(to, other)| Gap { width: load - other, from, to });
+            let to_beat = widest.map_or(1, |gap| gap.width);
+            let mut wider = gaps.take_while(|gap| gap.width > to_beat);
+            if let Some(gap) = wider.find(|gap| !exhausted.contains(&(gap.from, gap.to))) {
+                widest = Some(gap);
+            }
         }
         widest
     }
@@ -324,13 +373,14 @@ impl<'a> Planner<'a> {
     /// The broker `to`, which has no candidate, and the rest of its rack if the racks are the reason.
     fn ruled_out(&self, from: i32, to: i32) -> impl Iterator<Item = i32> {
         let mut movable = self.movable.get(&from).into_iter().flatten();
-        let is_rack = !movable.any(|&(_, index)| self.keeps_spread(index, from, to));
+        let is_rack = !movable.any(|it| self.keeps_spread(it.index, from, to));
         self.available
             .iter()
             .copied()
             .filter(move |id| *id == to || (is_rack && self.racks.get(id) == self.racks.get(&to)))
     }
 
+    /// Whether a move stays in its rack, or goes to one with fewer of the partition's replicas.
     fn keeps_spread(&self, index: usize, from: i32, to: i32) -> bool {
         self.racks.get(&from) == self.racks.get(&to)
             || (!self.is_pinned[index] && self.in_rack(index, to) < self.in_rack(index, from))
@@ -338,17 +388,27 @@ impl<'a> Planner<'a> {
 
     /// The best partition to move between two brokers without narrowing its spread over the racks.
     fn candidate(&self, from: i32, to: i32, scan: &mut Scan) -> Option<usize> {
-        let is_allowed = |&(_, index): &(bool, usize)| {
+        let is_allowed = |&Movable { index, .. }: &Movable| {
             let replicas = &self.partitions[index].replicas;
             self.keeps_spread(index, from, to) && replicas.contains(&from) && !replicas.contains(&to)
         };
+
+        // Replace the candidates that earlier moves have ruled out with replicas that the scan has not seen.
         scan.candidates.retain(is_allowed);
-        let unseen = self.movable.get(&from)?.range(scan.next..).copied();
-        let unseen = unseen.inspect(|&(has_data, index)| scan.next = (has_data, index + 1));
-        let room = max_candidates(self.partitions.len()) - scan.candidates.len();
-        scan.candidates.extend(unseen.filter(is_allowed).take(room));
-        let cost =
-            |&&(has_data, index): &&(bool, usize)| (has_data, self.load.skew(self.partitions[index].topic, from, to));
-        scan.candidates.iter().min_by_key(cost).map(|&(_, index)| index)
+        let mut unseen = self.movable.get(&from)?.range(scan.next..);
+        let limit = max_candidates(self.partitions.len());
+        while scan.candidates.len() < limit
+            && let Some(&movable) = unseen.next()
+        {
+            scan.next = Movable { index: movable.index + 1, ..movable };
+            if is_allowed(&movable) {
+                scan.candidates.push(movable);
+            }
+        }
+
+        // Prefer a replica that is only planned, and then the topic that the move spreads most.
+        let skew = |index: usize| self.load.skew(self.partitions[index].topic, from, to);
+        let best = scan.candidates.iter().min_by_key(|it| (it.has_data, skew(it.index)));
+        best.map(|it| it.index)
     }
 }

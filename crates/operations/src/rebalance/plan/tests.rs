@@ -159,7 +159,7 @@ fn a_scan_continues_where_it_stopped() {
     let (mut planner, mut scan) = (Planner::new(&before, &brokers, BALANCE), Scan::default());
     for moved in 0..200 {
         let index = planner.candidate(1, 4, &mut scan).unwrap();
-        assert_eq!(scan.next, (true, MAX_CANDIDATES + moved));
+        assert_eq!(scan.next, Movable { has_data: true, index: MAX_CANDIDATES + moved });
         planner.relocate(index, 2, 4);
     }
     assert_eq!(counts(&apply(&before, &brokers, BALANCE), 1..=4, usize::MAX), [750; 4]);
