@@ -193,7 +193,7 @@ impl Withdrawal {
 
     /// Whether the replica's directory is full, and another replica is known to have space.
     fn check_relief(&self, id: PartitionId, replica: &Replica<'_>, peers: &mut PeerSpace) -> bool {
-        if !self.replica(id).is_ok_and(|partition| partition.lacks_space_to_lead()) {
+        if !self.replica(id).is_ok_and(|partition| partition.space().lacks_space_to_lead()) {
             return false;
         }
         peers.wanted.extend(replica.relievers());

@@ -90,7 +90,7 @@ async fn seal(context: &Context, promoting: &Notify) {
         let floor = image.configs().cluster().map_or(0, mirror::producer_id_floor);
         let is_unsealed = |it: &Arc<Assignment>| it.duty == Duty::Seal && it.progress.lock().seal.is_none();
         for assignment in context.status.assigned().into_iter().filter(is_unsealed) {
-            let sealed = assignment.partition.seal(assignment.epoch, floor, context.host.env.now_ms());
+            let sealed = assignment.partition.mirror_writer().seal(assignment.epoch, floor, context.host.env.now_ms());
             let mut progress = assignment.progress.lock();
             progress.problem = sealed.as_ref().err().map(|error| Problem::Retried(error.to_string().into()));
             progress.seal = sealed.inspect_err(|_| promoting.notify_one()).ok();

@@ -177,7 +177,7 @@ impl Assignment {
     /// The source's log start offset, if this log has yet to follow it.
     pub(crate) fn pending_start(&self) -> Option<Offset> {
         let start = self.progress.lock().source_start;
-        let followed = if self.follows_start() { Offset::ZERO } else { self.partition.expiry_limit()? };
+        let followed = if self.follows_start() { Offset::ZERO } else { self.partition.mirror().expiry_limit()? };
         start.filter(|start| *start > self.partition.log_start_offset().max(followed))
     }
 
@@ -220,7 +220,8 @@ impl Assignment {
     fn report(&self) -> CopiedPartition<'static> {
         let partition = &self.partition;
         let last_stable = partition.last_stable_offset();
-        let open = if last_stable < partition.log_end_offset() { partition.open_transactions() } else { Vec::new() };
+        let open =
+            if last_stable < partition.log_end_offset() { partition.mirror().open_transactions() } else { Vec::new() };
         let open = open.into_iter().map(|(producer_id, first)| OpenTransaction { producer_id, first_offset: first.0 });
         let missing_offsets = self.missing_offsets().unwrap_or(-1);
         let progress = self.progress.lock();

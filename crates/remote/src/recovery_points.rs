@@ -110,7 +110,7 @@ impl RecoveryPoints {
         let mut age = last.filter(|last| last.point.leader_epoch == epoch.0).map(|last| last.age).unwrap_or_default();
         let age_ms = age.update(offset..high_watermark, now_ms, || timestamp_at(partition, offset));
         let point = RecoveryPoint { offset: offset.0, high_watermark: high_watermark.0, leader_epoch: epoch.0, age_ms };
-        Some(Reading { topic: partition.topic.name.clone(), has_relay: partition.has_relay(), point, age })
+        Some(Reading { topic: partition.topic.name.clone(), has_relay: partition.relay().is_enabled(), point, age })
     }
 }
 

@@ -172,7 +172,7 @@ fn directory(store: &SegmentStore, cluster: Uuid) -> String {
 
 /// Visits only one partition of a topic without the relay.
 fn relayed_partitions(topics: &Topics) -> impl Iterator<Item = &Arc<Partition>> {
-    topics.iter().flat_map(|topic| topic.partitions().take_while(|partition| partition.has_relay()))
+    topics.iter().flat_map(|topic| topic.partitions().take_while(|partition| partition.relay().is_enabled()))
 }
 
 fn too_late(limit: Duration) -> io::Error {

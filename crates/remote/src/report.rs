@@ -102,9 +102,9 @@ async fn missing_sample(remote: &RemoteLogManager) -> Option<String> {
 /// The readable segments of a led partition, and the gaps between them.
 pub fn list(partition: &Partition, at: &TopicIdPartition, remote: &RemoteLogManager) -> Result<Report, ErrorCode> {
     // In this order, neither a local deletion nor a remote one looks like a gap.
-    let local_start = partition.tiered_log().local_log_start;
+    let local_start = partition.tiering().tiered_log().local_log_start;
     let known = remote.catalog().segments(at);
-    let log = partition.tiered_log();
+    let log = partition.tiering().tiered_log();
     let known = known.ok().filter(|_| log.has_all_epochs).ok_or(ErrorCode::REPLICA_NOT_AVAILABLE)?;
     let lineage = Lineage::new(&log.epochs, log.log_end);
     let finished = known.iter_from(log.log_start).filter(|it| it.state == SegmentState::CopyFinished);

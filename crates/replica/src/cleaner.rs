@@ -184,7 +184,7 @@ impl Shared {
                 partition.note_error(&error);
                 false
             }
-            Ok(Err(CleanError::Log(_))) if partition.find_damage() => false,
+            Ok(Err(CleanError::Log(_))) if partition.repair().find_damage() => false,
             Ok(Err(error)) => self.mark_uncleanable(&partition, &error),
             // The panic itself has been printed.
             Err(_) => self.mark_uncleanable(&partition, &"a bug, see the panic before this line"),
@@ -213,7 +213,7 @@ impl Shared {
         };
         let mut cleaner = Cleaner::new(self.cleaner_config(settings.records.max_decompressed_bytes()));
         let mut cleaning = Cleaning { shared: self, partition, number, space: CleaningSpace::new(partition, false) };
-        if !partition.check_before_cleaning(|bytes| cleaning.should_continue(bytes)) {
+        if !partition.repair().check_before_cleaning(|bytes| cleaning.should_continue(bytes)) {
             return Err(CleanError::Aborted);
         }
         record_segments(partition, Offset::ZERO)?;
@@ -223,7 +223,7 @@ impl Shared {
             return Err(CleanError::Aborted);
         }
         // A follower may have been truncated since the last segment was replaced.
-        partition.set_cleaned_to(log.segment_base_offsets().last().min(Some(cleaned.end)));
+        partition.compaction().set_cleaned_to(log.segment_base_offsets().last().min(Some(cleaned.end)));
         drop(log);
         record_segments(partition, cleaned.end)?;
         self.storage.checkpoint(&self.replicas, Checkpoint::Cleaner)?;
@@ -268,7 +268,7 @@ impl Shared {
 
 /// Lists a replicated log's segments below `cleaned_to`, so that startup notices a loss in them.
 fn record_segments(partition: &Partition, cleaned_to: Offset) -> Result<(), CleanError> {
-    if !partition.has_peers() {
+    if !partition.repair().has_peers() {
         return Ok(());
     }
     let log = partition.log();
@@ -298,9 +298,10 @@ impl CleanerHost for Cleaning<'_> {
         let (charged_at, now) = (rate(), env.monotonic());
         let until = now + shared.throttler.lock().charge(bytes, charged_at, now);
         loop {
-            let must_stop = partition.is_retired() || partition.directory().is_offline() || partition.is_being_copied();
+            let must_stop =
+                partition.is_retired() || partition.directory().is_offline() || partition.log_move().is_being_copied();
             if must_stop
-                || partition.awaits_repair()
+                || partition.repair().awaits_repair()
                 || !partition.settings().log.compact
                 || !shared.should_run(self.number)
             {
@@ -320,7 +321,7 @@ impl CleanerHost for Cleaning<'_> {
     }
 
     fn has_absent_replica(&self) -> bool {
-        self.partition.has_absent_replica()
+        self.partition.repair().has_absent_replica()
     }
 
     fn reserve_space(&mut self, bytes: u64, replaced: u64) -> bool {

@@ -155,7 +155,7 @@ impl Fetchers {
             let spread = usize::from(id.0.as_bytes()[15]) + id.1.unsigned_abs() as usize;
             let fetcher = (leader, spread % running.fetchers_per_leader);
             let (leader_epoch, sequence) = (assignment.leader_epoch, assignment.partition.sequence);
-            let is_relayed = assignment.partition.has_relay()
+            let is_relayed = assignment.partition.relay().is_enabled()
                 && self.context.relay_store.get().is_some()
                 && image.cluster().crosses_racks(self.context.node_id, leader);
             (Placement { fetcher, is_relayed, leader_epoch, sequence }, assignment)

@@ -256,7 +256,8 @@ impl Scheduler {
             .list()
             .into_iter()
             .filter(|it| matches!(it.condition, Condition::Kept | Condition::Lost));
-        kept.filter_map(|it| topics.by_id(it.topic.id)?.partition(it.index)).for_each(|it| it.check_kept_files());
+        kept.filter_map(|it| topics.by_id(it.topic.id)?.partition(it.index))
+            .for_each(|it| it.repair().check_kept_files());
     }
 
     /// Deletes the segments that are due, and then local copies of remote segments, until the directory has space.

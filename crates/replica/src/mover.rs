@@ -27,7 +27,7 @@ pub struct ReplicaMove {
 impl ReplicaMove {
     /// The partition's current move, if it has one.
     pub(crate) fn of(partition: &Arc<Partition>) -> Option<Self> {
-        partition.future().map(|future| Self { partition: Arc::clone(partition), future })
+        partition.log_move().future().map(|future| Self { partition: Arc::clone(partition), future })
     }
 
     fn is_cancelled(&self) -> bool {
@@ -148,14 +148,14 @@ impl Mover {
                 self.state.lock().throttled.push(replica_move);
                 return self.throttle_changed.notify_one();
             }
-            if partition.reserve_for_move(future).is_err() {
+            if partition.log_move().reserve_remaining(future).is_err() {
                 return self.stall(vec![replica_move]);
             }
-            let copied = partition.copy_chunk(future, self.env.now_ms()).and_then(|copied| {
+            let copied = partition.log_move().copy_chunk(future, self.env.now_ms()).and_then(|copied| {
                 if copied == 0 || future.log().needs_flush() {
                     future.flush()?;
                 }
-                if copied == 0 { partition.copy_kept_file(future) } else { Ok(copied) }
+                if copied == 0 { partition.log_move().copy_kept_file(future) } else { Ok(copied) }
             });
             match copied {
                 Ok(0) => {

@@ -1,5 +1,24 @@
 //! A hosted partition: its log behind a briefly held lock, and the offsets that readers load without the lock.
 //! `replicas` tracks which partitions exist, and the handlers implement requests on them.
+//!
+//! [`Partition`] itself has the path of a record: appends, reads, the role, the leader's ISR and the offsets. Every
+//! other concern is a *view*, a `Copy` struct of references to the partition and to the concern's own state:
+//!
+//! | View | Concern | Files in `partition/` |
+//! |---|---|---|
+//! | [`mirror()`](Partition::mirror) | read-only topics, promotions and rejoins | `mirror.rs`, `mirror/cut.rs` |
+//! | [`mirror_writer()`](Partition::mirror_writer) | the appends of a mirror's leader | `mirror.rs` |
+//! | [`relay()`](Partition::relay) | replication to other racks through the object store | `relay.rs` |
+//! | [`tiering()`](Partition::tiering) | tiered storage | `tiering.rs`, `remote_check.rs` |
+//! | [`repair()`](Partition::repair) | damaged and lost records | `damage.rs`, `loss.rs` |
+//! | [`log_move()`](Partition::log_move) | the future replica in another log directory | `future.rs` |
+//! | [`compaction()`](Partition::compaction) | how far the log is compacted | `compacted.rs` |
+//! | `follower()` | fetch positions and truncation | `follower.rs` |
+//! | [`flushes()`](Partition::flushes) | scheduling of fsyncs | `flush.rs` |
+//! | `resume_points()` | shorter recoveries | `resume.rs` |
+//! | [`checkpoints()`](Partition::checkpoints) | the checkpoints of the log directory | `checkpoints.rs` |
+//! | [`space()`](Partition::space) | reservations of disk space | `space.rs` |
+//! | [`traffic()`](Partition::traffic) | counters for the metrics | `traffic.rs` |
 
 mod checkpoints;
 mod compacted;
@@ -31,7 +50,7 @@ mod waiters;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
@@ -48,23 +67,27 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::activity::{Activity, TrackedLog};
 use crate::directory::Directory;
 use crate::floor::Writer;
-use crate::metrics::{Hosting, TopicTraffic};
 use crate::settings::PartitionSettings;
 pub use crate::topic::TopicIdentity;
-pub use compacted::CompactionReport;
+pub use checkpoints::CheckpointView;
 pub(crate) use compacted::LeaderCompaction;
+pub use compacted::{CompactionReport, CompactionView};
+pub use damage::RepairView;
+pub use flush::FlushView;
 use flush::Flushes;
 pub use flusher::Flusher;
-pub use future::FutureReplica;
+pub use future::{FutureReplica, MoveView};
 pub use leader::{FetchEpochs, FetchRecorded};
-pub use mirror::{MAX_FILLER_OFFSETS, push_fillers};
+pub use mirror::{MAX_FILLER_OFFSETS, MirrorView, MirrorWriter, push_fillers};
 pub use read::{FetchedSlice, Isolation};
-pub use relay::{AppendedRange, FULL_OBJECT_BYTES, PendingObject, RelayQueue, Relayed, StoredRange};
+pub use relay::{AppendedRange, FULL_OBJECT_BYTES, PendingObject, RelayQueue, RelayView, Relayed, StoredRange};
 pub use remote_check::RemoteCheck;
 pub use removal::{Deletion, DeletionError};
 pub use role::leadership;
 pub use signal::Signal;
-pub use tiering::{TieredLog, TieringError};
+pub use space::SpaceView;
+pub use tiering::{TieredLog, TieringError, TieringView};
+pub use traffic::TrafficView;
 pub use uncommitted::Uncommitted;
 pub use waiters::{DelayedOperation, Interest, Waiter, Waiters, WokenList};
 
@@ -102,42 +125,34 @@ pub struct Partition {
     pub sequence: usize,
     directory: ArcSwap<Directory>,
     log: TrackedLog,
-    /// The future replica, while the log is moved to another directory. Lock its log after `log`.
-    future: Mutex<Option<Arc<FutureReplica>>>,
     /// Held from reading a LogAppendTime until its batches are appended. Lock it before `log`.
     stamping: Mutex<()>,
     /// The role and the ISR. Lock it after `log`.
     state: Mutex<ReplicaState>,
     role: role::PublishedRole,
-    mirror: mirror::MirrorFlags,
     offsets: offsets::PublishedOffsets,
     tail: uncommitted::UncommittedTail,
-    relay: relay::RelayState,
-    held_leadership: remote_check::HeldLeadership,
-    durable_log_start: tiering::DurableLogStart,
-    /// The log was emptied because it diverged from the leader's in its remote range.
-    has_diverged_remotely: AtomicBool,
-    /// See [`TieredLog::was_opened_intact`].
-    pub(crate) was_opened_intact: bool,
     /// A DeleteRecords request may be waiting for the followers' log start offsets. Changes under `state`'s lock.
     is_deleting_records: AtomicBool,
-    /// The first dirty offset; -1 while nothing is compacted.
-    cleaned_to: AtomicI64,
-    repair: damage::RepairFlags,
-    stale_checkpoints: checkpoints::StaleCheckpoints,
     settings: ArcSwap<PartitionSettings>,
     retired: AtomicBool,
     /// Retired because other brokers have taken over.
     reassigned: AtomicBool,
     write_failures: failure::WriteFailures,
     waiters: Waiters,
-    traffic: Arc<TopicTraffic>,
-    /// `None` once the partition is retired.
-    hosting: Mutex<Option<Arc<Hosting>>>,
-    follower_lag: AtomicI64,
-    flushes: Flushes,
     flusher: Arc<Flusher>,
     listeners: Mutex<Vec<Arc<dyn CommitListener>>>,
+
+    // Each of these is the state of the view with the same name.
+    mirror: mirror::MirrorState,
+    relay: relay::RelayState,
+    pub(crate) tiering: tiering::TieringState,
+    repair: damage::RepairState,
+    log_move: future::MoveState,
+    compaction: compacted::CompactionState,
+    flushes: Flushes,
+    checkpoints: checkpoints::StaleCheckpoints,
+    traffic: traffic::TrafficState,
 }
 
 impl Partition {
@@ -153,31 +168,25 @@ impl Partition {
         flusher: &Arc<Flusher>,
     ) -> Self {
         static OPENED: AtomicUsize = AtomicUsize::new(1);
-        let (traffic, hosting) = flusher.metrics.topic(&topic.name);
         Self {
-            traffic,
-            hosting: Mutex::new(Some(hosting)),
-            follower_lag: AtomicI64::new(0),
+            traffic: traffic::TrafficState::new(&flusher.metrics, &topic.name),
             topic,
             index,
             sequence: OPENED.fetch_add(1, Ordering::Relaxed),
             directory: ArcSwap::new(directory),
-            future: Mutex::default(),
+            log_move: future::MoveState::default(),
             stamping: Mutex::default(),
             state: Mutex::new(ReplicaState::new(node_id)),
             role: role::PublishedRole::new(),
-            mirror: mirror::MirrorFlags::new(),
+            mirror: mirror::MirrorState::new(),
             offsets: offsets::PublishedOffsets::new(&mut log, high_watermark),
             tail: uncommitted::UncommittedTail::new(),
             relay: relay::RelayState::new(settings.has_relay),
-            held_leadership: remote_check::HeldLeadership::default(),
-            durable_log_start: tiering::DurableLogStart::new(),
-            has_diverged_remotely: AtomicBool::new(false),
-            was_opened_intact: false,
+            tiering: tiering::TieringState::new(),
             is_deleting_records: AtomicBool::new(false),
-            cleaned_to: AtomicI64::new(-1),
-            repair: damage::RepairFlags::default(),
-            stale_checkpoints: checkpoints::StaleCheckpoints::default(),
+            compaction: compacted::CompactionState::new(),
+            repair: damage::RepairState::default(),
+            checkpoints: checkpoints::StaleCheckpoints::default(),
             settings: ArcSwap::new(settings),
             retired: AtomicBool::new(false),
             reassigned: AtomicBool::new(false),
@@ -204,12 +213,19 @@ impl Partition {
         now_ms: i64,
     ) -> Result<(Appended, CommitTicket), AppendError> {
         let bytes = batches.iter().map(|batch| batch.len()).sum();
-        let admit =
-            |_: &Log| if self.role.is_handing_over() { Err(AppendError::NotLeader) } else { self.check_writable() };
-        self.append_with(Writer::Producer, bytes, admit, |log, leader_epoch| {
-            log.append(batches, guards, leader_epoch, now_ms)
-        })
-        .inspect(|(appended, _)| self.count_appended(batches, appended))
+        let admit = |_: &Log| {
+            if self.role.is_handing_over() {
+                return Err(AppendError::NotLeader);
+            }
+            self.mirror().check_writable()
+        };
+        let append = |log: &mut Log, leader_epoch| log.append(batches, guards, leader_epoch, now_ms);
+
+        let result = self.append_with(Writer::Producer, bytes, admit, append);
+        if let Ok((appended, _)) = &result {
+            self.traffic().count_appended(batches, appended);
+        }
+        result
     }
 
     /// The LogAppendTime, in ms, for batches appended while the guard is held. The guard keeps the log's timestamps in
@@ -235,7 +251,7 @@ impl Partition {
         self.append_with(Writer::Cluster, batch.len(), admit, |log, epoch| {
             log.append_as_coordinator(batch, guard, epoch, now_ms)
         })
-        .inspect(|(appended, _)| self.count_appended(&[batch], appended))
+        .inspect(|(appended, _)| self.traffic().count_appended(&[batch], appended))
     }
 
     /// Starts verifying a transaction with its coordinator, which must precede its first batch. Pass the guard with
@@ -261,13 +277,13 @@ impl Partition {
         leader_epoch: Option<LeaderEpoch>,
         now_ms: i64,
     ) -> Result<Result<CommitTicket, ProducerAppendError>, AppendError> {
-        if let Some(ticket) = self.skip_marker() {
+        if let Some(ticket) = self.mirror().skip_marker() {
             return Ok(Ok(ticket));
         }
         self.check_min_isr().map_err(|_| AppendError::NotEnoughReplicas)?;
         let admit = |_: &Log| {
             leader_epoch.map_or(Ok(()), |epoch| self.require_epoch(epoch))?;
-            self.check_takes_markers()
+            self.mirror().check_takes_markers()
         };
         let (appended, ticket) =
             self.append_with(Writer::Cluster, 0, admit, |log, epoch| log.append_marker(marker, epoch, now_ms))?;
@@ -278,7 +294,8 @@ impl Partition {
         if epoch == self.leader_epoch() { Ok(()) } else { Err(AppendError::NotLeader) }
     }
 
-    /// `admit` runs under the log's lock, once this broker is known to lead.
+    /// The steps that all appends of a leader share. `admit` runs under the log's lock, once this broker is known to
+    /// lead. `bytes` is the size of the batches, or 0 if `append` builds them, as it does markers and fillers.
     fn append_with<T>(
         self: &Arc<Self>,
         writer: Writer,
@@ -286,36 +303,44 @@ impl Partition {
         admit: impl FnOnce(&Log) -> Result<(), AppendError>,
         append: impl FnOnce(&mut Log, LeaderEpoch) -> Result<T, LogError>,
     ) -> Result<(T, CommitTicket), AppendError> {
-        let (appended, ticket, is_held, after) = {
-            let mut log = self.log.lock();
-            if self.is_retired() {
-                return Err(LogError::Poisoned { dir: log.dir().to_owned() }.into());
-            }
-            let directory = self.directory();
-            directory.check_online()?;
-            let leader_epoch = self.leader_epoch();
-            if !self.is_leader() {
-                return Err(AppendError::NotLeader);
-            }
-            admit(&log)?;
-            self.check_checkpoints(&log)?;
-            directory.check_space(writer, &self.topic.name, bytes)?;
-            // Markers and fillers are built by the append, so their size is not known yet.
-            let size_before = (bytes == 0 && self.has_relay()).then(|| log.size());
-            let appended = append(&mut log, leader_epoch).inspect_err(|error| self.append_failed(&log, error))?;
-            let bytes = size_before.map_or(bytes, |before| (log.size() - before) as usize);
-            let is_held = self.has_relay() && self.relay_append(&log, bytes, matches!(writer, Writer::Cluster));
-            self.offsets.publish_end(&log);
-            let ticket = CommitTicket { leader_epoch, end_offset: log.log_end_offset() };
-            (appended, ticket, is_held, self.after_append(&mut log))
-        };
-        self.request_flushes(&after);
+        // The role changes only under this lock, so it holds until the records are in the log.
+        let mut log = self.log.lock();
+        if self.is_retired() {
+            return Err(LogError::Poisoned { dir: log.dir().to_owned() }.into());
+        }
+        let directory = self.directory();
+        directory.check_online()?;
+        let leader_epoch = self.leader_epoch();
+        if !self.is_leader() {
+            return Err(AppendError::NotLeader);
+        }
+
+        admit(&log)?;
+        self.checkpoints().check_current(&log)?;
+        directory.check_space(writer, &self.topic.name, bytes)?;
+
+        // The relay learns the size of markers and fillers from the growth of the log.
+        let size_before = (bytes == 0 && self.relay().is_enabled()).then(|| log.size());
+        let appended = append(&mut log, leader_epoch).inspect_err(|error| self.append_failed(&log, error))?;
+
+        // The relay comes first, so that a follower that sees the new log end also sees which records are held.
+        let is_held_by_relay = self.relay().on_append(self, &log, writer, bytes, size_before);
+        self.offsets.publish_end(&log);
+        let ticket = CommitTicket { leader_epoch, end_offset: log.log_end_offset() };
+        let after = self.after_append(&mut log);
+        drop(directory);
+        drop(log);
+
+        self.flushes().request_due(&after);
         self.append_succeeded();
+
+        // Unless the high watermark has moved, only followers can use the new records, and none while they are held.
         if after.moved {
             self.waiters.wake();
-        } else if !is_held {
+        } else if !is_held_by_relay {
             self.waiters.wake_for(Interest::Append);
         }
+
         if self.role.high_watermark_limit() < ticket.end_offset {
             self.list_as_uncommitted();
         }
@@ -335,16 +360,6 @@ impl Partition {
     #[inline]
     fn check_online(&self) -> Result<(), LogError> {
         self.directory().check_online()
-    }
-
-    /// First offset that is not compacted; `None` while nothing is.
-    pub fn cleaned_to(&self) -> Option<Offset> {
-        Offset::from_wire(self.cleaned_to.load(Ordering::Acquire))
-    }
-
-    /// Sets the first dirty offset. The caller writes the checkpoint.
-    pub fn set_cleaned_to(&self, offset: Option<Offset>) {
-        self.cleaned_to.store(Offset::to_wire(offset), Ordering::Release);
     }
 
     /// Has the periodic tasks visit the partition whenever its log has been locked.
@@ -388,6 +403,22 @@ impl Partition {
         self.log.lock()
     }
 
+    /// Rolls the segment with this base offset, if it is still the active one of a leader.
+    ///
+    /// # Errors
+    /// Those of the log.
+    pub fn roll_segment(self: &Arc<Self>, base: Offset) -> Result<(), LogError> {
+        let mut log = self.log.lock();
+        if self.is_retired() || !self.is_leader() {
+            return Ok(());
+        }
+        self.check_online()?;
+        log.roll_below(base + 1, self.flusher.now_ms()).inspect_err(|error| self.note_error(error))?;
+        drop(log);
+        self.flushes().flush_finished_soon();
+        Ok(())
+    }
+
     /// Applies new settings.
     pub fn set_settings(self: &Arc<Self>, settings: Arc<PartitionSettings>) {
         let timed = settings.log.flush_ms < i64::MAX;
@@ -395,27 +426,27 @@ impl Partition {
             let mut log = self.log.lock();
             log.set_config(Arc::clone(&settings.log));
             self.publish_log_start(&mut log);
-            if let Some(future) = self.future() {
+            if let Some(future) = self.log_move().future() {
                 future.log_mut().set_config(Arc::clone(&settings.log));
             }
             let before = self.settings.swap(Arc::clone(&settings));
-            self.publish_read_only();
+            self.mirror().publish_read_only();
             if before.has_relay != settings.has_relay {
-                self.reset_relay(&log);
+                self.relay().reset(&log);
                 self.waiters.wake();
             }
             (before, log.flushed_to() < log.log_end_offset())
         };
         if before.log.tiered && !settings.log.tiered {
             // The epoch checkpoint still covers the remote records.
-            self.flush_finished_soon();
+            self.flushes().flush_finished_soon();
         }
         if before.min_isr != settings.min_isr {
             self.change_leader(|_, _| ());
         }
-        self.lead_if_untiered();
+        self.tiering().lead_if_untiered();
         if timed && unflushed {
-            self.watch();
+            self.flushes().watch();
         }
     }
 
@@ -431,7 +462,7 @@ impl Partition {
         self.retired.store(true, Ordering::Release);
         drop(log);
         self.directory().health.conditions.forget(self.id());
-        *self.hosting.lock() = None;
+        self.traffic().end_hosting();
         self.waiters.wake();
         self.notify_commit_listeners();
     }

@@ -135,7 +135,7 @@ impl Queue<'_> {
                 check.into_iter().for_each(|check| self.check(&partition, check));
                 let retry =
                     self.retries.entry(id).or_insert(Retry { due: Instant::now(), failures: 0, histories: Vec::new() });
-                if partition.awaits_repair() && retry.failures == 0 {
+                if partition.repair().awaits_repair() && retry.failures == 0 {
                     retry.due = Instant::now();
                 }
             }
@@ -158,11 +158,11 @@ impl Queue<'_> {
             Check::Segment(offset) => (offset, u64::MAX),
             Check::Read(offset, bytes) => (offset, bytes),
         };
-        if !partition.has_peers() {
+        if !partition.repair().has_peers() {
             // A sole replica loses nothing with the local copy of a remote segment.
             drop_local_copy(partition, &self.context.storage, offset + 1);
         }
-        partition.scrub_segment(offset, max_bytes, || self.shutdown.is_requested());
+        partition.repair().scrub_segment(offset, max_bytes, || self.shutdown.is_requested());
         self.checked.insert((partition.id(), check), Instant::now() + RECHECK_DELAY.max(started.elapsed() * 10));
     }
 
@@ -180,7 +180,7 @@ impl Queue<'_> {
             };
             let has_progressed = job.run(&mut sources, &mut histories).await;
             if histories.iter().all(|(_, it)| it.needed_bytes.is_none()) {
-                partition.end_space_wait(Work::Repair);
+                partition.space().end_wait(Work::Repair);
             }
             if has_progressed {
                 histories.clear();
@@ -188,7 +188,7 @@ impl Queue<'_> {
             // Negative rounds take the same time on every replica, however long an outage before them was.
             let negative_rounds = histories.iter().map(|(_, it)| it.negative_rounds).filter(|rounds| *rounds > 0).min();
             let steps = negative_rounds.unwrap_or(failures + 1);
-            let (backoff, failures) = match partition.awaits_repair() {
+            let (backoff, failures) = match partition.repair().awaits_repair() {
                 _ if has_progressed => (Duration::ZERO, 0),
                 true => (MAX_BACKOFF.min(BACKOFF_STEP * steps), failures + 1),
                 false if partition.log().damage().next().is_some() => (SLOW_BACKOFF, 0),

@@ -51,9 +51,10 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
     }
 }
 
-/// Applies the [limit](Partition::expiry_limit) of a mirror's copy. The limit on its size still protects the disk.
+/// Applies the [limit](crate::partition::MirrorView::expiry_limit) of a mirror's copy. The limit on its size still
+/// protects the disk.
 fn unless_copied(partition: &Partition, log: &Log, due: DueSegments) -> DueSegments {
-    let Some(limit) = partition.expiry_limit() else { return due };
+    let Some(limit) = partition.mirror().expiry_limit() else { return due };
     let old = log.local_segments().take(due.count()).skip(due.count() - due.by_age);
     DueSegments { by_age: old.take_while(|segment| segment.end_offset <= limit).count(), future_timestamp: None, ..due }
 }
@@ -82,7 +83,7 @@ fn remove_segments(partition: &Arc<Partition>, storage: &Storage, removal: Remov
     background::yield_if_due();
     let mut deleted = Vec::new();
     let removed = partition.remove_oldest(removal, &mut deleted);
-    partition.flush_finished_soon();
+    partition.flushes().flush_finished_soon();
     storage.remove_later(deleted, partition.settings().file_delete_delay_ms);
     removed
 }

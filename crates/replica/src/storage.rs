@@ -187,7 +187,7 @@ impl Storage {
     /// The first failure.
     pub fn close(&self, replicas: &Replicas, broker_epoch: BrokerEpoch) -> Result<(), LogError> {
         let topics = replicas.topics();
-        let futures: Vec<_> = topics.partitions().filter_map(|partition| partition.future()).collect();
+        let futures: Vec<_> = topics.partitions().filter_map(|partition| partition.log_move().future()).collect();
         let close = |directory: &Arc<Directory>| {
             let here = topics.partitions().filter(|partition| Arc::ptr_eq(&partition.directory(), directory));
             let coming = futures.iter().filter(|future| Arc::ptr_eq(&future.directory, directory));

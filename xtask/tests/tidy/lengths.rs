@@ -1,4 +1,5 @@
-//! Limits on the length of functions and files. Blank lines and comments are free, so that no limit rewards packing.
+//! Limits on the length of functions and files, and on the methods of `Partition`. Blank lines and comments are free,
+//! so that no limit rewards packing.
 
 use std::ops::Range;
 
@@ -9,6 +10,7 @@ use crate::{sources, table};
 
 const FUNCTION_LIMIT: usize = 100;
 const FILE_LIMIT: usize = 800;
+const PARTITION_METHOD_LIMIT: usize = 150;
 
 /// The limit that `tidy.toml` gives a file or function, if any.
 fn exception(tidy: &toml::Table, kind: &str, name: &str) -> Option<usize> {
@@ -87,4 +89,38 @@ fn files_have_at_most_eight_hundred_lines() {
         }
     }
     assert!(long.is_empty(), "{}", long.join("\n"));
+}
+
+/// The methods in the top-level `impl Partition` blocks of a file. Those of its test module are not among them.
+fn count_partition_methods(file: &syn::File) -> usize {
+    let mut methods = 0;
+    for item in &file.items {
+        if let syn::Item::Impl(block) = item
+            && block.trait_.is_none()
+            && let syn::Type::Path(name) = &*block.self_ty
+            && name.path.segments.last().is_some_and(|last| last.ident == "Partition")
+        {
+            methods += block.items.iter().filter(|item| matches!(item, syn::ImplItem::Fn(_))).count();
+        }
+    }
+    methods
+}
+
+#[test]
+fn partition_has_at_most_a_hundred_and_fifty_methods() {
+    let mut methods = 0;
+    for (file, text) in sources() {
+        let Some(path) = file.strip_prefix("crates/replica/src/") else { continue };
+        let is_for_tests = path.trim_end_matches(".rs").split('/').any(|name| name == "tests" || name == "testing");
+        if !is_for_tests {
+            let parsed = syn::parse_file(&text).unwrap_or_else(|e| panic!("{file}: {e}"));
+            methods += count_partition_methods(&parsed);
+        }
+    }
+
+    assert!(methods > 0, "the methods of `Partition` were not found");
+    assert!(
+        methods <= PARTITION_METHOD_LIMIT,
+        "`Partition` has {methods} methods; give a feature a view, as listed in crates/replica/src/partition.rs"
+    );
 }

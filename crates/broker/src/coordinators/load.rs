@@ -56,7 +56,10 @@ pub(super) fn has_records(partition: &Partition) -> bool {
 pub(super) fn load<E: CoordinatorEngine>(shard: &Arc<Shard<E>>) {
     let (partition, started) = (&shard.partition, Instant::now());
     // The replay would not notice a wrong base offset. It does not wait for the rewrite of an index.
-    if partition.has_peers() && partition.find_damage() && partition.check_intact(None).is_err() {
+    if partition.repair().has_peers()
+        && partition.repair().find_damage()
+        && partition.repair().check_intact(None).is_err()
+    {
         return shard.retry_load(RETRY_BACKOFF_MS);
     }
     let end = partition.log().log_end_offset();
@@ -72,7 +75,7 @@ pub(super) fn load<E: CoordinatorEngine>(shard: &Arc<Shard<E>>) {
         // A follower may truncate the log under the load.
         Err(_) if !shard.is_current() => shard.end(),
         Err(Failure::Ended) => {}
-        Err(error) if matches!(error, Failure::Log(LogError::Damaged { .. })) || partition.find_damage() => {
+        Err(error) if matches!(error, Failure::Log(LogError::Damaged { .. })) || partition.repair().find_damage() => {
             shard.retry_load(RETRY_BACKOFF_MS)
         }
         Err(error) => {

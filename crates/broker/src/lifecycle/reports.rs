@@ -43,7 +43,10 @@ impl LifecycleDriver {
     /// Such a leader has not recovered yet, so its successor would have to be checked too.
     fn awaits_remote_check(&self, (topic, index): (Uuid, i32)) -> bool {
         let topics = self.replicas.topics();
-        topics.by_id(topic).and_then(|topic| topic.partition(index)).is_some_and(|it| it.awaits_remote_check())
+        topics
+            .by_id(topic)
+            .and_then(|topic| topic.partition(index))
+            .is_some_and(|it| it.tiering().awaits_remote_check())
     }
 
     /// Does nothing under a metadata version that stores no directories.

@@ -45,7 +45,7 @@ impl Row {
             last_stable: replica.last_stable_offset().0,
             high_watermark: replica.high_watermark().0,
             end: replica.log_end_offset().0,
-            lag: replica.follower_lag(),
+            lag: replica.traffic().follower_lag(),
             log,
         }
     }

@@ -130,7 +130,7 @@ fn checkpointed() -> Cluster {
     let partition = cluster.partition(0).unwrap();
     partition.flush(true).unwrap();
     partition.advance_start(Offset(3), Deletion::Expired).unwrap();
-    partition.set_cleaned_to(Some(Offset(5)));
+    partition.compaction().set_cleaned_to(Some(Offset(5)));
     cluster.checkpoint();
     assert_eq!(Checkpoint::ALL.map(|which| cluster.lines(which).join("")), ["t 0 8", "t 0 3", "t 0 9", "t 0 5"]);
     cluster

@@ -210,7 +210,9 @@ impl LetterBatch {
         let (mut bytes, mut decompressor) = (vec![0; found.slice.len], Decompressor::new(MAX_DECOMPRESSED_BYTES));
         found.slice.file.read_exact_at(&mut bytes, found.slice.position)?;
         let stored = AnyBatch::first(&bytes)?;
-        stored.verify_crc().inspect_err(|_| self.share.partition.request_check(Check::Read(first.offset, 0)))?;
+        stored
+            .verify_crc()
+            .inspect_err(|_| self.share.partition.repair().request_check(Check::Read(first.offset, 0)))?;
         if let AnyBatch::Legacy(message) = stored {
             bytes = message.to_batch(&mut decompressor)?;
         }

@@ -154,7 +154,7 @@ impl HostedShare {
             // A follower may have truncated the file.
             _ if !self.partition.is_leader() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Ok(batches) if batches.is_empty() => {
-                self.partition.request_check(Check::Read(offsets.start, 0));
+                self.partition.repair().request_check(Check::Read(offsets.start, 0));
                 Err(self.read_error(&format!("the batch at offset {} has an invalid header", offsets.start), true))
             }
             Ok(batches) => Ok(batches),
@@ -168,7 +168,7 @@ impl HostedShare {
 
     fn read_error(&self, error: &dyn std::fmt::Display, is_corrupt: bool) -> ErrorCode {
         tracing::error!(partition = %self.partition, %error, "a read failed");
-        if is_corrupt && !self.partition.may_be_repaired() {
+        if is_corrupt && !self.partition.repair().may_be_repaired() {
             ErrorCode::CORRUPT_MESSAGE
         } else {
             self.partition.failure_error()

@@ -334,7 +334,7 @@ impl Copier {
 
     fn append(&mut self, batches: &[u8], skipped: i64, now_ms: i64) -> Result<(), AppendError> {
         let Assignment { partition, epoch, totals, progress, .. } = &*self.assignment;
-        self.log_end = partition.append_mirrored(batches, *epoch, self.log_end, now_ms)?.end_offset;
+        self.log_end = partition.mirror_writer().append(batches, *epoch, self.log_end, now_ms)?.end_offset;
         self.remote_tail = None;
         totals.bytes.add_exclusive(batches.len() as u64);
         totals.skipped_offsets.add_exclusive(skipped.unsigned_abs());
@@ -357,7 +357,7 @@ impl Copier {
     }
 
     fn first_open_transaction(&self) -> Option<Offset> {
-        self.assignment.partition.open_transactions().into_iter().map(|(_, first)| first).min()
+        self.assignment.partition.mirror().open_transactions().into_iter().map(|(_, first)| first).min()
     }
 
     /// Continues after OFFSET_OUT_OF_RANGE, given the source's range.
@@ -435,7 +435,7 @@ impl Copier {
     /// Ends a round, after the wait for the commit.
     pub(super) fn settle(&self) -> Result<(), Failure> {
         self.check_ready()?;
-        self.assignment.partition.follow_source_start(self.start, self.assignment.epoch);
+        self.assignment.partition.mirror().follow_source_start(self.start, self.assignment.epoch);
         Ok(())
     }
 

@@ -36,9 +36,9 @@ pub(super) async fn follow(context: &Context, moved: &Notify) {
         let follows = |it: &Assignment| !it.is_revoked() && it.pending_halt().is_none();
         for (start, assignment) in starts.into_iter().filter(|(_, assignment)| follows(assignment)) {
             if assignment.follows_start() {
-                assignment.partition.follow_source_start(start, assignment.epoch);
+                assignment.partition.mirror().follow_source_start(start, assignment.epoch);
             } else {
-                assignment.partition.release_below(start, assignment.epoch);
+                assignment.partition.mirror().release_below(start, assignment.epoch);
             }
         }
     }

@@ -114,7 +114,7 @@ impl<'a> Driver<'a> {
             let stamp = Stamp {
                 role: Some(self.role(image, &id, replica)).filter(|role| *role != Role::None)?,
                 leader_epoch: replica.map(Partition::leader_epoch),
-                is_gated: replica.is_some_and(Partition::awaits_remote_check),
+                is_gated: replica.is_some_and(|replica| replica.tiering().awaits_remote_check()),
                 losses: self.parts.catalog.losses(&id),
             };
             Some((id, stamp))
@@ -200,12 +200,12 @@ impl<'a> Driver<'a> {
         let Self { parts, resources, .. } = self;
         let replica = self.replica(id);
         let role = self.role(&parts.images.borrow(), id, replica.as_deref());
-        let log = replica.as_deref().map(Partition::tiered_log).unwrap_or_default();
+        let log = replica.as_deref().map(|replica| replica.tiering().tiered_log()).unwrap_or_default();
         let segments = parts.catalog.segments(id).ok();
         let losses = parts.catalog.losses(id);
         let effects = engine.step(now, &Facts { role, log: &log, segments: segments.as_deref(), losses });
         if let Some((replica, offset)) = replica.as_ref().zip(effects.highest_remote_offset) {
-            replica.set_highest_remote_offset(&log, offset);
+            replica.tiering().set_highest_remote_offset(&log, offset);
         }
         if let Some(replica) = &replica {
             report_future_timestamp(replica, effects.future_timestamp);

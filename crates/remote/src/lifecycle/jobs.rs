@@ -188,7 +188,7 @@ impl Context<'_> {
     /// The replica, unless its leader or lineage has changed or its log hangs.
     fn replica_in_lineage(&self) -> Result<&Arc<Partition>> {
         let responsive = self.replica.as_ref().filter(|it| it.try_log_for(LOCK_TIMEOUT).is_some());
-        responsive.filter(|it| it.is_unchanged(&self.log)).ok_or(SUPERSEDED)
+        responsive.filter(|it| it.tiering().is_unchanged(&self.log)).ok_or(SUPERSEDED)
     }
 
     fn has_new_losses(&self) -> bool {

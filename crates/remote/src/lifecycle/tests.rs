@@ -227,7 +227,7 @@ impl Node {
 
     /// The log start, the local start and the log end.
     fn offsets(&self) -> [i64; 3] {
-        let log = self.partition.tiered_log();
+        let log = self.partition.tiering().tiered_log();
         [log.log_start.0, log.local_log_start.0, log.log_end.0]
     }
 

@@ -109,7 +109,7 @@ impl Reader {
                 last = span.segment;
             }
             let partition = Arc::clone(partition);
-            let local = self.pool.call(move || partition.aborted_between(start, end));
+            let local = self.pool.call(move || partition.tiering().aborted_between(start, end));
             let (local_start, entries) = local.await.ok_or(ReadError::Stopped)??;
             // Otherwise, local segments were deleted during the search.
             if local_start <= searched_to {

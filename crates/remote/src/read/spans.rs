@@ -27,7 +27,7 @@ pub(super) struct Tiers {
 impl Tiers {
     pub(super) fn of(partition: &Partition, catalog: &Catalog) -> Result<Self, ReadError> {
         // In this order, the segments include all that the log has deleted locally.
-        let log = partition.tiered_log();
+        let log = partition.tiering().tiered_log();
         match catalog.segments(&id_of(partition)) {
             Ok(segments) if log.has_all_epochs => Ok(Self { log, segments }),
             _ => Err(ReadError::NotReady),

@@ -21,7 +21,7 @@ pub(super) fn assemble(ranges: &[AppendedRange], buffers: &Buffers) -> (Vec<Byte
     let mut position = 0;
     for (index, range) in ranges.iter().enumerate() {
         let start = range.offsets.start.max(range.partition.log_start_offset());
-        let is_in_remote_tier = || range.partition.highest_remote_offset() >= Some(range.offsets.end - 1);
+        let is_in_remote_tier = || range.partition.tiering().highest_remote_offset() >= Some(range.offsets.end - 1);
         if start >= range.offsets.end || (range.followers.is_empty() && is_in_remote_tier()) {
             continue;
         }
@@ -29,7 +29,7 @@ pub(super) fn assemble(ranges: &[AppendedRange], buffers: &Buffers) -> (Vec<Byte
         let found = read(range, start, &mut buffer.as_mut()[position..position + range.bytes]);
         let reaches_end = found.as_ref().is_some_and(|(offsets, _)| offsets.end == range.offsets.end);
         if !reaches_end {
-            range.partition.note_relay_gap(range.offsets.end);
+            range.partition.relay().note_gap(range.offsets.end);
         }
         let Some((offsets, records)) = found else { continue };
 

@@ -84,5 +84,5 @@ impl Planned {
 
 /// The leader then rolls the segment, so that the ordinary copy has the records.
 fn give_up(range: &AppendedRange) {
-    range.partition.note_relay_gap(range.offsets.end);
+    range.partition.relay().note_gap(range.offsets.end);
 }

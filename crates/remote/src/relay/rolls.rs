@@ -48,9 +48,9 @@ pub(super) async fn run(relay: &Relay) {
         let mut gaps = 0;
         for partition in relayed_partitions(&relay.replicas.topics()) {
             let rolls = known.entry(partition.id()).or_insert(earlier.remove(&partition.id()).unwrap_or_default());
-            let Some((base, has_gap)) = partition.relayed_segment() else { continue };
+            let Some((base, has_gap)) = partition.relay().active_segment() else { continue };
             // While uploads pause, the gap may still grow, and the segment would not be copied.
-            if !rolls.is_due(base, has_gap && partition.is_relaying(), max_age, relay.env.monotonic()) {
+            if !rolls.is_due(base, has_gap && partition.relay().is_relaying(), max_age, relay.env.monotonic()) {
                 gaps += usize::from(has_gap);
             } else if let Err(error) = partition.roll_segment(base) {
                 tracing::warn!(%partition, %error, "a segment can't be rolled, so a restore may lack its records");

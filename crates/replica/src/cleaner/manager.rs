@@ -48,7 +48,9 @@ impl CleanerManager {
         let mut dirtiest: Option<LogToClean> = None;
         for partition in replicas.active().iter().filter(|partition| partition.settings().log.compact) {
             let id = id(partition);
-            let kept = partition.directory().is_offline() || partition.is_being_copied() || partition.awaits_repair();
+            let kept = partition.directory().is_offline()
+                || partition.log_move().is_being_copied()
+                || partition.repair().awaits_repair();
             if kept || known.taken.contains(&id) || known.uncleanable.contains(&id) {
                 continue;
             }
@@ -68,7 +70,7 @@ impl CleanerManager {
                 }
                 Ok(None) => {}
                 Err(error) if error.is_disk_failure() => partition.note_error(&error),
-                Err(error) if error.damaged_segment().is_some() && partition.find_damage() => {}
+                Err(error) if error.damaged_segment().is_some() && partition.repair().find_damage() => {}
                 Err(error) => {
                     tracing::warn!(%partition, %error, "the log can't be scanned for cleaning; it is left as it is until the next start");
                     known.uncleanable.insert(id);
@@ -78,7 +80,7 @@ impl CleanerManager {
         let Reservations { taken, waiting, .. } = &mut *known;
         let ended = waiting.extract_if(.., |id, _| !due_and_waiting.contains(id) && !taken.contains(id));
         let ended = ended.filter_map(|((topic, index), _)| topics.by_id(topic)?.partition(index));
-        ended.for_each(|partition| partition.end_space_wait(Work::Compaction));
+        ended.for_each(|partition| partition.space().end_wait(Work::Compaction));
         taken.extend(dirtiest.as_ref().map(|it| id(&it.partition)));
         dirtiest
     }
@@ -105,7 +107,7 @@ impl CleanerManager {
     /// Call when a cleaning is complete.
     pub(super) fn end_wait(&self, partition: &Partition) {
         self.0.lock().waiting.remove(&id(partition));
-        partition.end_space_wait(Work::Compaction);
+        partition.space().end_wait(Work::Compaction);
     }
 
     /// Releases a reserved log.
@@ -124,7 +126,7 @@ fn due(partition: &Partition, now_ms: i64) -> Result<Option<Cleanable>, LogError
     let settings = partition.settings();
     let rules = &settings.compaction;
     let limits = rules.limits(partition.last_stable_offset(), now_ms);
-    let cleaned_to = partition.cleaned_to();
+    let cleaned_to = partition.compaction().cleaned_to();
     let cleanable = partition.read_optimistically(Log::view_of_all, |view| view.cleanable(cleaned_to, &limits)).0?;
     if cleanable.reset {
         // No warning when retention has moved the log start offset past the checkpoint.
@@ -132,7 +134,7 @@ fn due(partition: &Partition, now_ms: i64) -> Result<Option<Cleanable>, LogError
             let checkpoint = Offset::to_wire(cleaned_to);
             tracing::warn!(%partition, checkpoint, log_start = cleanable.first_dirty.0, "the cleaner checkpoint is outside of the log; the whole log counts as dirty");
         }
-        partition.set_cleaned_to(Some(cleanable.first_dirty));
+        partition.compaction().set_cleaned_to(Some(cleanable.first_dirty));
     }
     Ok(rules.is_due(&cleanable).then_some(cleanable))
 }

@@ -67,7 +67,7 @@ impl Continuity {
 
         // The responses of a follower in sync take no lock here.
         if has_gap || is_behind || !self.is_record_checked {
-            if !partition.adopt_compaction(from, fetched, has_gap, self.leader, now_ms)? {
+            if !partition.compaction().adopt(from, fetched, has_gap, self.leader, now_ms)? {
                 return Ok(Verdict::AskLeader);
             }
             self.is_record_checked = true;

@@ -201,7 +201,7 @@ impl FollowedPartitions {
         self.followed(id).space.before_fetch().map_err(|error| self.fail(id, &error.into())).ok()?;
         let followed = self.followed(id);
         let is_throttled = !followed.is_in_sync && is_throttled(&followed.partition, node_id);
-        let position = followed.partition.fetch_position(followed.leader_epoch);
+        let position = followed.partition.follower().fetch_position(followed.leader_epoch);
         let position = position.map_err(|error| self.fail(id, &error.into())).ok()?;
         self.end_delay(id);
         let requested = self.probe_or_end(id, position);

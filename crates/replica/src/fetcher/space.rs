@@ -23,7 +23,7 @@ impl SpaceCheck {
 
     /// Spares the leader a response that would be rejected again.
     pub(super) fn before_fetch(&self) -> Result<(), NoSpace> {
-        self.rejected.map_or(Ok(()), |bytes| self.partition.reserve_space(Work::Copy, bytes).map(drop))
+        self.rejected.map_or(Ok(()), |bytes| self.partition.space().reserve(Work::Copy, bytes).map(drop))
     }
 
     /// A replica may be in the ISR unless it `is_behind` the leader's high watermark.
@@ -66,7 +66,7 @@ impl SpaceCheck {
 
 impl Drop for SpaceCheck {
     fn drop(&mut self) {
-        self.partition.end_space_wait(Work::Copy);
-        self.partition.end_space_wait(Work::Cut);
+        self.partition.space().end_wait(Work::Copy);
+        self.partition.space().end_wait(Work::Cut);
     }
 }

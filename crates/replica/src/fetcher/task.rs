@@ -254,7 +254,7 @@ impl<'t> Fetcher<'t> {
         if !round.flushing.is_empty() {
             let _permit = self.pair.flushing.acquire().await;
             for (partition, leader_epoch) in round.flushing.drain(..) {
-                if let Err(error) = partition.wait_for_flush(leader_epoch).await {
+                if let Err(error) = partition.follower().wait_for_flush(leader_epoch).await {
                     self.followed.fail((partition.topic.id, partition.index), &error.into());
                 }
             }
@@ -430,7 +430,7 @@ impl<'t> Fetcher<'t> {
             match start {
                 Ok(TieredStart { log_start, last_remote: Some(last) }) => {
                     self.followed.unschedule(partition.id());
-                    let state = match partition.has_diverged_remotely() {
+                    let state = match partition.tiering().has_diverged_remotely() {
                         true => remote_tier.state_within(&partition, last.epoch, last.offset),
                         false => remote_tier.state_after(&partition, last.epoch, last.offset),
                     };

@@ -126,7 +126,7 @@ fn a_diverging_log_is_truncated_and_checkpointed_before_the_next_append() {
         let partition = world.partition(0);
         partition.log_mut().roll(0).unwrap();
         partition.flush(true).unwrap();
-        partition.set_cleaned_to(Some(Offset(6)));
+        partition.compaction().set_cleaned_to(Some(Offset(6)));
         Checkpoint::ALL.into_iter().for_each(|which| world.storage.checkpoint(&world.replicas, which).unwrap());
         assert_eq!(Checkpoint::ALL.map(|which| world.checkpointed(which)), [Some(6), None, Some(6), Some(6)]);
         world.leaders.partition(2, 0).high_watermark = Some(3);

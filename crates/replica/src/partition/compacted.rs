@@ -5,6 +5,8 @@
 //! follower would keep the value for good: its records are *stale*. They are not if it has copied them from a log that
 //! was already compacted past 12.
 
+use std::sync::atomic::{AtomicI64, Ordering};
+
 use milena_log::{Compacted, DamageKind, Log, LogError};
 use milena_types::Offset;
 
@@ -132,10 +134,47 @@ impl CatchUp {
     }
 }
 
+/// The state of [`CompactionView`].
+pub(super) struct CompactionState {
+    /// The first dirty offset; -1 while nothing is compacted.
+    cleaned_to: AtomicI64,
+}
+
+impl CompactionState {
+    pub(super) fn new() -> Self {
+        Self { cleaned_to: AtomicI64::new(-1) }
+    }
+}
+
+/// How far the partition's log is compacted.
+#[derive(Clone, Copy)]
+pub struct CompactionView<'a> {
+    partition: &'a Partition,
+    compaction: &'a CompactionState,
+}
+
 impl Partition {
+    /// See [`CompactionView`].
+    #[inline]
+    pub fn compaction(&self) -> CompactionView<'_> {
+        CompactionView { partition: self, compaction: &self.compaction }
+    }
+}
+
+impl CompactionView<'_> {
+    /// First offset that is not compacted; `None` while nothing is.
+    pub fn cleaned_to(self) -> Option<Offset> {
+        Offset::from_wire(self.compaction.cleaned_to.load(Ordering::Acquire))
+    }
+
+    /// Sets the first dirty offset. The caller writes the checkpoint.
+    pub fn set_cleaned_to(self, offset: Option<Offset>) {
+        self.compaction.cleaned_to.store(Offset::to_wire(offset), Ordering::Release);
+    }
+
     /// How far the log is compacted, for a follower.
-    pub fn compaction_report(&self) -> CompactionReport {
-        let log = self.observe_log();
+    pub fn report(self) -> CompactionReport {
+        let log = self.partition.observe_log();
         let Compacted { sparse_to, expired_to, copied_clean_to, .. } = log.compacted();
         let cleaned_to = self.cleaned_to().unwrap_or(Offset::ZERO);
         let end = log.log_end_offset();
@@ -148,22 +187,23 @@ impl Partition {
     }
 
     /// Whether compaction may have removed the record at `offset`, whatever `cleanup.policy` is now.
-    pub(crate) fn may_be_compacted(&self, log: &Log, offset: Offset) -> bool {
+    pub(crate) fn may_be_compacted(self, log: &Log, offset: Offset) -> bool {
         offset < log.compacted().sparse_to || Some(offset) < self.cleaned_to()
     }
 
     /// Durably records the leader's compaction before its response is appended. Returns false if the leader must be
     /// asked for it first.
-    pub(crate) fn adopt_compaction(
-        &self,
+    pub(crate) fn adopt(
+        self,
         from: &FetchPosition,
         fetched: &Fetched<'_>,
         has_gap: bool,
         leader: Option<LeaderCompaction>,
         now_ms: i64,
     ) -> Result<bool, FollowerError> {
-        let mut log = self.lock_at(from)?;
-        let settings = self.settings();
+        let partition = self.partition;
+        let mut log = partition.follower().lock_at(from)?;
+        let settings = partition.settings();
         let is_empty = log.local_log_start_offset() == from.offset;
         if is_empty {
             log.note_caught_up(now_ms);
@@ -184,27 +224,27 @@ impl Partition {
             Step::AskLeader => return Ok(false),
             Step::Append(compacted) => log.set_compacted(compacted),
             Step::CopyAfresh(compacted) => {
-                tracing::warn!(partition = %self, "tombstones or markers that this replica has missed may have expired; the log will be copied afresh");
+                tracing::warn!(%partition, "tombstones or markers that this replica has missed may have expired; the log will be copied afresh");
                 self.mark_stale_in(&mut log, from.offset).and_then(|()| log.set_compacted(compacted))
             }
         };
 
         if let Err(error) = recorded {
-            self.note_error(&error);
-            self.resign_if_full(&error);
+            partition.note_error(&error);
+            partition.resign_if_full(&error);
             return Err(error.into());
         }
         Ok(true)
     }
 
     /// Durably marks the records below `end` as [stale](DamageKind::Stale).
-    pub(crate) fn mark_stale(&self, end: Offset) -> Result<(), LogError> {
-        self.mark_stale_in(&mut self.log_mut(), end)
+    pub(crate) fn mark_stale(self, end: Offset) -> Result<(), LogError> {
+        self.mark_stale_in(&mut self.partition.log_mut(), end)
     }
 
-    fn mark_stale_in(&self, log: &mut Log, end: Offset) -> Result<(), LogError> {
+    fn mark_stale_in(self, log: &mut Log, end: Offset) -> Result<(), LogError> {
         log.add_damage(log.local_log_start_offset()..end, DamageKind::Stale);
-        self.report_damage(log);
+        self.partition.repair().report_damage(log);
         log.save_damage()
     }
 }

@@ -89,9 +89,9 @@ impl Partition {
     /// Call for every error of the log. A disk failure takes the directory offline, and so does a failed fsync if another
     /// replica can take over. Missing files of a deleted partition are ignored.
     pub fn note_error(&self, error: &LogError) {
-        if self.has_failed_flush() && self.is_replaceable() {
+        if self.flushes.has_failed() && self.is_replaceable() {
             self.directory().fail(error);
-        } else if !(self.request_check_for(error) || (error.is_not_found() && self.is_retired())) {
+        } else if !(self.repair().request_check_for(error) || (error.is_not_found() && self.is_retired())) {
             self.directory().note_error(error);
         }
     }

@@ -57,6 +57,11 @@ impl Flushes {
         self.must_flush_to.store(self.must_flush_to.load(Ordering::Relaxed).min(log_end), Ordering::Relaxed);
     }
 
+    /// Whether an fsync has failed, so that the records that wait for one will never be committed.
+    pub(super) fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::Acquire)
+    }
+
     /// Requests a flush. Returns whether the caller must queue the partition.
     fn request(&self) -> bool {
         let next = |state| match state {
@@ -84,7 +89,20 @@ pub(super) struct AfterAppend {
     watch: bool,
 }
 
+/// The flushes that the flusher runs for the partition.
+#[derive(Clone, Copy)]
+pub struct FlushView<'a> {
+    partition: &'a Arc<Partition>,
+    flushes: &'a Flushes,
+}
+
 impl Partition {
+    /// See [`FlushView`].
+    #[inline]
+    pub fn flushes(self: &Arc<Self>) -> FlushView<'_> {
+        FlushView { partition: self, flushes: &self.flushes }
+    }
+
     /// Advances the high watermark after an append, unless a flush must come first. The log must be locked.
     #[inline]
     pub(super) fn after_append(&self, log: &mut Log) -> AfterAppend {
@@ -98,104 +116,6 @@ impl Partition {
         let moved = must_flush_to <= flushed_to && self.advance_high_watermark(log, end);
         let watch = log.config().flush_ms < i64::MAX && !self.flushes.watched.load(Ordering::Relaxed);
         AfterAppend { moved, flush: due, rolled: log.needs_flush(), prepare: log.request_preparation(), watch }
-    }
-
-    /// Requests the flushes that an append has made due.
-    #[inline]
-    pub(super) fn request_flushes(self: &Arc<Self>, after: &AfterAppend) {
-        if after.flush {
-            self.flush_soon();
-        } else if after.rolled {
-            self.flush_finished_soon();
-        }
-        if after.prepare {
-            self.flusher.queue_preparation(Arc::clone(self));
-        }
-        if after.watch {
-            self.watch();
-        }
-    }
-
-    /// Requests a flush of the whole log.
-    fn flush_soon(self: &Arc<Self>) {
-        self.flushes.with_active_segment.store(true, Ordering::Release);
-        self.queue_flush();
-    }
-
-    /// Queues the requested flush, unless it is already queued.
-    pub(crate) fn queue_flush(self: &Arc<Self>) {
-        if self.flushes.request() {
-            self.flusher.queue(Arc::clone(self));
-        }
-    }
-
-    /// Requests a flush of the inactive segments and of the log's directory entries. Call this after rolling the log
-    /// explicitly.
-    pub fn flush_finished_soon(self: &Arc<Self>) {
-        if !self.flushes.roll_queued.swap(true, Ordering::AcqRel) {
-            self.flusher.queue_roll(Arc::clone(self));
-        }
-    }
-
-    /// Requests a flush of the whole log that nothing waits for, with a resume point.
-    pub(crate) fn flush_in_background(self: &Arc<Self>) {
-        self.flushes.with_resume_point.store(true, Ordering::Release);
-        self.flush_finished_soon();
-    }
-
-    /// Leaves the roll queue. Returns true if the caller must flush, false if another flush will do it.
-    pub(crate) fn take_roll_flush(&self, waited: Duration) -> bool {
-        self.flushes.overdue.store(waited > MAX_QUEUE_TIME, Ordering::Relaxed);
-        self.flushes.roll_queued.swap(false, Ordering::AcqRel) && self.flushes.request()
-    }
-
-    /// Registers the partition with the `flush.ms` timer.
-    pub(super) fn watch(self: &Arc<Self>) {
-        if !self.flushes.watched.swap(true, Ordering::AcqRel) {
-            self.flusher.watch(Arc::clone(self));
-        }
-    }
-
-    /// Requests a flush if `flush.ms` has elapsed since the last one. Returns true if the partition no longer needs
-    /// watching.
-    pub(crate) fn flush_if_late(self: &Arc<Self>, ticks_ms: i64) -> bool {
-        let flush_ms = self.settings().log.flush_ms;
-        let late = ticks_ms.saturating_sub(self.flushes.last_ms.load(Ordering::Relaxed)) >= flush_ms;
-        let done = late || flush_ms == i64::MAX || self.is_retired();
-        if done {
-            self.flushes.watched.store(false, Ordering::Release);
-        }
-        if late {
-            self.flush_soon();
-        }
-        done
-    }
-
-    /// Runs on a flusher thread and performs the flushes requested so far.
-    pub(crate) fn flush_now(self: &Arc<Self>) {
-        self.flushes.state.store(RUNNING, Ordering::Release);
-        let with_resume_point = self.flushes.with_resume_point.swap(false, Ordering::AcqRel);
-        let with_active_segment = self.flushes.with_active_segment.swap(false, Ordering::AcqRel) || with_resume_point;
-        let point = with_resume_point.then(|| self.begin_resume_point(&self.log())).flatten();
-        let flushed = self.flush(with_active_segment);
-        if with_active_segment && !matches!(flushed, Ok(true)) {
-            self.flushes.with_active_segment.store(true, Ordering::Release);
-        }
-        match flushed {
-            Ok(true) => point.into_iter().for_each(|point| self.sync_resume_point(point)),
-            Ok(false) => self.flushes.state.store(AGAIN, Ordering::Release),
-            Err(error) if self.is_retired() => tracing::debug!(partition = %self, %error, "not flushed"),
-            Err(error) if error.is_out_of_files() && !self.log.lock().is_poisoned() => {
-                tracing::warn!(partition = %self, %error, "a flush failed and will be retried");
-                self.flusher.retry_later(Arc::clone(self));
-            }
-            Err(error) => self.flush_failed(&error),
-        }
-        self.waiters.wake();
-        self.notify_commit_listeners();
-        if self.flushes.end() {
-            self.flusher.queue(Arc::clone(self));
-        }
     }
 
     /// Fsyncs the whole log, or only its inactive segments. Returns false if the log was truncated in the meantime.
@@ -226,38 +146,135 @@ impl Partition {
         config.flush_messages < i64::MAX || config.flush_ms < i64::MAX || self.flushes.overdue.load(Ordering::Relaxed)
     }
 
-    /// A failed fsync cannot be retried, so pending records are never acknowledged and further appends are rejected.
-    pub(super) fn flush_failed(&self, error: &LogError) {
-        let log = self.log.lock();
-        let waited_for = self.flushes.must_flush_to.load(Ordering::Relaxed) > log.flushed_to();
-        if !waited_for && !log.is_poisoned() {
-            tracing::error!(partition = %self, %error, "a flush failed; the next one retries it");
-            return;
-        }
-        log.poison();
-        drop(log);
-        self.flushes.failed.store(true, Ordering::Release);
-        tracing::error!(partition = %self, %error, "a flush failed; the partition takes no more writes");
-        self.note_error(error);
-    }
-
-    /// Whether an fsync has failed, so that the records that wait for one will never be committed.
-    pub(super) fn has_failed_flush(&self) -> bool {
-        self.flushes.failed.load(Ordering::Acquire)
-    }
-
     /// Whether records wait for the fsync that `flush.messages` requires.
     pub(super) fn awaits_flush(&self) -> bool {
         self.flushes.must_flush_to.load(Ordering::Relaxed) > self.log.lock().flushed_to()
     }
 
-    /// Advances the high watermark over the records that wait for no fsync, and returns whether it moved. The log must be
-    /// locked.
+    /// Advances the high watermark over the records that wait for no fsync, and returns whether it moved. The log
+    /// must be locked.
     pub(super) fn update_high_watermark(&self, log: &mut Log) -> bool {
         let (end, flushed_to) = (log.log_end_offset(), log.flushed_to());
         let held = self.flushes.must_flush_to.load(Ordering::Relaxed) > flushed_to;
         let written_to = if held { self.offsets.written_to().max(flushed_to) } else { end };
         self.advance_high_watermark(log, written_to)
+    }
+}
+
+impl FlushView<'_> {
+    /// Requests the flushes that an append has made due.
+    #[inline]
+    pub(super) fn request_due(self, after: &AfterAppend) {
+        if after.flush {
+            self.flush_soon();
+        } else if after.rolled {
+            self.flush_finished_soon();
+        }
+        if after.prepare {
+            self.partition.flusher.queue_preparation(Arc::clone(self.partition));
+        }
+        if after.watch {
+            self.watch();
+        }
+    }
+
+    /// Requests a flush of the whole log.
+    fn flush_soon(self) {
+        self.flushes.with_active_segment.store(true, Ordering::Release);
+        self.queue();
+    }
+
+    /// Queues the requested flush, unless it is already queued.
+    pub(crate) fn queue(self) {
+        if self.flushes.request() {
+            self.partition.flusher.queue(Arc::clone(self.partition));
+        }
+    }
+
+    /// Requests a flush of the inactive segments and of the log's directory entries. Call this after rolling the log
+    /// explicitly.
+    pub fn flush_finished_soon(self) {
+        if !self.flushes.roll_queued.swap(true, Ordering::AcqRel) {
+            self.partition.flusher.queue_roll(Arc::clone(self.partition));
+        }
+    }
+
+    /// Requests a flush of the whole log that nothing waits for, with a resume point.
+    pub(crate) fn flush_in_background(self) {
+        self.flushes.with_resume_point.store(true, Ordering::Release);
+        self.flush_finished_soon();
+    }
+
+    /// Leaves the roll queue. Returns true if the caller must flush, false if another flush will do it.
+    pub(crate) fn take_roll_flush(self, waited: Duration) -> bool {
+        self.flushes.overdue.store(waited > MAX_QUEUE_TIME, Ordering::Relaxed);
+        self.flushes.roll_queued.swap(false, Ordering::AcqRel) && self.flushes.request()
+    }
+
+    /// Registers the partition with the `flush.ms` timer.
+    pub(super) fn watch(self) {
+        if !self.flushes.watched.swap(true, Ordering::AcqRel) {
+            self.partition.flusher.watch(Arc::clone(self.partition));
+        }
+    }
+
+    /// Requests a flush if `flush.ms` has elapsed since the last one. Returns true if the partition no longer needs
+    /// watching.
+    pub(crate) fn flush_if_late(self, ticks_ms: i64) -> bool {
+        let flush_ms = self.partition.settings().log.flush_ms;
+        let late = ticks_ms.saturating_sub(self.flushes.last_ms.load(Ordering::Relaxed)) >= flush_ms;
+        let done = late || flush_ms == i64::MAX || self.partition.is_retired();
+        if done {
+            self.flushes.watched.store(false, Ordering::Release);
+        }
+        if late {
+            self.flush_soon();
+        }
+        done
+    }
+
+    /// Runs on a flusher thread and performs the flushes requested so far.
+    pub(crate) fn flush_now(self) {
+        let partition = self.partition;
+        self.flushes.state.store(RUNNING, Ordering::Release);
+        let with_resume_point = self.flushes.with_resume_point.swap(false, Ordering::AcqRel);
+        let with_active_segment = self.flushes.with_active_segment.swap(false, Ordering::AcqRel) || with_resume_point;
+        let point = with_resume_point.then(|| partition.resume_points().begin(&partition.log())).flatten();
+        let flushed = partition.flush(with_active_segment);
+        if with_active_segment && !matches!(flushed, Ok(true)) {
+            self.flushes.with_active_segment.store(true, Ordering::Release);
+        }
+        match flushed {
+            Ok(true) => point.into_iter().for_each(|point| partition.resume_points().sync(point)),
+            Ok(false) => self.flushes.state.store(AGAIN, Ordering::Release),
+            Err(error) if partition.is_retired() => tracing::debug!(%partition, %error, "not flushed"),
+            Err(error) if error.is_out_of_files() && !partition.log.lock().is_poisoned() => {
+                tracing::warn!(%partition, %error, "a flush failed and will be retried");
+                partition.flusher.retry_later(Arc::clone(partition));
+            }
+            Err(error) => self.flush_failed(&error),
+        }
+        partition.waiters.wake();
+        partition.notify_commit_listeners();
+        if self.flushes.end() {
+            partition.flusher.queue(Arc::clone(partition));
+        }
+    }
+
+    /// A failed fsync cannot be retried, so pending records are never acknowledged and further appends are rejected.
+    pub(super) fn flush_failed(self, error: &LogError) {
+        let partition = self.partition;
+        let log = partition.log.lock();
+        let waited_for = self.flushes.must_flush_to.load(Ordering::Relaxed) > log.flushed_to();
+        if !waited_for && !log.is_poisoned() {
+            tracing::error!(%partition, %error, "a flush failed; the next one retries it");
+            return;
+        }
+        log.poison();
+        drop(log);
+        self.flushes.failed.store(true, Ordering::Release);
+        tracing::error!(%partition, %error, "a flush failed; the partition takes no more writes");
+        partition.note_error(error);
     }
 }
 

@@ -97,7 +97,7 @@ impl Flusher {
         let flusher = Arc::clone(self);
         let queued_at = self.env.monotonic();
         self.run_in_background(partition.directory().id, move || {
-            if partition.take_roll_flush(flusher.env.monotonic() - queued_at) {
+            if partition.flushes().take_roll_flush(flusher.env.monotonic() - queued_at) {
                 // Shutdown waits for these flushes, so spread them over all threads.
                 let stopping = flusher.roll_threads.lock().is_none();
                 if stopping { flusher.queue(partition) } else { flush(&partition) }
@@ -138,7 +138,7 @@ impl Flusher {
     /// Requeues the flushes that could not open a file.
     pub(crate) fn retry(&self) {
         let retries = std::mem::take(&mut *self.retries.lock());
-        retries.values().for_each(Partition::queue_flush);
+        retries.values().for_each(|partition| partition.flushes().queue());
     }
 
     /// Checks the partition at every tick until it is flushed.
@@ -170,7 +170,7 @@ impl Flusher {
     pub(crate) fn tick(&self) {
         let ticks_ms = self.ticks_ms();
         let mut watched = std::mem::take(&mut *self.watched.lock());
-        watched.retain(|partition| !partition.flush_if_late(ticks_ms));
+        watched.retain(|partition| !partition.flushes().flush_if_late(ticks_ms));
         self.watched.lock().append(&mut watched);
     }
 
@@ -192,7 +192,7 @@ fn flush(partition: &Arc<Partition>) {
     if is_hung(partition) {
         return drop(tokio::task::spawn_local(flush_after_hang(Arc::clone(partition))));
     }
-    partition.flush_now();
+    partition.flushes().flush_now();
 }
 
 fn is_hung(partition: &Partition) -> bool {
@@ -206,7 +206,7 @@ async fn flush_after_hang(partition: Arc<Partition>) {
     while is_hung(&partition) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    partition.flush_now();
+    partition.flushes().flush_now();
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 //! still follows in that leader epoch and its log still ends there.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use milena_log::{EpochEnd, FetchedBatches, Log, LogError, RemoteState};
 use milena_types::{LeaderEpoch, Offset};
@@ -13,7 +12,6 @@ use tokio::sync::Notify;
 
 use super::removal::{Deletion, Fate, Reason, Target, TruncationError};
 use super::{CommitListener, Partition};
-use crate::metrics::Traffic;
 
 /// What a follower tells the leader about its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,41 +77,29 @@ impl CommitListener for FlushListener {
     }
 }
 
+/// The partition as a follower, apart from its appends.
+#[derive(Clone, Copy)]
+pub(crate) struct FollowerView<'a> {
+    partition: &'a Partition,
+}
+
 impl Partition {
-    /// Where to fetch from the leader of `leader_epoch`.
-    pub(crate) fn fetch_position(&self, leader_epoch: LeaderEpoch) -> Result<FetchPosition, FollowerError> {
-        Ok(FetchPosition::of(&*self.lock_as_follower(leader_epoch)?, leader_epoch))
-    }
-
-    fn lock_as_follower(&self, leader_epoch: LeaderEpoch) -> Result<MutexGuard<'_, Log>, FollowerError> {
-        let log = self.log.lock();
-        if self.is_retired() || self.is_leader() || self.leader_epoch() != leader_epoch {
-            return Err(FollowerError::Superseded);
-        }
-        self.fail_if_poisoned(&log);
-        self.check_online()?;
-        self.check_checkpoints(&log)?;
-        Ok(log)
-    }
-
-    pub(super) fn lock_at(&self, from: &FetchPosition) -> Result<MutexGuard<'_, Log>, FollowerError> {
-        let log = self.lock_as_follower(from.leader_epoch)?;
-        let now = FetchPosition::of(&log, from.leader_epoch);
-        // Retention may have raised the log start offset, and dropped the last epoch with the last record.
-        let is_same = now.offset == from.offset && (now.last_epoch == from.last_epoch || now.last_epoch.is_none());
-        if is_same { Ok(log) } else { Err(FollowerError::Superseded) }
+    /// See [`FollowerView`].
+    #[inline]
+    pub(crate) fn follower(&self) -> FollowerView<'_> {
+        FollowerView { partition: self }
     }
 
     /// Appends the response to a fetch at `from`, and adopts the leader's high watermark and log start offset as far as
-    /// the log reaches. Returns the next position, and whether to [wait for a flush](Self::wait_for_flush) before it is
-    /// sent: a fetch acknowledges the records before its offset.
+    /// the log reaches. Returns the next position, and whether to [wait for a flush](FollowerView::wait_for_flush)
+    /// before it is sent: a fetch acknowledges the records before its offset.
     pub(crate) fn append_as_follower(
         self: &Arc<Self>,
         from: &FetchPosition,
         fetched: &Fetched<'_>,
         now_ms: i64,
     ) -> Result<(FetchPosition, bool), FollowerError> {
-        let mut log = self.lock_at(from)?;
+        let mut log = self.follower().lock_at(from)?;
         if let Err(error) = log.append_fetched(fetched.batches, now_ms) {
             // An empty log may have restarted at the first batch.
             self.publish_offsets(&mut log, self.high_watermark());
@@ -126,8 +112,8 @@ impl Partition {
         if !fetched.batches.is_empty() || from.offset >= fetched.high_watermark {
             self.clear_disk_full();
         }
-        self.traffic.local()[Traffic::ReplicationBytesIn as usize].add(fetched.batches.bytes().len() as u64);
-        self.follower_lag.store(fetched.high_watermark.saturating_since(log.log_end_offset()), Ordering::Relaxed);
+        let lag = fetched.high_watermark.saturating_since(log.log_end_offset());
+        self.traffic().count_replicated(fetched.batches.bytes().len(), lag);
         // A new leader's high watermark may lag behind the one that its predecessor has sent.
         let high_watermark = fetched.high_watermark.min(log.log_end_offset()).max(self.high_watermark());
         self.publish_offsets(&mut log, high_watermark);
@@ -145,17 +131,44 @@ impl Partition {
         let awaits_flush = log.config().flush_messages < i64::MAX && self.settings().follower_awaits_flush;
         let next = (FetchPosition::of(&log, from.leader_epoch), awaits_flush);
         drop(log);
-        self.request_flushes(&after);
+        self.flushes().request_due(&after);
         self.waiters.wake();
         Ok(next)
     }
+}
+
+impl<'a> FollowerView<'a> {
+    /// Where to fetch from the leader of `leader_epoch`.
+    pub(crate) fn fetch_position(self, leader_epoch: LeaderEpoch) -> Result<FetchPosition, FollowerError> {
+        Ok(FetchPosition::of(&*self.lock(leader_epoch)?, leader_epoch))
+    }
+
+    fn lock(self, leader_epoch: LeaderEpoch) -> Result<MutexGuard<'a, Log>, FollowerError> {
+        let partition = self.partition;
+        let log = partition.log.lock();
+        if partition.is_retired() || partition.is_leader() || partition.leader_epoch() != leader_epoch {
+            return Err(FollowerError::Superseded);
+        }
+        partition.fail_if_poisoned(&log);
+        partition.check_online()?;
+        partition.checkpoints().check_current(&log)?;
+        Ok(log)
+    }
+
+    pub(super) fn lock_at(self, from: &FetchPosition) -> Result<MutexGuard<'a, Log>, FollowerError> {
+        let log = self.lock(from.leader_epoch)?;
+        let now = FetchPosition::of(&log, from.leader_epoch);
+        // Retention may have raised the log start offset, and dropped the last epoch with the last record.
+        let is_same = now.offset == from.offset && (now.last_epoch == from.last_epoch || now.last_epoch.is_none());
+        if is_same { Ok(log) } else { Err(FollowerError::Superseded) }
+    }
 
     /// Returns when the records that `flush.messages` requires on disk are fsynced.
-    pub(crate) async fn wait_for_flush(&self, leader_epoch: LeaderEpoch) -> Result<(), FollowerError> {
-        let awaits_flush = || self.lock_as_follower(leader_epoch).map(drop).map(|()| self.awaits_flush());
+    pub(crate) async fn wait_for_flush(self, leader_epoch: LeaderEpoch) -> Result<(), FollowerError> {
+        let awaits_flush = || self.lock(leader_epoch).map(drop).map(|()| self.partition.awaits_flush());
         while awaits_flush()? {
             let listener = Arc::new(FlushListener::default());
-            self.add_listener(Arc::<FlushListener>::clone(&listener));
+            self.partition.add_listener(Arc::<FlushListener>::clone(&listener));
             if awaits_flush()? {
                 listener.0.notified().await;
             }
@@ -164,12 +177,8 @@ impl Partition {
     }
 
     /// Truncates the log and the future replica after a fetch at `from`. Marks the checkpoints that may now have too
-    /// high an offset as [stale](Self::is_stale).
-    pub(crate) fn truncate_as_follower(
-        &self,
-        from: &FetchPosition,
-        truncation: Truncation,
-    ) -> Result<(), FollowerError> {
+    /// high an offset as [stale](super::CheckpointView::is_stale).
+    pub(crate) fn truncate(self, from: &FetchPosition, truncation: Truncation) -> Result<(), FollowerError> {
         let log = self.lock_at(from)?;
         log.check_epochs_settled()?;
         let target = self.truncation_target(&log, truncation);
@@ -177,38 +186,34 @@ impl Partition {
         self.truncate_and_unlock(log, target, reason)?;
 
         if let Truncation::LeaderStart(Offset(to)) = truncation {
-            tracing::info!(partition = %self, from = from.offset.0, to, "the log restarts at the leader's log start offset");
+            tracing::info!(partition = %self.partition, from = from.offset.0, to, "the log restarts at the leader's log start offset");
         }
         Ok(())
     }
 
     fn truncate_and_unlock(
-        &self,
+        self,
         mut log: MutexGuard<'_, Log>,
         target: Target<'_>,
         reason: Reason,
     ) -> Result<(), TruncationError> {
-        let truncated = self.truncate(&mut log, target, reason);
+        let partition = self.partition;
+        let truncated = partition.truncate(&mut log, target, reason);
         if let Err(TruncationError::Log(error)) = &truncated {
-            self.resign_if_full(error);
+            partition.resign_if_full(error);
         }
         drop(log);
 
-        self.waiters.wake();
-        if !matches!(truncated, Ok(Fate::Drop)) && self.check_online().is_ok() {
-            self.check_kept_files();
+        partition.waiters.wake();
+        if !matches!(truncated, Ok(Fate::Drop)) && partition.check_online().is_ok() {
+            partition.repair().check_kept_files();
         }
         truncated.map(drop)
     }
 
-    /// Whether the log must restart within a remote segment, because the end of that may not be the leader's.
-    pub(crate) fn has_diverged_remotely(&self) -> bool {
-        self.has_diverged_remotely.load(Ordering::Relaxed)
-    }
-
     /// Restarts the log after a remote segment, because the leader no longer has the records at `from`.
-    pub(crate) fn restart_as_follower(
-        &self,
+    pub(crate) fn restart(
+        self,
         from: &FetchPosition,
         state: &RemoteState,
         log_start: Offset,
@@ -218,17 +223,17 @@ impl Partition {
             return Err(FollowerError::Superseded);
         }
         self.truncate_and_unlock(log, Target::AfterRemote { state, log_start }, Reason::Leader)?;
-        self.has_diverged_remotely.store(false, Ordering::Relaxed);
-        tracing::info!(partition = %self, from = from.offset.0, to = state.next_offset().0, "the log restarts after a remote segment");
+        self.partition.tiering().clear_divergence();
+        tracing::info!(partition = %self.partition, from = from.offset.0, to = state.next_offset().0, "the log restarts after a remote segment");
         Ok(())
     }
 
-    fn truncation_target(&self, log: &Log, truncation: Truncation) -> Target<'static> {
+    fn truncation_target(self, log: &Log, truncation: Truncation) -> Target<'static> {
         match truncation {
             Truncation::DivergingEpoch(EpochEnd { epoch, end_offset }) => {
                 Target::End(log.end_offset_for_epoch(epoch).map_or(end_offset, |own| own.end_offset.min(end_offset)))
             }
-            Truncation::HighWatermark => Target::End(self.high_watermark()),
+            Truncation::HighWatermark => Target::End(self.partition.high_watermark()),
             Truncation::Fork(offset) | Truncation::LeaderEnd(offset) => Target::End(offset),
             Truncation::LeaderStart(offset) => Target::Start(offset),
         }

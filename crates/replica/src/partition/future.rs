@@ -115,57 +115,80 @@ impl FutureReplica {
     }
 }
 
+/// The state of [`MoveView`].
+#[derive(Default)]
+pub(super) struct MoveState {
+    /// The future replica, while the log is moved to another directory. Lock its log after the partition's.
+    future: Mutex<Option<Arc<FutureReplica>>>,
+}
+
+/// The move of the partition's log to another log directory.
+#[derive(Clone, Copy)]
+pub struct MoveView<'a> {
+    pub(super) partition: &'a Partition,
+    log_move: &'a MoveState,
+}
+
 impl Partition {
+    /// See [`MoveView`].
+    #[inline]
+    pub fn log_move(&self) -> MoveView<'_> {
+        MoveView { partition: self, log_move: &self.log_move }
+    }
+}
+
+impl MoveView<'_> {
     /// The future replica, if the partition is being moved to another log directory.
-    pub fn future(&self) -> Option<Arc<FutureReplica>> {
-        self.future.lock().clone()
+    pub fn future(self) -> Option<Arc<FutureReplica>> {
+        self.log_move.future.lock().clone()
     }
 
     /// Whether a move has begun. Compaction pauses then, because it could remove a tombstone before it is copied.
-    pub(crate) fn is_being_copied(&self) -> bool {
+    pub(crate) fn is_being_copied(self) -> bool {
         self.future().is_some_and(|future| !future.is_postponed.load(Ordering::Acquire))
     }
 
     /// Whether there is a future replica.
-    pub fn is_moving(&self) -> bool {
-        self.future.lock().is_some()
+    pub fn is_moving(self) -> bool {
+        self.log_move.future.lock().is_some()
     }
 
     /// Sets the future replica.
-    pub fn set_future(&self, future: Arc<FutureReplica>) {
-        *self.future.lock() = Some(future);
-        self.log.note_use();
+    pub fn set_future(self, future: Arc<FutureReplica>) {
+        *self.log_move.future.lock() = Some(future);
+        self.partition.log.note_use();
     }
 
     /// Removes the future replica and marks it dropped.
-    pub fn take_future(&self) -> Option<Arc<FutureReplica>> {
-        let future = self.future.lock().take();
+    pub fn take_future(self) -> Option<Arc<FutureReplica>> {
+        let future = self.log_move.future.lock().take();
         future.inspect(|future| {
             future.dropped.store(true, Ordering::Release);
             future.release_space();
-            self.end_space_wait(Work::Move);
+            self.partition.space().end_wait(Work::Move);
         })
     }
 
     /// Reserves the space for all that the future replica still lacks.
-    pub(crate) fn reserve_for_move(&self, future: &FutureReplica) -> Result<(), NoSpace> {
-        let bytes = if self.directory().is_offline() { 0 } else { self.uncopied_bytes(future) };
+    pub(crate) fn reserve_remaining(self, future: &FutureReplica) -> Result<(), NoSpace> {
+        let partition = self.partition;
+        let bytes = if partition.directory().is_offline() { 0 } else { self.uncopied_bytes(future) };
         let held = future.space.lock().take();
         let reserved = match held {
             Some(mut held) => held.resize(bytes).map(|()| held),
-            None => self.reserve_space_in(&future.directory, Work::Move, bytes),
+            None => partition.space().reserve_in(&future.directory, Work::Move, bytes),
         };
         future.is_postponed.store(reserved.is_err() && future.log().size() == 0, Ordering::Release);
         // The move may have been cancelled meanwhile.
         if future.is_dropped() {
-            self.end_space_wait(Work::Move);
+            partition.space().end_wait(Work::Move);
         }
         *future.space.lock() = Some(reserved?);
         Ok(())
     }
 
-    fn uncopied_bytes(&self, future: &FutureReplica) -> u64 {
-        let source = self.log();
+    fn uncopied_bytes(self, future: &FutureReplica) -> u64 {
+        let source = self.partition.log();
         let end = future.log().log_end_offset().max(source.local_log_start_offset());
         // The copy itself reports an error.
         let next = source.read(end, 1, source.log_end_offset(), true).ok().flatten();
@@ -173,7 +196,7 @@ impl Partition {
             let segments = source.segment_bytes().filter(|(base_offset, _)| *base_offset >= next.segment);
             segments.map(|(_, bytes)| bytes).sum::<u64>().saturating_sub(next.position)
         });
-        if !self.has_condition(Condition::Kept) {
+        if !self.partition.has_condition(Condition::Kept) {
             return records;
         }
         let dirs = [source.dir().to_owned(), future.log().dir().to_owned()];
@@ -186,17 +209,18 @@ impl Partition {
     ///
     /// # Errors
     /// Those of both logs, already reported to the failed directory.
-    pub fn copy_chunk(&self, future: &FutureReplica, now_ms: i64) -> Result<usize, LogError> {
+    pub fn copy_chunk(self, future: &FutureReplica, now_ms: i64) -> Result<usize, LogError> {
+        let partition = self.partition;
         let find = || {
-            let log = self.log();
-            self.check_online()?;
-            future.find(&log).inspect_err(|error| self.note_error(error))
+            let log = partition.log();
+            partition.check_online()?;
+            future.find(&log).inspect_err(|error| partition.note_error(error))
         };
         let Some(Chunk { slice, .. }) = find()? else { return Ok(0) };
         // The copy verifies checksums, which cover neither a batch's offset nor its epoch.
         let from = future.log().log_end_offset().max(slice.segment);
-        if self.has_peers() {
-            self.scrub_segment(from, slice.len as u64, || future.is_dropped());
+        if partition.repair().has_peers() {
+            partition.repair().scrub_segment(from, slice.len as u64, || future.is_dropped());
         }
         // Again, because the log may now await a repair, or have had one.
         find()?.map_or(Ok(0), |chunk| self.copy(future, &chunk, now_ms))
@@ -204,18 +228,19 @@ impl Partition {
 
     /// Copies one of the log's `*.cut` files, which may hold the last copy of some records. Returns its size; 0 if the
     /// future replica has them all.
-    pub(crate) fn copy_kept_file(&self, future: &FutureReplica) -> Result<usize, LogError> {
-        let from = self.log().dir().to_owned();
+    pub(crate) fn copy_kept_file(self, future: &FutureReplica) -> Result<usize, LogError> {
+        let from = self.partition.log().dir().to_owned();
         let to = future.log().dir().to_owned();
         copy_kept_file(&**future.directory.files.disk(), &from, &to).map(|bytes| bytes as usize)
     }
 
     fn copy(
-        &self,
+        self,
         future: &FutureReplica,
         Chunk { slice, truncations }: &Chunk,
         now_ms: i64,
     ) -> Result<usize, LogError> {
+        let partition = self.partition;
         let mut bytes = vec![0; slice.len];
         let read = slice.file.read_exact_at(&mut bytes, slice.position);
         let mut log = future.log_mut();
@@ -224,17 +249,17 @@ impl Partition {
         }
         read.map_err(|source| LogError::Io {
             operation: "reading",
-            path: self.directory().path().join(self.to_string()),
+            path: partition.directory().path().join(partition.to_string()),
             source,
         })
-        .inspect_err(|error| self.note_error(error))?;
+        .inspect_err(|error| partition.note_error(error))?;
         let copied = match any_batches(&bytes).next() {
             // A chunk has at least one whole batch, unless its length field is damaged.
             Some(Err(error)) => Err(error.into()),
             _ => log.append_copy(&bytes, now_ms).inspect_err(|error| future.directory.note_error(error)),
         };
         if matches!(copied, Err(LogError::Malformed(_) | LogError::OutOfOrder { .. })) {
-            self.request_check(Check::Segment(slice.segment));
+            partition.repair().request_check(Check::Segment(slice.segment));
         }
         copied
     }
@@ -246,11 +271,12 @@ impl Partition {
     /// # Errors
     /// Those of both logs, already reported to their directories. The log is not replaced then.
     pub fn promote(
-        &self,
+        self,
         future: &FutureReplica,
         suffix: u128,
         now_ms: i64,
     ) -> Result<Option<(Arc<Directory>, PathBuf)>, LogError> {
+        let partition = self.partition;
         let mut missing = 0..MAX_LAG_CHUNKS;
         while self.copy_chunk(future, now_ms)? > 0 {
             if missing.next().is_none() {
@@ -260,8 +286,8 @@ impl Partition {
         future.flush()?;
         // A truncation may have left one since the replica caught up.
         while self.copy_kept_file(future)? > 0 {}
-        let mut log = self.log.lock();
-        self.check_online()?;
+        let mut log = partition.log.lock();
+        partition.check_online()?;
         while let Some(chunk) = future.find(&log)? {
             self.copy(future, &chunk, now_ms)?;
         }
@@ -274,11 +300,11 @@ impl Partition {
             let (offset, start, end) = (log.log_end_offset(), copy.log_start_offset(), copy.log_end_offset());
             return Err(LogError::OffsetOutOfRange { offset, start, end });
         }
-        self.record_cut_in(&copy).inspect_err(|error| future.directory.note_error(error))?;
+        partition.mirror().record_rejoin_in(&copy).inspect_err(|error| future.directory.note_error(error))?;
         copy.replace_current(&mut log, suffix)?;
         std::mem::swap(&mut *log, &mut *copy);
-        self.publish_log_start(&mut log);
-        let left = self.directory.swap(Arc::clone(&future.directory));
+        partition.publish_log_start(&mut log);
+        let left = partition.directory.swap(Arc::clone(&future.directory));
         self.take_future();
         Ok(Some((left, copy.dir().to_owned())))
     }
@@ -298,7 +324,7 @@ mod tests {
             .map(|replicas| Arc::clone(replicas.topics().by_name("t").unwrap().partition(0).unwrap()));
         let empty = Arc::into_inner(empty).unwrap();
         let future = FutureReplica::new(empty.directory.into_inner(), empty.log.into_inner());
-        source.set_future(Arc::clone(&future));
+        source.log_move().set_future(Arc::clone(&future));
         (source, future)
     }
 
@@ -307,8 +333,8 @@ mod tests {
         let (source, future) = moving();
         let chunk = future.find(&source.log()).unwrap().unwrap();
         chunk.slice.file.write_at(&[1], 9).unwrap();
-        assert!(matches!(source.copy(&future, &chunk, 0), Err(LogError::Malformed(_))));
-        assert!(source.promote(&future, 0, 0).is_err());
+        assert!(matches!(source.log_move().copy(&future, &chunk, 0), Err(LogError::Malformed(_))));
+        assert!(source.log_move().promote(&future, 0, 0).is_err());
     }
 
     #[test]
@@ -316,11 +342,11 @@ mod tests {
         let (source, future) = moving();
         source.apply_leadership(&led_by(2, EPOCH + 1, &[2])).unwrap();
         let chunk = future.find(&source.log()).unwrap().unwrap();
-        let from = source.fetch_position(source.leader_epoch()).unwrap();
-        source.truncate_as_follower(&from, Truncation::LeaderEnd(Offset(1))).unwrap();
-        source.copy(&future, &chunk, 0).unwrap();
+        let from = source.follower().fetch_position(source.leader_epoch()).unwrap();
+        source.follower().truncate(&from, Truncation::LeaderEnd(Offset(1))).unwrap();
+        source.log_move().copy(&future, &chunk, 0).unwrap();
         assert_eq!(future.log().log_end_offset(), Offset(0));
-        source.copy_chunk(&future, 0).unwrap();
+        source.log_move().copy_chunk(&future, 0).unwrap();
         assert_eq!(future.log().log_end_offset(), Offset(1));
     }
 }

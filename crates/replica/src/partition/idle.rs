@@ -34,8 +34,8 @@ impl Partition {
         log.recent_from() >= end
             && log.config().tiering.is_none()
             && !self.is_retired()
-            && !self.has_damage()
-            && !self.is_moving()
+            && !self.repair().has_damage()
+            && !self.log_move().is_moving()
             // Only retention ends it, which skips idle partitions.
             && !self.has_condition(Condition::FutureTimestamp)
             && self.state.lock().leading().is_none_or(|leader| leader.is_settled(end))
@@ -45,7 +45,8 @@ impl Partition {
     fn keeps_segments(&self, view: &LogView, time_ms: i64) -> bool {
         let settings = self.settings();
         let rules = &settings.compaction;
-        let cleanable = || view.cleanable(self.cleaned_to(), &rules.limits(self.last_stable_offset(), time_ms));
+        let cleanable =
+            || view.cleanable(self.compaction().cleaned_to(), &rules.limits(self.last_stable_offset(), time_ms));
         view.due_segments(self.high_watermark(), time_ms).is_ok_and(|due| due == DueSegments::default())
             && (!settings.log.compact || cleanable().is_ok_and(|it| !it.reset && !rules.is_due(&it)))
     }
@@ -79,7 +80,7 @@ mod tests {
     fn compact_after(partition: &Arc<Partition>, lag_ms: &'static str) {
         let policy = [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.compaction.lag.ms", lag_ms)];
         partition.set_settings(settings(&policy));
-        partition.set_cleaned_to(Some(Offset::ZERO));
+        partition.compaction().set_cleaned_to(Some(Offset::ZERO));
         append(partition, &[10]);
     }
 
@@ -99,7 +100,7 @@ mod tests {
             ("compaction in ten minutes", |it| compact_after(it, "600000"), 2),
             ("tiering", |it| it.set_settings(tiered_settings(&[])), 0),
             ("a future timestamp", |it| _ = it.set_condition(Condition::FutureTimestamp, String::new()), 0),
-            ("damage", |it| it.mark_stale(Offset(1)).unwrap(), 0),
+            ("damage", |it| it.compaction().mark_stale(Offset(1)).unwrap(), 0),
             ("a follower behind", |it| replicate_to(it, 0), 0),
             ("a follower at the end", |it| replicate_to(it, 1), 16 * 60),
         ];
@@ -146,7 +147,7 @@ mod tests {
         milena_testkit::wait::arm_watchdog();
 
         let (replicas, partition) = rested(|_| {});
-        let checkpoint = || drop(partition.checkpointed(milena_log::Checkpoint::HighWatermark));
+        let checkpoint = || drop(partition.checkpoints().entries(milena_log::Checkpoint::HighWatermark));
         checkpoint();
         assert!(replicas.activity.lull().is_some());
         std::thread::scope(|scope| {
@@ -166,7 +167,7 @@ mod tests {
             |it| _ = append(it, &[2]),
             |it| it.set_settings(settings(&[])),
             |it| it.apply_leadership(&led_by(2, EPOCH + 1, &[1, 2])).unwrap(),
-            |it| it.mark_stale(Offset(1)).unwrap(),
+            |it| it.compaction().mark_stale(Offset(1)).unwrap(),
             // Between the examination and its result.
             |it| {
                 it.log.rest(|log| {

@@ -28,7 +28,10 @@ impl Partition {
     pub(super) fn assert_role_invariants(&self, log: &Log, state: &mut ReplicaState) {
         self.assert_invariants(log);
         debug_assert_eq!(self.is_leader(), state.leading().is_some(), "{self}: the readers' role is stale");
-        debug_assert!(!(self.is_leader() && self.awaits_remote_check()), "{self}: it leads before its remote check");
+        debug_assert!(
+            !(self.is_leader() && self.tiering().awaits_remote_check()),
+            "{self}: it leads before its remote check"
+        );
         debug_assert!(
             !self.is_leader() || log.latest_epoch() <= Some(self.leader_epoch()),
             "{self}: the log has a later epoch than its leader's {}",

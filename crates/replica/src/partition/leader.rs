@@ -203,7 +203,7 @@ impl Partition {
         };
         if moved {
             self.waiters.wake_for(Interest::Commit);
-            if self.is_relaying() {
+            if self.relay().is_relaying() {
                 // The followers' consumers would otherwise wait for the next object.
                 self.waiters.wake_for(Interest::Append);
             }

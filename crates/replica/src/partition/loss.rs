@@ -10,7 +10,7 @@ use milena_log::{Damage, DamageKind, Log, counted, kept_bytes, kept_offsets, rea
 use milena_ordered::SortIndirect;
 use milena_types::{Condition, Offset};
 
-use super::Partition;
+use super::RepairView;
 
 const FILE: &str = "loss-checkpoint";
 /// Limit on the losses that are remembered besides the log's damage.
@@ -55,34 +55,36 @@ impl Loss {
     }
 }
 
-impl Partition {
+impl RepairView<'_> {
     /// Call when a leader was elected without these committed offsets.
-    pub(crate) fn report_loss(&self, Range { start, end }: Range<Offset>) {
-        tracing::error!(partition = %self, from = start.0, to = end.0, "the leader lacks committed records");
+    pub(crate) fn report_loss(self, Range { start, end }: Range<Offset>) {
+        tracing::error!(partition = %self.partition, from = start.0, to = end.0, "the leader lacks committed records");
         self.add_loss(start..end, format!("a leader was elected without the committed offsets {start} to {}", end - 1));
     }
 
     /// Call when a sole replica is opened. It had the offsets below `durable`, and `was_cut` if recovery has kept batches.
-    pub(crate) fn report_lost_tail(&self, durable: Offset, was_cut: bool) {
-        let end = self.log_end_offset();
+    pub(crate) fn report_lost_tail(self, durable: Offset, was_cut: bool) {
+        let end = self.partition.log_end_offset();
         if was_cut {
             self.add_loss(end..durable.max(end + 1), format!("recovery has cut the offsets {end} and above"));
-        } else if end < durable && !self.settings().log.tiered {
+        } else if end < durable && !self.partition.settings().log.tiered {
             self.add_loss(end..durable, format!("the offsets {end} to {} were missing at startup", durable - 1));
         }
     }
 
     /// Reports records that the log no longer has a place for. If they were cut, [check](Self::check_kept_files) the files next.
-    pub(crate) fn add_loss(&self, offsets: Range<Offset>, description: String) {
+    pub(crate) fn add_loss(self, offsets: Range<Offset>, description: String) {
         self.change_losses(|losses| Loss { offsets, description, trace: Trace::Nothing }.add_to(losses));
     }
 
     /// Reports the lost ranges of the locked log.
-    pub(super) fn publish_losses(&self, log: &Log) {
+    pub(super) fn publish_losses(self, log: &Log) {
         let loss = |damage: &Damage| {
             let policy = if log.config().delete { "" } else { ", once cleanup.policy includes delete" };
-            let command =
-                format!("milena topic delete-records {}:{}:{}", self.topic.name, self.index, damage.offsets.end);
+            let command = format!(
+                "milena topic delete-records {}:{}:{}",
+                self.partition.topic.name, self.partition.index, damage.offsets.end
+            );
             let description = format!(
                 "no replica has {damage} intact; `{command}` removes them and all earlier records{policy}, so save those first"
             );
@@ -94,10 +96,11 @@ impl Partition {
         });
     }
 
-    fn change_losses<T>(&self, change: impl FnOnce(&mut Vec<Loss>) -> T) -> T {
+    fn change_losses<T>(self, change: impl FnOnce(&mut Vec<Loss>) -> T) -> T {
+        let partition = self.partition;
         let mut losses = self.repair.losses.lock();
         let result = change(&mut losses);
-        losses.retain(|loss| loss.trace == Trace::Kept || loss.offsets.end > self.log_start_offset());
+        losses.retain(|loss| loss.trace == Trace::Kept || loss.offsets.end > partition.log_start_offset());
         losses.sort_indirect_by_key(|loss| (loss.trace, loss.offsets.start));
         let describe = |loss: &Loss| match loss.trace {
             Trace::Damage => loss.description.clone(),
@@ -109,23 +112,24 @@ impl Partition {
         };
         let more = (losses.len() > MAX_DESCRIBED).then(|| format!("{} more", losses.len() - MAX_DESCRIBED));
         match &Vec::from_iter(losses.iter().take(MAX_DESCRIBED).map(describe).chain(more))[..] {
-            [] => self.clear_condition(Condition::Lost),
-            parts => self.set_condition(Condition::Lost, parts.join("; ")),
+            [] => partition.clear_condition(Condition::Lost),
+            parts => partition.set_condition(Condition::Lost, parts.join("; ")),
         };
         result
     }
 
     /// Updates [`Condition::Kept`] and [`Condition::Lost`], by listing the log's directory.
-    pub(crate) fn check_kept_files(&self) {
-        let log = self.log();
+    pub(crate) fn check_kept_files(self) {
+        let partition = self.partition;
+        let log = partition.log();
         let disk = Arc::clone(log.disk());
         let dir = log.dir().to_owned();
         drop(log);
         let checked = kept_bytes(&*disk, &dir).and_then(|bytes| {
             if bytes > 0 {
                 let detail = format!("{} in {}", counted(bytes, "byte", "bytes"), dir.join("*.cut").display());
-                self.set_condition(Condition::Kept, detail);
-            } else if !self.clear_condition(Condition::Kept) && !self.has_condition(Condition::Lost) {
+                partition.set_condition(Condition::Kept, detail);
+            } else if !partition.clear_condition(Condition::Kept) && !partition.has_condition(Condition::Lost) {
                 return Ok(());
             }
             let path = dir.join(FILE);
@@ -141,7 +145,7 @@ impl Partition {
         });
         // The log may have been moved or deleted a moment ago. The check is repeated while either condition lasts.
         if let Err(error) = checked {
-            tracing::debug!(partition = %self, %error, "the kept files can't be checked");
+            tracing::debug!(%partition, %error, "the kept files can't be checked");
         }
     }
 }

@@ -88,15 +88,16 @@ impl Partition {
         isolation: Isolation,
     ) -> Result<Option<FetchedSlice>, LogError> {
         self.check_online()?;
-        let end = if self.has_damage() { self.end_before_damage(offset, end, isolation)? } else { end };
+        let end =
+            if self.repair().has_damage() { self.repair().end_before_damage(offset, end, isolation)? } else { end };
         let params = ReadParams { offset, max_bytes, end, at_least_one, isolation };
         let mut found = self.find(&params).inspect_err(|error| self.note_error(error))?;
         if let Some(FetchedSlice { slice, .. }) = &mut found {
-            slice.missing.take_if(|missing| self.may_be_compacted(&self.log(), missing.from));
+            slice.missing.take_if(|missing| self.compaction().may_be_compacted(&self.log(), missing.from));
             if let Some(missing) = &slice.missing {
-                self.request_check(Check::Read(offset, 0));
+                self.repair().request_check(Check::Read(offset, 0));
                 // A sole replica records no damage. The reader retries until the range is left to the remote tier.
-                if offset < slice.segment && !self.has_peers() && self.log().may_be_copied(offset) {
+                if offset < slice.segment && !self.repair().has_peers() && self.log().may_be_copied(offset) {
                     return Err(LogError::Damaged { offset });
                 }
                 tracing::warn!(partition = %self, "{missing}");
@@ -127,7 +128,11 @@ impl Partition {
     /// # Errors
     /// [`LogError::OffsetOutOfRange`] outside of the log; a damaged file.
     pub fn read_written(&self, offset: Offset, max_bytes: usize, end: Offset) -> Result<Option<Slice>, LogError> {
-        let end = if self.has_damage() { self.end_before_damage(offset, end, Isolation::LogEnd)? } else { end };
+        let end = if self.repair().has_damage() {
+            self.repair().end_before_damage(offset, end, Isolation::LogEnd)?
+        } else {
+            end
+        };
         let (found, log) =
             self.read_optimistically(|log| log.view_from(offset), |view| view.read(offset, max_bytes, end, true));
         match found? {
@@ -140,7 +145,7 @@ impl Partition {
     /// A follower's read passes a `budget`, from which the next appends may be cached.
     #[inline]
     pub fn copy_cached(&self, slice: &Slice, buffer: &mut [u8], budget: Option<&TailBudget>) -> bool {
-        if !self.has_peers() {
+        if !self.repair().has_peers() {
             return false;
         }
         // Reading the file is cheaper than waiting for an append.

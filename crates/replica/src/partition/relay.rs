@@ -7,16 +7,18 @@ mod spans;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use milena_log::{Log, LogError};
+use milena_log::Log;
 use milena_protocol::extended::fetch_response::RelayPointer;
 use milena_types::{AtomicOffset, BrokerId, Offset, Route};
 use parking_lot::Mutex;
 
 use super::{CommitTicket, Partition};
+use crate::floor::Writer;
 pub use queue::{AppendedRange, FULL_OBJECT_BYTES, PendingObject, RelayQueue};
 pub use spans::{Relayed, StoredRange};
 use spans::{Span, Spans};
 
+/// The state of [`RelayView`].
 pub(super) struct RelayState {
     /// `milena.relay.enable`. It changes under the log's lock.
     is_enabled: AtomicBool,
@@ -32,37 +34,72 @@ impl RelayState {
     }
 }
 
+/// The partition's part in the relay.
+#[derive(Clone, Copy)]
+pub struct RelayView<'a> {
+    partition: &'a Partition,
+    relay: &'a RelayState,
+}
+
 impl Partition {
+    /// See [`RelayView`].
+    #[inline]
+    pub fn relay(&self) -> RelayView<'_> {
+        RelayView { partition: self, relay: &self.relay }
+    }
+}
+
+impl RelayView<'_> {
     /// Whether the topic has the relay.
     #[inline]
-    pub fn has_relay(&self) -> bool {
+    pub fn is_enabled(self) -> bool {
         self.relay.is_enabled.load(Ordering::Relaxed)
     }
 
-    /// Whether it has the relay, and uploads do not pause.
+    /// Whether the topic has the relay, and uploads do not pause.
     #[inline]
-    pub fn is_relaying(&self) -> bool {
-        self.has_relay() && self.flusher.relay.is_uploading()
+    pub fn is_relaying(self) -> bool {
+        self.is_enabled() && self.partition.flusher.relay.is_uploading()
     }
 
     /// Forgets what is held, once a new leader epoch or setting is published. The caller wakes the waiters.
-    pub(super) fn reset_relay(&self, log: &Log) {
-        self.relay.is_enabled.store(self.settings().has_relay, Ordering::Relaxed);
+    pub(super) fn reset(self, log: &Log) {
+        self.relay.is_enabled.store(self.partition.settings().has_relay, Ordering::Relaxed);
         self.relay.gap_end.store(log.log_end_offset(), Ordering::Relaxed);
         *self.relay.spans.lock() = Spans::default();
     }
 
-    /// Adds an append to the open object, before its end is published. Returns whether all followers wait for that object.
-    pub(super) fn relay_append(self: &Arc<Self>, log: &Log, bytes: usize, is_marker: bool) -> bool {
-        let offsets = self.log_end_offset()..log.log_end_offset();
-        let mut state = self.state.lock();
+    /// Call after an append to the locked log, before its end is published. Returns whether all followers wait for the
+    /// object that gets the records. `shared` is this partition. The size of the append is the growth of the log
+    /// since `size_before`, if that is given, and otherwise `bytes`.
+    #[inline]
+    pub(super) fn on_append(
+        self,
+        shared: &Arc<Partition>,
+        log: &Log,
+        writer: Writer,
+        bytes: usize,
+        size_before: Option<u64>,
+    ) -> bool {
+        if !self.is_enabled() {
+            return false;
+        }
+        let bytes = size_before.map_or(bytes, |before| (log.size() - before) as usize);
+        self.add_append(shared, log, bytes, matches!(writer, Writer::Cluster))
+    }
+
+    /// Adds an append to the open object. Returns whether all followers wait for that object.
+    fn add_append(self, shared: &Arc<Partition>, log: &Log, bytes: usize, is_marker: bool) -> bool {
+        let partition = self.partition;
+        let offsets = partition.log_end_offset()..log.log_end_offset();
+        let mut state = partition.state.lock();
         let Some(leader) = state.leading().filter(|_| !offsets.is_empty()) else { return false };
-        let queue = &self.flusher.relay;
+        let queue = &partition.flusher.relay;
         let mut spans = self.relay.spans.lock();
         let mut objects = queue.objects.lock();
         let is_restorable = uploads_segments(log);
         if !is_restorable || objects.is_empty() {
-            self.note_relay_gap(offsets.end);
+            self.note_gap(offsets.end);
         }
         let Some(open) = objects.back_mut() else {
             spans.bypass = if queue.was_opened.load(Ordering::Relaxed) { Route::UploadFailed } else { Route::Off };
@@ -71,7 +108,8 @@ impl Partition {
 
         // The producer's next transaction waits for a marker, and nothing commits under min ISR.
         let is_urgent = is_marker && spans.last_in(&open.object, offsets.start).is_none_or(|last| !last.is_held);
-        let may_hold = queue.is_uploading() && !is_urgent && !self.role.is_under_min_isr() && !queue.is_shutting_down();
+        let may_hold =
+            queue.is_uploading() && !is_urgent && !partition.role.is_under_min_isr() && !queue.is_shutting_down();
         let followers = leader.relay_use().filter_map(|(id, is_relayed)| is_relayed.then_some(id));
         let is_offered = may_hold && followers.clone().next().is_some();
         let is_held = is_offered && queue.is_holding();
@@ -98,10 +136,10 @@ impl Partition {
             None => {
                 let object = Arc::clone(&open.object);
                 let span = Span { offsets: offsets.clone(), object, index: open.ranges.len(), is_held };
-                spans.push(span, self.high_watermark());
+                spans.push(span, partition.high_watermark());
                 open.ranges.push(AppendedRange {
-                    partition: Arc::clone(self),
-                    epoch: self.leader_epoch(),
+                    partition: Arc::clone(shared),
+                    epoch: partition.leader_epoch(),
                     previous_epoch: log.epoch_for_offset(offsets.start - 1),
                     offsets,
                     bytes,
@@ -115,7 +153,7 @@ impl Partition {
         open.offered_bytes += if is_offered { bytes } else { 0 };
         open.bytes += bytes;
         if is_first {
-            open.opened_at = self.flusher.monotonic();
+            open.opened_at = partition.flusher.monotonic();
             queue.changed.notify_one();
         }
         if open.bytes >= FULL_OBJECT_BYTES {
@@ -126,19 +164,20 @@ impl Partition {
     }
 
     /// Adds the markers from `first` on to the open object. A replica has appended them before it leads, so no follower
-    /// waits for them, but a restore would end at the gap.
-    pub(super) fn relay_markers(self: &Arc<Self>, log: &Log, first: Offset) {
+    /// waits for them, but a restore would end at the gap. `shared` is this partition.
+    pub(super) fn add_markers(self, shared: &Arc<Partition>, log: &Log, first: Offset) {
         const MAX_MARKER_BYTES: usize = 128;
+        let partition = self.partition;
         let offsets = first..log.log_end_offset();
-        let queue = &self.flusher.relay;
+        let queue = &partition.flusher.relay;
         let mut objects = queue.objects.lock();
-        let is_needed = self.has_relay() && uploads_segments(log) && !offsets.is_empty();
+        let is_needed = self.is_enabled() && uploads_segments(log) && !offsets.is_empty();
         let Some(open) = objects.back_mut().filter(|_| is_needed) else { return };
 
         let bytes = offsets.end.0.abs_diff(first.0) as usize * MAX_MARKER_BYTES;
         open.ranges.push(AppendedRange {
-            partition: Arc::clone(self),
-            epoch: self.leader_epoch(),
+            partition: Arc::clone(shared),
+            epoch: partition.leader_epoch(),
             previous_epoch: log.epoch_for_offset(first - 1),
             offsets,
             bytes,
@@ -146,31 +185,32 @@ impl Partition {
             is_restorable: true,
         });
         if open.bytes == 0 {
-            open.opened_at = self.flusher.monotonic();
+            open.opened_at = partition.flusher.monotonic();
             queue.changed.notify_one();
         }
         open.bytes += bytes;
     }
 
     /// The first offset that a relayed follower at `offset` cannot have yet.
-    pub fn released_offset(&self, offset: Offset) -> Offset {
-        self.log_end_offset().min(self.relay.spans.lock().released(offset))
+    pub fn released_offset(self, offset: Offset) -> Offset {
+        self.partition.log_end_offset().min(self.relay.spans.lock().released(offset))
     }
 
     /// What a relayed follower gets for `offset`. Its pointers are added to `pointers`.
-    pub fn relayed(&self, follower: BrokerId, offset: Offset, pointers: &mut Vec<RelayPointer>) -> Relayed {
+    pub fn lookup(self, follower: BrokerId, offset: Offset, pointers: &mut Vec<RelayPointer>) -> Relayed {
+        let partition = self.partition;
         // Loaded first, because an append has its span before it is published.
-        let log_end = self.log_end_offset();
+        let log_end = partition.log_end_offset();
         if offset >= log_end {
             return Relayed::Held;
         }
-        if self.flusher.relay.is_shutting_down() {
+        if partition.flusher.relay.is_shutting_down() {
             return Relayed::Direct(log_end, Route::CatchUp);
         }
         let found = self.relay.spans.lock().lookup(follower, offset, |span, range, position| {
             pointers.push(RelayPointer {
-                topic_id: self.topic.id,
-                partition: self.index,
+                topic_id: partition.topic.id,
+                partition: partition.index,
                 first_offset: span.offsets.start.0,
                 object: span.object.number,
                 position: position.cast_signed(),
@@ -184,39 +224,23 @@ impl Partition {
     /// Whether acks=1 waits for the commit, because the relay delays these records. A planned change of the leader would
     /// otherwise lose a linger's worth of acknowledged ones.
     #[inline]
-    pub fn is_delayed_by_relay(&self, ticket: CommitTicket) -> bool {
-        self.has_relay()
-            && !self.role.is_under_min_isr()
-            && self.relay.spans.lock().has_delayed(self.high_watermark()..ticket.end_offset)
+    pub fn delays(self, ticket: CommitTicket) -> bool {
+        self.is_enabled()
+            && !self.partition.role.is_under_min_isr()
+            && self.relay.spans.lock().has_delayed(self.partition.high_watermark()..ticket.end_offset)
     }
 
     /// Notes that records below `end` are in no object.
-    pub fn note_relay_gap(&self, end: Offset) {
+    pub fn note_gap(self, end: Offset) {
         self.relay.gap_end.fetch_max(end, Ordering::Relaxed);
     }
 
     /// The base offset of a tiered leader's active segment, and whether the objects lack some of its records. `None` if
     /// it is empty. It waits for the log's lock.
-    pub fn relayed_segment(&self) -> Option<(Offset, bool)> {
-        let log = Some(self.log.lock()).filter(|log| self.is_leader() && uploads_segments(log))?;
+    pub fn active_segment(self) -> Option<(Offset, bool)> {
+        let log = Some(self.partition.log.lock()).filter(|log| self.partition.is_leader() && uploads_segments(log))?;
         let base = log.segment_base_offsets().last().filter(|base| *base < log.log_end_offset())?;
         Some((base, base < self.relay.gap_end.load(Ordering::Relaxed)))
-    }
-
-    /// Rolls the segment with this base offset, if it is still the active one of a leader.
-    ///
-    /// # Errors
-    /// Those of the log.
-    pub fn roll_segment(self: &Arc<Self>, base: Offset) -> Result<(), LogError> {
-        let mut log = self.log.lock();
-        if self.is_retired() || !self.is_leader() {
-            return Ok(());
-        }
-        self.check_online()?;
-        log.roll_below(base + 1, self.flusher.now_ms()).inspect_err(|error| self.note_error(error))?;
-        drop(log);
-        self.flush_finished_soon();
-        Ok(())
     }
 }
 

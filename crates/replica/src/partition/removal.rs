@@ -11,7 +11,6 @@ mod start;
 mod tail;
 
 use std::io;
-use std::sync::atomic::Ordering;
 
 use milena_log::{Checkpoint, Log, LogError, RemoteState};
 use milena_types::{LeaderEpoch, Offset};
@@ -92,8 +91,9 @@ impl Target<'_> {
 }
 
 impl Partition {
-    /// Brings the locked log to `target`, and marks the checkpoints that must follow as [stale](Self::is_stale). Unless
-    /// the records were dropped, the caller [checks the kept files](Self::check_kept_files) after it has unlocked the log.
+    /// Brings the locked log to `target`, and marks the checkpoints that must follow as
+    /// [stale](super::CheckpointView::is_stale). Unless the records were dropped, the caller
+    /// [checks the kept files](super::RepairView::check_kept_files) after it has unlocked the log.
     pub(super) fn truncate(&self, log: &mut Log, target: Target<'_>, reason: Reason) -> Result<Fate, TruncationError> {
         let mut tail = self.tail_for(log, target, reason);
         if tail.fate() == Fate::Refuse {
@@ -101,7 +101,7 @@ impl Partition {
         }
 
         if tail.start < log.log_end_offset() {
-            let checked = self.check_before_truncation(log, tail.start);
+            let checked = self.repair().check_before_truncation(log, tail.start);
             // Only a follower can wait for a repair. Otherwise the damaged batches are kept with the tail.
             if reason.is_from_leader() {
                 checked?;
@@ -131,7 +131,7 @@ impl Partition {
                 log.restart_from_remote(state, log_start)
             })?,
         }
-        self.end_space_wait(Work::Cut);
+        self.space().end_wait(Work::Cut);
         Ok(fate)
     }
 
@@ -151,7 +151,7 @@ impl Partition {
             last_epoch: log.epoch_for_offset(end - 1),
             leader_epoch: self.leader_epoch(),
             keep_to: self.tail.keep_to(),
-            rejoined_in: self.cut_epoch(),
+            rejoined_in: self.mirror().rejoin_epoch(),
             follows_hole: false,
         }
     }
@@ -168,9 +168,9 @@ impl Partition {
         let remote = log.log_start_offset()..log.local_log_start_offset();
         let is_remote = remote.contains(&offset) && log.config().tiering.is_some();
         let kept_from = if is_remote { remote.start } else { offset };
-        self.has_diverged_remotely.fetch_or(is_remote, Ordering::Relaxed);
+        self.tiering().note_divergence(is_remote);
 
-        let _space = self.reserve_space(Work::Cut, log.bytes_to_keep(kept_from))?;
+        let _space = self.space().reserve(Work::Cut, log.bytes_to_keep(kept_from))?;
         self.apply_truncation(log, |log| {
             if is_remote {
                 log.set_needs_remote_check(true)?;
@@ -182,7 +182,7 @@ impl Partition {
         let to = if is_remote { offset } else { log.log_end_offset() };
         if tail.fate() == Fate::ReportLost {
             tracing::warn!(partition = %self, from, to = to.0, high_watermark = tail.high_watermark.0, "the log is truncated below its high watermark: the records are kept in *.cut files");
-            self.report_loss(to..tail.high_watermark);
+            self.repair().report_loss(to..tail.high_watermark);
         } else if tail.reason == Reason::Rejoin {
             tracing::warn!(partition = %self, from, to = to.0, "the log is truncated to rejoin a mirror: the records are kept in *.cut files");
         } else {
@@ -194,7 +194,7 @@ impl Partition {
     /// Runs `restart`, which empties the log.
     fn restart(&self, log: &mut Log, restart: impl FnOnce(&mut Log) -> Result<(), LogError>) -> Result<(), LogError> {
         let restarted = self.apply_truncation(log, restart);
-        if let Some(future) = self.future() {
+        if let Some(future) = self.log_move().future() {
             future.rewind_to(Offset::ZERO);
         }
         restarted
@@ -207,7 +207,7 @@ impl Partition {
         log: &mut Log,
         truncate: impl FnOnce(&mut Log) -> Result<(), LogError>,
     ) -> Result<(), LogError> {
-        let future = self.future();
+        let future = self.log_move().future();
         let high_watermark = self.high_watermark();
         let log_start = log.log_start_offset();
         let mut flushed_to = log.flushed_to();
@@ -221,16 +221,16 @@ impl Partition {
         let end = log.log_end_offset();
         self.tail.on_truncation(end);
         self.publish_offsets(log, high_watermark);
-        if self.has_damage() {
-            self.publish_damage(log);
+        if self.repair().has_damage() {
+            self.repair().publish_damage(log);
         }
         if let Some(future) = &future {
             future.rewind_to(end);
         }
         let active = log.segment_base_offsets().last();
-        let is_dirty_again = self.cleaned_to() > active;
+        let is_dirty_again = self.compaction().cleaned_to() > active;
         if is_dirty_again {
-            self.set_cleaned_to(active);
+            self.compaction().set_cleaned_to(active);
         }
 
         // The segments of a tiered log do not show where it starts.
@@ -242,7 +242,7 @@ impl Partition {
             (Checkpoint::Cleaner, is_dirty_again),
         ] {
             if is_stale {
-                self.set_stale(checkpoint, true);
+                self.checkpoints().set_stale(checkpoint, true);
             }
         }
 

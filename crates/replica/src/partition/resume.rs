@@ -6,38 +6,53 @@ use milena_log::{Log, LogError, PendingResumePoint};
 
 use super::Partition;
 
+/// The partition's resume points.
+#[derive(Clone, Copy)]
+pub(crate) struct ResumeView<'a> {
+    partition: &'a Arc<Partition>,
+}
+
 impl Partition {
+    /// See [`ResumeView`].
+    #[inline]
+    pub(crate) fn resume_points(self: &Arc<Self>) -> ResumeView<'_> {
+        ResumeView { partition: self }
+    }
+}
+
+impl ResumeView<'_> {
     /// Captures the state at the end of the partition's log, if a point is due.
-    pub(crate) fn begin_resume_point(&self, log: &Log) -> Option<PendingResumePoint> {
-        let begun = log.begin_resume_point(self.flusher.min_resume_bytes());
-        begun.inspect_err(|error| self.resume_point_failed(error)).ok()?
+    pub(crate) fn begin(self, log: &Log) -> Option<PendingResumePoint> {
+        let begun = log.begin_resume_point(self.partition.flusher.min_resume_bytes());
+        begun.inspect_err(|error| self.log_failure(error)).ok()?
     }
 
     /// Fsyncs the indexes of a point whose records are flushed, and leaves it to the next checkpoint.
-    pub(super) fn sync_resume_point(self: &Arc<Self>, point: PendingResumePoint) {
-        let _call = self.directory().calls.begin();
+    pub(super) fn sync(self, point: PendingResumePoint) {
+        let partition = self.partition;
+        let _call = partition.directory().calls.begin();
         match point.sync_indexes() {
-            Ok(()) => self.flusher.resume_points.lock().push((Arc::clone(self), point)),
-            Err(error) if self.log().is_poisoned() => self.flush_failed(&error),
-            Err(error) => self.resume_point_failed(&error),
+            Ok(()) => partition.flusher.resume_points.lock().push((Arc::clone(partition), point)),
+            Err(error) if partition.log().is_poisoned() => partition.flushes().flush_failed(&error),
+            Err(error) => self.log_failure(&error),
         }
     }
 
-    pub(crate) fn write_resume_point(&self, point: PendingResumePoint) {
+    pub(crate) fn write(self, point: PendingResumePoint) {
         milena_io::background::yield_if_due();
-        let directory = self.directory();
+        let directory = self.partition.directory();
         let _call = directory.calls.begin();
         if !directory.is_offline()
             && let Err(error) = point.write()
         {
-            self.resume_point_failed(&error);
+            self.log_failure(&error);
         }
     }
 
-    fn resume_point_failed(&self, error: &LogError) {
+    fn log_failure(self, error: &LogError) {
         // The segment may have been deleted meanwhile.
         if !error.is_missing_data() {
-            tracing::warn!(partition = %self, %error, "a resume point can't be written; a start after a crash reads more");
+            tracing::warn!(partition = %self.partition, %error, "a resume point can't be written; a start after a crash reads more");
         }
     }
 }

@@ -84,15 +84,16 @@ impl Partition {
     /// Becomes leader or follower, or applies a new ISR. Requests that wait on the partition check it again.
     ///
     /// # Errors
-    /// When a new leader epoch can't be recorded in the log, or a rejoin's cut fails. The role is unchanged then.
+    /// When a new leader epoch can't be recorded in the log, or the truncation for a rejoin fails. The role is
+    /// unchanged then.
     pub fn apply_leadership(&self, leadership: &Leadership) -> Result<(), LogError> {
         let mut log = self.log.lock();
-        let is_cut = self.apply_cuts(&mut log, leadership)?;
-        self.mark_if_recovering(&mut log, leadership)?;
+        let is_truncated = self.mirror().apply_rejoin_points(&mut log, leadership)?;
+        self.tiering().mark_if_recovering(&mut log, leadership)?;
         self.apply_role(&mut log, leadership)?;
         drop(log);
-        if is_cut {
-            self.check_kept_files();
+        if is_truncated {
+            self.repair().check_kept_files();
         }
         self.waiters.wake();
         self.notify_commit_listeners();
@@ -101,7 +102,7 @@ impl Partition {
 
     pub(super) fn apply_role(&self, log: &mut Log, leadership: &Leadership) -> Result<(), LogError> {
         let mut state = self.state.lock();
-        let leaderless = self.hold_leadership(log, &state, leadership);
+        let leaderless = self.tiering().hold_leadership(log, &state, leadership);
         let leadership = leaderless.as_ref().unwrap_or(leadership);
         let transition = state.transition(leadership);
         let log_end = log.log_end_offset();
@@ -120,9 +121,9 @@ impl Partition {
             // that sees the new epoch also sees the new role.
             let has_led = self.role.is_leader.swap(transition == Transition::Leader, Ordering::Release);
             self.role.leader_epoch.store(leadership.leader_epoch.0, Ordering::Release);
-            self.publish_read_only();
-            self.reset_relay(log);
-            self.expire_copied_producers(log);
+            self.mirror().publish_read_only();
+            self.relay().reset(log);
+            self.mirror().expire_copied_producers(log);
             if has_led && transition == Transition::Follower {
                 self.on_leadership_ended();
             } else if !has_led && transition == Transition::Leader {
@@ -285,7 +286,7 @@ impl Partition {
     fn status(&self, ticket: CommitTicket, reached: Offset) -> Option<Result<(), ErrorCode>> {
         match ticket.is_committed(reached, self.leader_epoch()) {
             Some(true) => Some(Ok(())),
-            _ if self.has_failed_flush() => Some(Err(ErrorCode::KAFKA_STORAGE_ERROR)),
+            _ if self.flushes.has_failed() => Some(Err(ErrorCode::KAFKA_STORAGE_ERROR)),
             _ if self.is_retired() => Some(Err(self.retired_error())),
             Some(false) => Some(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)),
             None => None,

@@ -54,7 +54,7 @@ impl Job<'_> {
         let directory = partition.directory().index();
         let result = self.repair_all(sources, histories).await;
         let mut log = partition.log_mut();
-        partition.publish_damage(&mut log);
+        partition.repair().publish_damage(&mut log);
         let error = match result.and_then(|has_progressed| log.save_damage().map(|()| has_progressed)) {
             Ok(has_progressed) => return has_progressed,
             Err(error) => error,
@@ -132,7 +132,7 @@ impl Job<'_> {
                 Action::DropLocalCopy if self.leave_to_remote_tier(damage) => return Ok(true),
                 Action::DropLocalCopy => round.repair(),
                 Action::Reserve(bytes) => {
-                    partition.reserve_space(Work::Repair, bytes).map_err(|_| ActionError::NoSpace(bytes))?;
+                    partition.space().reserve(Work::Repair, bytes).map_err(|_| ActionError::NoSpace(bytes))?;
                     round.repair()
                 }
                 Action::Fetch(from, accept) => {
@@ -201,7 +201,7 @@ impl Job<'_> {
 
     fn is_compacted(&self, damage: &Damage) -> bool {
         self.partition.settings().log.compact
-            || self.partition.may_be_compacted(&self.partition.log(), damage.offsets.start)
+            || self.partition.compaction().may_be_compacted(&self.partition.log(), damage.offsets.start)
             || matches!(damage.kind, DamageKind::Stale | DamageKind::Doubtful | DamageKind::Unanswered)
     }
 
@@ -259,8 +259,12 @@ impl Job<'_> {
         }
         // The other replica may still have a value whose tombstone this one has never copied.
         let compacted = partition.log().compacted();
-        let cleaned_to =
-            partition.cleaned_to().unwrap_or(Offset::ZERO).max(compacted.expired_to).max(compacted.unrecorded_to);
+        let cleaned_to = partition
+            .compaction()
+            .cleaned_to()
+            .unwrap_or(Offset::ZERO)
+            .max(compacted.expired_to)
+            .max(compacted.unrecorded_to);
         let found = if accept == Accept::SameSize || patch.offsets().is_empty() {
             Found::Nothing
         } else if patch.size() == 0 && patch.remaining_bytes().is_none() {
@@ -300,11 +304,11 @@ impl Job<'_> {
             Loss::Gap => {
                 self.cut_out(&lost)?;
                 self.reclassify(&lost, None);
-                partition.add_loss(lost.offsets, format!("no replica has {damage} intact"));
+                partition.repair().add_loss(lost.offsets, format!("no replica has {damage} intact"));
             }
         }
         tracing::error!(%partition, "{damage} are damaged, and no replica has them");
-        partition.check_kept_files();
+        partition.repair().check_kept_files();
         Ok(true)
     }
 
@@ -323,8 +327,11 @@ impl Job<'_> {
         sources: &mut Sources<'_>,
     ) -> Result<Result<Patch, Replies>, ActionError> {
         let partition = self.partition;
-        let end =
-            damage.offsets.end.max(partition.high_watermark()).max(partition.cleaned_to().unwrap_or(Offset::ZERO));
+        let end = damage
+            .offsets
+            .end
+            .max(partition.high_watermark())
+            .max(partition.compaction().cleaned_to().unwrap_or(Offset::ZERO));
         let first = partition.log().segment_base_offsets().next().expect("a log has a segment");
         let whole = Damage { offsets: first..end.min(partition.log_end_offset()), kind: DamageKind::Stale };
         let leader = partition.leader().filter(|_| only_from_leader);
@@ -342,14 +349,14 @@ impl Job<'_> {
     /// Another replica's records may be superseded by ones that count as cleaned here.
     fn mark_dirty(&self) -> Result<(), LogError> {
         if self.partition.settings().log.compact {
-            self.partition.set_cleaned_to(None);
+            self.partition.compaction().set_cleaned_to(None);
         }
         self.context.storage.checkpoint(&self.context.replicas, Checkpoint::Cleaner)
     }
 
     fn reserve(&self, patch: &Patch) -> Result<(), ActionError> {
         let bytes = patch.bytes_to_apply(&self.partition.log());
-        let space = self.partition.reserve_space(Work::Repair, bytes);
+        let space = self.partition.space().reserve(Work::Repair, bytes);
         self.space.replace(Some(space.map_err(|_| ActionError::NoSpace(patch.size() + bytes))?));
         Ok(())
     }
@@ -361,7 +368,7 @@ impl Job<'_> {
             Install::Mixture => self.mark_dirty()?,
             Install::Copy => {
                 // The log is a mixture until its last segment is replaced.
-                partition.mark_stale(patch.offsets().end)?;
+                partition.compaction().mark_stale(patch.offsets().end)?;
                 self.mark_dirty()?;
             }
             Install::Indexes => {
@@ -387,14 +394,14 @@ impl Job<'_> {
         self.flush()?;
         storage.checkpoint(replicas, Checkpoint::RecoveryPoint)?;
         patch.apply(self.partition.log_mutex(), self)?;
-        self.partition.check_kept_files();
+        self.partition.repair().check_kept_files();
         self.rewind_future(offsets.start)?;
         self.flush()
     }
 
     fn rewind_future(&self, offset: Offset) -> Result<(), LogError> {
         let Context { storage, replicas, .. } = self.context;
-        self.partition.rewind_future(offset).map_or(Ok(()), |which| storage.checkpoint(replicas, which))
+        self.partition.log_move().rewind_future(offset).map_or(Ok(()), |which| storage.checkpoint(replicas, which))
     }
 
     fn flush(&self) -> Result<(), LogError> {
@@ -403,7 +410,7 @@ impl Job<'_> {
 
     fn rebuild_indexes(&self, damage: &Damage) -> Result<bool, LogError> {
         let partition = self.partition;
-        let mut space = partition.reserve_space(Work::Repair, 0).ok();
+        let mut space = partition.space().reserve(Work::Repair, 0).ok();
         space.iter_mut().for_each(|space| space.set_margin(Some(0)));
         self.space.replace(space);
         self.flush()?;

@@ -68,7 +68,7 @@ impl<'s> Scrubber<'s> {
         sleep(PAUSE).await;
         // Before the pass, which can take days: a new follower depends on the epochs.
         for partition in self.sole.iter().filter_map(|id| self.context.partition(*id)) {
-            partition.correct_epochs();
+            partition.repair().correct_epochs();
             sleep(EPOCHS_PAUSE).await;
         }
         loop {
@@ -86,7 +86,7 @@ impl<'s> Scrubber<'s> {
     /// Returns when they are due again.
     fn schedule_sole_replicas(&mut self) -> Instant {
         let topics = self.context.replicas.topics();
-        let sole = topics.partitions().filter(|it| !it.has_peers() && has_records(it));
+        let sole = topics.partitions().filter(|it| !it.repair().has_peers() && has_records(it));
         self.none_due_in = None;
         self.sole = sole.map(|it| it.id()).collect_set();
         Instant::now() + SOLE_INTERVAL
@@ -110,8 +110,9 @@ impl<'s> Scrubber<'s> {
         if lull.is_some() && lull == self.none_due_in {
             return Vec::new();
         }
-        let is_due =
-            |it: &Partition| has_records(it) && (it.has_peers() || it.has_damage() || self.sole.contains(&it.id()));
+        let is_due = |it: &Partition| {
+            has_records(it) && (it.repair().has_peers() || it.repair().has_damage() || self.sole.contains(&it.id()))
+        };
         let mut ids =
             Vec::from_iter(self.context.replicas.topics().partitions().filter(|it| is_due(it)).map(|it| it.id()));
         self.none_due_in = lull.filter(|_| ids.is_empty());
@@ -134,7 +135,7 @@ impl<'s> Scrubber<'s> {
         let mut read = 0;
         loop {
             let partition = context.partition(id).filter(|it| scope.includes(it, cursor.offset()));
-            let Some(bytes) = partition.and_then(|it| it.scrub(&mut cursor)) else { break };
+            let Some(bytes) = partition.and_then(|it| it.repair().scrub(&mut cursor)) else { break };
             read += bytes;
             context.metrics.scrubbed_bytes.fetch_add(bytes, Ordering::Relaxed);
             self.place = Some((id, cursor.offset()));

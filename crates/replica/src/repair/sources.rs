@@ -65,7 +65,7 @@ impl<'s> Sources<'s> {
                 records.map(|records| {
                     // A patch is written twice: to its own file, and then to the segments.
                     let fetched = patch.size() + records.len() as u64;
-                    let reserve = || partition.reserve_space(Work::Repair, fetched + records.len() as u64);
+                    let reserve = || partition.space().reserve(Work::Repair, fetched + records.len() as u64);
                     let space = (!patch.ends_before(records)).then(reserve).transpose();
                     let _space = space.map_err(|_| ActionError::NoSpace(2 * fetched))?;
                     patch.accept(records, Offset(data.high_watermark)).map_err(ActionError::Log)

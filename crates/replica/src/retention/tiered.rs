@@ -56,7 +56,7 @@ pub(crate) fn drop_oldest_copy(partition: &Arc<Partition>, storage: &Storage) ->
 }
 
 fn may_delete(partition: &Partition) -> bool {
-    !partition.is_retired() && !partition.awaits_remote_check() && !partition.log().is_poisoned()
+    !partition.is_retired() && !partition.tiering().awaits_remote_check() && !partition.log().is_poisoned()
 }
 
 fn report<T>(partition: &Partition, result: Result<T, LogError>) -> Option<T> {
@@ -123,7 +123,7 @@ fn remove_copied(
     let end = end.min(log.copied_to()).min(limit).min(partition.high_watermark());
     let before = log.local_log_start_offset();
     drop(log);
-    partition.flush_finished_soon();
+    partition.flushes().flush_finished_soon();
     remove_below(partition, storage, end)?;
     let Offset(local_log_start_offset) = partition.local_log_start_offset();
     if local_log_start_offset > before.0 {

@@ -38,7 +38,7 @@ impl Storage {
         for (directory, due) in self.directories.iter().zip(due).filter(|(directory, _)| !directory.is_offline()) {
             // `syncfs` also writes the pages of other programs, so it is kept for the case that needs it.
             if due.len() <= MAX_SEPARATE_FSYNCS || !self.can_flush_jointly(directory) {
-                due.iter().for_each(Partition::flush_in_background);
+                due.iter().for_each(|partition| partition.flushes().flush_in_background());
             } else if !directory.has_joint_flush.swap(true, Ordering::AcqRel) {
                 let storage = Arc::clone(self);
                 let directory = Arc::clone(directory);
@@ -64,7 +64,7 @@ impl Storage {
         if self.sync_members(directory, &members).is_err() || !self.can_flush_jointly(directory) {
             // Their own fsyncs show which logs are affected.
             let online = members.iter().filter(|_| !directory.is_offline());
-            return online.for_each(|member| member.partition.flush_in_background());
+            return online.for_each(|member| member.partition.flushes().flush_in_background());
         }
         for Member { partition, flush, point } in members {
             yield_if_due();
@@ -84,14 +84,14 @@ impl Storage {
             let min_bytes =
                 if log.has_unsynced_records() { BUSY_RESUME_BYTES } else { self.flusher.min_resume_bytes() };
             let is_due = log.bytes_since_resume_point() >= min_bytes && pending_bytes < MAX_PENDING_BYTES;
-            let point = is_due.then(|| partition.begin_resume_point(&log)).flatten();
+            let point = is_due.then(|| partition.resume_points().begin(&log)).flatten();
             pending_bytes += point.as_ref().map_or(0, PendingResumePoint::size);
             let has_moved = partition.directory().id != directory.id;
             let flush = log.begin_joint_flush(point.is_some());
             drop(log);
             match flush {
                 Ok(Some(flush)) if !has_moved => members.push(Member { partition, flush, point }),
-                _ => partition.flush_in_background(),
+                _ => partition.flushes().flush_in_background(),
             }
         }
         members
@@ -121,7 +121,7 @@ impl Storage {
             return;
         }
         match self.update_checkpoint(replicas, Checkpoint::RecoveryPoint) {
-            Ok(()) => points.into_iter().for_each(|(partition, point)| partition.write_resume_point(point)),
+            Ok(()) => points.into_iter().for_each(|(partition, point)| partition.resume_points().write(point)),
             Err(error) => tracing::error!(%error, "a checkpoint can't be written"),
         }
     }
@@ -132,8 +132,8 @@ impl Storage {
             return;
         }
         for partition in replicas.topics().partitions() {
-            let point = partition.begin_resume_point(&partition.log());
-            point.into_iter().for_each(|point| partition.write_resume_point(point));
+            let point = partition.resume_points().begin(&partition.log());
+            point.into_iter().for_each(|point| partition.resume_points().write(point));
         }
     }
 }

@@ -136,8 +136,8 @@ impl Storage {
         let mut stale = Vec::new();
         let read = |partition: &Arc<Partition>| {
             // Before the offsets are read, so that they are those after the truncation.
-            stale.extend(partition.is_stale(which).then(|| Arc::clone(partition)));
-            for (directory, offset) in partition.checkpointed(which).into_iter().flatten() {
+            stale.extend(partition.checkpoints().is_stale(which).then(|| Arc::clone(partition)));
+            for (directory, offset) in partition.checkpoints().entries(which).into_iter().flatten() {
                 offsets[directory.index()].insert(&partition.topic.name, partition.index, offset);
                 note_line(&mut topics, &partition.topic.name, partition.topic.id, offset > Offset::ZERO);
             }
@@ -154,13 +154,13 @@ impl Storage {
         };
         let results: Vec<_> = self.directories.iter().zip(&offsets).map(write).collect();
         for partition in stale {
-            let future = partition.future().filter(|future| !future.is_dropped());
+            let future = partition.log_move().future().filter(|future| !future.is_dropped());
             match &results[partition.directory().index()] {
                 Ok(()) if future.is_some_and(|future| results[future.directory.index()].is_err()) => {}
-                Ok(()) => partition.set_stale(which, false),
+                Ok(()) => partition.checkpoints().set_stale(which, false),
                 Err(error) => partition.resign_if_full(error),
             }
-            partition.confirm_cut();
+            partition.mirror().confirm_rejoin();
         }
         let result: Result<(), LogError> = results.into_iter().collect();
         if result.is_ok() && changed.is_none() {

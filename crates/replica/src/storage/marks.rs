@@ -156,12 +156,12 @@ impl Storage {
         };
         if opened.is_short() {
             let end = Some(partition.log_end_offset());
-            if partition.cleaned_to() > end {
-                partition.set_cleaned_to(partition.log().segment_base_offsets().last());
-                partition.set_stale(Checkpoint::Cleaner, true);
+            if partition.compaction().cleaned_to() > end {
+                partition.compaction().set_cleaned_to(partition.log().segment_base_offsets().last());
+                partition.checkpoints().set_stale(Checkpoint::Cleaner, true);
             }
-            partition.set_stale(Checkpoint::RecoveryPoint, true);
-            partition.set_stale(Checkpoint::HighWatermark, true);
+            partition.checkpoints().set_stale(Checkpoint::RecoveryPoint, true);
+            partition.checkpoints().set_stale(Checkpoint::HighWatermark, true);
             self.has_stale_checkpoints.store(true, Ordering::Release);
         }
         self.marks.state.lock().current.replicas.entry(partition.id()).or_default().on_opened(opened);
@@ -222,7 +222,7 @@ impl Storage {
                 log: partition.as_ref().map(|partition| HostedLog {
                     end_offset: partition.log_end_offset(),
                     elected_at: marks.incomplete().and_then(|_| partition.leader_epoch_start()),
-                    awaits_remote_check: partition.awaits_remote_check(),
+                    awaits_remote_check: partition.tiering().awaits_remote_check(),
                 }),
                 offline: &offline_peers(image, registration),
             };
@@ -306,8 +306,8 @@ fn report_completion(completion: Completion, partition: &Partition) {
     partition.clear_condition(Condition::Incomplete);
     match completion {
         // The replica had its former high watermark before a rejoin, and the source has what the mirror lacks.
-        Completion::Lost(_) if partition.is_mirrored() && !partition.rejoin_points().is_empty() => {}
-        Completion::Lost(offsets) => partition.report_loss(offsets),
+        Completion::Lost(_) if partition.mirror().is_mirrored() && !partition.mirror().rejoin_points().is_empty() => {}
+        Completion::Lost(offsets) => partition.repair().report_loss(offsets),
         Completion::Fetched => {
             tracing::info!(%partition, "a replica has fetched its lost records");
             partition.set_condition(Condition::Repaired, "its lost records were fetched from the leader".to_owned());

@@ -70,7 +70,7 @@ impl Storage {
                 return Err(ErrorCode::REPLICA_NOT_AVAILABLE);
             }
         };
-        if partition.future().is_some_and(|future| Arc::ptr_eq(&future.directory, directory)) {
+        if partition.log_move().future().is_some_and(|future| Arc::ptr_eq(&future.directory, directory)) {
             return Ok(());
         }
         self.drop_future(partition).map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
@@ -78,7 +78,7 @@ impl Storage {
             return Ok(());
         }
         // A failed directory may already hold a future replica of the partition.
-        if self.online().count() < self.directories.len() || partition.awaits_repair() {
+        if self.online().count() < self.directories.len() || partition.repair().awaits_repair() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         if !*prepared {
@@ -109,7 +109,7 @@ impl Storage {
         })?;
         tracing::info!(%partition, from = %partition.directory().path().display(), to = %directory.path().display(), "started moving a partition between log directories");
         directory.partitions.fetch_add(1, Ordering::Relaxed);
-        partition.set_future(FutureReplica::new(Arc::clone(directory), log));
+        partition.log_move().set_future(FutureReplica::new(Arc::clone(directory), log));
         Ok(())
     }
 
@@ -118,7 +118,7 @@ impl Storage {
     /// # Errors
     /// When the replica can't be durably renamed for deletion. The next start might then resume the move.
     pub fn drop_future(&self, partition: &Partition) -> Result<(), LogError> {
-        let Some(future) = partition.take_future().filter(|future| !future.directory.is_offline()) else {
+        let Some(future) = partition.log_move().take_future().filter(|future| !future.directory.is_offline()) else {
             return Ok(());
         };
         let directory = &future.directory;
@@ -211,13 +211,13 @@ impl Storage {
             }
             let (log, _) = Log::open(Arc::clone(&self.disk), path, Arc::clone(&settings.log), *params)?;
             let future = FutureReplica::new(Arc::clone(directory), log);
-            partition.align_future(&future)?;
+            partition.log_move().align_future(&future)?;
             Ok(future)
         });
         match resumed {
             Ok(future) => {
                 directory.partitions.fetch_add(1, Ordering::Relaxed);
-                partition.set_future(future);
+                partition.log_move().set_future(future);
             }
             Err(error) => {
                 tracing::error!(%partition, %error, "a move between log directories can't be resumed");
@@ -249,7 +249,7 @@ impl Storage {
                 self.assign_current_directory(partition);
                 continue;
             }
-            match partition.promote(future, self.unique_suffix(), self.env.now_ms()) {
+            match partition.log_move().promote(future, self.unique_suffix(), self.env.now_ms()) {
                 Ok(Some((left, path))) => {
                     tracing::info!(%partition, from = %left.path().display(), to = %future.directory.path().display(), "a partition has moved");
                     left.partitions.fetch_sub(1, Ordering::Relaxed);
@@ -290,11 +290,11 @@ impl Storage {
     /// cleanly.
     pub(super) fn end_failed_moves(&self, replicas: &Replicas, taken: &[Arc<Partition>]) {
         for partition in replicas.topics().partitions() {
-            if partition.future().is_some_and(|future| future.directory.is_offline()) {
-                partition.take_future();
+            if partition.log_move().future().is_some_and(|future| future.directory.is_offline()) {
+                partition.log_move().take_future();
             }
         }
-        for future in taken.iter().filter_map(|partition| partition.take_future()) {
+        for future in taken.iter().filter_map(|partition| partition.log_move().take_future()) {
             if !future.directory.is_offline()
                 && let Err(error) = future.log_mut().close()
             {

@@ -57,7 +57,7 @@ impl FoundLog {
     /// Without the offsets that a rejoin has just given up, or had before a crash. They are no loss.
     fn after_cut(&self, partition: &Partition) -> Self {
         let mut found = self.clone();
-        if partition.has_unconfirmed_cut() {
+        if partition.mirror().has_unconfirmed_rejoin() {
             let end = partition.log_end_offset();
             found.params.recovery_point = end.min(self.params.recovery_point);
             found.high_watermark = end.min(self.high_watermark);
@@ -327,7 +327,7 @@ impl Storage {
                 tracing::error!(%partition, %directory, "a partition's log directory is missing; the partition is recreated empty in another directory");
             }
             if let Some(end) = job.lost_to.filter(|_| replica.leadership.replicas.len() == 1) {
-                partition.report_lost_tail(end, false);
+                partition.repair().report_lost_tail(end, false);
             }
             return Ok(OpenOutcome::Open(Arc::new(partition), Recovery::default()));
         };
@@ -380,22 +380,22 @@ impl Storage {
                 "records that were on disk are missing"
             );
         }
-        partition.was_opened_intact = is_intact;
-        partition.set_cleaned_to(found_log.cleaned_to);
+        partition.tiering.set_opened_intact(is_intact);
+        partition.compaction().set_cleaned_to(found_log.cleaned_to);
         if is_replicated {
             self.note_opened(&partition, found_log, &recovery);
         } else if replica.settings.log.tiered && partition.log_end_offset() < found_log.params.recovery_point {
-            partition.set_stale(Checkpoint::RecoveryPoint, true);
+            partition.checkpoints().set_stale(Checkpoint::RecoveryPoint, true);
             self.has_stale_checkpoints.store(true, Ordering::Release);
         }
         if !is_replicated {
-            partition.report_lost_tail(found_log.params.recovery_point, !recovery.kept.is_empty());
+            partition.repair().report_lost_tail(found_log.params.recovery_point, !recovery.kept.is_empty());
         }
         if partition.log().had_kept_files() || found_log.has_doubtful_start {
-            partition.check_kept_files();
+            partition.repair().check_kept_files();
         }
         self.assign_if_moved(replica, directory, true);
-        partition.report_damage(&mut partition.log_mut());
+        partition.repair().report_damage(&mut partition.log_mut());
         Ok((Arc::new(partition), recovery))
     }
 }

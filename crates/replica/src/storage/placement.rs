@@ -236,7 +236,7 @@ impl Storage {
         let partition =
             Partition::new(topic, replica.index, Arc::clone(directory), log, self.node_id, settings, &self.flusher);
         partition.apply_leadership(&replica.leadership)?;
-        self.has_stale_checkpoints.fetch_or(partition.has_unconfirmed_cut(), Ordering::AcqRel);
+        self.has_stale_checkpoints.fetch_or(partition.mirror().has_unconfirmed_rejoin(), Ordering::AcqRel);
         directory.partitions.fetch_add(1, Ordering::Relaxed);
         Ok(partition)
     }

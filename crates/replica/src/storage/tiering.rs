@@ -23,11 +23,11 @@ impl Storage {
         seen: &TieredLog,
         offset: Offset,
     ) -> Result<(), TieringError> {
-        partition.raise_log_start(seen, offset, || self.checkpoint(replicas, Checkpoint::LogStart))
+        partition.tiering().raise_log_start(seen, offset, || self.checkpoint(replicas, Checkpoint::LogStart))
     }
 
-    /// Lets a partition lead that [awaits a remote check](Partition::awaits_remote_check). Transactions that are open
-    /// below the end of the remote tier are aborted.
+    /// Lets a partition lead that [awaits a remote check](crate::partition::TieringView::awaits_remote_check).
+    /// Transactions that are open below the end of the remote tier are aborted.
     ///
     /// # Errors
     /// If the partition has changed since `seen`, or its files can't be written. It goes on waiting then.
@@ -38,13 +38,13 @@ impl Storage {
         seen: &TieredLog,
         check: RemoteCheck,
     ) -> Result<(), TieringError> {
-        partition.finish_remote_check(seen, check, || self.write_stale_checkpoints(replicas))?;
+        partition.tiering().finish_remote_check(partition, seen, check, || self.write_stale_checkpoints(replicas))?;
         self.request_review();
         self.health.failed.notify_one();
         Ok(())
     }
 
-    /// See [`Partition::restart_as_follower`].
+    /// See [`FollowerView::restart`](crate::partition::follower::FollowerView::restart).
     pub(crate) fn restart_follower(
         &self,
         replicas: &Replicas,
@@ -53,7 +53,7 @@ impl Storage {
         state: &RemoteState,
         log_start: Offset,
     ) -> Result<(), FollowerError> {
-        partition.restart_as_follower(from, state, log_start)?;
+        partition.follower().restart(from, state, log_start)?;
         Ok(self.write_stale_checkpoints(replicas)?)
     }
 }

@@ -27,7 +27,7 @@ impl Storage {
         requests: &[TruncationRequest],
     ) -> Vec<Result<(), FollowerError>> {
         let truncate =
-            |request: &TruncationRequest| request.partition.truncate_as_follower(&request.from, request.truncation);
+            |request: &TruncationRequest| request.partition.follower().truncate(&request.from, request.truncation);
         let results = requests.iter().map(truncate).collect();
         self.checkpoint_truncations(replicas);
         results
@@ -37,7 +37,7 @@ impl Storage {
     pub fn checkpoint_cuts(&self, replicas: &Replicas, changed: impl IntoIterator<Item = PartitionId>) {
         let topics = replicas.topics();
         let mut hosted = changed.into_iter().filter_map(|(id, index)| topics.by_id(id)?.partition(index));
-        if hosted.any(|partition| partition.has_unconfirmed_cut()) {
+        if hosted.any(|partition| partition.mirror().has_unconfirmed_rejoin()) {
             self.checkpoint_truncations(replicas);
         }
     }
@@ -57,7 +57,9 @@ impl Storage {
     }
 
     pub(super) fn write_stale_checkpoints(&self, replicas: &Replicas) -> Result<(), LogError> {
-        let is_stale = |which: &Checkpoint| replicas.topics().partitions().any(|partition| partition.is_stale(*which));
+        let is_stale = |which: &Checkpoint| {
+            replicas.topics().partitions().any(|partition| partition.checkpoints().is_stale(*which))
+        };
         let written: Vec<_> =
             Checkpoint::ALL.into_iter().filter(is_stale).map(|which| self.checkpoint(replicas, which)).collect();
         written

@@ -229,7 +229,7 @@ fn measure(partition: &Partition) -> impl Iterator<Item = (usize, DescribeLogDir
     };
     let end = log.log_end_offset();
     let here = (partition.directory().index(), measured(&log, (partition.high_watermark() - end).max(0), false));
-    let future = partition.future().map(|future| {
+    let future = partition.log_move().future().map(|future| {
         let copy = future.log();
         (future.directory.index(), measured(&copy, end - copy.log_end_offset(), true))
     });

@@ -148,7 +148,7 @@ fn delete_from(topic: &str, partition: Result<&Arc<Partition>, ErrorCode>, offse
         return Err(partition.retired_error());
     }
     let settings = partition.settings();
-    if (settings.log.compact && !settings.log.delete) || settings.is_protected || partition.is_read_only() {
+    if (settings.log.compact && !settings.log.delete) || settings.is_protected || partition.mirror().is_read_only() {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
     let offset = if offset == HIGH_WATERMARK { partition.high_watermark() } else { Offset(offset) };

@@ -170,7 +170,7 @@ fn compaction(results: &[ListOffsetsTopicResponse<'_>], topics: &GuardedTopics<'
         let Ok(hosted) = topics.by_name(&topic.name) else { continue };
         for result in topic.partitions.iter().filter(|result| result.error_code == ErrorCode::NONE.0) {
             let Ok(partition) = hosted.replica(result.partition_index) else { continue };
-            let report = partition.compaction_report();
+            let report = partition.compaction().report();
             logs.push(CompactedLog {
                 topic_id: partition.topic.id,
                 partition: partition.index,
@@ -368,7 +368,7 @@ impl Lookup {
         let view = |log: &Log| log.view_since(expected);
         let found = partition.read_view(view, |view| self.search(expected, view));
         let found = found.and_then(|found| {
-            partition.check_intact(found.filter(|_| expected.is_some()).map(|it| it.offset)).map(|()| found)
+            partition.repair().check_intact(found.filter(|_| expected.is_some()).map(|it| it.offset)).map(|()| found)
         });
         let local = found.map_err(|error| code_of(partition, &error))?;
         let visible = move |found: Option<TimestampOffset>| match found {
@@ -419,7 +419,7 @@ fn code_of(partition: &Partition, error: &LogError) -> ErrorCode {
     partition.note_error(error);
     match error {
         LogError::Io { .. } | LogError::Damaged { .. } => partition.failure_error(),
-        LogError::Corrupt { .. } if partition.may_be_repaired() => partition.failure_error(),
+        LogError::Corrupt { .. } if partition.repair().may_be_repaired() => partition.failure_error(),
         LogError::BadRecord { .. } => ErrorCode::INVALID_RECORD,
         _ => ErrorCode::UNKNOWN_SERVER_ERROR,
     }

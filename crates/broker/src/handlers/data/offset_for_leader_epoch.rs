@@ -77,7 +77,7 @@ fn end_of_epoch(
     Partition::check_epoch_known(&partition.log(), epoch)?;
     // A follower that starts from the remote tier asks for the epoch before a record's, which may be a foreign one. It
     // needs this log's history, whereas a consumer has brought its epoch from a mirror's source.
-    let foreign_end = if is_follower { None } else { partition.foreign_epoch_end(epoch) };
+    let foreign_end = if is_follower { None } else { partition.mirror().foreign_epoch_end(epoch) };
     let end = foreign_end.or_else(|| partition.end_offset_for_epoch(epoch));
     Ok(end.map_or((NO_EPOCH, -1), |end| (end.epoch.0, end.end_offset.0)))
 }

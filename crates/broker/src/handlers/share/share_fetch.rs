@@ -134,7 +134,7 @@ fn respond(
         match (target.share, target.acquired) {
             (Ok(share), Some(AcquiredSlice { slice, ranges })) => {
                 (data.records, data.acquired_records) = (Some(Records::Gap(slice.len)), ranges);
-                share.partition.count_fetched(slice.len, false);
+                share.partition.traffic().count_fetched(slice.len, false);
                 let (len, owner) = (slice.len as u64, Arc::clone(&share.partition));
                 *range = Some(FileRange {
                     file: slice.file,

@@ -356,7 +356,7 @@ fn the_offsets_below_the_log_start_are_missing_while_they_are_within_retention()
         let assignment = Arc::clone(&copy.copier.assignment);
         assert_eq!(assignment.missing_offsets(), Some(0));
 
-        assignment.partition.follow_source_start(Offset(3), assignment.epoch);
+        assignment.partition.mirror().follow_source_start(Offset(3), assignment.epoch);
         assert_eq!(copy.copier.retention_lookup(1000), lookup, "{config:?}");
         if let Some(timestamp) = lookup {
             assert_eq!(assignment.missing_offsets(), Some(3));

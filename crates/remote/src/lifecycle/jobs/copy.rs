@@ -30,7 +30,8 @@ impl Context<'_> {
     async fn is_due(&self, candidate: &Candidate) -> Result<bool> {
         let Some(min_age_ms) = candidate.min_age_ms else { return Ok(true) };
         let base = candidate.segment.base_offset;
-        let timestamp = self.on_pool(&self.resources.exporters, move |it, _| it.segment_max_timestamp(base)).await?;
+        let timestamp =
+            self.on_pool(&self.resources.exporters, move |it, _| it.tiering().segment_max_timestamp(base)).await?;
         // A timestamp in the future must not keep the segment on the disk.
         Ok(!(0..min_age_ms).contains(&self.env().now_ms().saturating_sub(timestamp)))
     }
@@ -45,7 +46,8 @@ impl Context<'_> {
             self.check_ownership().await?;
         }
         let base = local.base_offset;
-        let export = self.on_pool(&self.resources.exporters, move |it, log| it.export_segment(log, base)).await;
+        let export =
+            self.on_pool(&self.resources.exporters, move |it, log| it.tiering().export_segment(log, base)).await;
         self.check_retained(local)?;
         let export = export?;
         let segment = self.start_copy(&export).await?;
@@ -59,7 +61,7 @@ impl Context<'_> {
         let replica = self.unchanged_replica()?;
         let copied_to = replica.log().copied_to();
         if (segment.start_offset..=segment.last_offset).contains(&copied_to) {
-            replica.set_highest_remote_offset(&self.log, Some(segment.last_offset));
+            replica.tiering().set_highest_remote_offset(&self.log, Some(segment.last_offset));
         }
         Ok(())
     }

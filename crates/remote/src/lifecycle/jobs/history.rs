@@ -71,7 +71,8 @@ impl Context<'_> {
     /// A mirror gets its records from its source again.
     fn may_have_tail(&self) -> bool {
         let uploads_segments = matches!(self.role, Role::Replica(policy) if !policy.tiering.copy_disabled);
-        uploads_segments && self.replica.as_ref().is_some_and(|it| it.has_relay() && !it.awaits_promotion())
+        uploads_segments
+            && self.replica.as_ref().is_some_and(|it| it.relay().is_enabled() && !it.mirror().awaits_promotion())
     }
 
     async fn store_responds(&self, deadline: Instant) -> bool {
@@ -169,7 +170,8 @@ impl Context<'_> {
                 Vec::new()
             }
         };
-        self.on_pool(&self.resources.checkpointers, move |replica, log| replica.complete_epochs(log, &epochs)).await
+        self.on_pool(&self.resources.checkpointers, move |replica, log| replica.tiering().complete_epochs(log, &epochs))
+            .await
     }
 
     /// If it succeeds, the offsets that are still missing at the log start count as deleted.

@@ -8,7 +8,7 @@ fn rolled_segments_are_copied_once_and_counted() {
         let node = Node::new(&[]);
         pass(5).await;
         node.assert_remote(&[0, 2, 4]);
-        assert_eq!(node.partition.highest_remote_offset(), Some(Offset(5)));
+        assert_eq!(node.partition.tiering().highest_remote_offset(), Some(Offset(5)));
         let bytes = Some(f64::from(3 * node.segments()[0].size));
         assert_eq!(sample(&node.metrics, "remotecopybytes_total{topic=\"t\"}"), bytes);
         assert_eq!(sample(&node.metrics, "remotelogsizebytes{topic=\"t\"}"), bytes);
@@ -42,7 +42,7 @@ fn failed_copies_back_off_and_write_at_most_one_record() {
             assert_eq!(node.segments(), first);
             assert!((10.0..20.0).contains(&sample(&node.metrics, "remotecopyerrors_total").unwrap()));
             assert!(sample(&node.metrics, "failing_seconds") > Some(298.0));
-            assert_eq!(node.partition.highest_remote_offset(), None);
+            assert_eq!(node.partition.tiering().highest_remote_offset(), None);
             node.heal().await;
             node.assert_remote(&[0, 2, 4]);
             assert_eq!(node.status().failure, None);
@@ -141,7 +141,7 @@ fn a_log_that_stays_locked_delays_no_other_partition() {
         node.assert_remote(&[0, 2, 4]);
         drop(hung);
         pass(3).await;
-        assert_eq!(other.highest_remote_offset(), Some(Offset(1)));
+        assert_eq!(other.tiering().highest_remote_offset(), Some(Offset(1)));
     });
 }
 
@@ -153,7 +153,7 @@ fn a_segment_that_is_damaged_during_its_upload_does_not_count_as_copied() {
         pass(2).await;
         node.world.disk.flip_bit(Path::new("/a/t-0/00000000000000000000.log"), 30, 0);
         node.heal().await;
-        assert_eq!(node.partition.highest_remote_offset(), None);
+        assert_eq!(node.partition.tiering().highest_remote_offset(), None);
         assert!(!node.keys().iter().any(|key| key.ends_with(".rsm-manifest")));
     });
 }

@@ -108,7 +108,7 @@ fn a_failed_deletion_is_retried_and_does_not_keep_other_segments() {
         assert_eq!(node.segments().iter().map(|it| it.state).collect::<Vec<_>>(), [SegmentState::DeleteStarted]);
         node.heal().await;
         node.assert_remote(&[]);
-        assert_eq!(node.partition.highest_remote_offset(), Some(Offset(5)));
+        assert_eq!(node.partition.tiering().highest_remote_offset(), Some(Offset(5)));
     });
 }
 

@@ -169,9 +169,9 @@ fn lost_leader_epochs_come_from_the_store_on_leaders_and_followers() {
             world.disk.remove_file(Path::new("/a/t-0/leader-epoch-checkpoint")).unwrap();
             let node = World { catalog: Catalog::in_memory(), ..world }.start(1, &[]);
             node.elect(leader, 2, &[leader]);
-            assert!(!node.partition.tiered_log().has_all_epochs);
+            assert!(!node.partition.tiering().tiered_log().has_all_epochs);
             pass(3).await;
-            assert_eq!(node.partition.tiered_log().epochs[..1], epochs(&[(0, 0)]));
+            assert_eq!(node.partition.tiering().tiered_log().epochs[..1], epochs(&[(0, 0)]));
             assert_eq!(node.offsets(), [0, 4, 6]);
         });
     }
@@ -186,7 +186,7 @@ fn segments_whose_metadata_is_lost_are_registered_again() {
         node.world.catalog.lose_records();
         node.world.catalog.insert(unfinished);
         pass(10).await;
-        assert_eq!(node.partition.highest_remote_offset(), Some(Offset(3)));
+        assert_eq!(node.partition.tiering().highest_remote_offset(), Some(Offset(3)));
         node.fail(Some(Operation::Put), Faults::outage());
         pass(2 * SWEEP_AGE).await;
         assert_eq!(node.offsets(), [0, 4, 6]);
@@ -260,7 +260,7 @@ fn a_wrong_store_raises_no_log_start_and_gets_no_copy() {
             pass(2 * SWEEP_AGE).await;
             assert_eq!(node.offsets(), [0, 4, 8]);
             assert_eq!(node.segments()[0].start_offset, Offset::ZERO);
-            assert_eq!(node.partition.highest_remote_offset(), Some(Offset(7)));
+            assert_eq!(node.partition.tiering().highest_remote_offset(), Some(Offset(7)));
         });
     }
 }

@@ -26,7 +26,7 @@ fn the_time_since_a_follower_has_caught_up_decides_on_a_copy_and_not_the_age_of_
             sleep(6 * SECOND).await;
             append_at(world, [0, 10, 20]);
             world.follow(1, &[]).await;
-            assert!(!world.partition(0).awaits_repair());
+            assert!(!world.partition(0).repair().awaits_repair());
 
             sleep(away * SECOND).await;
             append_at(world, [30, 40, 50]);

@@ -27,7 +27,7 @@ fn a_truncation_near_damage_keeps_the_intact_records_and_the_directory() {
                 assert!(!partition.has_condition(Condition::Lost));
                 assert_eq!(partition.has_condition(Condition::Kept), damaged == 3);
                 assert!(damaged < 3 || !partition.has_condition(Condition::Damaged));
-                assert_eq!(partition.find_damage(), damaged < 3);
+                assert_eq!(partition.repair().find_damage(), damaged < 3);
                 for offset in (0..5).filter(|offset| *offset != damaged || damaged >= 3).map(Offset) {
                     assert_eq!(read(&partition.log(), offset, 1), read(&world.leaders.partition(2, 0).log, offset, 1));
                 }
@@ -43,7 +43,7 @@ fn a_known_hole_in_the_tail_hides_no_earlier_damage_from_a_truncation() {
         world.leaders.partition(2, 0).high_watermark = Some(6);
         world.follow(1, &[1; 9]).await;
         world.disk.flip_bit(SEGMENT.as_ref(), 7 * size, 7);
-        assert!(world.partition(0).find_damage());
+        assert!(world.partition(0).repair().find_damage());
         world.disk.flip_bit(SEGMENT.as_ref(), size, 7);
         world.elect_with(6, &[4]);
         until("the new batch is copied", || world.offsets(0) == (0, 6, 10)).await;

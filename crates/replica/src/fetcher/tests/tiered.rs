@@ -132,7 +132,7 @@ fn a_log_that_diverges_in_its_remote_range_starts_again_like_a_new_one() {
             let partition = world.partition(0);
             assert_eq!(partition.local_log_start_offset(), Offset(restart));
             assert_eq!(partition.log().leader_epochs(), world.leaders.partition(2, 0).log.leader_epochs());
-            assert!(partition.highest_remote_offset() < Some(Offset(15)));
+            assert!(partition.tiering().highest_remote_offset() < Some(Offset(15)));
         });
     }
 }
@@ -154,13 +154,13 @@ fn damage_that_no_replica_restores_ends_once_its_segment_is_copied() {
             world.follow_tiered(Store::default(), 0, 20);
             world.caught_up(2, 0).await;
             let partition = world.partition(0);
-            assert!(!partition.find_damage());
+            assert!(!partition.repair().find_damage());
             let _task =
                 crate::repair::start(&world.storage, &world.replicas, &world.config, Box::new(Image::default)).unwrap();
             world.disk.flip_bit("/a/t-0/00000000000000000020.log".as_ref(), 100, 0);
-            assert!(partition.find_damage());
+            assert!(partition.repair().find_damage());
             until("the repair gives up", || is_copied_first || partition.has_condition(Condition::Lost)).await;
-            partition.set_highest_remote_offset(&partition.tiered_log(), Some(Offset(39)));
+            partition.tiering().set_highest_remote_offset(&partition.tiering().tiered_log(), Some(Offset(39)));
             until("the segment is dropped", || partition.has_condition(Condition::Repaired)).await;
             assert!(!partition.has_condition(Condition::Damaged) && !partition.has_condition(Condition::Lost));
             assert!(partition.is_remote(Offset(0)) && partition.is_remote(Offset(39)));

@@ -98,7 +98,7 @@ fn a_flush_is_urgent_if_a_setting_demands_it_or_the_roll_queue_lags() {
     assert!(world.partition(1, &[("flush.ms", "5")]).is_flush_urgent());
     let partition = world.partition(2, &[]);
     let is_urgent_after = |seconds| {
-        partition.take_roll_flush(Duration::from_secs(seconds));
+        partition.flushes().take_roll_flush(Duration::from_secs(seconds));
         partition.is_flush_urgent()
     };
     assert_eq!([0, 6, 1].map(is_urgent_after), [false, true, false]);

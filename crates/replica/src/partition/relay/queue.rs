@@ -138,7 +138,7 @@ impl RelayQueue {
     /// Holds no records from now on, and releases those of `partitions`.
     pub fn begin_shutdown<'p>(&self, partitions: impl Iterator<Item = &'p Arc<Partition>>) {
         self.is_shutting_down.store(true, Ordering::Relaxed);
-        partitions.filter(|it| it.has_relay()).for_each(|it| it.waiters.wake_for(Interest::Append));
+        partitions.filter(|it| it.relay().is_enabled()).for_each(|it| it.waiters.wake_for(Interest::Append));
     }
 
     pub(super) fn is_shutting_down(&self) -> bool {

@@ -3,7 +3,7 @@
 use milena_log::{Checkpoint, Log, LogError};
 use milena_types::Offset;
 
-use crate::partition::{FutureReplica, Partition};
+use crate::partition::{FutureReplica, MoveView};
 
 impl FutureReplica {
     /// Follows a change of the locked source. After a failure the log takes no more records, so the move stalls.
@@ -25,10 +25,10 @@ impl FutureReplica {
     }
 }
 
-impl Partition {
+impl MoveView<'_> {
     /// Makes a future replica copy the log again from `offset` on. Returns the checkpoint to write then.
-    pub(crate) fn rewind_future(&self, offset: Offset) -> Option<Checkpoint> {
-        let _log = self.log();
+    pub(crate) fn rewind_future(self, offset: Offset) -> Option<Checkpoint> {
+        let _log = self.partition.log();
         let future = self.future()?;
         future.discard_chunk();
         future.rewind_to(offset);
@@ -36,8 +36,8 @@ impl Partition {
     }
 
     /// Truncates a future replica that startup has found to a prefix of the log.
-    pub(crate) fn align_future(&self, future: &FutureReplica) -> Result<(), LogError> {
-        let source = self.log();
+    pub(crate) fn align_future(self, future: &FutureReplica) -> Result<(), LogError> {
+        let source = self.partition.log();
         future.log_mut().truncate_to_common_epoch(&source)
     }
 }

@@ -68,7 +68,7 @@ impl Partition {
             self.waiters.wake();
             if reason == Deletion::Requested {
                 // At startup, the leader epochs decide between the checkpoint and its copy.
-                self.flush_finished_soon();
+                self.flushes().flush_finished_soon();
             }
         }
         Ok(start)

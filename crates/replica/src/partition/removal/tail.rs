@@ -46,7 +46,7 @@ pub(super) struct DivergedRecords {
     pub follows_hole: bool,
     /// The end of the records that this replica had acknowledged with acks=1 when it was deposed early.
     pub keep_to: Offset,
-    /// The epoch of the log's last cut. Compaction and retention may have made the leader's cut end lower.
+    /// The epoch of the log's last rejoin point. Compaction and retention may have made the leader truncate lower.
     pub rejoined_in: Option<LeaderEpoch>,
 }
 

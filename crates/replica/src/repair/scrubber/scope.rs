@@ -23,8 +23,8 @@ impl Scope {
         let log = partition.observe_log();
         let end = log.log_end_offset();
         // A sole replica's next pass is a day away.
-        let size =
-            Some(log.size()).filter(|size| *size > SMALL_BYTES && partition.has_peers() && !partition.has_damage());
+        let size = Some(log.size())
+            .filter(|size| *size > SMALL_BYTES && partition.repair().has_peers() && !partition.repair().has_damage());
         let view = size.map(|_| log.view_of_all());
         let growth = log.expected_growth(now_ms, SOON_MS);
         drop(log);
@@ -102,7 +102,7 @@ mod tests {
         let partition = log_of(8, ("retention.bytes", "5000000"), &[1, 2]);
         (0..2).for_each(|_| partition.age_recent());
         assert_eq!(read_offsets(&partition, 9 * HOUR_MS), 3..8);
-        partition.mark_stale(Offset(1)).unwrap();
+        partition.compaction().mark_stale(Offset(1)).unwrap();
         assert_eq!(read_offsets(&partition, 9 * HOUR_MS), 0..8);
     }
 }

@@ -115,7 +115,7 @@ fn a_future_replica_without_its_source_is_set_aside() {
         let node = node(1);
         node.alter("/b");
         node.copy();
-        let future = node.partition(0).future().unwrap().log().dir().to_owned();
+        let future = node.partition(0).log_move().future().unwrap().log().dir().to_owned();
         let disk = node.stop();
         disk.remove_dir_all(Path::new("/a/t-0")).unwrap();
         if has_wrong_id {

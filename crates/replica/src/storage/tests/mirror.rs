@@ -92,7 +92,7 @@ impl Node {
         let epoch = partition.leader_epoch();
         let end = partition.log_end_offset();
         let bytes = batch.base_offset(end.0).leader_epoch(epoch.0).build().unwrap();
-        partition.append_mirrored(&bytes, epoch, end, NOW).map(drop)
+        partition.mirror_writer().append(&bytes, epoch, end, NOW).map(drop)
     }
 
     fn mirror_pair(&self, timestamp: i64) {
@@ -103,14 +103,14 @@ impl Node {
         let partition = self.partition(0);
         let mut bytes = Vec::new();
         push_fillers(&mut bytes, partition.log_end_offset()..Offset(offset), partition.leader_epoch());
-        partition.append_mirrored(&bytes, partition.leader_epoch(), partition.log_end_offset(), NOW).unwrap();
+        partition.mirror_writer().append(&bytes, partition.leader_epoch(), partition.log_end_offset(), NOW).unwrap();
     }
 
     /// Fetches all of the leader's records.
     fn replicate(&self, leader: &Self) {
         let source = leader.partition(0);
         let partition = self.partition(0);
-        let mut from = partition.fetch_position(source.leader_epoch()).unwrap();
+        let mut from = partition.follower().fetch_position(source.leader_epoch()).unwrap();
         while let Some(found) = source.read(from.offset, 1 << 20, true, Isolation::LogEnd).unwrap() {
             let mut bytes = vec![0; found.slice.len];
             found.slice.file.read_exact_at(&mut bytes, found.slice.position).unwrap();
@@ -131,7 +131,7 @@ impl Node {
             CleanerConfig { map_bytes: 1 << 16, load_factor: 0.9, buffer_bytes: 0, decompressed_bytes: 1 << 16 };
         let task = CleanTask { first_dirty: Offset(0), end, now_ms: NOW, delete_retention_ms: 1, max_record_bytes: 99 };
         let cleaned = Cleaner::new(config).clean(partition.log_mutex(), task, &mut Committed(end)).unwrap();
-        partition.set_cleaned_to(Some(cleaned.end));
+        partition.compaction().set_cleaned_to(Some(cleaned.end));
         Checkpoint::ALL.into_iter().for_each(|which| self.storage.checkpoint(&self.replicas, which).unwrap());
     }
 
@@ -142,7 +142,7 @@ impl Node {
     /// Neither the startup, the scrubber nor `log verify` finds a loss.
     fn assert_intact(self) {
         let partition = self.partition(0);
-        partition.find_damage();
+        partition.repair().find_damage();
         assert_eq!(partition.log().damage().next(), None);
         assert!(!partition.has_condition(Condition::Lost) && !partition.has_condition(Condition::Incomplete));
         let dir = partition.log().dir().to_owned();
@@ -186,7 +186,7 @@ fn a_copy_is_appended_only_at_the_log_end_that_its_leader_has_seen() {
         node.mirror_pair(NOW);
         let append = |base_offset, epoch, end| {
             let bytes = pair(BatchBuilder::new(), NOW).base_offset(base_offset).leader_epoch(epoch).build().unwrap();
-            node.partition(0).append_mirrored(&bytes, LeaderEpoch(epoch), Offset(end), NOW)
+            node.partition(0).mirror_writer().append(&bytes, LeaderEpoch(epoch), Offset(end), NOW)
         };
         assert!(matches!(append(2, FIRST + 1, 2), Err(AppendError::NotLeader)));
         assert!(matches!(append(2, FIRST, 0), Err(AppendError::NotLeader)));
@@ -210,7 +210,7 @@ fn batches_that_a_producer_could_not_append_are_copied_and_recovered() {
         }
         let node = node.reboot(false, leading(FIRST + 1), &[COPYING]).reboot(true, leading(FIRST + 2), &[COPYING]);
         assert_eq!(node.extent(), 0..12);
-        assert_eq!(node.partition(0).open_transactions(), [(7, Offset(6))]);
+        assert_eq!(node.partition(0).mirror().open_transactions(), [(7, Offset(6))]);
         node.assert_intact();
     });
 }
@@ -223,7 +223,7 @@ fn the_log_start_follows_the_sources_up_to_the_high_watermark_while_the_leader_c
         node.publish(&led_by(1, FIRST, &[1, 2]), &[COPYING]).unwrap();
         node.mirror_pair(NOW);
         let follow = |offset, epoch| {
-            node.partition(0).follow_source_start(Offset(offset), LeaderEpoch(epoch));
+            node.partition(0).mirror().follow_source_start(Offset(offset), LeaderEpoch(epoch));
             node.extent().start
         };
         assert_eq!([follow(1, FIRST - 1), follow(1, FIRST), follow(0, FIRST), follow(9, FIRST)], [0, 1, 1, 2]);

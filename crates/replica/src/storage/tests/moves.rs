@@ -100,7 +100,7 @@ fn a_move_ends_in_its_destination_with_all_records_and_leaves_nothing() {
     node.append_offset().unwrap();
     node.finish();
     node.append_offset().unwrap();
-    assert_eq!((node.partition(0).directory().index(), node.partition(0).is_moving()), (1, false));
+    assert_eq!((node.partition(0).directory().index(), node.partition(0).log_move().is_moving()), (1, false));
     assert_eq!(node.positions(), ["/b/t-0"]);
     node.check_records();
     assert_eq!(node.partition(0).high_watermark(), Offset(4));
@@ -133,7 +133,7 @@ fn moving_back_ends_a_move_and_its_copy_is_deleted() {
     node.copy();
     assert_eq!(node.alter("/a"), ErrorCode::NONE);
     node.finish();
-    assert_eq!((node.positions(), node.partition(0).is_moving()), (vec!["/a/t-0".to_owned()], false));
+    assert_eq!((node.positions(), node.partition(0).log_move().is_moving()), (vec!["/a/t-0".to_owned()], false));
     node.storage.delete_due();
     assert!(node.disk.list(Path::new("/b")).unwrap().iter().all(|entry| !entry.name.starts_with("t-0")));
 }
@@ -181,7 +181,7 @@ fn a_full_disk_stalls_a_move_and_a_failed_one_cancels_it() {
     assert_eq!(node.alter("/b"), ErrorCode::NONE);
     node.fail(FaultKind::NoSpace, StepKind::Write, "-future");
     node.copy();
-    assert!(node.partition(0).is_moving() && !node.storage.mover().has_caught_up());
+    assert!(node.partition(0).log_move().is_moving() && !node.storage.mover().has_caught_up());
     node.disk.clear_faults();
     node.copy();
     assert!(node.storage.mover().has_caught_up());
@@ -190,7 +190,7 @@ fn a_full_disk_stalls_a_move_and_a_failed_one_cancels_it() {
     node.finish();
     assert_eq!(node.offline(), [1]);
     node.storage.end_failed_moves(&node.replicas, &node.replicas.take_offline());
-    assert!(!node.partition(0).is_moving());
+    assert!(!node.partition(0).log_move().is_moving());
     assert_eq!(node.append_offset().unwrap(), 3);
 }
 
@@ -202,11 +202,11 @@ fn the_copy_of_a_failed_directorys_partition_is_closed_cleanly() {
     let partition = node.partition(0);
     node.storage.directories()[0].fail(&"broken");
     node.storage.end_failed_moves(&node.replicas, &node.replicas.take_offline());
-    assert!(!partition.is_moving());
+    assert!(!partition.log_move().is_moving());
     drop(partition);
     let disk = node.stop();
     let node = Node::start(&disk, id(101));
-    let future = node.partition(0).future().unwrap();
+    let future = node.partition(0).log_move().future().unwrap();
     let log = future.log();
     assert_eq!((log.log_end_offset(), log.recovery_point()), (Offset(1), Offset(1)));
 }
@@ -306,7 +306,7 @@ fn crash(at: Option<u64>, power_loss: bool) -> u64 {
     let end = node.append_offset().unwrap();
     node.copy();
     node.finish();
-    assert!(!partition.is_moving());
+    assert!(!partition.log_move().is_moving());
     assert_eq!(partition.high_watermark(), Offset(end));
     node.append_offset().unwrap();
     node.check_records();
@@ -359,18 +359,18 @@ fn a_move_whose_copy_has_lost_records_is_not_resumed() {
     let node = node(1);
     assert_eq!(node.alter("/b"), ErrorCode::NONE);
     node.copy();
-    let segment = node.partition(0).future().unwrap().log().dir().join("00000000000000000000.log");
+    let segment = node.partition(0).log_move().future().unwrap().log().dir().join("00000000000000000000.log");
     let disk = node.stop();
     disk.open(&segment, milena_io::OpenMode::Write).unwrap().truncate(0).unwrap();
     let node = Node::start(&disk, id(101));
-    assert!(!node.partition(0).is_moving());
+    assert!(!node.partition(0).log_move().is_moving());
     node.check_records();
 }
 
 #[test]
 fn a_leader_that_awaits_a_repair_is_not_moved() {
     let node = node(1);
-    node.partition(0).mark_stale(Offset(1)).unwrap();
+    node.partition(0).compaction().mark_stale(Offset(1)).unwrap();
     node.partition(0).apply_leadership(&led_by(1, 1, &[1])).unwrap();
     assert_eq!(node.alter("/b"), ErrorCode::KAFKA_STORAGE_ERROR);
 }
@@ -379,5 +379,5 @@ fn a_leader_that_awaits_a_repair_is_not_moved() {
 fn a_sole_replica_can_tell_a_later_follower_that_nothing_has_expired() {
     let node = node(1);
     node.append_offsets(2);
-    assert_eq!(node.partition(0).compaction_report().unrecorded_to, Offset::ZERO);
+    assert_eq!(node.partition(0).compaction().report().unrecorded_to, Offset::ZERO);
 }

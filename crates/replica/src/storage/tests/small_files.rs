@@ -103,7 +103,7 @@ impl Case {
             if self.role != Role::Sole {
                 follower_fetch(partition, 2, 6, 0);
             }
-            partition.set_cleaned_to(Some(Offset(4)));
+            partition.compaction().set_cleaned_to(Some(Offset(4)));
             partition.log_mut().flush().unwrap();
         }
         broker.partitions[0].advance_start(Offset(3), Deletion::Expired).unwrap();
@@ -128,13 +128,16 @@ impl Case {
         let broker = self.start(disk, 1);
         assert_eq!(broker.storage.previous_broker_epoch().is_some(), self.is_clean, "{what}");
         for (partition, start) in broker.partitions.iter().zip([3, 0]) {
-            assert!(!Checkpoint::ALL.into_iter().any(|which| partition.is_stale(which)), "{what}: it counts as short");
+            assert!(
+                !Checkpoint::ALL.into_iter().any(|which| partition.checkpoints().is_stale(which)),
+                "{what}: it counts as short"
+            );
             retention::delete_old_segments(partition, &broker.storage).unwrap();
             assert_eq!(partition.log_start_offset()..partition.log_end_offset(), Offset(start)..Offset(8), "{what}");
             assert_eq!(partition.log().segment_base_offsets().next(), Some(Offset(start / 2 * 2)), "{what}");
             assert_eq!(partition.log().leader_epochs()[0].start_offset, Offset(start), "{what}");
             assert!(partition.high_watermark() <= Offset(6) || self.role == Role::Sole, "{what}");
-            assert!(partition.cleaned_to() <= Some(Offset(8)), "{what}");
+            assert!(partition.compaction().cleaned_to() <= Some(Offset(8)), "{what}");
             for offset in start..8 {
                 assert!(partition.read(Offset(offset), 1, true, Isolation::LogEnd).unwrap().is_some(), "{what}");
             }
@@ -249,7 +252,10 @@ fn without_a_copy_a_high_watermark_above_a_closed_log_is_no_loss() {
         let disk = Case { is_clean: true, ..case }.stopped(true);
         remove_copies(&disk);
         set_byte(&disk, HIGH_WATERMARK, OFFSET, b'9');
-        case.start(&disk, 1).partitions.iter().for_each(|it| assert!(!it.is_stale(Checkpoint::HighWatermark)));
+        case.start(&disk, 1)
+            .partitions
+            .iter()
+            .for_each(|it| assert!(!it.checkpoints().is_stale(Checkpoint::HighWatermark)));
     });
 }
 

@@ -50,7 +50,7 @@ fn the_default_floor_follows_the_size_of_the_volume() {
         node.storage.set_min_free_bytes(setting);
         node.disk.set_capacity(Path::new("/a"), total);
         assert_eq!(node.storage.directories()[0].free_space().map(|it| it.floor), floor);
-        let spent = node.partition(0).reserve_space(Work::Repair, u64::MAX).and_then(|mut it| it.spend(1));
+        let spent = node.partition(0).space().reserve(Work::Repair, u64::MAX).and_then(|mut it| it.spend(1));
         assert_eq!(spent.is_ok(), floor.is_none());
     }
 }
@@ -75,7 +75,7 @@ fn each_kind_of_work_leaves_its_margin() {
     use Work::{Compaction, Copy, Cut, Move, Repair};
     for (work, margin) in [(Repair, 32_000), (Copy, 32_000), (Move, 32_000), (Cut, 8000), (Compaction, 4000)] {
         let node = node("/a", margin + 100);
-        let fits = |bytes| node.partition(0).reserve_space(work, bytes).is_ok();
+        let fits = |bytes| node.partition(0).space().reserve(work, bytes).is_ok();
         assert_eq!([101, 100].map(fits), [false, true], "{work:?}");
         node.leave_free("/a", 0);
         assert_eq!([1, 0].map(fits), [false, true], "{work:?}");
@@ -87,8 +87,8 @@ fn directories_share_reservations_only_on_one_volume() {
     for roots in [["/", "/"], ["/a", "/b"]] {
         let node = node(roots[0], 4 * FLOOR + 100);
         node.leave_free(roots[1], 4 * FLOOR + 100);
-        let fits = |bytes| node.partition(1).reserve_space(Work::Repair, bytes).is_ok();
-        let mut held = node.partition(0).reserve_space(Work::Repair, 60).unwrap();
+        let fits = |bytes| node.partition(1).space().reserve(Work::Repair, bytes).is_ok();
+        let mut held = node.partition(0).space().reserve(Work::Repair, 60).unwrap();
         held.spend(10).unwrap();
         node.write_file("/a/written", 10);
         assert_eq!([40, 41].map(fits), [true, roots[0] != roots[1]]);
@@ -100,7 +100,7 @@ fn directories_share_reservations_only_on_one_volume() {
 #[test]
 fn work_stops_when_others_use_its_space_and_not_for_an_old_reading() {
     let node = node("/a", 4 * FLOOR + 100);
-    let mut held = node.partition(0).reserve_space(Work::Repair, 100).unwrap();
+    let mut held = node.partition(0).space().reserve(Work::Repair, 100).unwrap();
     node.write_file("/b/elsewhere", 50);
     held.spend(1).unwrap();
     node.append(0).unwrap();
@@ -112,15 +112,15 @@ fn work_stops_when_others_use_its_space_and_not_for_an_old_reading() {
 fn the_condition_lasts_while_any_work_of_a_hosted_replica_waits() {
     let node = node("/a", 100);
     let partition = node.partition(0);
-    assert!(partition.reserve_space(Work::Repair, 5).is_err() && partition.reserve_space(Work::Cut, 6).is_err());
-    partition.end_space_wait(Work::Cut);
+    assert!(partition.space().reserve(Work::Repair, 5).is_err() && partition.space().reserve(Work::Cut, 6).is_err());
+    partition.space().end_wait(Work::Cut);
     node.storage.refresh_space(&node.replicas);
     let detail = "a repair needs 5 bytes and must leave 32000 free, but 100 are available in /a";
     assert_eq!(node.details(Condition::AwaitsSpace), [detail]);
-    assert!(partition.reserve_space(Work::Repair, 0).is_ok() && node.storage.conditions().list().is_empty());
+    assert!(partition.space().reserve(Work::Repair, 0).is_ok() && node.storage.conditions().list().is_empty());
 
     node.storage.remove_replicas(&node.replicas, &[Arc::clone(&partition)]);
-    assert!(partition.reserve_space(Work::Repair, 5).is_err());
+    assert!(partition.space().reserve(Work::Repair, 5).is_err());
     node.storage.refresh_space(&node.replicas);
     assert!(node.storage.conditions().list().is_empty());
 }
@@ -130,19 +130,19 @@ fn a_move_copies_nothing_until_its_records_and_cut_files_fit() {
     let node = node("/b", FLOOR);
     node.append_offsets(20);
     node.write_file("/a/t-0/00000000000000000007.log.1.cut", 500);
-    node.partition(0).check_kept_files();
+    node.partition(0).repair().check_kept_files();
     node.alter("/b");
     let needed = 4 * FLOOR + node.partition(0).log().size() + 500;
     node.leave_free("/b", needed - 1);
     node.copy();
-    assert_eq!(node.partition(0).future().unwrap().log().size(), 0);
+    assert_eq!(node.partition(0).log_move().future().unwrap().log().size(), 0);
     assert!(node.details(Condition::AwaitsSpace)[0].ends_with("in /b"));
-    assert!(!node.partition(0).is_being_copied(), "compaction goes on");
+    assert!(!node.partition(0).log_move().is_being_copied(), "compaction goes on");
 
     // The indexes and the leader epochs take a few bytes.
     node.leave_free("/b", needed + 100);
     node.copy();
-    assert!(node.partition(0).is_being_copied());
+    assert!(node.partition(0).log_move().is_being_copied());
     node.finish();
     assert_eq!(node.positions(), ["/b/t-0"]);
     assert!(node.details(Condition::AwaitsSpace).is_empty());
@@ -154,9 +154,9 @@ fn a_cancelled_move_ends_its_wait_and_releases_its_space() {
         let node = node("/b", FLOOR);
         node.alter("/b");
         node.leave_free("/b", 4 * FLOOR + spare);
-        let future = node.partition(0).future().unwrap();
-        assert_eq!(node.partition(0).reserve_for_move(&future).is_ok(), spare > 0);
-        let fits = || node.partition(1).reserve_space(Work::Repair, spare).is_ok();
+        let future = node.partition(0).log_move().future().unwrap();
+        assert_eq!(node.partition(0).log_move().reserve_remaining(&future).is_ok(), spare > 0);
+        let fits = || node.partition(1).space().reserve(Work::Repair, spare).is_ok();
         assert_eq!(fits(), spare == 0);
         node.alter("/a");
         assert!(fits() && node.details(Condition::AwaitsSpace).is_empty());
@@ -232,7 +232,7 @@ fn a_coordinator_stays_in_a_full_directory_down_to_half_the_floor() {
     for (free, lacks) in [(FLOOR, [false, false]), (FLOOR / 2, [true, false]), (FLOOR / 2 - 1, [true, true])] {
         node.leave_free("/", free);
         node.storage.refresh_space(&node.replicas);
-        assert_eq!([&*node.partition(0), &offsets].map(Partition::lacks_space_to_lead), lacks, "{free}");
+        assert_eq!([&*node.partition(0), &offsets].map(|it| it.space().lacks_space_to_lead()), lacks, "{free}");
     }
 }
 

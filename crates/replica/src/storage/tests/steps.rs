@@ -61,7 +61,7 @@ fn perform(operation: Operation, node: &Node) {
     let (storage, partition) = (&node.storage, node.partition(1));
     match operation {
         Operation::Roll => drop(append(node, 100 * SEGMENT_MS)),
-        Operation::Flush => partition.flush_now(),
+        Operation::Flush => partition.flushes().flush_now(),
         Operation::Retention => {
             let _ = partition.advance_start(Offset(3), Deletion::Expired);
             delete_old_segments_or_log(&partition, storage);

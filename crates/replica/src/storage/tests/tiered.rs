@@ -86,7 +86,7 @@ impl Tiered {
     }
 
     fn export(&self, base_offset: i64) -> Result<SegmentExport, TieringError> {
-        self.partition.export_segment(&self.partition.tiered_log(), Offset(base_offset))
+        self.partition.tiering().export_segment(&self.partition.tiering().tiered_log(), Offset(base_offset))
     }
 
     fn adoption(&self, base_offset: i64) -> RemoteCheck {
@@ -96,16 +96,26 @@ impl Tiered {
     }
 
     fn finish_check(&self, check: &RemoteCheck) -> Result<(), TieringError> {
-        self.storage.finish_remote_check(&self.replicas, &self.partition, &self.partition.tiered_log(), check.clone())
+        self.storage.finish_remote_check(
+            &self.replicas,
+            &self.partition,
+            &self.partition.tiering().tiered_log(),
+            check.clone(),
+        )
     }
 
     fn raise_log_start(&self, offset: i64) -> Result<(), TieringError> {
-        self.storage.raise_log_start(&self.replicas, &self.partition, &self.partition.tiered_log(), Offset(offset))
+        self.storage.raise_log_start(
+            &self.replicas,
+            &self.partition,
+            &self.partition.tiering().tiered_log(),
+            Offset(offset),
+        )
     }
 
     /// Runs retention with this highest remote offset, and returns the [`offsets`](Self::offsets).
     fn retain(&self, highest: Option<i64>) -> [i64; 3] {
-        self.partition.set_highest_remote_offset(&self.partition.tiered_log(), highest.map(Offset));
+        self.partition.tiering().set_highest_remote_offset(&self.partition.tiering().tiered_log(), highest.map(Offset));
         crate::retention::tiered::delete_old_segments(&self.partition, &self.storage, &self.replicas);
         self.offsets()
     }
@@ -120,12 +130,12 @@ impl Tiered {
     }
 
     fn epochs(&self) -> Vec<(i32, i64)> {
-        self.partition.tiered_log().epochs.iter().map(|entry| (entry.epoch.0, entry.start_offset.0)).collect()
+        self.partition.tiering().tiered_log().epochs.iter().map(|entry| (entry.epoch.0, entry.start_offset.0)).collect()
     }
 
     /// The first offset and the marker of each aborted transaction.
     fn aborted(&self) -> Vec<(i64, i64)> {
-        let (_, aborted) = self.partition.aborted_between(Offset(0), Offset::MAX).unwrap();
+        let (_, aborted) = self.partition.tiering().aborted_between(Offset(0), Offset::MAX).unwrap();
         aborted.iter().map(|aborted| (aborted.first_offset.0, aborted.last_offset.0)).collect()
     }
 

@@ -13,8 +13,8 @@ pub(super) fn report<'t>(topic: &str, hosted: &'t Topics, config: &BrokerConfig,
     let selected = hosted.iter().take_while(|_| topic.is_empty()).chain(hosted.by_name(topic));
     let topics = selected.filter_map(|topic| {
         let partition = topic.partitions().next()?;
-        let bytes = Route::ALL.map(|route| partition.cross_rack_bytes(route).cast_signed());
-        let is_enabled = partition.has_relay();
+        let bytes = Route::ALL.map(|route| partition.traffic().cross_rack_bytes(route).cast_signed());
+        let is_enabled = partition.relay().is_enabled();
         let name = topic.identity.name.as_str().into();
         (is_enabled || bytes.iter().any(|it| *it > 0)).then(|| RelayTopic {
             name,

@@ -114,7 +114,7 @@ impl Fetch {
         offset: Offset,
     ) -> Result<Option<EpochEnd>, ErrorCode> {
         match self.is_consumer() {
-            true => partition.consumers_diverging_epoch(last_fetched, offset),
+            true => partition.mirror().consumers_diverging_epoch(last_fetched, offset),
             false => partition.diverging_epoch(last_fetched, offset),
         }
     }

@@ -70,7 +70,7 @@ pub(super) fn record_progress(fetch: &mut Fetch, state: &FetchState, config: &Br
         let Ok(partition) = &slot.partition else { return };
         let stays_out = |well| partition.does_without(id, |isr| can_spare(image.cluster(), partition, isr, id, well));
         let is_eligible = is_eligible && !substitutes.as_deref().is_some_and(stays_out);
-        let released = (fetch.relay == RelayMode::Pointers).then(|| partition.released_offset(slot.offset));
+        let released = (fetch.relay == RelayMode::Pointers).then(|| partition.relay().released_offset(slot.offset));
         let fetch =
             FollowerFetch { id, broker_epoch, is_eligible, offset: slot.offset, log_start: slot.log_start, released };
         let recorded = match is_stale {
@@ -81,7 +81,7 @@ pub(super) fn record_progress(fetch: &mut Fetch, state: &FetchState, config: &Br
             state.isr_changes.submit(partition);
         }
         if slot.sent_high_watermark < 0 && recorded.is_ok() {
-            partition.note_resumed_fetch(id, slot.offset, slot.max_bytes);
+            partition.repair().note_resumed_fetch(id, slot.offset, slot.max_bytes);
         }
         let is_in_sync = recorded.is_ok_and(|recorded| recorded.is_in_sync);
         slot.is_in_sync = is_in_sync;

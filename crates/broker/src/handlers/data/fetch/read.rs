@@ -236,7 +236,7 @@ fn read_relayed(
     if read.error != ErrorCode::NONE || read.is_redirected() {
         return false;
     }
-    match partition.relayed(follower.id, slot.offset, pointers) {
+    match partition.relay().lookup(follower.id, slot.offset, pointers) {
         Relayed::Held => {}
         Relayed::Stored => read.route = Some(Route::Store),
         Relayed::Direct(end, route) => {
@@ -245,7 +245,8 @@ fn read_relayed(
                 .unwrap_or_else(|error| read.fail(error));
         }
     }
-    read.route == Some(Route::Store) || (read.high_watermark > slot.sent_high_watermark && partition.is_relaying())
+    read.route == Some(Route::Store)
+        || (read.high_watermark > slot.sent_high_watermark && partition.relay().is_relaying())
 }
 
 fn read_slot(read: &mut PartitionRead, slot: &Slot, fetch: &Fetch, left: i64, at_least_one: bool) {
@@ -272,7 +273,9 @@ fn read_partition(
     match epochs.current {
         current if !fetch.allows_follower => partition.check_leader(current)?,
         // It looks like a follower, but its offsets may be those of a lost log.
-        _ if partition.awaits_remote_check() && !fetch.is_repair => return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        _ if partition.tiering().awaits_remote_check() && !fetch.is_repair => {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
         Some(current) => partition.check_leader_epoch(current)?,
         None => {}
     }
@@ -292,7 +295,10 @@ fn read_partition(
     }
     if !partition.reaches(slot.offset) {
         // A consumer that has come from a mirror's source waits for the copy. An error would reset its offset.
-        if fetch.is_consumer() && partition.awaits_promotion() && slot.offset >= partition.local_log_start_offset() {
+        if fetch.is_consumer()
+            && partition.mirror().awaits_promotion()
+            && slot.offset >= partition.local_log_start_offset()
+        {
             return Ok(());
         }
         return read_remote(read, partition, slot, fetch, left, at_least_one);
@@ -368,7 +374,7 @@ fn code_of(partition: &Partition, fetch: &Fetch, error: &LogError) -> ErrorCode 
     }
     tracing::error!(%partition, %error, "a read failed");
     match error {
-        LogError::Corrupt { .. } if !partition.may_be_repaired() => ErrorCode::CORRUPT_MESSAGE,
+        LogError::Corrupt { .. } if !partition.repair().may_be_repaired() => ErrorCode::CORRUPT_MESSAGE,
         _ => partition.failure_error(),
     }
 }
@@ -491,7 +497,7 @@ mod tests {
         };
         assert_eq!(missing(), Some((Offset(5), Offset(10))));
         for (cleaned_to, expected) in [(10, None), (6, None), (5, Some((Offset(5), Offset(10))))] {
-            partition.set_cleaned_to(Some(Offset(cleaned_to)));
+            partition.compaction().set_cleaned_to(Some(Offset(cleaned_to)));
             assert_eq!(missing(), expected, "{cleaned_to}");
         }
     }

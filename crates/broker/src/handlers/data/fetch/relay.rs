@@ -41,7 +41,7 @@ pub(super) fn count(mode: RelayMode, slots: &[Slot], read: &Read) {
     for (slot, read) in slots.iter().zip(&*read.partitions).filter(|(_, read)| read.has_records()) {
         let route = read.route.unwrap_or(unrelayed);
         let bytes = if route == Route::Store { pointed.remove(&slot.topic.id).unwrap_or(0) } else { read.len() };
-        slot.partition.iter().for_each(|partition| partition.count_cross_rack(route, bytes));
+        slot.partition.iter().for_each(|partition| partition.traffic().count_cross_rack(route, bytes));
     }
 }
 

@@ -90,7 +90,7 @@ pub(super) fn respond(
     fill_gaps(out, &gaps, large);
     for read in &*read.partitions {
         if let Some(partition) = &read.partition {
-            partition.count_fetched(read.len(), fetch.follower.is_some());
+            partition.traffic().count_fetched(read.len(), fetch.follower.is_some());
         }
     }
     if let Some(follower) = fetch.follower {
@@ -128,7 +128,9 @@ fn put_message(
     out: &mut Outgoing,
 ) -> Result<Reused<Gap>, RequestError> {
     let failed = listed.iter().filter(|&&at| is_failure(reads[at].error));
-    failed.flat_map(|&at| &slots[at].partition).for_each(|partition| partition.count_failure(Traffic::FailedFetches));
+    failed
+        .flat_map(|&at| &slots[at].partition)
+        .for_each(|partition| partition.traffic().count_failure(Traffic::FailedFetches));
     let responses = topics(fetch, slots, listed, reads, copied);
     let mut response = FetchResponse { session_id, responses, pointers: pointers.to_vec(), ..Default::default() };
     if fetch.version >= FIRST_LEADER_VERSION && reads.iter().any(|read| is_misdirected(read.error)) {

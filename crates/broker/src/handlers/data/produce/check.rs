@@ -187,10 +187,10 @@ fn check_part<'f>(
                 part.fail(ErrorCode::INVALID_REQUIRED_ACKS, None);
             } else if is_internal(&partition.topic.name) {
                 part.fail(ErrorCode::INVALID_TOPIC_EXCEPTION, None);
-            } else if partition.is_read_only() {
+            } else if partition.mirror().is_read_only() {
                 // Before the checks of producer epochs and schemas, whose errors a producer does not retry.
                 part.fail_read_only(&partition);
-                partition.postpone(&batch);
+                partition.mirror().postpone(&batch);
             } else if !batch.is_transactional() {
                 check_batch(part, &batch, &partition);
             }

@@ -205,7 +205,7 @@ impl ProducePart {
     /// Whether the batch is acknowledged only once it is committed.
     #[inline]
     pub(super) fn awaits_commit(&self, partition: &Partition, ticket: CommitTicket) -> bool {
-        self.awaits_isr || (self.awaits_leader && partition.is_delayed_by_relay(ticket))
+        self.awaits_isr || (self.awaits_leader && partition.relay().delays(ticket))
     }
 
     /// Whether the outcome is final. The part fails if it can no longer be committed, the worker never processed it, or
@@ -280,7 +280,7 @@ impl ProducePart {
     /// Rejects the batch with an error that producers retry until the topic takes writes.
     #[cold]
     pub(super) fn fail_read_only(&mut self, partition: &Partition) {
-        let message = match partition.is_frozen() {
+        let message = match partition.mirror().is_frozen() {
             true => "The topic is frozen. It takes writes again after `milena mirror freeze --undo`",
             false => "The topic is a read-only mirror. It takes writes after `milena mirror promote`",
         };

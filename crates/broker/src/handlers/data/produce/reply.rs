@@ -51,7 +51,9 @@ pub(super) fn check_unacknowledged(request: &Request, plan: &Plan) -> Result<(),
 #[cold]
 fn count_failures(request: &Request, plan: &Plan) {
     let failed = plan.parts(request).iter().filter(|part| is_failure(part.error) && !part.replaced);
-    failed.flat_map(|part| &part.partition).for_each(|partition| partition.count_failure(Traffic::FailedProduces));
+    failed
+        .flat_map(|part| &part.partition)
+        .for_each(|partition| partition.traffic().count_failure(Traffic::FailedProduces));
 }
 
 /// Encodes the response to a request.

@@ -19,7 +19,7 @@ fn written(seed: u64, log_start: i64) -> Node {
     partition.advance_start(Offset(log_start), Deletion::Expired).unwrap();
     node.apply_retention();
     partition.flush(true).unwrap();
-    partition.set_cleaned_to(Some(Offset(8)));
+    partition.compaction().set_cleaned_to(Some(Offset(8)));
     Checkpoint::ALL.into_iter().for_each(|which| node.storage.checkpoint(&node.replicas, which).unwrap());
     node
 }
@@ -59,7 +59,7 @@ fn a_running_or_returning_replica_is_cut_before_it_takes_any_role() {
                     let partition = node.partition(0);
                     assert_eq!(node.extent(), extent, "{cut}");
                     assert_eq!(partition.high_watermark().0, extent.end);
-                    assert!(partition.cleaned_to() <= Some(Offset(extent.end)));
+                    assert!(partition.compaction().cleaned_to() <= Some(Offset(extent.end)));
                     assert_eq!(node.kept(), BTreeSet::from_iter(kept_from..12));
                     assert_eq!(partition.has_condition(Condition::Kept), kept_from < 12);
                     assert!(!partition.has_condition(Condition::Lost));
@@ -119,7 +119,7 @@ fn a_moved_log_that_retention_has_emptied_is_not_cut_again() {
         assert_eq!(node.alter("/b"), ErrorCode::NONE);
         node.copy();
         node.publish(&leading(FIRST), &REJOINED).unwrap();
-        assert_eq!(node.partition(0).future().unwrap().log().log_end_offset(), Offset(2));
+        assert_eq!(node.partition(0).log_move().future().unwrap().log().log_end_offset(), Offset(2));
         node.fill_to(20);
         node.finish();
         assert_eq!(node.partition(0).directory().index(), 1);

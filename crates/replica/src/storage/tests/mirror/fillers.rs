@@ -54,10 +54,10 @@ fn fillers_are_replicated_and_recovered_and_have_no_time() {
 fn a_new_follower_starts_inside_a_filler() {
     run(|| {
         let leader = sparse();
-        leader.partition(0).follow_source_start(Offset(FAR - 5), LeaderEpoch(FIRST));
+        leader.partition(0).mirror().follow_source_start(Offset(FAR - 5), LeaderEpoch(FIRST));
         let follower = Node::mirror(following(FIRST));
-        let from = follower.partition(0).fetch_position(LeaderEpoch(FIRST)).unwrap();
-        follower.partition(0).truncate_as_follower(&from, Truncation::LeaderStart(Offset(FAR - 5))).unwrap();
+        let from = follower.partition(0).follower().fetch_position(LeaderEpoch(FIRST)).unwrap();
+        follower.partition(0).follower().truncate(&from, Truncation::LeaderStart(Offset(FAR - 5))).unwrap();
         follower.replicate(&leader);
         let node = follower.reboot(true, leading(FIRST + 1), &[COPYING]);
         assert_eq!(node.extent(), FAR - 5..FAR + 2);
@@ -134,7 +134,7 @@ fn a_damaged_filler_is_found_and_repaired() {
         let partition = node.partition(0);
         let intact = partition.log().read_batch(Offset(12)).unwrap();
         node.disk.flip_bit(&file(12, "log"), 24, 0);
-        partition.find_damage();
+        partition.repair().find_damage();
         let damage = partition.log().damage().next().unwrap().clone();
         assert_eq!(damage.offsets, Offset(12)..Offset(12 + MAX_FILLER_OFFSETS));
         let mut patch = partition.log().begin_patch(&damage, Offset(12), false);

@@ -15,7 +15,10 @@ fn batch_of(producer_id: i64) -> BatchBuilder {
 
 impl Node {
     fn seal(&self) -> Result<i64, AppendError> {
-        self.partition(0).seal(self.partition(0).leader_epoch(), FLOOR, NOW).map(|ticket| ticket.end_offset.0)
+        self.partition(0)
+            .mirror_writer()
+            .seal(self.partition(0).leader_epoch(), FLOOR, NOW)
+            .map(|ticket| ticket.end_offset.0)
     }
 
     fn rejection(&self, batch: BatchBuilder) -> Option<ProducerAppendError> {
@@ -75,7 +78,7 @@ fn no_batch_overtakes_one_that_has_waited_for_the_topic() {
     run(|| {
         let batch = |sequence| pair(BatchBuilder::new().producer(1, 0, sequence), NOW);
         let node = Node::boot(&SimDisk::new(0), leading(0), &[FROZEN]);
-        node.partition(0).postpone(&Batch::parse(&batch(4).build().unwrap()).unwrap());
+        node.partition(0).mirror().postpone(&Batch::parse(&batch(4).build().unwrap()).unwrap());
         node.publish(&leading(0), &[]).unwrap();
         assert_eq!(node.rejection(batch(6)), Some(ProducerAppendError::OutOfOrderSequence));
         assert_eq!(node.rejection(pair(BatchBuilder::new().producer(1, 0, 4), 0)), None);
@@ -93,13 +96,13 @@ fn a_new_leader_writes_only_the_missing_part_of_a_seal() {
             let node = Node::boot(&SimDisk::new(0), following(PROMOTION), &[PROMOTING]);
             node.replicate(&leader);
             let partition = node.partition(0);
-            let from = partition.fetch_position(LeaderEpoch(PROMOTION)).unwrap();
+            let from = partition.follower().fetch_position(LeaderEpoch(PROMOTION)).unwrap();
             let truncation = Truncation::LeaderEnd(Offset(replicated));
             node.storage.truncate(&node.replicas, &[TruncationRequest { partition, from, truncation }]);
             node.publish(&leading(PROMOTION + 1), &[PROMOTING]).unwrap();
             assert_eq!([node.extent().end, node.seal().unwrap()], [replicated, 22]);
             assert_eq!(node.partition(0).last_stable_offset(), Offset(22));
-            let (_, aborted) = node.partition(0).aborted_between(Offset(0), Offset(22)).unwrap();
+            let (_, aborted) = node.partition(0).tiering().aborted_between(Offset(0), Offset(22)).unwrap();
             assert_eq!(Vec::from_iter(aborted.iter().map(|it| it.first_offset.0)), [1, 7]);
         }
     });
@@ -145,9 +148,10 @@ fn a_foreign_epoch_ends_with_the_copied_records_for_consumers_only() {
         let leader = Node::mirror(leading(FIRST));
         let follower = Node::mirror(following(FIRST));
         leader.mirror_pair(NOW);
-        let end = |epoch| leader.partition(0).foreign_epoch_end(LeaderEpoch(epoch)).map(|end| end.end_offset.0);
+        let end =
+            |epoch| leader.partition(0).mirror().foreign_epoch_end(LeaderEpoch(epoch)).map(|end| end.end_offset.0);
         let diverging = |node: &Node, offset| {
-            let diverging = node.partition(0).consumers_diverging_epoch(LeaderEpoch(7), Offset(offset));
+            let diverging = node.partition(0).mirror().consumers_diverging_epoch(LeaderEpoch(7), Offset(offset));
             diverging.unwrap().map(|end| end.end_offset.0)
         };
         assert_eq!([3, 4, FIRST - 1, FIRST].map(end), [None, Some(i64::MAX), Some(i64::MAX), None]);
@@ -176,8 +180,8 @@ fn the_skipped_epochs_do_not_count_as_an_unclean_election() {
             node.mirror_pair(NOW);
             node.publish(&following(epoch), &[COPYING]).unwrap();
             let partition = node.partition(0);
-            let from = partition.fetch_position(LeaderEpoch(epoch)).unwrap();
-            partition.truncate_as_follower(&from, Truncation::LeaderEnd(Offset(0))).unwrap();
+            let from = partition.follower().fetch_position(LeaderEpoch(epoch)).unwrap();
+            partition.follower().truncate(&from, Truncation::LeaderEnd(Offset(0))).unwrap();
             assert_eq!(partition.has_condition(Condition::Kept), is_kept);
         }
     });

@@ -11,7 +11,7 @@ use crate::settings::PartitionSettings;
 
 impl Tiered {
     fn assert_waits(&self) {
-        assert!(self.partition.awaits_remote_check() && self.partition.tiered_log().is_leader);
+        assert!(self.partition.tiering().awaits_remote_check() && self.partition.tiering().tiered_log().is_leader);
         assert_eq!(self.partition.check_leader(None), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         assert!(matches!(self.partition.append_as_leader(&mut [], &[], 0), Err(AppendError::NotLeader)));
         assert!(matches!(self.raise_log_start(0), Err(TieringError::NotReady)));
@@ -71,7 +71,7 @@ fn a_power_loss_at_any_step_of_an_adoption_repeats_it() {
             node.disk.crash_at(Some(node.disk.steps() + seed / 3));
             let is_complete = node.finish_check(&check).is_ok() && !node.disk.has_crashed();
             let node = node.lose_power(5);
-            if node.partition.awaits_remote_check() {
+            if node.partition.tiering().awaits_remote_check() {
                 node.finish_check(&check).unwrap();
             }
             node.assert_continues();
@@ -180,7 +180,7 @@ fn rebuilt_epochs_justify_nothing_until_they_are_completed() {
     run(|| {
         for content in ["", "garbage"] {
             let (node, _) = Tiered::offloaded(0);
-            let epochs = node.partition.tiered_log().epochs;
+            let epochs = node.partition.tiering().tiered_log().epochs;
             let disk = node.stop();
             replace_file(&disk, Path::new("/a/t-0/leader-epoch-checkpoint"), content.as_bytes()).unwrap();
             disk.remove_file(&Path::new("/a").join(Checkpoint::HighWatermark.file_name())).unwrap();
@@ -190,10 +190,10 @@ fn rebuilt_epochs_justify_nothing_until_they_are_completed() {
             assert!(matches!(node.raise_log_start(4), Err(TieringError::NotReady)));
             let divergence = || node.partition.diverging_epoch(epochs[0].epoch, Offset(4));
             assert_eq!(divergence(), Err(ErrorCode::KAFKA_STORAGE_ERROR));
-            node.partition.complete_epochs(&node.partition.tiered_log(), &epochs[..2]).unwrap();
+            node.partition.tiering().complete_epochs(&node.partition.tiering().tiered_log(), &epochs[..2]).unwrap();
             assert_eq!(divergence().unwrap().unwrap().end_offset, epochs[1].start_offset);
             let node = node.lose_power(6);
-            assert_eq!(node.partition.tiered_log().epochs[..4], epochs);
+            assert_eq!(node.partition.tiering().tiered_log().epochs[..4], epochs);
             assert_eq!(node.offsets()[..2], [0, 4]);
             node.export(4).unwrap();
         }

@@ -12,12 +12,12 @@ fn a_cut_into_the_remote_tier_continues_after_an_earlier_segment_without_a_marke
         let check = Tiered::filled(0, &[]).adoption(0);
         let (node, _) = Tiered::offloaded(0);
         let node = Tiered::start(&node.stop(), FIRST, &[COPYING, ("milena.mirror.cut.0", "100000:3")]);
-        let log = node.partition.tiered_log();
+        let log = node.partition.tiering().tiered_log();
         let has_given_up = |(epoch, offset)| log.has_given_up(Some(LeaderEpoch(epoch)), Offset(offset));
         assert_eq!([(1, 2), (1, 3), (FIRST, 3)].map(has_given_up), [false, true, false]);
         node.finish_check(&check).unwrap();
         assert_eq!(node.offsets(), [0, 2, 2]);
-        assert_eq!(node.partition.open_transactions(), [(7, Offset(1))]);
+        assert_eq!(node.partition.mirror().open_transactions(), [(7, Offset(1))]);
     });
 }
 
@@ -28,7 +28,7 @@ fn a_mirror_skips_offsets_only_with_fillers_whose_segments_can_be_copied() {
         node.finish_check(&RemoteCheck::StartAt(Offset(9))).unwrap();
         let mut fillers = Vec::new();
         push_fillers(&mut fillers, Offset(0)..Offset(3 << 30), LeaderEpoch(FIRST));
-        node.partition.append_mirrored(&fillers, LeaderEpoch(FIRST), Offset(0), 0).unwrap();
+        node.partition.mirror_writer().append(&fillers, LeaderEpoch(FIRST), Offset(0), 0).unwrap();
         assert_eq!(node.export(0).unwrap().end_offset.0, i64::from(i32::MAX));
     });
 }

@@ -92,11 +92,11 @@ fn a_log_start_inside_the_remote_range_survives_a_power_loss() {
 fn disabling_forgets_the_copies() {
     run(|| {
         let (node, _) = Tiered::offloaded(0);
-        let before = node.partition.tiered_log();
+        let before = node.partition.tiering().tiered_log();
         node.partition.set_settings(settings(&[]));
         node.partition.set_settings(tiered_settings(&[]));
-        node.partition.set_highest_remote_offset(&before, Some(Offset(5)));
-        assert_eq!(node.partition.highest_remote_offset(), None);
+        node.partition.tiering().set_highest_remote_offset(&before, Some(Offset(5)));
+        assert_eq!(node.partition.tiering().highest_remote_offset(), None);
         assert_eq!(node.offsets(), [4, 4, 8]);
         assert_eq!(node.export(4).unwrap().epoch_checkpoint, b"0\n1\n2 4\n");
     });
@@ -132,7 +132,7 @@ fn a_move_keeps_the_highest_remote_offset_and_the_aborts_of_remote_records() {
         node.storage.finish_moves(&node.replicas, Vec::from_iter(ReplicaMove::of(&node.partition)));
         assert_eq!(node.partition.directory().index(), 1);
         node.partition.flush(false).unwrap();
-        assert_eq!(node.partition.highest_remote_offset(), Some(Offset(3)));
+        assert_eq!(node.partition.tiering().highest_remote_offset(), Some(Offset(3)));
         assert_eq!(node.aborted(), [(1, 5)]);
         let node = node.lose_power(4);
         assert_eq!(node.offsets(), [0, 4, 8]);
