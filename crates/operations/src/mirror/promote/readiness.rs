@@ -19,8 +19,7 @@
 //!
 //! The command begins at 10 s. The source has ended at offset 7 since 1 s, and the copy ends there too. The
 //! quiet time before the command does not count, so the topic is ready once it is complete as of 15 s. If the
-//! source takes offset
-//! 7 at 12 s, the copy must reach 8, and the 5 s begin again with the first reading of that end.
+//! source takes offset 7 at 12 s, the copy must reach 8, and the 5 s begin again with the first reading of that end.
 
 use std::time::Duration;
 
