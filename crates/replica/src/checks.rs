@@ -1,4 +1,4 @@
-//! The partitions that the repair thread must look at.
+//! The partitions that the repair thread must check.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    /// Without a check, the partition's log has recorded its damage already.
+    /// Queues a partition. `check` is `None` if its log has recorded the damage already.
     pub(crate) fn add(&self, id: PartitionId, check: Option<Check>) {
         let mut partitions = self.partitions.lock();
         let known = partitions.entry(id).or_default();

@@ -49,16 +49,22 @@ impl LeaderlessLogs {
         let mut state = self.0.lock();
         for (id, log) in &mut logs {
             log.report.is_intact &= !state.are_all_doubtful;
-            match state.logs.remove(id).filter(|known| known.report == log.report) {
-                Some(known) => *log = known,
-                None => _ = state.unsent.insert(*id),
+
+            // A log with an unchanged report keeps the controller's response to it.
+            if let Some(known) = state.logs.remove(id).filter(|known| known.report == log.report) {
+                *log = known;
+            } else {
+                state.unsent.insert(*id);
             }
         }
         state.unsent.retain(|id| logs.contains_key(id));
         state.logs = logs;
-        let has_news = !state.unsent.is_empty();
-        state.version += u64::from(has_news);
-        has_news
+
+        let has_unsent = !state.unsent.is_empty();
+        if has_unsent {
+            state.version += 1;
+        }
+        has_unsent
     }
 
     /// Reports no log as intact in this run, because the files and the metadata may be from different times. A replica
@@ -66,7 +72,9 @@ impl LeaderlessLogs {
     pub fn mark_all_doubtful(&self) {
         let mut state = self.0.lock();
         state.are_all_doubtful = true;
-        state.logs.values_mut().for_each(|log| log.report.is_intact = false);
+        for log in state.logs.values_mut() {
+            log.report.is_intact = false;
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -85,11 +93,13 @@ impl LeaderlessLogs {
     /// The reports for the next heartbeat. They are repeated, because a new controller has none.
     pub fn next_reports(&self) -> Vec<LogReport<'static>> {
         let State { logs, unsent, .. } = &mut *self.0.lock();
+        // A new round begins once the last one is complete, or with every heartbeat if one can carry all logs.
         if unsent.is_empty() || logs.len() <= MAX_REPORTS {
             unsent.extend(logs.keys());
         }
+
         let mut next = Vec::from_iter(unsent.iter().copied());
-        // Without ELR, an incomplete replica that is not reported is elected.
+        // Incomplete replicas go first: without ELR, one that is not reported is elected.
         next.sort_indirect_by_key(|id| !logs[id].report.is_incomplete);
         *unsent = next.split_off(next.len().min(MAX_REPORTS)).into_iter().collect_set();
         next.iter().map(|id| logs[id].report.clone()).collect()
@@ -102,12 +112,14 @@ impl LeaderlessLogs {
             log.awaited.clear();
             log.best = None;
         }
+
         for election in elections {
             if let Some(log) = state.logs.get_mut(&(election.topic_id, election.partition)) {
                 log.awaited = BrokerId::list_from_wire(&election.awaited).to_vec();
                 log.best = BrokerId::from_wire(election.best);
             }
         }
+
         let awaited = state.logs.values().flat_map(|log| &log.awaited).copied().collect_set();
         if !awaited.is_empty() && awaited != state.awaited {
             tracing::warn!(

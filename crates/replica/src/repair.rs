@@ -93,6 +93,7 @@ pub fn start(
         metrics: Arc::default(),
     };
     storage.env().metrics().register(Arc::clone(&context.metrics));
+
     storage.env().spawn_networked("repair", |shutdown| async move {
         let mut scrubber = Scrubber::new(&context);
         let mut queue =
@@ -117,11 +118,12 @@ struct Retry {
     histories: Histories,
 }
 
+/// The partitions that wait for a check or a repair.
 struct Queue<'q> {
     context: &'q Context,
     shutdown: &'q Shutdown,
     retries: BTreeMap<PartitionId, Retry>,
-    /// Until when a check is ignored.
+    /// The recent checks, each with the time until which it is not repeated.
     checked: BTreeMap<(PartitionId, Check), Instant>,
 }
 
@@ -132,15 +134,21 @@ impl Queue<'_> {
             self.checked.retain(|_, until| *until > Instant::now());
             for (id, check) in checks.take() {
                 let Some(partition) = self.context.partition(id) else { continue };
-                check.into_iter().for_each(|check| self.check(&partition, check));
+                if let Some(check) = check {
+                    self.check(&partition, check);
+                }
+
+                // New damage ends a slow backoff, but not the backoff after a failed attempt.
                 let retry =
                     self.retries.entry(id).or_insert(Retry { due: Instant::now(), failures: 0, histories: Vec::new() });
                 if partition.repair().awaits_repair() && retry.failures == 0 {
                     retry.due = Instant::now();
                 }
             }
+
             self.repair_due().await;
-            // Lets the scrubber and a shutdown in.
+
+            // The scrubber and the shutdown share this task, and get their turn here.
             tokio::time::sleep(Duration::from_millis(10)).await;
             match self.retries.values().map(|retry| retry.due).min() {
                 Some(due) => _ = timeout_at(due, checks.added.notified()).await,
@@ -153,16 +161,18 @@ impl Queue<'_> {
         if self.checked.contains_key(&(partition.id(), check)) {
             return;
         }
+
         let started = Instant::now();
         let (offset, max_bytes) = match check {
             Check::Segment(offset) => (offset, u64::MAX),
             Check::Read(offset, bytes) => (offset, bytes),
         };
         if !partition.repair().has_peers() {
-            // A sole replica loses nothing with the local copy of a remote segment.
+            // With replication factor 1 there is no replica to fetch from, but tiered storage may have the segment.
             drop_local_copy(partition, &self.context.storage, offset + 1);
         }
         partition.repair().scrub_segment(offset, max_bytes, || self.shutdown.is_requested());
+
         self.checked.insert((partition.id(), check), Instant::now() + RECHECK_DELAY.max(started.elapsed() * 10));
     }
 
@@ -179,20 +189,26 @@ impl Queue<'_> {
                 space: RefCell::default(),
             };
             let has_progressed = job.run(&mut sources, &mut histories).await;
+
             if histories.iter().all(|(_, it)| it.needed_bytes.is_none()) {
                 partition.space().end_wait(Work::Repair);
             }
             if has_progressed {
                 histories.clear();
             }
+
             // Negative rounds take the same time on every replica, however long an outage before them was.
             let negative_rounds = histories.iter().map(|(_, it)| it.negative_rounds).filter(|rounds| *rounds > 0).min();
             let steps = negative_rounds.unwrap_or(failures + 1);
-            let (backoff, failures) = match partition.repair().awaits_repair() {
-                _ if has_progressed => (Duration::ZERO, 0),
-                true => (MAX_BACKOFF.min(BACKOFF_STEP * steps), failures + 1),
-                false if partition.log().damage().next().is_some() => (SLOW_BACKOFF, 0),
-                false => continue,
+            let awaits_repair = partition.repair().awaits_repair();
+            let (backoff, failures) = if has_progressed {
+                (Duration::ZERO, 0)
+            } else if awaits_repair {
+                (MAX_BACKOFF.min(BACKOFF_STEP * steps), failures + 1)
+            } else if partition.log().damage().next().is_some() {
+                (SLOW_BACKOFF, 0)
+            } else {
+                continue;
             };
             self.retries.insert(id, Retry { due: Instant::now() + backoff, failures, histories });
         }

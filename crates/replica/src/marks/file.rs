@@ -14,8 +14,8 @@ use super::{Departure, Marks};
 
 /// The file in the metadata log's directory. Kafka ignores it.
 pub(crate) const MARKS_FILE: &str = "replica-evidence-checkpoint";
-/// The checksum is stored as the cache id of a directory that cannot exist, because release 5100c318 rejects a file with
-/// any other kind of line. That release writes no checksum.
+/// The checksum is stored as the cache id of a directory that cannot exist, because release 5100c318 rejects a
+/// file with any other kind of line. That release writes no checksum.
 const CHECKSUM_ID: Uuid = Uuid::ZERO;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -64,9 +64,11 @@ impl MarksFile {
         for line in lines.lines() {
             file.add_entry(&Vec::from_iter(line.split(' ')))?;
         }
+
         let checksum = file.cache_ids.remove(&CHECKSUM_ID).and_then(|it| it.strip_prefix("crc32c:")?.parse().ok());
         let is_intact = checksum.is_none_or(|checksum: u32| checksum == file.checksum());
-        (is_intact && count.parse() == Ok(lines.lines().count()) && text.ends_with('\n')).then_some(file)
+        let is_whole = count.parse() == Ok(lines.lines().count()) && text.ends_with('\n');
+        (is_intact && is_whole).then_some(file)
     }
 
     fn add_entry(&mut self, fields: &[&str]) -> Option<()> {
@@ -74,6 +76,7 @@ impl MarksFile {
             self.cache_ids.insert(directory.parse().ok()?, (*cache_id).to_owned());
             return Some(());
         }
+
         let [kind, topic, index, values @ ..] = fields else { return None };
         let marks = self.replicas.entry((topic.parse().ok()?, index.parse().ok()?)).or_default();
         match (*kind, values) {

@@ -1,5 +1,34 @@
 //! Decides what happens to one damaged range in one round of repairs. It does no I/O: each method takes the result of
 //! an action, and returns the next action.
+//!
+//! # States
+//!
+//! The state of a range is its [`DamageKind`], with the [`History`] of its earlier rounds.
+//!
+//! | kind | first action | if no replica can help |
+//! |---|---|---|
+//! | `Missing`, `Torn` | fetch a patch | given up after 5 negative rounds, or 12 in a compacted log |
+//! | `Doubtful`, `Unanswered` | fetch a patch | a gap of compaction; `Unanswered` while a replica may have records |
+//! | `Lost` | fetch a patch | stays lost, and is fetched again later |
+//! | `Stale` | copy another replica's log | the records stay, after 10 negative rounds |
+//! | `Disputed` | fetch the other replicas' copies of the batch | this log decides the epoch |
+//! | `Files` | rewrite the segment with new indexes | |
+//! | `Restored` | replay the records, once no range needs another replica | |
+//!
+//! A round is *negative* if every other replica responds and none has the records. An outage restarts the count.
+//!
+//! Two actions can precede the first one. A range that tiered storage has is left to it after 5 rounds, or at once
+//! if it is `Lost` or `Unanswered`. After a round that lacked disk space, the next one checks the space first.
+//!
+//! # Example
+//!
+//! The offsets 10 to 19 of a follower are `Missing`, their size is unknown, and the topic is not compacted. The
+//! round fetches from offset 10. Another replica may have lost the same first records, so while it finds nothing it
+//! goes on with 11, 13, 17 and 19. If a replica serves the records from 13 on, the round installs them as a patch.
+//!
+//! If all replicas respond without records, the round is negative and ends in [`Action::Wait`]. The sixth such
+//! round in a row tries the five offsets once more with [`Accept::Committed`], and then gives the range up with
+//! [`Loss::Keep`].
 
 #[cfg(test)]
 mod tests;
@@ -40,20 +69,20 @@ pub(super) struct Facts {
 /// The rounds for a range since its log last made progress.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct History {
-    /// Those that ended in a wait.
+    /// The rounds that ended in a wait.
     pub rounds: u32,
-    /// The consecutive ones in which every other replica responded, and none had the records.
+    /// The consecutive rounds in which every other replica responded, and none had the records.
     pub negative_rounds: u32,
-    /// The disk space that the last one needed and did not get, bytes.
+    /// The disk space that the last round needed and did not get, bytes.
     pub needed_bytes: Option<u64>,
 }
 
 /// Why the other replicas have not completed a patch. The default is that they lack the next batch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Replies {
-    /// One may have the batch, but does not serve it now.
+    /// A replica may have the batch, but does not serve it now.
     pub unavailable: bool,
-    /// One has a batch there, which may be of a divergent lineage.
+    /// A replica has a batch there, which may be of a divergent lineage.
     pub uncommitted: bool,
     /// The highest of their log start offsets after the batch.
     pub log_start: Option<Offset>,
@@ -70,14 +99,14 @@ impl Replies {
 /// The batches that a patch accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Accept {
-    /// One replica's batches with the size of the hole, whatever offsets they skip. A replica has no other sign that its
-    /// topic was compacted before it copied the log.
+    /// One replica's batches with the size of the hole, whatever offsets they skip. A replica has no other sign
+    /// that its topic was compacted before it copied the log.
     SameSize,
-    /// Those that are certainly of this log's lineage.
+    /// The batches that are certainly of this log's lineage.
     Certain,
-    /// Also committed ones that contradict the epoch checkpoint, which may be wrong.
+    /// Also committed batches that contradict the epoch checkpoint, which may be wrong.
     Committed,
-    /// Also uncommitted ones. A follower whose log ends in the leader's hole can't learn the high watermark.
+    /// Also uncommitted batches. A follower whose log ends in the leader's hole can't learn the high watermark.
     Uncommitted,
 }
 
@@ -96,11 +125,11 @@ pub(super) enum Found {
 /// The fate of a range that no replica has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Loss {
-    /// Its bytes stay in the log, and the other replicas are still asked.
+    /// The range's bytes stay in the log, and the other replicas are still asked.
     Keep,
-    /// Its bytes move to a `*.cut` file, and the other replicas are still asked.
+    /// The range's bytes move to a `*.cut` file, and the other replicas are still asked.
     Cut,
-    /// Its bytes move to a `*.cut` file, and it becomes a gap like any other.
+    /// The range's bytes move to a `*.cut` file, and it becomes a gap like any other.
     Gap,
 }
 
@@ -153,9 +182,11 @@ pub(super) enum Action {
     Wait(History),
 }
 
+/// One attempt to repair a range.
 pub(super) struct Round {
     facts: Facts,
     history: History,
+    /// The replies to all fetches of this round so far.
     replies: Replies,
 }
 
@@ -164,18 +195,22 @@ impl Round {
         Self { facts, history, replies: Replies::default() }
     }
 
-    /// Another replica comes before tiered storage, because only restored batches can correct the producer state. No
-    /// record is at stake, so rounds of any kind count.
+    /// The first action of the round.
     pub(super) fn begin(&self) -> Action {
-        let is_due = self.history.rounds >= MAX_ROUNDS || !self.kind().is_pending();
+        // Another replica comes before tiered storage, because only restored batches can correct the producer state.
+        // No record is at stake, so rounds of any kind count.
+        let has_tried_replicas = self.history.rounds >= MAX_ROUNDS || !self.kind().is_pending();
+        if self.facts.is_in_remote_tier && has_tried_replicas {
+            return Action::DropLocalCopy;
+        }
+
         match self.history.needed_bytes {
-            _ if self.facts.is_in_remote_tier && is_due => Action::DropLocalCopy,
             Some(bytes) => Action::Reserve(bytes),
             None => self.repair(),
         }
     }
 
-    /// The round needs `bytes` in all. That says nothing about the other replicas.
+    /// The round needs `bytes` in all. That shows nothing about the other replicas, so the negative rounds stay.
     pub(super) fn on_no_space(&self, bytes: u64) -> Action {
         let history = History { rounds: self.history.rounds + 1, needed_bytes: Some(bytes), ..self.history };
         match self.kind() {
@@ -187,6 +222,7 @@ impl Round {
         }
     }
 
+    /// The action that the kind of damage calls for.
     pub(super) fn repair(&self) -> Action {
         let facts = &self.facts;
         match self.kind() {
@@ -201,6 +237,7 @@ impl Round {
         }
     }
 
+    /// Takes the result of [`Action::Fetch`].
     pub(super) fn on_fetched(&mut self, from: Offset, accept: Accept, found: Found, replies: Replies) -> Action {
         self.replies.add(replies);
         match found {
@@ -212,8 +249,10 @@ impl Round {
         }
     }
 
+    /// Takes the result of [`Action::Copy`]. The error has the replies if no replica has served its whole log.
     pub(super) fn on_copied(&mut self, copied: Result<(), Replies>) -> Action {
         let Err(replies) = copied else { return Action::Install(Install::Copy) };
+
         self.replies.add(replies);
         match self.kind() {
             DamageKind::Stale if self.replies.uncommitted => self.wait(0),
@@ -240,21 +279,33 @@ impl Round {
         if self.kind() == DamageKind::Torn { Loss::Cut } else { Loss::Keep }
     }
 
-    /// Tries offsets at doubling distances, and the last one. The end of another replica's damage is not known.
+    /// The action after a fetch from `from` has found nothing.
     fn fetch_after(&self, from: Offset, accept: Accept) -> Action {
         let start = self.start();
         let last = self.facts.damage.offsets.end - 1;
-        let deleted_to = self.replies.log_start.filter(|_| start == self.facts.log_start);
-        match (accept, deleted_to) {
-            (Accept::SameSize, _) => Action::Fetch(start, Accept::Certain),
-            (_, Some(offset)) => Action::RaiseLogStart(offset.min(last + 1)),
-            _ if from < last => Action::Fetch((from + (from - start + 1)).min(last), accept),
-            (Accept::Certain, _) if self.has_waited(MAX_ROUNDS) => {
-                let takes_uncommitted = self.replies.uncommitted && self.facts.is_leader;
-                Action::Fetch(start, if takes_uncommitted { Accept::Uncommitted } else { Accept::Committed })
-            }
-            _ => self.on_exhausted(),
+        if accept == Accept::SameSize {
+            return Action::Fetch(start, Accept::Certain);
         }
+
+        // Another replica has deleted the records. This log follows only if that removes none outside the range.
+        if let Some(deleted_to) = self.replies.log_start
+            && start == self.facts.log_start
+        {
+            return Action::RaiseLogStart(deleted_to.min(last + 1));
+        }
+
+        // The end of another replica's damage is not known, so try offsets at doubling distances, and the last one.
+        if from < last {
+            let next = from + (from - start + 1);
+            return Action::Fetch(next.min(last), accept);
+        }
+
+        // Batches of an uncertain lineage are the last resort before a loss.
+        if accept == Accept::Certain && self.has_waited(MAX_ROUNDS) {
+            let takes_uncommitted = self.replies.uncommitted && self.facts.is_leader;
+            return Action::Fetch(start, if takes_uncommitted { Accept::Uncommitted } else { Accept::Committed });
+        }
+        self.on_exhausted()
     }
 
     /// No replica has served any part of the range.
@@ -267,6 +318,7 @@ impl Round {
             DamageKind::Unanswered | DamageKind::Lost => self.wait(0),
             _ if may_exist => self.count_round(),
             _ if self.facts.can_delete => self.after_rounds(rounds, Action::GiveUp(self.lasting_loss())),
+            // Nothing could ever take the log past a lost range, so it becomes a gap if that is safe.
             _ => self.after_rounds(rounds, Action::SearchMarker),
         }
     }
@@ -297,6 +349,7 @@ impl Round {
         matches!(self.kind(), DamageKind::Doubtful | DamageKind::Unanswered)
     }
 
+    /// The first offset of the range that is not deleted.
     fn start(&self) -> Offset {
         self.facts.damage.offsets.start.max(self.facts.log_start)
     }

@@ -20,9 +20,10 @@ use crate::partition::{Deletion, Partition};
 use crate::retention::tiered::drop_local_copy;
 use crate::space::{Reservation, Work};
 
-/// The ranges that wait.
+/// The ranges that wait, each with its earlier rounds.
 pub(super) type Histories = Vec<(Damage, History)>;
 
+/// One attempt at all damaged ranges of a partition.
 pub(super) struct Job<'j> {
     pub context: &'j Context,
     pub shutdown: &'j Shutdown,
@@ -48,18 +49,20 @@ impl RepairHost for Job<'_> {
 }
 
 impl Job<'_> {
-    /// Returns whether it has made progress.
+    /// Runs the rounds, and saves the remaining damage. Returns whether any round has made progress.
     pub(super) async fn run(&self, sources: &mut Sources<'_>, histories: &mut Histories) -> bool {
         let partition = self.partition;
         let directory = partition.directory().index();
         let result = self.repair_all(sources, histories).await;
+
         let mut log = partition.log_mut();
         partition.repair().publish_damage(&mut log);
         let error = match result.and_then(|has_progressed| log.save_damage().map(|()| has_progressed)) {
             Ok(has_progressed) => return has_progressed,
             Err(error) => error,
         };
-        // A deletion or a move may have renamed the directory.
+
+        // An error is no fault of the disk if a deletion or a move has renamed the directory.
         if self.should_continue()
             && partition.directory().index() == directory
             && !matches!(error, LogError::Interrupted)
@@ -73,12 +76,15 @@ impl Job<'_> {
     }
 
     async fn repair_all(&self, sources: &mut Sources<'_>, histories: &mut Histories) -> Result<bool, LogError> {
+        // The kinds are declared in the order of repair.
         let mut all = Vec::from_iter(self.partition.log().damage().cloned());
         all.sort_indirect_by_key(|damage| (damage.kind, damage.offsets.start));
         self.partition.log_mut().save_damage()?;
         histories.retain(|(damage, _)| all.contains(damage));
+
         let mut has_progressed = false;
         for damage in &all {
+            // The round of an earlier range may have repaired or changed this one.
             if !self.partition.log().damage().any(|known| known == damage) {
                 continue;
             }
@@ -86,16 +92,20 @@ impl Job<'_> {
                 // Appends must not depend on a damaged file.
                 self.partition.log_mut().roll_below(damage.offsets.end, self.context.storage.env().now_ms())?;
             }
-            let at = histories.iter().position(|(known, _)| known == damage).unwrap_or_else(|| {
-                histories.push((damage.clone(), History::default()));
-                histories.len() - 1
-            });
+
+            let at = match histories.iter().position(|(known, _)| known == damage) {
+                Some(at) => at,
+                None => {
+                    histories.push((damage.clone(), History::default()));
+                    histories.len() - 1
+                }
+            };
             has_progressed |= self.run_round(damage, sources, &mut histories[at].1).await?;
         }
         Ok(has_progressed)
     }
 
-    /// Returns whether it has made progress. An error leaves the history as it is.
+    /// Returns whether the round has made progress. An error leaves the history as it is.
     async fn run_round(
         &self,
         damage: &Damage,
@@ -106,6 +116,7 @@ impl Job<'_> {
         let mut action = round.begin();
         loop {
             let result = self.execute(action, &mut round, damage, sources, history).await;
+            // Release the reservation, whatever the result.
             self.space.take();
             match result {
                 Ok(has_progressed) => return Ok(has_progressed),
@@ -127,6 +138,7 @@ impl Job<'_> {
         let partition = self.partition;
         let mut patch = self.begin_patch(damage, damage.offsets.start);
         let mut copies = Vec::new();
+
         loop {
             action = match action {
                 Action::DropLocalCopy if self.leave_to_remote_tier(damage) => return Ok(true),
@@ -139,9 +151,13 @@ impl Job<'_> {
                     let (found, replies) = self.fetch(damage, from, accept, sources, &mut patch).await?;
                     round.on_fetched(from, accept, found, replies)
                 }
-                Action::Copy { only_from_leader } => {
-                    round.on_copied(self.copy_log(damage, only_from_leader, sources).await?.map(|copy| patch = copy))
-                }
+                Action::Copy { only_from_leader } => match self.copy_log(damage, only_from_leader, sources).await? {
+                    Ok(copy) => {
+                        patch = copy;
+                        round.on_copied(Ok(()))
+                    }
+                    Err(replies) => round.on_copied(Err(replies)),
+                },
                 Action::SearchMarker => {
                     round.on_searched(may_hold_marker(partition.log_mutex(), &damage.offsets, self)?)
                 }
@@ -175,8 +191,10 @@ impl Job<'_> {
     }
 
     fn facts(&self, damage: &Damage) -> Facts {
+        // These two calls lock the log themselves, so they come before the lock below.
         let is_compacted = self.is_compacted(damage);
         let has_size = self.begin_patch(damage, damage.offsets.start).remaining_bytes().is_some();
+
         let log = self.partition.log();
         Facts {
             damage: damage.clone(),
@@ -242,8 +260,10 @@ impl Job<'_> {
         let partition = self.partition;
         let mut replies = Replies::default();
         *patch = self.begin_patch(damage, from);
+
         for source in sources.of(partition) {
             match accept {
+                // The size proves something only if all batches come from one replica, so each starts anew.
                 Accept::SameSize => {
                     let fresh = partition.log().begin_patch(damage, from, true);
                     *patch = fresh;
@@ -257,6 +277,7 @@ impl Job<'_> {
                 return Ok((Found::Equivalent, replies));
             }
         }
+
         // The other replica may still have a value whose tombstone this one has never copied.
         let compacted = partition.log().compacted();
         let cleaned_to = partition
@@ -307,6 +328,7 @@ impl Job<'_> {
                 partition.repair().add_loss(lost.offsets, format!("no replica has {damage} intact"));
             }
         }
+
         tracing::error!(%partition, "{damage} are damaged, and no replica has them");
         partition.repair().check_kept_files();
         Ok(true)
@@ -320,6 +342,8 @@ impl Job<'_> {
         Ok(self.apply(patch)?)
     }
 
+    /// Fetches all that may be compacted from the first replica that serves it whole. If none does, the inner error
+    /// has their replies.
     async fn copy_log(
         &self,
         damage: &Damage,
@@ -334,6 +358,7 @@ impl Job<'_> {
             .max(partition.compaction().cleaned_to().unwrap_or(Offset::ZERO));
         let first = partition.log().segment_base_offsets().next().expect("a log has a segment");
         let whole = Damage { offsets: first..end.min(partition.log_end_offset()), kind: DamageKind::Stale };
+
         let leader = partition.leader().filter(|_| only_from_leader);
         let mut replies = Replies::default();
         for source in sources.of(partition).into_iter().filter(|id| leader.is_none_or(|leader| leader == *id)) {
@@ -346,7 +371,7 @@ impl Job<'_> {
         Ok(Err(replies))
     }
 
-    /// Another replica's records may be superseded by ones that count as cleaned here.
+    /// Has the whole log compacted again: another replica's records may be superseded by ones that count as cleaned.
     fn mark_dirty(&self) -> Result<(), LogError> {
         if self.partition.settings().log.compact {
             self.partition.compaction().set_cleaned_to(None);
@@ -372,14 +397,16 @@ impl Job<'_> {
                 self.mark_dirty()?;
             }
             Install::Indexes => {
-                return self
-                    .apply(patch)
-                    .inspect(|()| tracing::info!(%partition, "the files of {damage} were rewritten"));
+                self.apply(patch)?;
+                tracing::info!(%partition, "the files of {damage} were rewritten");
+                return Ok(());
             }
         }
+
         let detail = format!("{} were restored from another replica", Damage { offsets: patch.offsets(), ..*damage });
         let bytes = patch.size();
         self.apply(patch)?;
+
         tracing::info!(%partition, bytes, "{detail}");
         self.context.metrics.repairs.fetch_add(1, Ordering::Relaxed);
         self.partition.set_condition(Condition::Repaired, detail);
@@ -390,29 +417,41 @@ impl Job<'_> {
         let Context { storage, replicas, .. } = self.context;
         let offsets = patch.offsets();
         self.partition.log_mut().roll_below(offsets.end, storage.env().now_ms())?;
+
         // Recovery must not take a remaining gap for a torn tail.
         self.flush()?;
         storage.checkpoint(replicas, Checkpoint::RecoveryPoint)?;
+
         patch.apply(self.partition.log_mutex(), self)?;
         self.partition.repair().check_kept_files();
         self.rewind_future(offsets.start)?;
         self.flush()
     }
 
+    /// Has a move between log directories copy the log again from `offset` on.
     fn rewind_future(&self, offset: Offset) -> Result<(), LogError> {
         let Context { storage, replicas, .. } = self.context;
-        self.partition.log_move().rewind_future(offset).map_or(Ok(()), |which| storage.checkpoint(replicas, which))
+        if let Some(which) = self.partition.log_move().rewind_future(offset) {
+            storage.checkpoint(replicas, which)?;
+        }
+        Ok(())
     }
 
+    /// Fsyncs the rolled segments. A truncation in the meantime interrupts the repair.
     fn flush(&self) -> Result<(), LogError> {
-        self.partition.flush(false)?.then_some(()).ok_or(LogError::Interrupted)
+        if self.partition.flush(false)? { Ok(()) } else { Err(LogError::Interrupted) }
     }
 
     fn rebuild_indexes(&self, damage: &Damage) -> Result<bool, LogError> {
         let partition = self.partition;
+
+        // The indexes may use the last free space, because compaction waits for them and may be all that frees some.
         let mut space = partition.space().reserve(Work::Repair, 0).ok();
-        space.iter_mut().for_each(|space| space.set_margin(Some(0)));
+        if let Some(space) = &mut space {
+            space.set_margin(Some(0));
+        }
         self.space.replace(space);
+
         self.flush()?;
         let is_rebuilt = rebuild_segment_indexes(partition.log_mutex(), damage, self)?;
         if is_rebuilt {
@@ -426,7 +465,9 @@ impl Job<'_> {
         let before = known();
         replay_restored(self.partition.log_mutex(), damage, self.is_compacted(damage), self)?;
         self.flush()?;
-        // The replay has marked the segments that it went on to. Each would replay a compacted log from its start again.
+
+        // The replay has marked the segments that it went on to. Each would replay a compacted log from its start
+        // again.
         for passed in known().iter().filter(|it| it.kind == DamageKind::Restored && !before.contains(it)) {
             self.reclassify(passed, None);
         }

@@ -61,16 +61,10 @@ impl<'s> Sources<'s> {
         while let Some(offset) = patch.next_offset() {
             let max_bytes = patch.remaining_bytes().map_or(MAX_FETCH_BYTES, |left| left.min(MAX_FETCH_BYTES));
             let accept = |data: &PartitionData<'_>| {
-                let records = data.records.map(|records| records.bytes()).filter(|bytes| !bytes.is_empty());
-                records.map(|records| {
-                    // A patch is written twice: to its own file, and then to the segments.
-                    let fetched = patch.size() + records.len() as u64;
-                    let reserve = || partition.space().reserve(Work::Repair, fetched + records.len() as u64);
-                    let space = (!patch.ends_before(records)).then(reserve).transpose();
-                    let _space = space.map_err(|_| ActionError::NoSpace(2 * fetched))?;
-                    patch.accept(records, Offset(data.high_watermark)).map_err(ActionError::Log)
-                })
+                let records = data.records.map(|records| records.bytes()).filter(|bytes| !bytes.is_empty())?;
+                Some(add_to_patch(partition, patch, records, Offset(data.high_watermark)))
             };
+
             match self.fetch(source, partition, offset, max_bytes, accept).await {
                 Ok(Some(accepted)) => match accepted? {
                     Accepted::Progress => continue,
@@ -107,16 +101,18 @@ impl<'s> Sources<'s> {
     async fn explain(&mut self, source: BrokerId, partition: &Partition, offset: Offset, error: ErrorCode) -> Replies {
         let mut reply = Replies::default();
         match error {
-            // Either its log or its committed records end here.
+            // Either its log or its committed records end here. A fetch of the next offset shows which.
             ErrorCode::NONE => {
                 let next = self.fetch(source, partition, offset + 1, 1, |_| ()).await;
                 reply.unavailable = !matches!(next, Err(ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::CORRUPT_MESSAGE));
             }
+            // The replica may have deleted the offset. A fetch at the high watermark returns its log start offset.
             ErrorCode::OFFSET_OUT_OF_RANGE => {
                 let log_start = |data: &PartitionData<'_>| Offset(data.log_start_offset);
                 let start = self.fetch(source, partition, partition.high_watermark(), 1, log_start).await;
                 reply.log_start = start.ok().filter(|start| *start > offset);
             }
+            // The replica has damage there too, which counts as lacking the records.
             ErrorCode::CORRUPT_MESSAGE => {}
             error => {
                 tracing::debug!(%partition, %source, %error, "a replica serves no records for a repair");
@@ -126,6 +122,7 @@ impl<'s> Sources<'s> {
         reply
     }
 
+    /// Sends one Fetch request to `source`, and passes the partition's data to `read`.
     async fn fetch<T>(
         &mut self,
         source: BrokerId,
@@ -136,12 +133,16 @@ impl<'s> Sources<'s> {
     ) -> Result<T, ErrorCode> {
         const UNREACHABLE: ErrorCode = ErrorCode::BROKER_NOT_AVAILABLE;
         let Context { storage, config, metrics, .. } = self.context;
+
         let broker = self.image.cluster().broker(source).filter(|broker| !broker.fenced).ok_or(UNREACHABLE)?;
         let endpoint = broker.listener(config.load().inter_broker_listener_name()).ok_or(UNREACHABLE)?;
+
+        // The connection returns to its slot only after a valid response, so a failure leaves `None` there.
         let connect =
             || Some(Peer::new(storage.env().broker_connector(TcpConnector::default()), CLIENT_ID.to_owned(), TIMEOUT));
         let slot = self.peers.entry(source).or_insert_with(connect);
         let mut peer = slot.take().ok_or(UNREACHABLE)?;
+
         let max_bytes = max_bytes as i32;
         let wanted = FetchPartition {
             partition: partition.index,
@@ -151,10 +152,12 @@ impl<'s> Sources<'s> {
         };
         let topics = vec![FetchTopic { topic_id: partition.topic.id, partitions: vec![wanted], ..Default::default() }];
         let request = FetchRequest { replica_id: DEBUGGING, max_bytes, topics, ..Default::default() };
+
         let response =
             peer.call(&endpoint.host, endpoint.port, &request, FETCH_VERSION).await.map_err(|_| UNREACHABLE)?;
         let response = response.decode().map_err(|_| UNREACHABLE)?;
         *slot = Some(peer);
+
         let data = response.responses.first().and_then(|topic| topic.partitions.first()).ok_or(UNREACHABLE)?;
         metrics.fetched_bytes.fetch_add(data.records.map_or(0, |it| it.bytes().len() as u64), Ordering::Relaxed);
         match ErrorCode(data.error_code) {
@@ -162,4 +165,23 @@ impl<'s> Sources<'s> {
             error => Err(error),
         }
     }
+}
+
+/// Adds fetched records to a patch, if there is disk space for them.
+fn add_to_patch(
+    partition: &Partition,
+    patch: &mut Patch,
+    records: &[u8],
+    high_watermark: Offset,
+) -> Result<Accepted, ActionError> {
+    // A patch is written twice: to its own file, and then to the segments.
+    let fetched = patch.size() + records.len() as u64;
+    let _space = if patch.ends_before(records) {
+        None
+    } else {
+        let space = partition.space().reserve(Work::Repair, fetched + records.len() as u64);
+        Some(space.map_err(|_| ActionError::NoSpace(2 * fetched))?)
+    };
+
+    patch.accept(records, high_watermark).map_err(ActionError::Log)
 }

@@ -5,8 +5,9 @@ use milena_types::Offset;
 
 use crate::partition::Partition;
 
-/// Logs up to this size are read whole. It takes a second at the default rate.
+/// Logs up to this size are read whole, which takes a second at the default rate.
 const SMALL_BYTES: u64 = 4 << 20;
+/// Segments that retention is expected to delete within this time are left out.
 const SOON_MS: i64 = 60_000;
 
 pub(super) struct Scope {
@@ -22,12 +23,13 @@ impl Scope {
     pub(super) fn of(partition: &Partition, now_ms: i64) -> Self {
         let log = partition.observe_log();
         let end = log.log_end_offset();
-        // A sole replica's next pass is a day away.
+        // A log with replication factor 1 is read whole, because its next pass is a day away.
         let size = Some(log.size())
             .filter(|size| *size > SMALL_BYTES && partition.repair().has_peers() && !partition.repair().has_damage());
         let view = size.map(|_| log.view_of_all());
         let growth = log.expected_growth(now_ms, SOON_MS);
         drop(log);
+
         let start =
             view.and_then(|view| view.expected_start(growth, partition.high_watermark(), now_ms + SOON_MS).ok());
         Self { start: start.unwrap_or(Offset::ZERO), end, size }
