@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use milena_log::LogError;
 use milena_runtime::{Env, ThreadPool};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -91,7 +92,9 @@ impl Mover {
     /// Requeues the stalled moves.
     pub(crate) fn retry_stalled(self: &Arc<Self>) {
         let stalled = std::mem::take(&mut self.state.lock().stalled);
-        stalled.into_iter().for_each(|replica_move| self.queue(replica_move));
+        for replica_move in stalled {
+            self.queue(replica_move);
+        }
     }
 
     /// Requeues the throttled moves if the rate limit allows it, or else returns the time until it does.
@@ -102,9 +105,12 @@ impl Mover {
         if !left.is_zero() {
             return (!state.throttled.is_empty()).then_some(left);
         }
+
         let throttled = std::mem::take(&mut state.throttled);
         drop(state);
-        throttled.into_iter().for_each(|replica_move| self.queue(replica_move));
+        for replica_move in throttled {
+            self.queue(replica_move);
+        }
         None
     }
 
@@ -129,7 +135,9 @@ impl Mover {
 
     /// Keeps these moves for a later retry.
     pub fn stall(&self, moves: Vec<ReplicaMove>) {
-        moves.iter().for_each(|replica_move| replica_move.future.release_space());
+        for replica_move in &moves {
+            replica_move.future.release_space();
+        }
         self.state.lock().stalled.extend(moves);
     }
 
@@ -144,23 +152,23 @@ impl Mover {
     pub(crate) fn copy(&self, replica_move: ReplicaMove) {
         let ReplicaMove { partition, future } = &replica_move;
         while !self.stopping.load(Ordering::Acquire) && !replica_move.is_cancelled() {
+            // A throttled move frees its thread. The maintenance thread queues it again.
             if self.state.lock().throttled_until > self.env.monotonic() {
                 self.state.lock().throttled.push(replica_move);
-                return self.throttle_changed.notify_one();
+                self.throttle_changed.notify_one();
+                return;
             }
+
             if partition.log_move().reserve_remaining(future).is_err() {
-                return self.stall(vec![replica_move]);
+                self.stall(vec![replica_move]);
+                return;
             }
-            let copied = partition.log_move().copy_chunk(future, self.env.now_ms()).and_then(|copied| {
-                if copied == 0 || future.log().needs_flush() {
-                    future.flush()?;
-                }
-                if copied == 0 { partition.log_move().copy_kept_file(future) } else { Ok(copied) }
-            });
-            match copied {
+
+            match self.copy_next(&replica_move) {
                 Ok(0) => {
                     self.state.lock().caught_up.push(replica_move);
-                    return self.health.changed.notify_one();
+                    self.health.changed.notify_one();
+                    return;
                 }
                 Ok(copied) => {
                     future.set_failing(false);
@@ -170,10 +178,20 @@ impl Mover {
                     if future.set_failing(true) {
                         tracing::error!(%partition, to = %future.directory.path().display(), %error, "a move between log directories failed and will be retried");
                     }
-                    return self.stall(vec![replica_move]);
+                    self.stall(vec![replica_move]);
+                    return;
                 }
             }
         }
+    }
+
+    /// Copies the next chunk of records or, after the last one, a `*.cut` file. Returns the bytes; 0 if none are left.
+    fn copy_next(&self, ReplicaMove { partition, future }: &ReplicaMove) -> Result<usize, LogError> {
+        let copied = partition.log_move().copy_chunk(future, self.env.now_ms())?;
+        if copied == 0 || future.log().needs_flush() {
+            future.flush()?;
+        }
+        if copied == 0 { partition.log_move().copy_kept_file(future) } else { Ok(copied) }
     }
 
     /// Counts copied bytes against the rate limit.

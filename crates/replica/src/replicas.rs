@@ -25,11 +25,18 @@ pub struct HostedTopic {
 enum HostedPartition {
     /// Unknown, or its log could not be created.
     Unknown,
-    /// It has no replica on this broker.
+    /// The partition has no replica on this broker.
     Remote,
     Online(Arc<Partition>),
-    /// Its log directory has failed.
+    /// The partition's log directory has failed.
     Offline,
+}
+
+/// The new state of one partition.
+struct Change {
+    topic: Arc<TopicIdentity>,
+    index: i32,
+    hosted: HostedPartition,
 }
 
 impl HostedTopic {
@@ -112,18 +119,21 @@ impl Topics {
     }
 
     /// Adds or replaces partitions of one topic.
-    fn put(&mut self, added: &[(Arc<TopicIdentity>, i32, HostedPartition)]) {
-        let Some((identity, ..)) = added.first() else { return };
+    fn put(&mut self, added: &[Change]) {
+        let Some(Change { topic: identity, .. }) = added.first() else { return };
         let known = self.by_id.get(&identity.id);
         let identity = Arc::clone(known.map_or(identity, |topic| &topic.identity));
+
         let mut partitions = known.map_or_else(Vec::new, |topic| topic.partitions.clone());
-        for (_, index, hosted) in added {
+        for Change { topic, index, hosted } in added {
+            debug_assert_eq!(topic.id, identity.id, "partition {index} belongs to another topic");
             let index = *index as usize;
             if partitions.len() <= index {
                 partitions.resize(index + 1, HostedPartition::Unknown);
             }
             partitions[index] = hosted.clone();
         }
+
         let topic = Arc::new(HostedTopic { identity, partitions });
         self.by_name.insert_mut(topic.identity.name.clone(), Arc::clone(&topic));
         self.by_id.insert_mut(topic.identity.id, topic);
@@ -177,6 +187,8 @@ impl Replicas {
     pub(crate) fn changed_since(&self, visit: &mut Visit) -> Option<ActivePartitions> {
         let ids = self.activity.active_since(&mut visit.rests);
         let topics = self.topics.load_full();
+
+        // Adding or removing a partition stores a new snapshot, so the same pointer means the same partitions.
         let earlier = std::mem::replace(&mut visit.topics, Arc::downgrade(&topics));
         earlier.ptr_eq(&visit.topics).then_some(ActivePartitions { ids: ids?, topics })
     }
@@ -189,18 +201,25 @@ impl Replicas {
 
     /// Adds partitions. Only the thread that applies metadata calls this.
     pub fn add(&self, added: Vec<Arc<Partition>>) {
-        self.put(added.iter().map(|it| (Arc::clone(&it.topic), it.index, HostedPartition::Online(Arc::clone(it)))));
-        added.iter().for_each(|partition| partition.register(&self.activity));
+        self.put(added.iter().map(|partition| Change {
+            topic: Arc::clone(&partition.topic),
+            index: partition.index,
+            hosted: HostedPartition::Online(Arc::clone(partition)),
+        }));
+
+        for partition in &added {
+            partition.register(&self.activity);
+        }
     }
 
     /// Adds partitions whose log directory is offline. Only the thread that applies metadata calls this.
     pub fn add_offline(&self, added: impl IntoIterator<Item = (Arc<TopicIdentity>, i32)>) {
-        self.put(added.into_iter().map(|(topic, index)| (topic, index, HostedPartition::Offline)));
+        self.put(added.into_iter().map(|(topic, index)| Change { topic, index, hosted: HostedPartition::Offline }));
     }
 
     /// Adds partitions that have no replica on this broker. Only the thread that applies metadata calls this.
     pub fn add_remote(&self, added: impl IntoIterator<Item = (Arc<TopicIdentity>, i32)>) {
-        self.put(added.into_iter().map(|(topic, index)| (topic, index, HostedPartition::Remote)));
+        self.put(added.into_iter().map(|(topic, index)| Change { topic, index, hosted: HostedPartition::Remote }));
     }
 
     /// Takes the partitions in failed directories offline, retires them and returns them. Only the thread that applies
@@ -209,18 +228,23 @@ impl Replicas {
         let failed = |partition: &&Arc<Partition>| partition.directory().is_offline();
         let partitions: Vec<Arc<Partition>> = self.topics().partitions().filter(failed).cloned().collect();
         self.add_offline(partitions.iter().map(|partition| (Arc::clone(&partition.topic), partition.index)));
-        partitions.iter().for_each(|partition| partition.retire());
+
+        for partition in &partitions {
+            partition.retire();
+        }
         partitions
     }
 
-    fn put(&self, added: impl Iterator<Item = (Arc<TopicIdentity>, i32, HostedPartition)>) {
+    fn put(&self, added: impl Iterator<Item = Change>) {
         let mut added: Vec<_> = added.collect();
         if added.is_empty() {
             return;
         }
-        added.sort_indirect_by_key(|(topic, ..)| topic.id);
+
+        // Grouping by topic copies each topic's list of partitions only once.
+        added.sort_indirect_by_key(|change| change.topic.id);
         let mut topics = Topics::clone(&self.topics.load());
-        for of_topic in added.chunk_by(|(one, ..), (other, ..)| one.id == other.id) {
+        for of_topic in added.chunk_by(|one, other| one.topic.id == other.topic.id) {
             topics.put(of_topic);
         }
         self.topics.store(Arc::new(topics));
@@ -231,8 +255,11 @@ impl Replicas {
         let mut topics = Topics::clone(&self.topics.load());
         let removed: Vec<_> = ids.into_iter().filter_map(|id| topics.remove(id)).collect();
         self.topics.store(Arc::new(topics));
+
         let partitions: Vec<_> = removed.iter().flat_map(|topic| topic.partitions().cloned()).collect();
-        partitions.iter().for_each(|partition| partition.retire());
+        for partition in &partitions {
+            partition.retire();
+        }
         partitions
     }
 }

@@ -42,8 +42,8 @@ use parking_lot::Mutex;
 use crate::conditions::Conditions;
 use crate::directory::{Directory, DirectoryHealth};
 use crate::mover::Mover;
-use crate::partition::Flusher;
-use crate::replicas::Replicas;
+use crate::partition::{Flusher, FutureReplica};
+use crate::replicas::{Replicas, Topics};
 use checkpoints::Checkpointed;
 use created::Created;
 use deferred::DeferredReplicas;
@@ -79,7 +79,7 @@ pub struct Storage {
     deletions: Deletions,
     stray_sizes: StraySizes,
     topic_ids: TopicIds,
-    /// By the index of the directory.
+    /// The growth of the logs, by the index of their directory.
     growth: Mutex<BTreeMap<usize, Growth>>,
     checkpointed: Mutex<Checkpointed>,
     /// A checkpoint could not be written after a truncation.
@@ -135,11 +135,13 @@ impl Storage {
         if !self.health.has_new_failure.swap(false, Ordering::AcqRel) {
             return false;
         }
+
         let offline = replicas.take_offline();
         tracing::warn!(partitions = offline.len(), "partitions are offline, their log directory has failed");
         self.end_failed_moves(replicas, &offline);
+
         for partition in offline {
-            let (topic_id, index) = (partition.topic.id, partition.index);
+            let (topic_id, index) = partition.id();
             let recorded = image.topics().get_by_id(topic_id).and_then(|topic| topic.partition(index));
             if recorded.and_then(|recorded| recorded.directory_of(self.node_id)) != Some(partition.directory().id) {
                 self.assign(DirectoryAssignment { topic_id, index, directory: directory_lost(), found: false });
@@ -188,22 +190,13 @@ impl Storage {
     pub fn close(&self, replicas: &Replicas, broker_epoch: BrokerEpoch) -> Result<(), LogError> {
         let topics = replicas.topics();
         let futures: Vec<_> = topics.partitions().filter_map(|partition| partition.log_move().future()).collect();
-        let close = |directory: &Arc<Directory>| {
-            let here = topics.partitions().filter(|partition| Arc::ptr_eq(&partition.directory(), directory));
-            let coming = futures.iter().filter(|future| Arc::ptr_eq(&future.directory, directory));
-            let logs = here.map(|partition| partition.log_mut()).chain(coming.map(|future| future.log_mut()));
-            let mut locked = Vec::from_iter(logs);
-            let mut logs = Vec::from_iter(locked.iter_mut().map(|log| &mut **log));
-            let closed = directory.files.close_logs(&mut logs, self.env.cores());
-            closed.inspect_err(|error| {
-                tracing::error!(path = %directory.path().display(), %error, "a log directory can't be closed");
-                directory.note_error(error);
-            })
-        };
         let online: Vec<_> = self.online().cloned().collect();
-        let closed: Vec<Result<(), LogError>> = online.iter().map(close).collect();
+        let closed: Vec<_> = online.iter().map(|directory| self.close_logs_in(directory, &topics, &futures)).collect();
+
+        // New partitions stay in the list if there were no file descriptors to fsync them.
         self.sync_created();
-        let synced = self.created.is_empty();
+        let are_created_synced = self.created.is_empty();
+
         // The cleaner's checkpoint is written whenever it changes.
         for which in Checkpoint::ALL.into_iter().filter(|which| *which != Checkpoint::Cleaner) {
             self.checkpoint(replicas, which)?;
@@ -212,15 +205,41 @@ impl Storage {
         if closed.iter().all(Result::is_ok) {
             self.write_final_resume_points(replicas);
         }
+
         for (directory, closed) in online.into_iter().zip(closed) {
             closed?;
             let needs_recovery = directory.unsynced.load(Ordering::Relaxed) || self.has_deferred_log(&directory);
-            if synced && !needs_recovery && !directory.is_offline() {
+            if are_created_synced && !needs_recovery && !directory.is_offline() {
                 directory.files.write_clean_marker(Some(broker_epoch))?;
             }
             directory.files.unlock()?;
         }
-        self.metadata.as_ref().map_or(Ok(()), LogDirectory::unlock)
+
+        if let Some(metadata) = &self.metadata {
+            metadata.unlock()?;
+        }
+        Ok(())
+    }
+
+    /// Closes and fsyncs the logs and the future replicas that are in `directory`.
+    fn close_logs_in(
+        &self,
+        directory: &Arc<Directory>,
+        topics: &Topics,
+        futures: &[Arc<FutureReplica>],
+    ) -> Result<(), LogError> {
+        let here = topics.partitions().filter(|partition| Arc::ptr_eq(&partition.directory(), directory));
+        let coming = futures.iter().filter(|future| Arc::ptr_eq(&future.directory, directory));
+        let logs = here.map(|partition| partition.log_mut()).chain(coming.map(|future| future.log_mut()));
+        let mut locked = Vec::from_iter(logs);
+        let mut logs = Vec::from_iter(locked.iter_mut().map(|log| &mut **log));
+
+        let closed = directory.files.close_logs(&mut logs, self.env.cores());
+        if let Err(error) = &closed {
+            tracing::error!(path = %directory.path().display(), %error, "a log directory can't be closed");
+            directory.note_error(error);
+        }
+        closed
     }
 }
 

@@ -35,10 +35,13 @@ impl Storage {
         for partition in replicas.active().iter().filter(|it| it.needs_background_flush(&it.log())) {
             due[partition.directory().index()].push(Arc::clone(partition));
         }
+
         for (directory, due) in self.directories.iter().zip(due).filter(|(directory, _)| !directory.is_offline()) {
             // `syncfs` also writes the pages of other programs, so it is kept for the case that needs it.
             if due.len() <= MAX_SEPARATE_FSYNCS || !self.can_flush_jointly(directory) {
-                due.iter().for_each(|partition| partition.flushes().flush_in_background());
+                for partition in &due {
+                    partition.flushes().flush_in_background();
+                }
             } else if !directory.has_joint_flush.swap(true, Ordering::AcqRel) {
                 let storage = Arc::clone(self);
                 let directory = Arc::clone(directory);
@@ -60,32 +63,44 @@ impl Storage {
         if directory.is_offline() {
             return;
         }
+
         let members = self.begin_joint_flush(directory, due);
         if self.sync_members(directory, &members).is_err() || !self.can_flush_jointly(directory) {
-            // Their own fsyncs show which logs are affected.
-            let online = members.iter().filter(|_| !directory.is_offline());
-            return online.for_each(|member| member.partition.flushes().flush_in_background());
+            // Separate fsyncs show which logs are affected.
+            for member in &members {
+                if !directory.is_offline() {
+                    member.partition.flushes().flush_in_background();
+                }
+            }
+            return;
         }
+
         for Member { partition, flush, point } in members {
             yield_if_due();
             partition.log_mut().flushed_jointly(flush);
-            self.flusher.resume_points.lock().extend(point.map(|point| (partition, point)));
+            if let Some(point) = point {
+                self.flusher.resume_points.lock().push((partition, point));
+            }
         }
     }
 
     /// Queues a separate flush for each log that can't take part.
     fn begin_joint_flush(&self, directory: &Directory, mut due: Vec<Arc<Partition>>) -> Vec<Member> {
+        // The memory for resume points is limited, so the logs that a recovery would scan longest go first.
         due.sort_by_cached_key(|partition| Reverse(partition.log().bytes_since_resume_point()));
+
         let mut members = Vec::with_capacity(due.len());
         let mut pending_bytes = 0;
         for partition in due {
             yield_if_due();
             let mut log = partition.log_mut();
+
             let min_bytes =
                 if log.has_unsynced_records() { BUSY_RESUME_BYTES } else { self.flusher.min_resume_bytes() };
             let is_due = log.bytes_since_resume_point() >= min_bytes && pending_bytes < MAX_PENDING_BYTES;
-            let point = is_due.then(|| partition.resume_points().begin(&log)).flatten();
+            let point = if is_due { partition.resume_points().begin(&log) } else { None };
             pending_bytes += point.as_ref().map_or(0, PendingResumePoint::size);
+
             let has_moved = partition.directory().id != directory.id;
             let flush = log.begin_joint_flush(point.is_some());
             drop(log);
@@ -106,6 +121,8 @@ impl Storage {
             member.flush.write_epochs()?;
         }
         sync()?;
+
+        // New leader epochs replace the old ones only once they are durable. The renames need a second sync.
         let mut has_renamed = false;
         for member in members {
             yield_if_due();
@@ -120,9 +137,13 @@ impl Storage {
         if points.is_empty() {
             return;
         }
-        match self.update_checkpoint(replicas, Checkpoint::RecoveryPoint) {
-            Ok(()) => points.into_iter().for_each(|(partition, point)| partition.resume_points().write(point)),
-            Err(error) => tracing::error!(%error, "a checkpoint can't be written"),
+
+        if let Err(error) = self.update_checkpoint(replicas, Checkpoint::RecoveryPoint) {
+            tracing::error!(%error, "a checkpoint can't be written");
+            return;
+        }
+        for (partition, point) in points {
+            partition.resume_points().write(point);
         }
     }
 
@@ -131,9 +152,12 @@ impl Storage {
         if !self.flushes_in_background.load(Ordering::Relaxed) {
             return;
         }
+
         for partition in replicas.topics().partitions() {
             let point = partition.resume_points().begin(&partition.log());
-            point.into_iter().for_each(|point| partition.resume_points().write(point));
+            if let Some(point) = point {
+                partition.resume_points().write(point);
+            }
         }
     }
 }

@@ -23,26 +23,38 @@ pub(super) struct Checkpointed {
     /// The topics that have lines in its files, by name.
     topics: [HashMap<String, TopicLines>; Checkpoint::ALL.len()],
     /// The offsets of each directory, if the last write was a periodic one.
-    kept: [Option<(Visit, Vec<CheckpointOffsets>)>; Checkpoint::ALL.len()],
+    cached: [Option<(Visit, Vec<CheckpointOffsets>)>; Checkpoint::ALL.len()],
 }
 
 /// A topic's lines in one checkpoint.
 #[derive(Clone, Copy)]
 struct TopicLines {
-    /// Zero when they belong to no known topic.
+    /// The topic's id; zero when the lines belong to no known topic.
     id: Uuid,
     /// Some offset is above 0. Offset 0 is equivalent to no line, so a later topic of the same name may inherit it.
     has_offset: bool,
 }
 
+/// Records a line of the topic `name`. Lines with different ids under one name count as those of no known topic.
 fn note_line(topics: &mut HashMap<String, TopicLines>, name: &str, id: Uuid, has_offset: bool) {
     match topics.get_mut(name) {
         Some(lines) => {
             lines.has_offset |= has_offset;
             lines.id = if lines.id == id { id } else { Uuid::ZERO };
         }
-        None => drop(topics.insert(name.to_owned(), TopicLines { id, has_offset })),
+        None => {
+            topics.insert(name.to_owned(), TopicLines { id, has_offset });
+        }
     }
+}
+
+/// Writes one checkpoint file, unless its directory is offline.
+fn write_in(directory: &Directory, which: Checkpoint, offsets: &CheckpointOffsets) -> Result<(), LogError> {
+    let _call = directory.calls.begin();
+    if directory.is_offline() {
+        return Ok(());
+    }
+    directory.files.write_checkpoint(which, offsets).inspect_err(|error| directory.note_error(error))
 }
 
 impl Storage {
@@ -51,8 +63,12 @@ impl Storage {
         let missing: Vec<_> = jobs.iter().filter(|job| job.found_log.is_none()).map(|job| &job.replica).collect();
         for (directory, lines) in self.directories.iter().zip(lines).filter(|(it, _)| !it.is_offline()) {
             for (which, offsets) in Checkpoint::ALL.into_iter().zip(&mut lines.offsets) {
-                let removed = missing.iter().filter_map(|replica| offsets.remove(&replica.topic.name, replica.index));
-                if removed.count() > 0 {
+                let mut has_changed = false;
+                for replica in &missing {
+                    has_changed |= offsets.remove(&replica.topic.name, replica.index).is_some();
+                }
+
+                if has_changed {
                     self.pass_failure(directory.index(), directory.files.write_checkpoint(which, offsets))?;
                 }
             }
@@ -69,6 +85,7 @@ impl Storage {
                 here.insert((found_log.directory, &replica.topic.name, replica.index), replica.topic.id);
             }
         }
+
         let mut checkpointed = self.checkpointed.lock();
         for (which, topics) in checkpointed.topics.iter_mut().enumerate() {
             for (at, lines) in lines.iter().enumerate() {
@@ -76,12 +93,8 @@ impl Storage {
                     note_line(topics, "", Uuid::ZERO, false);
                 }
                 for (topic, index, offset) in lines.offsets[which].iter() {
-                    note_line(
-                        topics,
-                        topic,
-                        here.get(&(at, topic, index)).copied().unwrap_or(Uuid::ZERO),
-                        offset > Offset::ZERO,
-                    );
+                    let id = here.get(&(at, topic, index)).copied().unwrap_or(Uuid::ZERO);
+                    note_line(topics, topic, id, offset > Offset::ZERO);
                 }
             }
         }
@@ -95,19 +108,20 @@ impl Storage {
     pub fn checkpoint(&self, replicas: &Replicas, which: Checkpoint) -> Result<(), LogError> {
         // Held throughout, so that a writer with older offsets can't overwrite newer ones.
         let mut checkpointed = self.checkpointed.lock();
-        checkpointed.kept[which as usize] = None;
+        checkpointed.cached[which as usize] = None;
         self.write_checkpoint(replicas, which, None, &mut checkpointed.topics[which as usize]).map(drop)
     }
 
     /// As [`checkpoint`](Self::checkpoint), but idle partitions keep their lines from the last call.
     pub(crate) fn update_checkpoint(&self, replicas: &Replicas, which: Checkpoint) -> Result<(), LogError> {
         let mut checkpointed = self.checkpointed.lock();
-        let (mut visit, offsets) = checkpointed.kept[which as usize].take().unwrap_or_default();
-        // Nothing reports the removal of a deferred replica.
-        let may_keep = self.deferred.list().is_empty();
+        let (mut visit, offsets) = checkpointed.cached[which as usize].take().unwrap_or_default();
+        // Nothing reports the removal of a deferred replica, so its lines must not be cached.
+        let may_cache = self.deferred.list().is_empty();
+
         let update = replicas.changed_since(&mut visit).map(|changed| (changed, offsets));
         let offsets = self.write_checkpoint(replicas, which, update, &mut checkpointed.topics[which as usize])?;
-        checkpointed.kept[which as usize] = may_keep.then_some((visit, offsets));
+        checkpointed.cached[which as usize] = may_cache.then_some((visit, offsets));
         Ok(())
     }
 
@@ -121,9 +135,16 @@ impl Storage {
     ) -> Result<Vec<CheckpointOffsets>, LogError> {
         let (changed, offsets) = update.unzip();
         let mut offsets = offsets.unwrap_or_else(|| vec![CheckpointOffsets::default(); self.directories.len()]);
+        debug_assert_eq!(offsets.len(), self.directories.len(), "each directory has its offsets of {which:?}");
+
+        // A changed partition may have left a directory, or may need no line any more.
         for partition in changed.iter().flat_map(ActivePartitions::iter) {
-            offsets.iter_mut().for_each(|lines| _ = lines.remove(&partition.topic.name, partition.index));
+            for lines in &mut offsets {
+                lines.remove(&partition.topic.name, partition.index);
+            }
         }
+
+        // A log that waits for space is not open, and keeps the offsets that startup has read.
         let mut topics = HashMap::new();
         for (&(id, index), Deferred { topic, found_log }) in &self.deferred.list() {
             if let Some(log) = found_log
@@ -133,26 +154,32 @@ impl Storage {
                 note_line(&mut topics, &topic.name, id, offset > Offset::ZERO);
             }
         }
+
         let mut stale = Vec::new();
-        let read = |partition: &Arc<Partition>| {
-            // Before the offsets are read, so that they are those after the truncation.
-            stale.extend(partition.checkpoints().is_stale(which).then(|| Arc::clone(partition)));
+        let mut read = |partition: &Arc<Partition>| {
+            // The flag is read before the offsets, so that they are those after the truncation.
+            if partition.checkpoints().is_stale(which) {
+                stale.push(Arc::clone(partition));
+            }
             for (directory, offset) in partition.checkpoints().entries(which).into_iter().flatten() {
                 offsets[directory.index()].insert(&partition.topic.name, partition.index, offset);
                 note_line(&mut topics, &partition.topic.name, partition.topic.id, offset > Offset::ZERO);
             }
         };
-        match &changed {
-            Some(changed) => changed.iter().for_each(read),
-            None => replicas.topics().partitions().for_each(read),
+        if let Some(changed) = &changed {
+            for partition in changed.iter() {
+                read(partition);
+            }
+        } else {
+            for partition in replicas.topics().partitions() {
+                read(partition);
+            }
         }
-        let write = |(directory, offsets): (&Arc<Directory>, &CheckpointOffsets)| {
-            let _call = directory.calls.begin();
-            let written =
-                if directory.is_offline() { Ok(()) } else { directory.files.write_checkpoint(which, offsets) };
-            written.inspect_err(|error| directory.note_error(error))
-        };
-        let results: Vec<_> = self.directories.iter().zip(&offsets).map(write).collect();
+
+        let directories = self.directories.iter().zip(&offsets);
+        let results: Vec<_> = directories.map(|(directory, offsets)| write_in(directory, which, offsets)).collect();
+
+        // A truncated partition stays stale until its own directory and that of its future replica are written.
         for partition in stale {
             let future = partition.log_move().future().filter(|future| !future.is_dropped());
             match &results[partition.directory().index()] {
@@ -162,22 +189,28 @@ impl Storage {
             }
             partition.mirror().confirm_rejoin();
         }
+
         let result: Result<(), LogError> = results.into_iter().collect();
         if result.is_ok() && changed.is_none() {
             *listed = topics;
         } else {
             // After a failure a file may have the old lines or the new ones, and after an update it has both.
-            topics.iter().for_each(|(name, lines)| note_line(listed, name, lines.id, lines.has_offset));
+            for (name, lines) in &topics {
+                note_line(listed, name, lines.id, lines.has_offset);
+            }
         }
         result.map(|()| offsets)
     }
 
-    /// Takes the place of a checkpoint that would not change, so that an idle broker still notices a failed or hung disk.
+    /// Takes the place of a checkpoint that would not change, so that an idle broker still notices a failed or
+    /// hung disk.
     pub(crate) fn probe_checkpoint(&self, which: Checkpoint) {
         let _writers = self.checkpointed.lock();
         for directory in self.online() {
             let _call = directory.calls.begin();
-            directory.files.probe_checkpoint(which).unwrap_or_else(|error| directory.note_error(&error));
+            if let Err(error) = directory.files.probe_checkpoint(which) {
+                directory.note_error(&error);
+            }
         }
     }
 
@@ -185,11 +218,11 @@ impl Storage {
     /// and must not inherit its offsets if it is added again.
     pub(super) fn disown_lines(&self, topic: &TopicIdentity) {
         let mut checkpointed = self.checkpointed.lock();
-        checkpointed
-            .topics
-            .iter_mut()
-            .filter_map(|topics| topics.get_mut(&topic.name))
-            .for_each(|lines| lines.id = Uuid::ZERO);
+        for topics in &mut checkpointed.topics {
+            if let Some(lines) = topics.get_mut(&topic.name) {
+                lines.id = Uuid::ZERO;
+            }
+        }
     }
 
     /// Rewrites the checkpoints that have lines of deleted topics. A failure is logged, and retried by the next call.

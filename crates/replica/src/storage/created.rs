@@ -1,4 +1,4 @@
-//! Makes new partitions durable in the background, so that creating a topic waits for no fsync.
+//! Fsyncs new partitions in the background, so that creating a topic waits for no fsync.
 
 use std::path::{Path, PathBuf};
 
@@ -33,14 +33,17 @@ impl Storage {
         if created.is_empty() {
             return;
         }
+
         for directory in self.online() {
             let here: Vec<&Path> =
                 created.iter().map(|new| &**new).filter(|new| new.parent() == Some(directory.path())).collect();
             if here.is_empty() {
                 continue;
             }
+
             match self.sync_created_in(directory, &here, created.len() > MAX_SEPARATE_FSYNCS) {
                 Ok(()) => {}
+                // A lack of file descriptors is transient, so the next call retries these partitions.
                 Err(error) if error.is_out_of_files() => {
                     self.created.0.lock().extend(here.into_iter().map(Path::to_owned))
                 }
@@ -52,10 +55,12 @@ impl Storage {
     fn sync_created_in(&self, directory: &Directory, partitions: &[&Path], many: bool) -> Result<(), LogError> {
         let _call = directory.calls.begin();
         let root = directory.path();
+
         // The broker has just created them, so none is a link.
         if many && self.disk.syncs_together(root, &[]) {
             return directory.files.sync_file_system();
         }
+
         for path in partitions {
             match milena_log::sync_topic_id(&*self.disk, path) {
                 Err(error) if !error.is_not_found() => return Err(error),

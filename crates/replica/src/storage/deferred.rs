@@ -24,7 +24,7 @@ const PROBE_FILE: &str = ".milena-space-probe";
 #[derive(Clone)]
 pub(super) struct Deferred {
     pub topic: Arc<TopicIdentity>,
-    /// Its log, if startup has found one.
+    /// The replica's log, if startup has found one.
     pub found_log: Option<FoundLog>,
 }
 
@@ -50,6 +50,7 @@ impl Storage {
             Some(found_log) => self.open_deferred(replicas, replica, found_log),
             None => self.forget_earlier(replicas, &replica.topic).and_then(|()| self.create(replica)).map(Arc::new),
         };
+
         match &hosted {
             Ok(_) => {
                 self.deferred.0.lock().remove(&id);
@@ -62,8 +63,11 @@ impl Storage {
     }
 
     pub(super) fn defer(&self, replica: &AssignedReplica, mut found_log: Option<FoundLog>, error: &LogError) {
-        // The attempt may have left a partial index.
-        found_log.iter_mut().for_each(|found_log| found_log.params.clean = false);
+        // The attempt may have left a partial index, so the next one recovers the log.
+        if let Some(found_log) = &mut found_log {
+            found_log.params.clean = false;
+        }
+
         let AssignedReplica { ref topic, index, .. } = *replica;
         self.deferred.0.lock().insert((topic.id, index), Deferred { topic: Arc::clone(topic), found_log });
         self.conditions().set(topic, index, Condition::DiskFull, error.to_string());
@@ -79,7 +83,8 @@ impl Storage {
         let directory = &self.directories[found_log.directory];
         let opened = self.probe_space(directory).and_then(|()| self.open_log(replica, found_log));
         let (partition, _) = opened.inspect_err(|error| directory.note_error(error))?;
-        // At once, so that no checkpoint misses its offsets.
+
+        // The partition is added before it leaves the deferred replicas, so that no checkpoint misses its offsets.
         replicas.add(vec![Arc::clone(&partition)]);
         Ok(partition)
     }
@@ -88,9 +93,11 @@ impl Storage {
         if directory.is_offline() {
             return Err(LogError::Offline { dir: directory.path().to_owned() });
         }
+
         let path = directory.path().join(PROBE_FILE);
         let written = self.disk.open(&path, OpenMode::Create).and_then(|file| file.write_at(&vec![1; PROBE_BYTES], 0));
-        written.and(self.disk.remove_file(&path)).map_err(|source| LogError::Io { operation: "writing", path, source })
+        let removed = self.disk.remove_file(&path);
+        written.and(removed).map_err(|source| LogError::Io { operation: "writing", path, source })
     }
 
     /// Whether a directory has a log that still needs recovery.
@@ -102,10 +109,13 @@ impl Storage {
     pub fn remove_unassigned(&self, image: &Image) {
         let assigned = |(topic, index)| image.topics().get_by_id(topic)?.partition(index)?.directory_of(self.node_id);
         let removed: Vec<_> = self.deferred.0.lock().extract_if(.., |id, _| assigned(*id).is_none()).collect();
+
         for (id, Deferred { topic, found_log }) in removed {
             self.conditions().forget(id);
             let Some(log) = found_log.filter(|log| !self.directories[log.directory].is_offline()) else { continue };
             self.disown_lines(&topic);
+
+            // A reassignment leaves the `*.cut` files. The deletion of the topic does not.
             let removed = match image.topics().get_by_id(topic.id) {
                 Some(_) => self.remove_unopened(&topic.name, id.1, &log.path),
                 None => self.delete_unopened(&topic.name, id.1, &log.path),

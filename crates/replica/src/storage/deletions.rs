@@ -1,4 +1,4 @@
-//! Takes directories and files away. Each is renamed at once, and deleted after a delay.
+//! Deletes directories and files. Each is renamed at once, and deleted after a delay.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -59,47 +59,56 @@ enum Deleted {
 }
 
 impl Storage {
-    /// Deletes the replicas that a reassignment has taken off this broker, except for their `*.cut` files. Only the thread
-    /// that applies metadata calls this.
+    /// Deletes the replicas that a reassignment has taken off this broker, except for their `*.cut` files. Only
+    /// the thread that applies metadata calls this.
     pub fn remove_replicas(&self, replicas: &Replicas, removed: &[Arc<Partition>]) {
         replicas.add_remote(removed.iter().map(|partition| (Arc::clone(&partition.topic), partition.index)));
-        removed.iter().for_each(|partition| partition.retire_reassigned());
+        for partition in removed {
+            partition.retire_reassigned();
+        }
+
         for partition in removed {
             tracing::info!(%partition, "a replica is removed from this broker");
             self.disown_lines(&partition.topic);
-            self.take_away(partition, true);
+            self.rename_and_queue(partition, true);
         }
     }
 
     /// Renames the directory of a deleted topic's partition. All its files are deleted after `file.delete.delay.ms`.
     pub fn delete_later(&self, partition: &Arc<Partition>) {
-        self.take_away(partition, false);
+        self.rename_and_queue(partition, false);
     }
 
-    fn take_away(&self, partition: &Arc<Partition>, spares_kept: bool) {
+    /// Renames a partition's directory and queues its deletion. With `keeps_cut_files`, a directory that may have
+    /// such files becomes a stray, and only its other files are deleted.
+    fn rename_and_queue(&self, partition: &Arc<Partition>, keeps_cut_files: bool) {
         // If this fails, the next start deletes the future replica, because the replica is not assigned.
         let _ = self.drop_future(partition);
+
         let mut log = partition.log_mut();
         if self.created.contains(log.dir()) {
             // A power loss may undo the rename. Without its topic id, the directory would be adopted by a later topic
             // of the same name.
             self.sync_created();
         }
-        let is_kept = spares_kept && self.may_have_kept_files(log.dir());
+
+        let becomes_stray = keeps_cut_files && self.may_have_kept_files(log.dir());
         let unique = self.unique_suffix();
-        let renamed = if is_kept { log.set_aside(unique) } else { log.rename_for_deletion(unique) };
+        let renamed = if becomes_stray { log.set_aside(unique) } else { log.rename_for_deletion(unique) };
         if let Err(error) = renamed {
             tracing::error!(%partition, %error, "a deleted partition's directory can't be renamed");
             partition.directory().note_error(&error);
             return;
         }
         partition.directory().partitions.fetch_sub(1, Ordering::Relaxed);
+
         let deleted = Deleted::Partition(log.dir().to_owned(), Arc::downgrade(partition));
-        if is_kept {
+        if becomes_stray {
             self.note_stray(log.dir());
         }
-        // Startup does not resume the deletion in a stray.
-        self.queue_deletions([deleted], if is_kept { 0 } else { partition.settings().file_delete_delay_ms });
+        // A stray gets no delay, because startup does not resume the deletion in it.
+        let delay_ms = if becomes_stray { 0 } else { partition.settings().file_delete_delay_ms };
+        self.queue_deletions([deleted], delay_ms);
     }
 
     /// Schedules deletions after `delay_ms` (`file.delete.delay.ms`).
@@ -123,16 +132,19 @@ impl Storage {
         self.queue_deletions([Deleted::Directory(path)], delay_ms);
     }
 
-    /// Deletes the files of deleted partitions and removed segments whose delay has elapsed. Near the floor there is no delay.
+    /// Deletes the files of deleted partitions and removed segments whose delay has elapsed. Near the floor there is
+    /// no delay.
     pub fn delete_due(&self) {
         let now = self.env.monotonic();
         let low = Vec::from_iter(self.online().filter(|directory| directory.is_near_floor()));
         let is_due = |it: &mut Deletion| it.due <= now || low.iter().any(|low| it.path().starts_with(low.path()));
         let due: Vec<Deletion> = self.deletions.queue.lock().extract_if(.., is_due).collect();
+
         for deletion in due {
             let path = deletion.path();
             let Some(directory) = self.directory_of(path).filter(|directory| !directory.is_offline()) else { continue };
             let _call = directory.calls.begin();
+
             let is_late = self.env.monotonic().saturating_sub(now) > MAX_BACKGROUND_DELETION;
             let removed = match &deletion.what {
                 Deleted::Partition(path, _) | Deleted::Directory(path) if stray_name(path).is_some() => {
@@ -142,12 +154,14 @@ impl Storage {
                 Deleted::File(path) if is_late => self.disk.remove_file(path),
                 Deleted::File(path) => self.disk.remove_file_in_background(path),
             };
-            // Only now is it impossible to reopen the files.
+
+            // The open files are released after the removal, because only now can nothing reopen them.
             if let Deleted::Partition(_, partition) = &deletion.what
                 && let Some(partition) = partition.upgrade()
             {
                 partition.log_mut().release_files();
             }
+
             match removed {
                 Err(source) if milena_io::is_out_of_files(&source) => self.deletions.queue.lock().push(deletion),
                 // NotFound is fine: a segment's file may have been deleted with its partition.
@@ -177,17 +191,20 @@ impl Storage {
     /// Deletes a replica that is neither open nor assigned, except for its `*.cut` files.
     pub(super) fn remove_unopened(&self, topic: &str, index: i32, path: &Path) -> Result<(), LogError> {
         if self.may_have_kept_files(path) {
-            self.mark_stray(topic, index, path).map(|stray| self.delete_soon(stray))
+            let stray = self.mark_stray(topic, index, path)?;
+            self.delete_soon(stray);
+            Ok(())
         } else {
             self.delete_unopened(topic, index, path)
         }
     }
 
-    /// Renames the directory first, because a new topic may take its name.
+    /// Deletes the directory of a log that is not open. It is renamed first, because a new topic may take its name.
     pub(super) fn delete_unopened(&self, topic: &str, index: i32, path: &Path) -> Result<(), LogError> {
         let to = path.with_file_name(PartitionDirName::format(topic, index, DirKind::Delete, self.unique_suffix()));
         let renamed = self.disk.rename(path, &to);
         renamed.map_err(|source| LogError::Io { operation: "renaming", path: path.to_owned(), source })?;
+
         tracing::info!(path = %path.display(), "a replica that the metadata has removed is deleted");
         self.delete_soon(to);
         Ok(())

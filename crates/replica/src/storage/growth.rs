@@ -1,6 +1,6 @@
-//! How fast the topics of one log directory grow. It does no I/O.
+//! How fast the topics of one log directory grow. This module does no I/O.
 //!
-//! It compares the sizes of the logs, because the free space jumps with each reservation.
+//! The rates come from the sizes of the logs, because the free space jumps with each reservation.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -18,15 +18,21 @@ const MAX_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_TOPICS: usize = 3;
 const MS_PER_HOUR: i128 = 3_600_000;
 
+/// The sizes of the topics at one time.
+struct Sample {
+    at: Duration,
+    sizes: Sizes,
+}
+
 #[derive(Default)]
 pub(super) struct Growth {
     /// The samples that began the last period and the current one.
-    baselines: Option<[(Duration, Sizes); 2]>,
+    baselines: Option<[Sample; 2]>,
     /// The time of the last sample, and the free bytes then.
     last: Option<(Duration, u64)>,
     /// The logs of the last sample.
     pub(super) logs: LogSizes,
-    /// Of all topics together.
+    /// The growth of all topics together.
     pub(super) bytes_per_hour: i64,
     /// The topics that grow fastest, with their bytes per hour.
     pub(super) fastest: Vec<(String, i64)>,
@@ -34,26 +40,32 @@ pub(super) struct Growth {
 
 impl Growth {
     pub(super) fn is_due(&self, now: Duration, space: FreeSpace) -> bool {
-        self.last.is_none_or(|(then, free)| {
-            now - then >= if free.abs_diff(space.free) > space.total / 1000 { MIN_INTERVAL } else { MAX_INTERVAL }
-        })
+        let Some((then, free)) = self.last else { return true };
+        let has_changed = free.abs_diff(space.free) > space.total / 1000;
+        let interval = if has_changed { MIN_INTERVAL } else { MAX_INTERVAL };
+        now - then >= interval
     }
 
     /// A directory that `is_full` keeps its baseline, so that it still names the topics that have filled it.
     pub(super) fn record(&mut self, now: Duration, free: u64, sizes: Sizes, is_full: bool) {
         self.last = Some((now, free));
-        let [older, newer] = self.baselines.get_or_insert_with(|| [(now, sizes.clone()), (now, sizes.clone())]);
-        let elapsed_ms = (now - older.0).as_millis().max(1) as i128;
+        let sample = || Sample { at: now, sizes: sizes.clone() };
+        let [older, newer] = self.baselines.get_or_insert_with(|| [sample(), sample()]);
+
+        // Only the present topics count, so that a deleted one hides no growth.
+        let elapsed_ms = (now - older.at).as_millis().max(1) as i128;
         let mut rates = Vec::from_iter(sizes.values().map(|(topic, size)| {
-            let grown = i128::from(*size) - i128::from(older.1.get(&topic.id).map_or(0, |(_, size)| *size));
+            let grown = i128::from(*size) - i128::from(older.sizes.get(&topic.id).map_or(0, |(_, size)| *size));
             (&topic.name, (grown * MS_PER_HOUR / elapsed_ms) as i64)
         }));
         self.bytes_per_hour = rates.iter().map(|(_, rate)| rate).sum();
+
         rates.retain(|(_, rate)| *rate > 0);
         rates.sort_indirect_by_key(|(_, rate)| Reverse(*rate));
         self.fastest = rates.into_iter().take(MAX_TOPICS).map(|(name, rate)| (name.clone(), rate)).collect();
-        if now - newer.0 >= PERIOD && !is_full {
-            *older = std::mem::replace(newer, (now, sizes));
+
+        if now - newer.at >= PERIOD && !is_full {
+            *older = std::mem::replace(newer, Sample { at: now, sizes });
         }
     }
 }

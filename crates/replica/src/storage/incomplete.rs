@@ -19,6 +19,7 @@ impl Storage {
     pub fn find_incomplete(&self, mut assigned: Vec<AssignedReplica>, threads: usize) -> Result<(), LogError> {
         assigned.retain(|replica| replica.leadership.replicas.len() > 1);
         let lines: Vec<_> = self.directories.iter().map(|directory| Lines::read(directory)).collect();
+
         let mut logs = HashMap::new();
         for directory in self.online() {
             for found in directory.found.lock().iter().filter(|found| found.name.kind == DirKind::Current) {
@@ -26,11 +27,14 @@ impl Storage {
                 logs.insert((found.name.topic.clone(), found.name.partition), found_log);
             }
         }
+
         let check = |replica: &AssignedReplica| match logs.get(&(replica.topic.name.clone(), replica.index)) {
             Some(log) => self.pass_failure(log.directory, self.check_log(replica, log)).map(drop),
+            // A missing directory is a loss only if the partition had fsynced records.
             None => {
-                let durable = |lines: &Lines| lines.get(Checkpoint::RecoveryPoint, &replica.topic.name, replica.index);
-                if lines.iter().filter_map(durable).any(|end| end > Offset::ZERO) {
+                let name = &replica.topic.name;
+                let mut ends = lines.iter().filter_map(|it| it.get(Checkpoint::RecoveryPoint, name, replica.index));
+                if ends.any(|end| end > Offset::ZERO) {
                     self.marks.note_incomplete();
                 }
                 Ok(())
@@ -45,6 +49,7 @@ impl Storage {
             Ok(TopicIdMatch::Other) => Some(Offset::ZERO),
             _ => first_missing_offset(Arc::clone(&self.disk), &log.path, &replica.settings.log, log.params)?,
         };
+
         if let Some(offset) = missing {
             tracing::error!(log = %log.path.display(), from = offset.0, "a replica has lost records; it will fetch them from another replica");
             self.marks.note_incomplete();

@@ -53,12 +53,8 @@ impl Storage {
             flushes_in_background: false.into(),
             metadata: None,
         };
-        let locked = storage.lock_all(directories).and_then(|()| {
-            if storage.directories.iter().all(|directory| directory.path() != metadata_dir) {
-                storage.metadata = Some(LogDirectory::open(Arc::clone(&storage.disk), metadata_dir)?);
-            }
-            Ok(())
-        });
+
+        let locked = storage.lock_all(directories).and_then(|()| storage.lock_metadata_dir(metadata_dir));
         if let Err(error) = locked {
             storage.unlock();
             return Err(error);
@@ -80,8 +76,19 @@ impl Storage {
             };
             self.directories.push(Arc::new(Directory::new(files, id, index, &self.health)));
         }
+
         // Register all directories first, because each failure checks whether any is left online.
-        failed.into_iter().for_each(|(index, error)| self.directories[index].fail(&error));
+        for (index, error) in failed {
+            self.directories[index].fail(&error);
+        }
+        Ok(())
+    }
+
+    /// Locks the metadata log's directory, unless it is one of the log directories.
+    fn lock_metadata_dir(&mut self, metadata_dir: &Path) -> Result<(), LogError> {
+        if self.directories.iter().all(|directory| directory.path() != metadata_dir) {
+            self.metadata = Some(LogDirectory::open(Arc::clone(&self.disk), metadata_dir)?);
+        }
         Ok(())
     }
 
@@ -98,7 +105,7 @@ impl Storage {
     /// if there is any.
     ///
     /// # Errors
-    /// Those that must abort startup: [`LogError::Duplicate`] for a partition that is in two directories, and
+    /// The errors that abort startup: [`LogError::Duplicate`] for a partition that is in two directories, and
     /// [`LogError::BadFile`] for a subdirectory that is not a partition or a metadata log in the wrong directory.
     pub fn scan_log_dirs(&self) -> Result<Option<PathBuf>, LogError> {
         let mut seen: HashMap<(String, i32), PathBuf> = HashMap::new();
@@ -110,6 +117,7 @@ impl Storage {
                 let reason = format!("the metadata log belongs into {}", self.health.metadata_dir.display());
                 return Err(LogError::BadFile { path: misplaced, reason });
             }
+
             let partitions = match directory.files.partitions() {
                 Ok(partitions) => partitions,
                 Err(error @ LogError::BadFile { .. }) => return Err(error),
@@ -118,31 +126,38 @@ impl Storage {
                     continue;
                 }
             };
+
             for found in partitions.iter().filter(|found| found.name.kind == DirKind::Current) {
                 let name = (found.name.topic.clone(), found.name.partition);
                 if let Some(first) = seen.insert(name, found.path.clone()) {
                     return Err(LogError::Duplicate { first, second: found.path.clone() });
                 }
             }
-            let strays = partitions.iter().filter(|found| found.name.kind == DirKind::Stray);
-            strays.for_each(|found| self.note_stray(&found.path));
+
+            for stray in partitions.iter().filter(|found| found.name.kind == DirKind::Stray) {
+                self.note_stray(&stray.path);
+            }
             *directory.found.lock() = partitions;
         }
+
         Ok(seen.into_values().min())
     }
 
     /// Reads and removes the clean-shutdown markers, so that a crash from here on is detected.
     pub fn take_clean_markers(&self) {
         for directory in self.online() {
-            let taken = directory.files.take_clean_marker().and_then(|marker| {
-                match directory.files.create_checkpoints(&Checkpoint::ALL) {
-                    Err(error) if !error.is_disk_full() => Err(error),
-                    _ => Ok(marker),
+            let marker = match directory.files.take_clean_marker() {
+                Ok(marker) => marker,
+                Err(error) => {
+                    directory.fail(&error);
+                    continue;
                 }
-            });
-            match taken {
-                Ok(marker) => *directory.clean.lock() = marker,
-                Err(error) => directory.fail(&error),
+            };
+
+            // A full disk is transient, and does not fail the directory.
+            match directory.files.create_checkpoints(&Checkpoint::ALL) {
+                Err(error) if !error.is_disk_full() => directory.fail(&error),
+                _ => *directory.clean.lock() = marker,
             }
         }
     }

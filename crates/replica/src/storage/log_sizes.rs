@@ -1,4 +1,4 @@
-//! The sizes of the logs in one directory. Those of idle partitions are remembered.
+//! The sizes of the logs in one directory. The sizes of idle partitions are remembered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,13 +24,19 @@ impl LogSizes {
     /// The topics that have a log in the directory.
     pub(super) fn measure(&mut self, directory: usize, replicas: &Replicas) -> Sizes {
         if let Some(changed) = replicas.changed_since(&mut self.visit) {
-            changed.iter().for_each(|partition| self.read(directory, partition));
+            for partition in changed.iter() {
+                self.read(directory, partition);
+            }
         } else {
             self.topics.clear();
-            replicas.topics().partitions().for_each(|partition| self.read(directory, partition));
+            for partition in replicas.topics().partitions() {
+                self.read(directory, partition);
+            }
         }
+
         let totals = self.topics.values().filter_map(|(topic, logs)| {
-            Some((topic.id, (Arc::clone(topic), logs.iter().flatten().copied().reduce(u64::saturating_add)?)))
+            let bytes = logs.iter().flatten().copied().reduce(u64::saturating_add)?;
+            Some((topic.id, (Arc::clone(topic), bytes)))
         });
         totals.collect_map()
     }

@@ -1,5 +1,5 @@
-//! Marks the replicas that have lost records or may have, until they are in the ISR again. The marks are durable before a
-//! checkpoint or an append can hide the loss. Only the thread that applies metadata calls this module.
+//! Marks the replicas that have lost records or may have, until they are in the ISR again. The marks are durable
+//! before a checkpoint or an append can hide the loss. Only the thread that applies metadata calls this module.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,7 +57,7 @@ struct State {
     changed: Option<BTreeSet<PartitionId>>,
     /// The directories' cache ids in this run.
     cache_ids: BTreeMap<Uuid, String>,
-    /// Those in the previous run.
+    /// The directories' cache ids in the previous run.
     previous_cache_ids: BTreeMap<Uuid, String>,
 }
 
@@ -83,7 +83,7 @@ impl Storage {
     /// Runs `open`, which opens the logs of `image` and adds them to `replicas`, and marks them.
     ///
     /// # Errors
-    /// That of `open`.
+    /// The error of `open`.
     pub fn open_and_mark<T>(
         &self,
         replicas: &Replicas,
@@ -94,13 +94,16 @@ impl Storage {
         let has_file = before.is_some();
         let mut current = before.unwrap_or_default();
         let previous_cache_ids = std::mem::take(&mut current.cache_ids);
+
         if self.replicated(image).next().is_some() {
             self.mark_missing(image, has_file, &mut current);
             // Opening removes torn batches and creates missing logs. Without cache ids, a crash leaves all doubtful.
             self.save_marks_file(&current);
         }
         *self.marks.state.lock() = State { current, previous_cache_ids, ..State::default() };
+
         let opened = open()?;
+
         let cache_ids = self.online().filter_map(|it| Some((it.id, self.disk.cache_id(it.path())?))).collect_map();
         self.marks.state.lock().cache_ids = cache_ids;
         self.review_marks(replicas, image);
@@ -119,10 +122,12 @@ impl Storage {
                 on_disk.entry((found.name.topic.clone(), found.name.partition)).or_default().push(found.path.clone());
             }
         }
+
         for (topic, index, registration) in self.replicated(image) {
             let paths = on_disk.remove(&(topic.name.to_string(), index)).unwrap_or_default();
             let is_missing =
                 paths.iter().all(|path| matches!(self.match_topic_id(path, topic.id), Ok(TopicIdMatch::Other)));
+
             let marks = file.replicas.entry((topic.id, index)).or_default();
             if !has_file {
                 marks.on_unknown();
@@ -139,7 +144,8 @@ impl Storage {
         }
     }
 
-    /// Whether the kernel has kept the unsynced writes of the previous run, so that only a log's last batch can be torn.
+    /// Whether the kernel has kept the unsynced writes of the previous run, so that only a log's last batch can
+    /// be torn.
     pub(super) fn has_same_cache(&self, directory: &Directory) -> bool {
         let previous = self.marks.state.lock().previous_cache_ids.get(&directory.id).cloned();
         previous.is_some() && previous == self.disk.cache_id(directory.path())
@@ -154,6 +160,9 @@ impl Storage {
             is_torn: recovery.bytes_truncated > 0 && !partition.settings().log.preallocate,
             has_kept_writes: found.params.clean || self.has_same_cache(&partition.directory()),
         };
+
+        // The checkpoints vouch for offsets that the log has lost. They must be rewritten before an append reuses
+        // those.
         if opened.is_short() {
             let end = Some(partition.log_end_offset());
             if partition.compaction().cleaned_to() > end {
@@ -164,6 +173,7 @@ impl Storage {
             partition.checkpoints().set_stale(Checkpoint::HighWatermark, true);
             self.has_stale_checkpoints.store(true, Ordering::Release);
         }
+
         self.marks.state.lock().current.replicas.entry(partition.id()).or_default().on_opened(opened);
     }
 
@@ -176,16 +186,23 @@ impl Storage {
 
     /// Has the replicas reviewed that the changes in `image` concern.
     pub fn request_review_of(&self, image: &Image, delta: &Delta) {
+        // A broker's fencing, epoch and directories concern all of its replicas.
         if !delta.brokers.is_empty() {
-            return self.request_review();
+            self.request_review();
+            return;
         }
         if delta.topics.changed.is_empty() && delta.topics.deleted.is_empty() {
             return;
         }
+
         let State { current, needs_review, changed, .. } = &mut *self.marks.state.lock();
-        let Some(changed) = changed else { return *needs_review = true };
+        let Some(changed) = changed else {
+            *needs_review = true;
+            return;
+        };
         let ids = delta.topics.changed.iter().flat_map(|(id, indexes)| indexes.iter().map(|index| (*id, *index)));
         changed.extend(ids.filter(|id| self.find_replicated(image, *id).is_some()));
+
         // A marked or leaderless replica may have been removed.
         *needs_review |= !changed.is_empty() || !current.replicas.is_empty() || !self.marks.leaderless.is_empty();
     }
@@ -210,10 +227,12 @@ impl Storage {
         let unreviewed = self.take_unreviewed(&mut state, image);
         let mut before = std::mem::take(&mut state.current.replicas);
         let mut leaderless = BTreeMap::new();
+
         for (topic, index, registration) in unreviewed {
             let id = (topic.id, index);
             let mut marks = before.remove(&id).unwrap_or_default();
             let partition = hosted(replicas, id);
+
             let review = Review {
                 has_leader: registration.leader.is_some(),
                 was_last_leader: registration.last_known_elr == [self.node_id],
@@ -227,23 +246,34 @@ impl Storage {
                 offline: &offline_peers(image, registration),
             };
             let completion = marks.on_review(&review);
+
             if let Some(partition) = partition {
                 match completion {
                     Some(completion) => report_completion(completion, &partition),
                     None => report_incomplete(&marks, &partition),
                 }
-                leaderless.extend(marks.needs_report(&review).then(|| (id, describe(topic, &partition, &marks))));
+                if marks.needs_report(&review) {
+                    leaderless.insert(id, leaderless_log(topic, &partition, &marks));
+                }
             }
+
             if marks != Marks::default() {
                 state.current.replicas.insert(id, marks);
             }
         }
-        // Their partitions were removed, or have no other replica any more.
-        before.into_keys().for_each(|id| _ = self.conditions().clear(id, Condition::Incomplete));
+
+        // The remaining marks are those of partitions that were removed, or have no other replica any more.
+        for id in before.into_keys() {
+            self.conditions().clear(id, Condition::Incomplete);
+        }
+
         state.current.cache_ids = self.trusted_cache_ids(&state);
         if state.saved.as_ref() != Some(&state.current) && self.replicated(image).next().is_some() {
-            state.saved = self.save_marks_file(&state.current).then(|| state.current.clone());
+            // After a failure, the next review writes the file again.
+            let is_saved = self.save_marks_file(&state.current);
+            state.saved = is_saved.then(|| state.current.clone());
         }
+
         if self.marks.leaderless.replace(leaderless) {
             self.health.changed.notify_one();
         }
@@ -271,9 +301,11 @@ impl Storage {
 
     /// Returns whether the file was written. Otherwise it is removed, which leaves all replicas doubtful.
     fn save_marks_file(&self, file: &MarksFile) -> bool {
+        // A fatal failure of a directory may have removed the file, which must not come back.
         if self.env.fatal().check().is_err() {
             return false;
         }
+
         self.health.has_marks_file.store(true, Ordering::Release);
         let path = self.health.metadata_dir.join(MARKS_FILE);
         let written = replace_file(&*self.disk, &path, file.format().as_bytes());
@@ -324,12 +356,16 @@ fn report_incomplete(marks: &Marks, partition: &Partition) {
     }
 }
 
-fn describe(topic: &Topic, partition: &Partition, marks: &Marks) -> LeaderlessLog {
+/// Describes a log for the controller, which compares the replicas in an election.
+fn leaderless_log(topic: &Topic, partition: &Partition, marks: &Marks) -> LeaderlessLog {
     let log = partition.log();
     let end = log.log_end_offset();
+
+    // The report has the latest epochs that have records.
     let epochs = log.leader_epochs();
     let with_records = epochs.partition_point(|entry| entry.start_offset < end);
     let epochs = epochs[with_records.saturating_sub(MAX_LIST_LEN)..with_records].iter();
+
     let report = LogReport {
         topic_id: topic.id,
         partition: partition.index,
@@ -341,6 +377,7 @@ fn describe(topic: &Topic, partition: &Partition, marks: &Marks) -> LeaderlessLo
         is_incomplete: marks.incomplete().is_some(),
         covered: marks.covered(end).map(|broker| broker.0).take(MAX_LIST_LEN).collect(),
     };
+
     let committed = marks.incomplete().unwrap_or(Offset::ZERO).max(partition.high_watermark());
     LeaderlessLog { topic: Arc::clone(&topic.name), report, committed, awaited: Vec::new(), best: None }
 }

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use milena_log::{Checkpoint, DirKind, Log, LogError, PartitionDirName};
+use milena_log::{Checkpoint, DirKind, Log, LogConfig, LogError, PartitionDirName};
 use milena_protocol::ErrorCode;
 
 use super::open::FoundLog;
@@ -38,21 +38,22 @@ impl Storage {
     /// Starts moves, or cancels them where the destination is the current directory. Returns Kafka's error code for
     /// each, in order.
     pub fn alter_directories(&self, replicas: &Replicas, moves: &[MoveRequest]) -> Vec<ErrorCode> {
-        let mut prepared = false;
-        let mut alter =
-            |request| self.alter_directory(replicas, request, &mut prepared).err().unwrap_or(ErrorCode::NONE);
-        moves.iter().map(&mut alter).collect()
+        let mut has_checkpointed = false;
+        let results = moves.iter().map(|request| self.alter_directory(replicas, request, &mut has_checkpointed));
+        results.map(|result| result.err().unwrap_or(ErrorCode::NONE)).collect()
     }
 
+    /// Starts or cancels one move. The moves of a request share one write of the checkpoints, by `has_checkpointed`.
     fn alter_directory(
         &self,
         replicas: &Replicas,
         request: &MoveRequest,
-        prepared: &mut bool,
+        has_checkpointed: &mut bool,
     ) -> Result<(), ErrorCode> {
         if !PartitionDirName::fits(&request.topic, request.index, DirKind::Future) {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }
+
         let named = |directory: &&Arc<Directory>| directory.absolute_path().as_os_str() == &*request.directory;
         let directory = self.directories.iter().find(named).ok_or(ErrorCode::LOG_DIR_NOT_FOUND)?;
         if directory.is_offline() {
@@ -61,15 +62,19 @@ impl Storage {
         if directory.is_cordoned() {
             return Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT);
         }
+
         let topics = replicas.topics();
         let partition = match topics.by_name(&request.topic).map(|topic| topic.replica(request.index)) {
             Some(Ok(partition)) => partition,
             Some(Err(ErrorCode::KAFKA_STORAGE_ERROR)) => return Err(ErrorCode::KAFKA_STORAGE_ERROR),
             _ => {
+                // A reassignment may be about to create the replica.
                 self.prefer_directory(request, directory);
                 return Err(ErrorCode::REPLICA_NOT_AVAILABLE);
             }
         };
+
+        // A repeated request changes nothing. Any other destination cancels the move in progress.
         if partition.log_move().future().is_some_and(|future| Arc::ptr_eq(&future.directory, directory)) {
             return Ok(());
         }
@@ -77,29 +82,38 @@ impl Storage {
         if Arc::ptr_eq(&partition.directory(), directory) {
             return Ok(());
         }
+
         // A failed directory may already hold a future replica of the partition.
         if self.online().count() < self.directories.len() || partition.repair().awaits_repair() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        if !*prepared {
+
+        if !*has_checkpointed {
             // The future replica would otherwise inherit checkpoint lines of an earlier log of this partition in the
             // destination.
             self.checkpoint_all(replicas).map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
-            *prepared = true;
+            *has_checkpointed = true;
         }
+
         self.create_future(partition, directory).map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
-        ReplicaMove::of(partition).into_iter().for_each(|replica_move| self.mover.queue(replica_move));
+        if let Some(replica_move) = ReplicaMove::of(partition) {
+            self.mover.queue(replica_move);
+        }
         Ok(())
     }
 
     fn checkpoint_all(&self, replicas: &Replicas) -> Result<(), LogError> {
-        Checkpoint::ALL.into_iter().try_for_each(|which| self.checkpoint(replicas, which))
+        for which in Checkpoint::ALL {
+            self.checkpoint(replicas, which)?;
+        }
+        Ok(())
     }
 
     fn create_future(&self, partition: &Partition, directory: &Arc<Directory>) -> Result<(), LogError> {
         let name =
             PartitionDirName::format(&partition.topic.name, partition.index, DirKind::Future, self.unique_suffix());
         let path = directory.path().join(name);
+
         let log = self.create_log(&partition.topic, &path, &partition.settings(), partition.local_log_start_offset());
         let log = log.and_then(|mut log| log.track_compaction().map(|()| log));
         let log = log.inspect_err(|error| {
@@ -107,6 +121,7 @@ impl Storage {
             directory.note_error(error);
             let _ = self.disk.remove_dir_all(&path);
         })?;
+
         tracing::info!(%partition, from = %partition.directory().path().display(), to = %directory.path().display(), "started moving a partition between log directories");
         directory.partitions.fetch_add(1, Ordering::Relaxed);
         partition.log_move().set_future(FutureReplica::new(Arc::clone(directory), log));
@@ -121,16 +136,19 @@ impl Storage {
         let Some(future) = partition.log_move().take_future().filter(|future| !future.directory.is_offline()) else {
             return Ok(());
         };
+
         let directory = &future.directory;
         let mut log = future.log_mut();
         let dropped = log.rename_for_deletion(self.unique_suffix()).and_then(|()| {
             let synced = self.disk.sync_dir(directory.path());
             synced.map_err(|source| LogError::Io { operation: "syncing", path: directory.path().to_owned(), source })
         });
-        dropped.inspect_err(|error| {
+        if let Err(error) = dropped {
             tracing::error!(%partition, %error, "a future replica can't be dropped");
-            directory.note_error(error);
-        })?;
+            directory.note_error(&error);
+            return Err(error);
+        }
+
         directory.partitions.fetch_sub(1, Ordering::Relaxed);
         self.delete_soon(log.dir().to_owned());
         Ok(())
@@ -154,17 +172,25 @@ impl Storage {
             match self.pass_failure(future.directory, id)? {
                 Some(Some(id)) if id == topic => own.push(future),
                 Some(_) => self.discard_future(&replica.topic.name, replica.index, future, found_log.is_some())?,
+                // The future replica's directory has failed.
                 None => {}
             }
         }
+
+        // The log is authoritative, and the move resumes with one future replica.
         if found_log.is_some() {
             let future = own.pop();
-            own.into_iter().for_each(|older| self.delete_soon(older.path));
+            for older in own {
+                self.delete_soon(older.path);
+            }
             return Ok((found_log, future));
         }
+
+        // The log may be in a failed directory, and then no future replica may take its place.
         if self.online().count() < self.directories.len() {
             return Ok((None, None));
         }
+
         let named = |future: &FoundLog| {
             replica.directory.is_reserved() || self.directories[future.directory].id == replica.directory
         };
@@ -174,6 +200,7 @@ impl Storage {
             self.pass_failure(other.directory, aside)?;
         }
         let Some(mut complete) = complete else { return Ok((None, None)) };
+
         let name = PartitionDirName::format(&replica.topic.name, replica.index, DirKind::Current, 0);
         let to = complete.path.with_file_name(name);
         tracing::info!(from = %complete.path.display(), to = %to.display(), "an interrupted move is completed");
@@ -202,19 +229,7 @@ impl Storage {
     pub(super) fn resume_move(&self, partition: &Partition, found_log: &FoundLog) {
         let directory = &self.directories[found_log.directory];
         let settings = partition.settings();
-        let FoundLog { path, params, .. } = found_log;
-        let missing = milena_log::first_missing_offset(Arc::clone(&self.disk), path, &settings.log, *params);
-        let resumed = missing.and_then(|missing| {
-            if let Some(offset) = missing {
-                let reason = format!("the copy has lost the records from offset {offset}");
-                return Err(LogError::BadFile { path: path.clone(), reason });
-            }
-            let (log, _) = Log::open(Arc::clone(&self.disk), path, Arc::clone(&settings.log), *params)?;
-            let future = FutureReplica::new(Arc::clone(directory), log);
-            partition.log_move().align_future(&future)?;
-            Ok(future)
-        });
-        match resumed {
+        match self.open_future(partition, found_log, &settings.log) {
             Ok(future) => {
                 directory.partitions.fetch_add(1, Ordering::Relaxed);
                 partition.log_move().set_future(future);
@@ -227,28 +242,50 @@ impl Storage {
         }
     }
 
+    /// Opens a future replica that has lost no records, and truncates it to a prefix of the partition's log.
+    fn open_future(
+        &self,
+        partition: &Partition,
+        found_log: &FoundLog,
+        config: &Arc<LogConfig>,
+    ) -> Result<Arc<FutureReplica>, LogError> {
+        let FoundLog { directory, path, params, .. } = found_log;
+        let missing = milena_log::first_missing_offset(Arc::clone(&self.disk), path, config, *params)?;
+        if let Some(offset) = missing {
+            let reason = format!("the copy has lost the records from offset {offset}");
+            return Err(LogError::BadFile { path: path.clone(), reason });
+        }
+
+        let (log, _) = Log::open(Arc::clone(&self.disk), path, Arc::clone(config), *params)?;
+        let future = FutureReplica::new(Arc::clone(&self.directories[*directory]), log);
+        partition.log_move().align_future(&future)?;
+        Ok(future)
+    }
+
     /// Queues the moves that were found at startup.
     pub fn resume_moves(&self, replicas: &Replicas) {
-        replicas
-            .topics()
-            .partitions()
-            .filter_map(ReplicaMove::of)
-            .for_each(|replica_move| self.mover.queue(replica_move));
+        for replica_move in replicas.topics().partitions().filter_map(ReplicaMove::of) {
+            self.mover.queue(replica_move);
+        }
     }
 
     /// Promotes caught-up future replicas. The controller has already recorded their directories.
     pub fn finish_moves(&self, replicas: &Replicas, caught_up: Vec<ReplicaMove>) {
-        // Otherwise a crash could bring deleted records back, and recovery would take any damage for a torn tail.
+        // Without current checkpoints in the destination, a crash could bring deleted records back, and recovery
+        // would take any damage for a torn tail.
         if self.checkpoint_all(replicas).is_err() {
             self.mover.stall(caught_up);
             return;
         }
+
         for replica_move in caught_up.into_iter().filter(|replica_move| !replica_move.partition.is_retired()) {
             let ReplicaMove { partition, future } = &replica_move;
             if future.is_dropped() {
+                // The metadata names the destination of a move that has ended, and must be reverted.
                 self.assign_current_directory(partition);
                 continue;
             }
+
             match partition.log_move().promote(future, self.unique_suffix(), self.env.now_ms()) {
                 Ok(Some((left, path))) => {
                     tracing::info!(%partition, from = %left.path().display(), to = %future.directory.path().display(), "a partition has moved");
@@ -257,6 +294,7 @@ impl Storage {
                     self.assign_current_directory(partition);
                     self.delete_after(path, partition.settings().file_delete_delay_ms);
                 }
+                // The future replica has fallen too far behind.
                 Ok(None) => self.mover.queue(replica_move),
                 Err(error) => {
                     tracing::error!(%partition, %error, "a move can't be completed");
@@ -294,6 +332,7 @@ impl Storage {
                 partition.log_move().take_future();
             }
         }
+
         for future in taken.iter().filter_map(|partition| partition.log_move().take_future()) {
             if !future.directory.is_offline()
                 && let Err(error) = future.log_mut().close()

@@ -54,8 +54,8 @@ impl FoundLog {
         }
     }
 
-    /// Without the offsets that a rejoin has just given up, or had before a crash. They are no loss.
-    fn after_cut(&self, partition: &Partition) -> Self {
+    /// Leaves out the offsets that a rejoin has truncated, just now or before a crash. They are no loss.
+    fn after_rejoin(&self, partition: &Partition) -> Self {
         let mut found = self.clone();
         if partition.mirror().has_unconfirmed_rejoin() {
             let end = partition.log_end_offset();
@@ -78,11 +78,11 @@ struct FoundLogs {
 pub(super) struct Job {
     pub(super) replica: AssignedReplica,
     pub(super) found_log: Option<FoundLog>,
-    /// Its future replica.
+    /// The partition's future replica.
     future: Option<FoundLog>,
-    /// Whether it is in no failed directory, if it was not found.
+    /// Whether a partition that was not found may be created although a directory has failed.
     is_new: bool,
-    /// Its recovery point, if its directory is gone.
+    /// The partition's recovery point, if its directory is gone.
     lost_to: Option<Offset>,
 }
 
@@ -113,46 +113,38 @@ impl Storage {
             self.find_logs(directory, &checkpoints, &mut logs);
             lines.push(checkpoints);
         }
+
         let mut jobs = Vec::with_capacity(assigned.len());
         for replica in assigned {
-            let name = (replica.topic.name.clone(), replica.index);
-            // The metadata names the target of a move before the source is renamed.
-            let is_new = self.is_new(&replica) && !logs.future.contains_key(&name);
-            let found_log = logs.current.remove(&name);
-            let found_log = found_log.map(|found_log| self.own_log(&replica, found_log)).transpose()?.flatten();
-            let futures = logs.future.remove(&name).unwrap_or_default();
-            for future in &futures {
-                self.pass_failure(future.directory, self.correct_topic_id(future, &replica.topic))?;
-            }
-            let (found_log, future) = self.settle_move(&replica, found_log, futures)?;
-            let is_dangling = found_log.is_none() && self.fail_dangling_links(&replica);
-            let durable = || lines.iter().find_map(|lines| lines.get(Checkpoint::RecoveryPoint, &name.0, name.1));
-            let is_gone = found_log.is_none() && self.online().count() == self.directories.len();
-            let lost_to = is_gone.then(durable).flatten().filter(|end| *end > Offset::ZERO);
-            if let Some(end) = lost_to {
-                tracing::error!(topic = %name.0, index = name.1, "the directory of a partition is gone, with its records below offset {end}");
-            }
-            jobs.push(Job { replica, found_log, future, is_new: is_new && !is_dangling, lost_to });
+            jobs.push(self.plan_job(replica, &mut logs, &lines)?);
         }
+
+        // The logs that no job has taken are not assigned to this broker.
         for ((topic, index), found_log) in &logs.current {
             let aside = self.delete_or_mark_stray(topic, *index, &found_log.path);
             self.pass_failure(found_log.directory, aside)?;
         }
         for (name, futures) in logs.future {
             let has_source = logs.current.contains_key(&name);
-            futures.into_iter().try_for_each(|future| self.discard_future(&name.0, name.1, future, has_source))?;
+            for future in futures {
+                self.discard_future(&name.0, name.1, future, has_source)?;
+            }
         }
         self.deletions.forget_topics();
         self.topic_ids.forget();
+
         match self.forget_missing(&mut lines, &jobs) {
+            // The files still have offsets of earlier logs, which a new log must not inherit. Its creation waits.
             Err(error) if error.is_disk_full() => {
                 lines = self.directories.iter().map(|directory| Lines::read(directory)).collect();
-                let new = jobs.extract_if(.., |job| job.found_log.is_none() && self.may_create(job));
-                new.for_each(|job| self.defer(&job.replica, None, &error));
+                for job in jobs.extract_if(.., |job| job.found_log.is_none() && self.may_create(job)) {
+                    self.defer(&job.replica, None, &error);
+                }
             }
             forgotten => forgotten?,
         }
         self.learn_checkpointed(&lines, &jobs);
+
         self.log_recovery_plan(&jobs);
         let begun = self.env.monotonic();
         let earlier_logs = || jobs.iter().filter_map(|job| job.found_log.as_ref());
@@ -164,6 +156,38 @@ impl Storage {
         let ms = self.env.monotonic().saturating_sub(begun).as_millis();
         tracing::info!("Loaded {} logs in {ms}ms", opened.found.partitions);
         Ok(opened)
+    }
+
+    /// Takes a replica's directories out of `logs`, and decides which of them to open.
+    fn plan_job(&self, replica: AssignedReplica, logs: &mut FoundLogs, lines: &[Lines]) -> Result<Job, LogError> {
+        let name = (replica.topic.name.clone(), replica.index);
+        // The metadata names the target of a move before the source is renamed.
+        let is_new = self.is_new(&replica) && !logs.future.contains_key(&name);
+
+        let found_log = match logs.current.remove(&name) {
+            Some(found_log) => self.own_log(&replica, found_log)?,
+            None => None,
+        };
+        let futures = logs.future.remove(&name).unwrap_or_default();
+        for future in &futures {
+            self.pass_failure(future.directory, self.correct_topic_id(future, &replica.topic))?;
+        }
+        let (found_log, future) = self.settle_move(&replica, found_log, futures)?;
+
+        // A log that was not found is gone only if no directory has failed. A dangling link fails its directory.
+        let is_dangling = found_log.is_none() && self.fail_dangling_links(&replica);
+        let is_gone = found_log.is_none() && self.online().count() == self.directories.len();
+        let lost_to = if is_gone {
+            let recovery_point = lines.iter().find_map(|lines| lines.get(Checkpoint::RecoveryPoint, &name.0, name.1));
+            recovery_point.filter(|end| *end > Offset::ZERO)
+        } else {
+            None
+        };
+        if let Some(end) = lost_to {
+            tracing::error!(topic = %name.0, index = name.1, "the directory of a partition is gone, with its records below offset {end}");
+        }
+
+        Ok(Job { replica, found_log, future, is_new: is_new && !is_dangling, lost_to })
     }
 
     /// Logs which directories need recovery, in Kafka's wording.
@@ -184,8 +208,8 @@ impl Storage {
         }
     }
 
-    /// Returns `found_log` if it belongs to the replica's topic. The directory of an older topic of the same name is set
-    /// aside.
+    /// Returns `found_log` if it belongs to the replica's topic. The directory of an older topic of the same name
+    /// is set aside.
     fn own_log(&self, replica: &AssignedReplica, found_log: FoundLog) -> Result<Option<FoundLog>, LogError> {
         let own = self.belongs_to(&found_log, &replica.topic);
         if self.pass_failure(found_log.directory, own)? == Some(false) {
@@ -214,7 +238,9 @@ impl Storage {
             let found_log = self.found_log(directory, &found, checkpoints);
             let name = (found.name.topic, found.name.partition);
             match found.name.kind {
-                DirKind::Current => drop(logs.current.insert(name, found_log)),
+                DirKind::Current => {
+                    logs.current.insert(name, found_log);
+                }
                 DirKind::Future => logs.future.entry(name).or_default().push(found_log),
                 DirKind::Delete => self.delete_soon(found_log.path),
                 DirKind::Stray => {}
@@ -222,6 +248,7 @@ impl Storage {
         }
     }
 
+    /// Combines a partition's directory with its checkpointed offsets. A missing line counts as offset 0.
     pub(super) fn found_log(&self, directory: &Directory, found: &PartitionDir, checkpoints: &Lines) -> FoundLog {
         let line = |which| checkpoints.get(which, &found.name.topic, found.name.partition);
         let cleaned_to = line(Checkpoint::Cleaner);
@@ -233,6 +260,7 @@ impl Storage {
             now_ms: self.env.now_ms(),
         };
         let high_watermark = line(Checkpoint::HighWatermark).unwrap_or(Offset::ZERO);
+
         FoundLog {
             directory: directory.index(),
             path: found.path.clone(),
@@ -258,42 +286,34 @@ impl Storage {
                 results.lock().push(result);
             }
         };
+
         if self.env.is_simulated() {
             run();
         } else {
-            std::thread::scope(|scope| (0..threads.clamp(1, jobs.len().max(1))).for_each(|_| drop(scope.spawn(run))));
+            std::thread::scope(|scope| {
+                for _ in 0..threads.clamp(1, jobs.len().max(1)) {
+                    scope.spawn(run);
+                }
+            });
         }
         results.into_inner()
     }
 
     fn open_parallel(&self, jobs: Vec<Job>, threads: usize) -> Result<Opened, LogError> {
         let done = AtomicUsize::new(0);
-        let open = |job: &Job| {
-            let opened = match self.open_one(job) {
-                Err(error) if error.is_disk_full() => {
-                    tracing::error!(%error, "a partition can't be opened; it will be retried when there is space");
-                    self.defer(&job.replica, job.found_log.clone(), &error);
-                    job.future.iter().for_each(|future| self.delete_soon(future.path.clone()));
-                    Ok(OpenOutcome::Deferred)
-                }
-                opened => opened,
-            };
+        let outcomes = self.map_parallel(&jobs, threads, |job| {
+            let opened = self.open_or_defer(job);
             let done = done.fetch_add(1, Ordering::Relaxed) + 1;
             if let Ok(OpenOutcome::Open(partition, recovery)) = &opened
                 && recovery.segments_scanned > 0
             {
-                let Recovery { segments_scanned: segments, bytes_scanned: bytes, .. } = recovery;
-                let end = partition.log().log_end_offset();
-                let message = format_args!("Recovered a log ({done}/{} completed)", jobs.len());
-                match done.is_multiple_of(jobs.len().div_ceil(MAX_PROGRESS_LINES)) {
-                    true => tracing::info!(%partition, segments, bytes, end = end.0, "{message}"),
-                    false => tracing::debug!(%partition, segments, bytes, end = end.0, "{message}"),
-                }
+                log_progress(partition, recovery, done, jobs.len());
             }
             opened
-        };
+        });
+
         let mut all = Opened::default();
-        for opened in self.map_parallel(&jobs, threads, open) {
+        for opened in outcomes {
             match opened? {
                 OpenOutcome::Open(partition, recovery) => {
                     all.partitions.push(partition);
@@ -308,6 +328,22 @@ impl Storage {
         Ok(all)
     }
 
+    /// As [`open_one`](Self::open_one), but a full disk defers the partition and cancels its move.
+    fn open_or_defer(&self, job: &Job) -> Result<OpenOutcome, LogError> {
+        match self.open_one(job) {
+            Err(error) if error.is_disk_full() => {
+                tracing::error!(%error, "a partition can't be opened; it will be retried when there is space");
+                self.defer(&job.replica, job.found_log.clone(), &error);
+                if let Some(future) = &job.future {
+                    self.delete_soon(future.path.clone());
+                }
+                Ok(OpenOutcome::Deferred)
+            }
+            opened => opened,
+        }
+    }
+
+    /// Whether a partition that was not found may be created empty. Its log may be in a failed directory otherwise.
     fn may_create(&self, job: &Job) -> bool {
         job.is_new || self.online().count() == self.directories.len()
     }
@@ -317,11 +353,13 @@ impl Storage {
         let Job { replica, found_log, future, .. } = job;
         let AssignedReplica { topic, index, directory, .. } = replica;
         let offline = || OpenOutcome::Offline(Arc::clone(topic), *index);
+
         let Some(found_log) = found_log else {
             if !self.may_create(job) {
                 tracing::error!(topic = %topic.name, index, "a partition is offline: it is not in any log directory that works");
                 return Ok(offline());
             }
+
             let partition = self.create_empty(replica, true)?;
             if partition.directory().id != *directory && !directory.is_reserved() {
                 tracing::error!(%partition, %directory, "a partition's log directory is missing; the partition is recreated empty in another directory");
@@ -331,6 +369,7 @@ impl Storage {
             }
             return Ok(OpenOutcome::Open(Arc::new(partition), Recovery::default()));
         };
+
         let opened =
             self.open_log(replica, found_log).map(|(partition, recovery)| OpenOutcome::Open(partition, recovery));
         if let (Ok(OpenOutcome::Open(partition, _)), Some(future)) = (&opened, future) {
@@ -339,6 +378,7 @@ impl Storage {
         Ok(self.pass_failure(found_log.directory, opened)?.unwrap_or_else(offline))
     }
 
+    /// Opens and recovers a log, gives it its role, and reports what it has lost.
     pub(super) fn open_log(
         &self,
         replica: &AssignedReplica,
@@ -348,17 +388,20 @@ impl Storage {
         if directory.is_offline() {
             return Err(LogError::Offline { dir: directory.path().to_owned() });
         }
+
         let disk = Arc::clone(&self.disk);
         let config = Arc::clone(&replica.settings.log);
         let is_replicated = replica.leadership.replicas.len() > 1;
         let is_untorn = found_log.params.clean || self.has_same_cache(directory);
         let (mut log, recovery) = if is_replicated {
+            // Only a power loss can tear more than the last batch. Without one, any earlier damage is a hole.
             let committed = if is_untorn { Offset::MAX } else { found_log.high_watermark };
             let known = ReplicaParams { committed, leader_epoch: replica.leadership.leader_epoch };
             Log::open_replica(disk, &found_log.path, config, found_log.params, known)?
         } else {
             Log::open(disk, &found_log.path, config, found_log.params)?
         };
+
         if found_log.has_doubtful_start {
             log.keep_segments_below_start()?;
             tracing::warn!(log = %found_log.path.display(), offset = log.log_start_offset().0, "the log starts at an offset that no other file confirms; any earlier segments are kept in *.cut files");
@@ -367,13 +410,15 @@ impl Storage {
             tracing::error!(log = %found_log.path.display(), "{damage} are damaged; they will be repaired");
         }
         log_recovery(&found_log.path, &recovery);
+
         let is_intact = !log.needs_remote_check() && log.log_end_offset() >= found_log.high_watermark;
         // A segment is fsynced before its copy, but only on the replica that copies it.
         if log.config().tiered && (log.log_end_offset() < found_log.high_watermark || (is_replicated && !is_untorn)) {
             log.set_needs_remote_check(true)?;
         }
+
         let mut partition = self.host(replica, directory, (log, found_log.high_watermark))?;
-        let found_log = &found_log.after_cut(&partition);
+        let found_log = &found_log.after_rejoin(&partition);
         if partition.log_end_offset() < found_log.params.recovery_point {
             tracing::error!(
                 log = %found_log.path.display(), from = partition.log_end_offset().0, to = found_log.params.recovery_point.0,
@@ -382,6 +427,7 @@ impl Storage {
         }
         partition.tiering.set_opened_intact(is_intact);
         partition.compaction().set_cleaned_to(found_log.cleaned_to);
+
         if is_replicated {
             self.note_opened(&partition, found_log, &recovery);
         } else if replica.settings.log.tiered && partition.log_end_offset() < found_log.params.recovery_point {
@@ -391,6 +437,7 @@ impl Storage {
         if !is_replicated {
             partition.repair().report_lost_tail(found_log.params.recovery_point, !recovery.kept.is_empty());
         }
+
         if partition.log().had_kept_files() || found_log.has_doubtful_start {
             partition.repair().check_kept_files();
         }
@@ -407,6 +454,19 @@ enum OpenOutcome {
     Deferred,
 }
 
+/// Logs the recovery of a log, which is number `done` of `total`.
+fn log_progress(partition: &Partition, recovery: &Recovery, done: usize, total: usize) {
+    let Recovery { segments_scanned: segments, bytes_scanned: bytes, .. } = recovery;
+    let end = partition.log().log_end_offset();
+    let message = format_args!("Recovered a log ({done}/{total} completed)");
+
+    if done.is_multiple_of(total.div_ceil(MAX_PROGRESS_LINES)) {
+        tracing::info!(%partition, segments, bytes, end = end.0, "{message}");
+    } else {
+        tracing::debug!(%partition, segments, bytes, end = end.0, "{message}");
+    }
+}
+
 /// Logs the damage that recovery found and how it was handled.
 fn log_recovery(log: &Path, recovery: &Recovery) {
     let Some(reason) = &recovery.reason else { return };
@@ -418,6 +478,7 @@ fn log_recovery(log: &Path, recovery: &Recovery) {
         }
         None => tracing::error!(file = %file.display(), position, reason, "a file is damaged"),
     }
+
     for kept in &recovery.kept {
         tracing::error!(file = %kept.display(), "the truncated bytes may hold valid records and are kept in this file");
     }

@@ -62,8 +62,8 @@ pub(super) struct Placement {
 }
 
 impl Storage {
-    /// Creates a partition in the directory that AlterReplicaLogDirs or else the metadata names, or else in the one with
-    /// the fewest partitions. If that directory is full or goes offline, the next one is tried.
+    /// Creates a partition in the directory that AlterReplicaLogDirs or else the metadata names, or else in the
+    /// one with the fewest partitions. If that directory is full or goes offline, the next one is tried.
     ///
     /// # Errors
     /// When the partition's files can't be created.
@@ -77,6 +77,7 @@ impl Storage {
         let mut failed = None;
         let name = (Arc::from(new.topic.name.as_str()), new.index);
         let preferred = self.placement.preferred.lock().get(&name).copied();
+
         let mut candidates = self.candidates(preferred.unwrap_or(new.directory)).into_iter().peekable();
         while let Some(directory) = candidates.next() {
             match self.create_in(directory, new, is_startup) {
@@ -88,6 +89,8 @@ impl Storage {
                 }
                 Err(error) => {
                     directory.note_error(&error);
+
+                    // A full directory gives way only to one that is not cordoned.
                     let has_other = candidates.peek().is_some_and(|next| !next.is_cordoned());
                     let may_try_next =
                         directory.is_offline() || (error.is_disk_full() && has_other && self.is_absent(directory, new));
@@ -98,10 +101,12 @@ impl Storage {
                 }
             }
         }
+
         Err(failed.unwrap_or_else(|| LogError::Offline { dir: self.directories[0].path().to_owned() }))
     }
 
-    /// Whether a failed creation has durably left nothing behind. Startup rejects a partition that is in two directories.
+    /// Whether a failed creation has durably left nothing behind. Startup rejects a partition that is in two
+    /// directories.
     fn is_absent(&self, directory: &Directory, new: &AssignedReplica) -> bool {
         let path = directory.path().join(PartitionDirName::format(&new.topic.name, new.index, DirKind::Current, 0));
         matches!(self.disk.metadata(&path), Ok(None)) && self.disk.sync_dir(directory.path()).is_ok()
@@ -129,8 +134,9 @@ impl Storage {
         directories
     }
 
-    /// Whether a replica that startup has not found may be created although a directory has failed. The metadata must not
-    /// place it there. A report of its directory may have been lost, so other brokers must have its records as well.
+    /// Whether a replica that startup has not found may be created although a directory has failed. The metadata
+    /// must not place it there. A report of its directory may have been lost, so other brokers must have its
+    /// records as well.
     pub(super) fn is_new(&self, replica: &AssignedReplica) -> bool {
         let Leadership { leader, replicas, isr, .. } = &replica.leadership;
         let is_unassigned = replica.directory == milena_metadata::directory_unassigned();
@@ -138,8 +144,9 @@ impl Storage {
         (is_unassigned || is_online) && replicas.len() > 1 && !isr.contains(&self.node_id)
     }
 
-    /// Fails each log directory in which a partition is a link to nothing, as Kafka does. The target may be on a disk that is not
-    /// mounted yet, so the partition must not begin empty in another directory. Returns whether there is such a link.
+    /// Fails each log directory in which a partition is a link to nothing, as Kafka does. The target may be on a
+    /// disk that is not mounted yet, so the partition must not begin empty in another directory. Returns whether
+    /// there is such a link.
     pub(super) fn fail_dangling_links(&self, replica: &AssignedReplica) -> bool {
         let mut is_dangling = false;
         let name = PartitionDirName::format(&replica.topic.name, replica.index, DirKind::Current, 0);
@@ -158,8 +165,10 @@ impl Storage {
         let _call = directory.calls.begin();
         let AssignedReplica { ref topic, index, ref settings, .. } = *new;
         if !is_startup {
+            // A new replica needs the margin of a follower's append, which is below the producers' floor.
             directory.check_space(Writer::Follower, &topic.name, 0)?;
         }
+
         let may_have_history = is_startup || new.leadership.leader_epoch > LeaderEpoch(0);
         let name = PartitionDirName::format(&topic.name, index, DirKind::Current, 0);
         let path = directory.path().join(name);
@@ -167,24 +176,27 @@ impl Storage {
             // Left by an older topic whose directory could not be renamed. Its records are not this topic's.
             self.mark_stray(&topic.name, index, &path)?;
         }
+
         let mark = |mut log: Log| {
             log.set_needs_remote_check(may_have_history && settings.log.tiered)?;
             // Startup searches only replicated logs for losses.
             if new.leadership.replicas.len() > 1 {
                 log.track_compaction()?;
             } else {
-                // It may get followers, which ask whether tombstones have expired.
+                // The log may get followers, which ask whether tombstones have expired.
                 log.track_compaction_in_memory();
             }
             Ok(log)
         };
+
         let log = self.create_log(topic, &path, settings, Offset::ZERO).and_then(mark).inspect_err(|_| {
-            // A dangling link stays: its target may come back with the records. Anything else is empty, and is set aside by the next
-            // attempt if it can't be removed.
+            // A dangling link stays: its target may come back with the records. Anything else is empty, and is set
+            // aside by the next attempt if it can't be removed.
             if !self.disk.is_link(&path) {
                 let _ = self.disk.remove_dir_all(&path);
             }
         })?;
+
         self.created.add(path);
         Ok(log)
     }
@@ -236,6 +248,7 @@ impl Storage {
         let partition =
             Partition::new(topic, replica.index, Arc::clone(directory), log, self.node_id, settings, &self.flusher);
         partition.apply_leadership(&replica.leadership)?;
+
         self.has_stale_checkpoints.fetch_or(partition.mirror().has_unconfirmed_rejoin(), Ordering::AcqRel);
         directory.partitions.fetch_add(1, Ordering::Relaxed);
         Ok(partition)
@@ -246,10 +259,9 @@ impl Storage {
     /// so that all partitions of a new topic share one request and one fsync.
     pub(super) fn assign_if_moved(&self, replica: &AssignedReplica, directory: &Directory, found: bool) {
         if directory.id != replica.directory {
-            let (topic_id, index) = (replica.topic.id, replica.index);
             self.placement.assignments.lock().push(DirectoryAssignment {
-                topic_id,
-                index,
+                topic_id: replica.topic.id,
+                index: replica.index,
                 directory: directory.id,
                 found,
             });

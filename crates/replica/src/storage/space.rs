@@ -24,7 +24,7 @@ pub struct SpaceReport {
     pub space: FreeSpace,
     /// Whether producers are rejected.
     pub is_full: bool,
-    /// Until the logs on its volume reach the floor; `None` unless they grow.
+    /// The time until the logs on its volume reach the floor; `None` unless they grow.
     pub time_left: Option<Duration>,
     /// The topics that grow fastest, with their bytes per hour.
     pub growing: Vec<(String, i64)>,
@@ -34,7 +34,9 @@ impl Storage {
     /// Applies `milena.log.min.free.bytes`.
     pub fn set_min_free_bytes(&self, bytes: i64) {
         self.health.volumes.set_min_free_bytes(bytes);
-        self.directories.iter().for_each(|directory| directory.expire_free_space());
+        for directory in &self.directories {
+            directory.expire_free_space();
+        }
     }
 
     /// Returns when appends need a [refresh](Self::refresh_space) before its time. For one caller.
@@ -50,12 +52,15 @@ impl Storage {
             if directory.measure().is_some_and(|it| it.is_below(PREPARATION_FLOORS)) && directory.take_prepared() {
                 for partition in replicas.topics().partitions().filter(|it| it.directory().index == directory.index) {
                     let released = partition.log_mut().release_reserved();
-                    released.unwrap_or_else(|error| partition.note_error(&error));
+                    if let Err(error) = released {
+                        partition.note_error(&error);
+                    }
                 }
                 directory.measure();
             }
             self.sample_growth(directory, replicas);
         }
+
         let is_hosted = |(topic, index)| replicas.topics().by_id(topic).is_some_and(|it| it.partition(index).is_some());
         self.conditions().retain_waits(is_hosted);
     }
@@ -71,9 +76,11 @@ impl Storage {
         let now = self.env.monotonic();
         let is_due = |space: &FreeSpace| self.growth.lock().entry(directory.index).or_default().is_due(now, *space);
         let Some(space) = directory.last_free_space().filter(is_due) else { return };
-        // Measuring may wait for a log, and reports must not.
+
+        // Measuring may wait for a log and reports must not, so it runs without the lock on `growth`.
         let mut logs = std::mem::take(&mut self.growth.lock().entry(directory.index).or_default().logs);
         let sizes = logs.measure(directory.index, replicas);
+
         let mut growth = self.growth.lock();
         let growth = growth.entry(directory.index).or_default();
         growth.logs = logs;
@@ -85,7 +92,9 @@ impl Storage {
         let growth = self.growth.lock();
         let all =
             Vec::from_iter(self.online().filter_map(|it| Some((it, it.last_free_space()?, growth.get(&it.index)?))));
+
         let reports = all.iter().map(|&(directory, space, growth)| {
+            // Directories on one device fill it together.
             let on_volume = all.iter().filter(|(_, other, _)| other.device == space.device);
             SpaceReport {
                 path: directory.absolute_path(),
@@ -108,10 +117,16 @@ impl Collector for Storage {
                 .sample(&labels(), report.space.floor);
             out.gauge("milena_log_directory_full", "1 while it rejects producers.")
                 .sample(&labels(), u64::from(report.is_full));
+
             let mut left = out.gauge("milena_log_directory_time_left_seconds", "Until the floor, while its logs grow.");
-            report.time_left.iter().for_each(|time| left.sample(&labels(), time.as_secs()));
+            if let Some(time) = report.time_left {
+                left.sample(&labels(), time.as_secs());
+            }
+
             let mut growth = out.gauge("milena_log_directory_growth_bytes", "Hourly growth of the fastest topics.");
-            report.growing.iter().for_each(|(topic, rate)| growth.sample(&labels().with("topic", topic), *rate));
+            for (topic, rate) in &report.growing {
+                growth.sample(&labels().with("topic", topic), *rate);
+            }
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Stray directories hold what the broker does not serve and may not delete. Kafka keeps them too. Their `*.cut` files may
-//! be last copies, so they are reported until the operator deletes them.
+//! Stray directories hold what the broker does not serve and may not delete. Kafka keeps them too. Their `*.cut`
+//! files may be last copies, so they are reported until the operator deletes them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -47,7 +47,7 @@ impl Storage {
         Ok(to)
     }
 
-    /// Also true if the directory can't be listed.
+    /// Whether a directory has `*.cut` files, or can't be listed.
     pub(super) fn may_have_kept_files(&self, dir: &Path) -> bool {
         !matches!(kept_bytes(&*self.disk, dir), Ok(0))
     }
@@ -80,9 +80,15 @@ impl Storage {
 
         let mut sizes = self.stray_sizes.bytes.lock();
         match size {
-            Ok(bytes) => _ = sizes.insert(dir.to_owned(), bytes),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => _ = sizes.remove(dir),
-            Err(_) => _ = sizes.entry(dir.to_owned()).or_default(),
+            Ok(bytes) => {
+                sizes.insert(dir.to_owned(), bytes);
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                sizes.remove(dir);
+            }
+            Err(_) => {
+                sizes.entry(dir.to_owned()).or_default();
+            }
         }
         sizes.contains_key(dir)
     }

@@ -27,6 +27,7 @@ impl Storage {
         if self.topic_ids.0.lock().get(path) == Some(&id) {
             return Ok(TopicIdMatch::Same);
         }
+
         let matched = match_topic_id(&*self.disk, path, &id.to_string())?;
         if matched == TopicIdMatch::Same {
             self.topic_ids.0.lock().insert(path.to_owned(), id);
@@ -34,8 +35,8 @@ impl Storage {
         Ok(matched)
     }
 
-    /// Whether a directory belongs to this topic rather than to an older one of the same name. A directory without a topic
-    /// id, left by an old broker or a power loss, is adopted and given the id.
+    /// Whether a directory belongs to this topic rather than to an older one of the same name. A directory
+    /// without a topic id, left by an old broker or a power loss, is adopted and given the id.
     pub(super) fn belongs_to(&self, found_log: &FoundLog, topic: &TopicIdentity) -> Result<bool, LogError> {
         let matched = self.correct_topic_id(found_log, topic)?;
         if matched == TopicIdMatch::Missing {

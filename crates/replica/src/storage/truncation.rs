@@ -33,7 +33,7 @@ impl Storage {
         results
     }
 
-    /// Call when these partitions have taken their roles, which may have applied the cuts of a rejoin.
+    /// Call when these partitions have taken their roles, which may have truncated them to a rejoin point.
     pub fn checkpoint_cuts(&self, replicas: &Replicas, changed: impl IntoIterator<Item = PartitionId>) {
         let topics = replicas.topics();
         let mut hosted = changed.into_iter().filter_map(|(id, index)| topics.by_id(id)?.partition(index));
@@ -56,15 +56,19 @@ impl Storage {
         }
     }
 
+    /// Writes each checkpoint that is stale for some partition, also after another has failed. Returns the first error.
     pub(super) fn write_stale_checkpoints(&self, replicas: &Replicas) -> Result<(), LogError> {
-        let is_stale = |which: &Checkpoint| {
-            replicas.topics().partitions().any(|partition| partition.checkpoints().is_stale(*which))
-        };
-        let written: Vec<_> =
-            Checkpoint::ALL.into_iter().filter(is_stale).map(|which| self.checkpoint(replicas, which)).collect();
-        written
-            .into_iter()
-            .collect::<Result<(), _>>()
-            .inspect_err(|_| self.has_stale_checkpoints.store(true, Ordering::Release))
+        let mut result = Ok(());
+        for which in Checkpoint::ALL {
+            if replicas.topics().partitions().any(|partition| partition.checkpoints().is_stale(which)) {
+                let written = self.checkpoint(replicas, which);
+                result = result.and(written);
+            }
+        }
+
+        if result.is_err() {
+            self.has_stale_checkpoints.store(true, Ordering::Release);
+        }
+        result
     }
 }

@@ -42,26 +42,32 @@ impl Lines {
         if directory.is_offline() {
             return lines;
         }
+
         let stored = Checkpoint::ALL.map(|which| {
             let read = directory.files.read_checkpoint(which);
             lines.faults[which as usize] = read.as_ref().err().map(ToString::to_string);
             Stored { checkpoint: read.unwrap_or_default(), copy: directory.files.read_checkpoint_copy(which) }
         });
+
+        // A vote needs the other checkpoints too, so all are read first.
         for which in Checkpoint::ALL {
             lines.vote(directory, which, &stored);
         }
         lines
     }
 
+    /// Takes the offsets of one checkpoint as far as the other files confirm them, and records the first fault.
     fn vote(&mut self, directory: &Directory, which: Checkpoint, files: &[Stored; Checkpoint::ALL.len()]) {
         let stored = &files[which as usize];
         let is_clean = directory.clean().is_some();
         self.offsets[which as usize].clone_from(&stored.checkpoint);
+
         for (topic, index) in stored.partitions() {
             let (checkpoint, copy) = stored.offsets(topic, index);
             if copy == Some(checkpoint) {
                 continue;
             }
+
             let copy = copy.filter(|_| !are_copies_outdated(|which| files[which as usize].offsets(topic, index)));
             let bound = match which {
                 Checkpoint::LogStart => directory.files.first_epoch_offset(topic, index),
@@ -71,6 +77,7 @@ impl Lines {
             if which == Checkpoint::LogStart && votes.is_doubtful() {
                 self.doubtful_log_starts.insert(topic, index, checkpoint);
             }
+
             let confirmed = votes.confirmed(which);
             if confirmed == checkpoint {
                 continue;
