@@ -1,7 +1,7 @@
 //! Which partitions the periodic tasks visit.
 //!
-//! A partition is *active* from the moment that its log is locked, so no change can go unnoticed. `maintenance` makes it
-//! *idle* once it has no work for some time. It is active again at the end of that time at the latest.
+//! A partition is *active* from the moment that its log is locked, so no change can go unnoticed. `maintenance`
+//! makes it *idle* once it has no work for some time. It is active again at the end of that time at the latest.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -12,10 +12,11 @@ use milena_metadata::PartitionId;
 use milena_ordered::SortIndirect;
 use parking_lot::{Mutex, MutexGuard};
 
-/// The values of [`TrackedLog::idle_until`] that are no times.
+/// The value of [`TrackedLog::idle_until`] for an active partition.
 const ACTIVE: i64 = i64::MIN;
+/// Its value while [`TrackedLog::rest`] decides whether the partition becomes idle.
 const EXAMINED: i64 = i64::MAX;
-/// A task that has missed more rests visits all partitions.
+/// A *rest* is a partition's change from active to idle. A task that has missed more rests visits all partitions.
 const MAX_RESTED: usize = 4096;
 
 /// The activity of a broker's partitions. No other lock is taken while its own is held.
@@ -63,10 +64,12 @@ impl Activity {
     /// The partitions that were active at any time since the last call with this counter, unless that is too long ago.
     pub(crate) fn active_since(&self, rests: &mut usize) -> Option<Vec<PartitionId>> {
         let lists = self.0.lock();
-        let missed = lists.rests.checked_sub(std::mem::replace(rests, lists.rests))?;
+        let seen = std::mem::replace(rests, lists.rests);
+        let missed = lists.rests.checked_sub(seen)?;
         let first = lists.rested.len().checked_sub(missed)?;
         let mut ids = Vec::from_iter(lists.rested.range(first..).chain(&lists.active).copied());
         drop(lists);
+
         ids.sort_indirect();
         ids.dedup();
         Some(ids)
@@ -77,7 +80,7 @@ impl Activity {
         // An append may wait for the lock, so most lookups run without it.
         for id in self.active().into_iter().filter(|id| !exists(*id)) {
             let mut lists = self.0.lock();
-            // It may just have been added again.
+            // The partition may just have been added again.
             if !exists(id) {
                 lists.active.remove(&id);
             }
@@ -136,7 +139,7 @@ impl TrackedLog {
         self.mutex.try_lock().unwrap_or_else(|| self.wait_for_lock())
     }
 
-    /// The holder may hang, and the watchdog sees only active partitions.
+    /// Activates the partition first, because the holder may hang and the watchdog sees only active partitions.
     #[cold]
     fn wait_for_lock(&self) -> MutexGuard<'_, Log> {
         self.note_use();
@@ -161,7 +164,8 @@ impl TrackedLog {
     fn activate(&self) {
         let Some((activity, id)) = self.listing.get() else { return };
         let mut lists = activity.0.lock();
-        lists.idle.remove(&(self.idle_until.swap(ACTIVE, Ordering::Relaxed), *id));
+        let idle_until = self.idle_until.swap(ACTIVE, Ordering::Relaxed);
+        lists.idle.remove(&(idle_until, *id));
         lists.activate(*id);
     }
 
@@ -170,8 +174,11 @@ impl TrackedLog {
         let log = self.lock();
         self.idle_until.store(EXAMINED, Ordering::Relaxed);
         let Some((until, (activity, id))) = examine(log).zip(self.listing.get()) else {
-            return self.idle_until.store(ACTIVE, Ordering::Relaxed);
+            self.idle_until.store(ACTIVE, Ordering::Relaxed);
+            return;
         };
+
+        // `examine` has released the lock. Any use of the log since then has replaced `EXAMINED` with `ACTIVE`.
         let mut lists = activity.0.lock();
         if self.idle_until.compare_exchange(EXAMINED, until, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
             lists.rest(*id, until);

@@ -104,6 +104,7 @@ impl Shared {
         if threads.stopping || threads.alive.len() >= self.configured_threads() {
             return Ok(());
         }
+
         for number in 0..self.configured_threads() {
             if threads.alive.contains(&number) {
                 continue;
@@ -121,6 +122,8 @@ impl Shared {
         if let Err(error) = self.start_missing() {
             tracing::error!(%error, "a log cleaner thread can't be started");
         }
+
+        // Thread 0 always stays, because only a running thread starts the missing ones.
         let should_run = number < self.configured_threads() || number == 0;
         let mut threads = self.threads.lock();
         if !should_run {
@@ -146,6 +149,7 @@ impl Shared {
                 shutdown.sleep(POLL_INTERVAL.min(backoff)).await;
                 continue;
             }
+
             let cleaned = self.clean_dirtiest(number);
             self.delete_old_segments();
             idle_since = (!cleaned).then(|| self.storage.env().monotonic());
@@ -158,9 +162,10 @@ impl Shared {
         let chosen = self.manager.choose(&self.replicas, now_ms);
         self.metrics.lock().on_search(self.storage.env().monotonic(), chosen.as_ref());
         let Some(chosen) = chosen else { return false };
+
         let partition = Arc::clone(&chosen.partition);
         let cleaned = catch_unwind(AssertUnwindSafe(|| self.clean(number, &chosen, now_ms)));
-        let outcome = match cleaned {
+        let is_cleaned = match cleaned {
             Ok(Ok(cleaned)) => {
                 log_cleaning(&partition, number, &chosen, &cleaned);
                 self.metrics.lock().on_cleaned(&cleaned);
@@ -177,6 +182,7 @@ impl Shared {
                 tracing::info!(%partition, thread = number, "the cleaning was aborted");
                 false
             }
+            // The fault is not in this log, so the log stays cleanable.
             Ok(Err(CleanError::Log(error)))
                 if error.is_disk_full() || error.is_out_of_files() || error.is_disk_failure() =>
             {
@@ -184,26 +190,34 @@ impl Shared {
                 partition.note_error(&error);
                 false
             }
+            // A damaged log is not uncleanable. The search skips it until it is repaired.
             Ok(Err(CleanError::Log(_))) if partition.repair().find_damage() => false,
-            Ok(Err(error)) => self.mark_uncleanable(&partition, &error),
+            Ok(Err(error)) => {
+                self.mark_uncleanable(&partition, &error);
+                false
+            }
             // The panic itself has been printed.
-            Err(_) => self.mark_uncleanable(&partition, &"a bug, see the panic before this line"),
+            Err(_) => {
+                self.mark_uncleanable(&partition, &"a bug, see the panic before this line");
+                false
+            }
         };
+
         self.manager.release(&partition);
-        outcome
+        is_cleaned
     }
 
     /// Marks the log uncleanable until the next start, because a retry would fail again.
-    fn mark_uncleanable(&self, partition: &Arc<Partition>, error: &dyn std::fmt::Display) -> bool {
+    fn mark_uncleanable(&self, partition: &Arc<Partition>, error: &dyn std::fmt::Display) {
         tracing::warn!(%partition, %error, "the log can't be cleaned; it is left as it is until the next start");
         self.manager.mark_uncleanable(partition);
-        false
     }
 
     fn clean(self: &Arc<Self>, number: usize, chosen: &LogToClean, now_ms: i64) -> Result<Cleaned, CleanError> {
         let partition = &chosen.partition;
         let settings = Arc::clone(&partition.settings());
         self.fsync_before_cleaning(partition, chosen.cleanable.end)?;
+
         let task = CleanTask {
             first_dirty: chosen.cleanable.first_dirty,
             end: chosen.cleanable.end,
@@ -216,8 +230,10 @@ impl Shared {
         if !partition.repair().check_before_cleaning(|bytes| cleaning.should_continue(bytes)) {
             return Err(CleanError::Aborted);
         }
+
         record_segments(partition, Offset::ZERO)?;
         let cleaned = cleaner.clean(partition.log_mutex(), task, &mut cleaning)?;
+
         let log = partition.log();
         if log.awaits_repair() {
             return Err(CleanError::Aborted);
@@ -225,6 +241,7 @@ impl Shared {
         // A follower may have been truncated since the last segment was replaced.
         partition.compaction().set_cleaned_to(log.segment_base_offsets().last().min(Some(cleaned.end)));
         drop(log);
+
         record_segments(partition, cleaned.end)?;
         self.storage.checkpoint(&self.replicas, Checkpoint::Cleaner)?;
         Ok(cleaned)
@@ -252,6 +269,7 @@ impl Shared {
         if partition.log().recovery_point() < end {
             return Err(CleanError::Aborted);
         }
+
         Ok(self.storage.checkpoint(&self.replicas, Checkpoint::RecoveryPoint)?)
     }
 
@@ -271,11 +289,13 @@ fn record_segments(partition: &Partition, cleaned_to: Offset) -> Result<(), Clea
     if !partition.repair().has_peers() {
         return Ok(());
     }
+
     let log = partition.log();
     let disk = Arc::clone(log.disk());
     let dir = log.dir().to_owned();
     let sizes = log.segment_bytes().collect_map();
     drop(log);
+
     match milena_log::write_cleaned_segments(disk, &dir, sizes, cleaned_to) {
         // A deletion or a move has renamed the directory.
         Err(error) if error.is_not_found() => Err(CleanError::Aborted),
@@ -291,25 +311,37 @@ struct Cleaning<'c> {
     space: CleaningSpace,
 }
 
+impl Cleaning<'_> {
+    fn must_stop(&self) -> bool {
+        let partition = self.partition;
+        partition.is_retired()
+            || partition.directory().is_offline()
+            || partition.log_move().is_being_copied()
+            || partition.repair().awaits_repair()
+            || !partition.settings().log.compact
+            || !self.shared.should_run(self.number)
+    }
+}
+
 impl CleanerHost for Cleaning<'_> {
     fn should_continue(&mut self, bytes: u64) -> bool {
-        let (partition, shared, env) = (self.partition, self.shared, self.shared.storage.env());
+        let shared = self.shared;
+        let env = shared.storage.env();
         let rate = || shared.config.load().log_cleaner_io_max_bytes_per_second();
-        let (charged_at, now) = (rate(), env.monotonic());
-        let until = now + shared.throttler.lock().charge(bytes, charged_at, now);
+
+        let charged_rate = rate();
+        let now = env.monotonic();
+        let until = now + shared.throttler.lock().charge(bytes, charged_rate, now);
+
+        // The wait has steps, so that a reason to stop or a new rate ends it early.
         loop {
-            let must_stop =
-                partition.is_retired() || partition.directory().is_offline() || partition.log_move().is_being_copied();
-            if must_stop
-                || partition.repair().awaits_repair()
-                || !partition.settings().log.compact
-                || !shared.should_run(self.number)
-            {
+            if self.must_stop() {
                 return false;
             }
+
             let left = until.saturating_sub(env.monotonic());
             // Simulated time stands still during a cleaning, so there is nothing to wait for.
-            if left.is_zero() || env.is_simulated() || rate().to_bits() != charged_at.to_bits() {
+            if left.is_zero() || env.is_simulated() || rate().to_bits() != charged_rate.to_bits() {
                 return true;
             }
             shared.wait(left.min(POLL_INTERVAL));
@@ -346,20 +378,22 @@ impl CleanerHost for Cleaning<'_> {
 fn log_cleaning(partition: &Partition, thread: usize, chosen: &LogToClean, cleaned: &Cleaned) {
     let stats = &cleaned.stats;
     let mb = |bytes: u64| format!("{:.1}", bytes as f64 / (1 << 20) as f64);
-    let part = |of: u64, all: u64| if all == 0 { 0.0 } else { 100.0 * (1.0 - of as f64 / all as f64) };
+    let reduction = |left: u64, all: u64| if all == 0 { 0.0 } else { 100.0 * (1.0 - left as f64 / all as f64) };
     let seconds = stats.time.as_secs_f64();
     let rate = stats.bytes_read as f64 / (1 << 20) as f64 / seconds.max(1e-9);
+
     tracing::info!(
         %partition, thread, from = chosen.cleanable.first_dirty.0, to = cleaned.end.0,
         mb_read = %mb(stats.bytes_read), mb_left = %mb(stats.bytes_written),
-        size_reduction = %format_args!("{:.1}%", part(stats.bytes_written, stats.bytes_read)),
+        size_reduction = %format_args!("{:.1}%", reduction(stats.bytes_written, stats.bytes_read)),
         messages_read = stats.messages_read, messages_left = stats.messages_written,
-        fewer_messages = %format_args!("{:.1}%", part(stats.messages_written, stats.messages_read)),
+        fewer_messages = %format_args!("{:.1}%", reduction(stats.messages_written, stats.messages_read)),
         mb_indexed = %mb(stats.map_bytes_read), seconds_indexing = %format_args!("{:.1}", stats.map_time.as_secs_f64()),
         buffer_utilization = %format_args!("{:.1}%", 100.0 * stats.map_utilization),
         seconds = %format_args!("{seconds:.1}"), mb_per_second = %format_args!("{rate:.1}"),
         "a log is cleaned"
     );
+
     if stats.invalid_messages > 0 {
         tracing::warn!(%partition, records = stats.invalid_messages, "records without a key were removed");
     }

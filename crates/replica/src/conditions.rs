@@ -29,7 +29,7 @@ pub struct Conditions {
     entries: Mutex<BTreeMap<(PartitionId, Condition), ReplicaCondition>>,
     /// The details of `AwaitsSpace`, by the name of the work. Locked before `entries`.
     waits: Mutex<BTreeMap<PartitionId, BTreeMap<&'static str, String>>>,
-    /// Those of stray directories, which outlast their replicas.
+    /// The conditions of stray directories, which outlast their replicas.
     strays: Mutex<BTreeMap<PathBuf, ReplicaCondition>>,
 }
 
@@ -62,8 +62,8 @@ impl Conditions {
         if details.is_empty() {
             waits.remove(&id);
             self.clear(id, Condition::AwaitsSpace);
-        } else {
-            self.entries.lock().entry((id, Condition::AwaitsSpace)).and_modify(|entry| entry.detail = join(details));
+        } else if let Some(entry) = self.entries.lock().get_mut(&(id, Condition::AwaitsSpace)) {
+            entry.detail = join(details);
         }
     }
 
@@ -77,7 +77,9 @@ impl Conditions {
     /// Ends all conditions of a removed replica.
     pub fn forget(&self, id: PartitionId) {
         self.waits.lock().remove(&id);
-        Condition::ALL.into_iter().for_each(|condition| _ = self.clear(id, condition));
+        for condition in Condition::ALL {
+            self.clear(id, condition);
+        }
     }
 
     /// Whether a replica has a condition.

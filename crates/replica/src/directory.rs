@@ -33,7 +33,8 @@ pub struct Directory {
     holds_metadata: bool,
     /// The writes and fsyncs in progress.
     pub calls: PendingCalls,
-    /// The partitions that [`Storage::scan_log_dirs`](crate::storage::Storage::scan_log_dirs) has found in it, until they are opened.
+    /// The partitions that [`Storage::scan_log_dirs`](crate::storage::Storage::scan_log_dirs) has found in it,
+    /// until they are opened.
     pub(crate) found: Mutex<Vec<PartitionDir>>,
     /// Whether the directory is in `cordoned.log.dirs`.
     pub(crate) cordoned: AtomicBool,
@@ -123,10 +124,12 @@ impl Directory {
         if self.offline.swap(true, Ordering::Relaxed) {
             return;
         }
+
         tracing::error!(path = %self.path().display(), %error, "a log directory has failed; its partitions are offline");
         self.health.has_new_failure.store(true, Ordering::Release);
         self.health.failed.notify_one();
         self.health.changed.notify_one();
+
         let was_last = self.health.online.fetch_sub(1, Ordering::Relaxed) == 1;
         let fatal = if self.holds_metadata {
             Fatal::Metadata { dir: self.path().to_owned() }
@@ -135,6 +138,7 @@ impl Directory {
         } else {
             return;
         };
+
         // The page cache may have dropped writes, and the process ends before it could record that.
         self.health.remove_marks_file(&**self.files.disk());
         self.health.fatal.report(fatal);

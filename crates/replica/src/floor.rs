@@ -1,4 +1,5 @@
-//! The floor of free space (`milena.log.min.free.bytes`), and the limits that follow from it. It does no I/O.
+//! The floor, which is the minimum free space (`milena.log.min.free.bytes`), and the limits that follow from it.
+//! This module does no I/O.
 
 use milena_metadata::is_internal;
 
@@ -35,7 +36,7 @@ impl Writer {
         if is_internal(topic) || topic == "__remote_log_metadata" { Self::Cluster } else { self }
     }
 
-    /// The bytes that it leaves free.
+    /// The bytes that an append by this writer must leave free.
     pub(crate) fn margin(self, floor: u64) -> u64 {
         match self {
             Self::Producer => floor,

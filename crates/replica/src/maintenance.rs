@@ -28,6 +28,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 const RECENT_PERIOD: Duration = Duration::from_secs(30);
 /// How often retention runs near the floor, and the reserve files are adjusted.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(2);
+/// How often the `*.cut` files and the stray directories are checked.
 const KEPT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Limit on the callers that share one checkpoint. Further ones wait for the next.
@@ -48,6 +49,7 @@ impl Maintenance {
         storage.adjust_reserves();
         storage.refresh_space(&replicas);
         env.metrics().register(Arc::clone(&storage));
+
         let task =
             env.spawn("maintenance", |shutdown| Scheduler::new(storage, replicas, config).run(queue, shutdown))?;
         Ok((Self(requests), task))
@@ -66,9 +68,9 @@ struct Scheduler {
     config: LiveConfig,
     /// For the tasks that run on every tick.
     tick: Timer,
-    /// For each kind of checkpoint.
+    /// For the checkpoints of the high watermarks, the recovery points and the log start offsets, in this order.
     checkpoints: [Timer; 3],
-    /// The lull in which each was last written, if any.
+    /// The lull in which each of these checkpoints was last written, if any.
     checkpointed_in: [Option<Lull>; 3],
     /// For producer expiry.
     expiry: Timer,
@@ -80,7 +82,8 @@ struct Scheduler {
     aging: Timer,
     /// For the partitions with `*.cut` files.
     kept: Timer,
-    /// When the last background flush began. `None` if startup has left work for one, which a crash loop must not put off.
+    /// When the last background flush began. `None` if startup has left work for one, which a crash loop must not
+    /// put off.
     last_flush: Option<Duration>,
 }
 
@@ -118,11 +121,14 @@ impl Scheduler {
         let expiry = Timer::after(now, config.producer_id_expiration_check_interval());
         storage.flushes_in_background.store(!config.milena_log_flush_lag().is_zero(), Ordering::Relaxed);
         drop(config);
+
         let needs_flush = replicas.topics().partitions().any(|it| it.needs_background_flush(&it.log()));
         let last_flush = (!needs_flush).then_some(now);
+
         let [recovery_point, log_start, retention, aging] = [delay; 4].map(|delay| Timer::after(now, delay));
         let checkpoints = [high_watermark, recovery_point, log_start];
         let tick = Timer { due: now + TICK };
+
         Self {
             storage,
             replicas,
@@ -157,12 +163,15 @@ impl Scheduler {
                 1.. = queue.recv_many(&mut waiting, MAX_WAITING) => {
                     let written = self.checkpoint(Checkpoint::LogStart, Storage::checkpoint);
                     // A caller may have stopped waiting.
-                    waiting.drain(..).for_each(|done| _ = done.send(written));
+                    for done in waiting.drain(..) {
+                        let _ = done.send(written);
+                    }
                 }
                 () = self.storage.space_is_low() => self.storage.refresh_space(&self.replicas),
                 () = mover.throttle_changed.notified() => {}
                 () = tokio::time::sleep(pause) => {}
             }
+
             // Also after a request, so that requests can't starve the periodic tasks.
             if self.pause().is_zero() {
                 self.tick();
@@ -174,54 +183,73 @@ impl Scheduler {
         let now = self.storage.env().monotonic();
         self.tick = Timer { due: now + TICK };
         self.replicas.activity.wake_due(self.storage.env().now_ms());
+
         self.storage.delete_due();
         self.storage.refresh_space(&self.replicas);
         if self.reclaim.is_due(now, RECLAIM_INTERVAL) {
             self.storage.adjust_reserves();
-            self.storage.online().filter(|it| it.is_near_floor()).for_each(|directory| self.reclaim(directory));
+            for directory in self.storage.online().filter(|it| it.is_near_floor()) {
+                self.reclaim(directory);
+            }
         }
+
         self.storage.sync_created();
         self.storage.retry_stale_checkpoints(&self.replicas);
         self.storage.mover().retry_stalled();
         self.storage.flusher().retry();
         self.flush_if_due(now);
+
         if self.retention.is_due(now, self.config.load().log_retention_check_interval()) {
             self.delete_old_segments(self.replicas.active().iter());
         }
+
         let config = self.config.load();
-        let every = [
+        let intervals = [
             (Checkpoint::HighWatermark, config.replica_high_watermark_checkpoint_interval().max(MIN_INTERVAL)),
             (Checkpoint::RecoveryPoint, config.log_flush_offset_checkpoint_interval()),
             (Checkpoint::LogStart, config.log_flush_start_offset_checkpoint_interval()),
         ];
         let expiry_interval = config.producer_id_expiration_check_interval();
         drop(config);
-        for (at, (which, interval)) in every.into_iter().enumerate() {
+        for (at, (which, interval)) in intervals.into_iter().enumerate() {
             if self.checkpoints[at].is_due(now, interval) {
-                let lull = self.replicas.activity.lull();
-                if lull.is_some() && lull == self.checkpointed_in[at] {
-                    self.storage.probe_checkpoint(which);
-                } else if self.checkpoint(which, Storage::update_checkpoint) {
-                    self.checkpointed_in[at] = lull;
-                }
-                if which == Checkpoint::RecoveryPoint {
-                    self.storage.forget_deleted(&self.replicas);
-                }
+                self.periodic_checkpoint(at, which);
             }
         }
+
         if self.expiry.is_due(now, expiry_interval) {
             let now_ms = self.storage.env().now_ms();
-            self.replicas.active().iter().for_each(|partition| partition.log_mut().expire_producers(now_ms));
+            for partition in self.replicas.active().iter() {
+                partition.log_mut().expire_producers(now_ms);
+            }
         }
+
         if self.aging.is_due(now, RECENT_PERIOD) {
             self.age_partitions();
         }
+
         if self.kept.is_due(now, KEPT_CHECK_INTERVAL) {
             self.check_kept_files();
             self.storage.check_strays();
         }
     }
 
+    /// Writes the checkpoint `which`, whose timer has the index `at`.
+    fn periodic_checkpoint(&mut self, at: usize, which: Checkpoint) {
+        // No log changes during a lull, so a second write would have the same lines.
+        let lull = self.replicas.activity.lull();
+        if lull.is_some() && lull == self.checkpointed_in[at] {
+            self.storage.probe_checkpoint(which);
+        } else if self.checkpoint(which, Storage::update_checkpoint) {
+            self.checkpointed_in[at] = lull;
+        }
+
+        if which == Checkpoint::RecoveryPoint {
+            self.storage.forget_deleted(&self.replicas);
+        }
+    }
+
+    /// Ages the estimate of which records are in the page cache, and lets the partitions without work become idle.
     fn age_partitions(&self) {
         self.replicas.forget_removed();
         let now_ms = self.storage.env().now_ms();
@@ -235,12 +263,14 @@ impl Scheduler {
 
     fn flush_if_due(&mut self, now: Duration) {
         self.storage.write_resume_points(&self.replicas);
+
         let lag = self.config.load().milena_log_flush_lag();
         let was_on = self.storage.flushes_in_background.swap(!lag.is_zero(), Ordering::Relaxed);
         if !was_on && !lag.is_zero() {
-            // They have become idle without a flush.
+            // While background flushes were off, partitions have become idle without one.
             self.replicas.activity.wake_due(i64::MAX);
         }
+
         if !lag.is_zero() && self.last_flush.is_none_or(|last| now - last >= lag) {
             self.last_flush = Some(now);
             self.storage.flush_in_background(&self.replicas);
@@ -250,22 +280,25 @@ impl Scheduler {
     /// Notices the `*.cut` files and the lost ranges that the operator has removed.
     fn check_kept_files(&self) {
         let topics = self.replicas.topics();
-        let kept = self
-            .storage
-            .conditions()
-            .list()
-            .into_iter()
-            .filter(|it| matches!(it.condition, Condition::Kept | Condition::Lost));
-        kept.filter_map(|it| topics.by_id(it.topic.id)?.partition(it.index))
-            .for_each(|it| it.repair().check_kept_files());
+        for entry in self.storage.conditions().list() {
+            if matches!(entry.condition, Condition::Kept | Condition::Lost)
+                && let Some(partition) = topics.by_id(entry.topic.id).and_then(|topic| topic.partition(entry.index))
+            {
+                partition.repair().check_kept_files();
+            }
+        }
     }
 
     /// Deletes the segments that are due, and then local copies of remote segments, until the directory has space.
     fn reclaim(&self, directory: &Directory) {
         let topics = self.replicas.topics();
         let mut partitions = Vec::from_iter(topics.partitions().filter(|it| it.directory().index == directory.index));
-        partitions.iter().for_each(|partition| retention::roll_if_deleted(partition, &self.storage));
+        for partition in &partitions {
+            retention::roll_if_deleted(partition, &self.storage);
+        }
         self.delete_old_segments(partitions.iter().copied());
+
+        // Each round takes one segment from every partition that still has one to give, and measures again.
         while !partitions.is_empty() {
             self.storage.delete_due();
             directory.measure();
@@ -298,9 +331,11 @@ impl Scheduler {
         which: Checkpoint,
         write: fn(&Storage, &Replicas, Checkpoint) -> Result<(), LogError>,
     ) -> bool {
-        write(&self.storage, &self.replicas, which)
-            .inspect_err(|error| tracing::error!(file = which.file_name(), %error, "a checkpoint can't be written"))
-            .is_ok()
+        let written = write(&self.storage, &self.replicas, which);
+        if let Err(error) = &written {
+            tracing::error!(file = which.file_name(), %error, "a checkpoint can't be written");
+        }
+        written.is_ok()
     }
 }
 

@@ -111,7 +111,11 @@ struct Topic {
 }
 
 fn plus(mut sums: TrafficCounts, traffic: &TopicTraffic) -> TrafficCounts {
-    traffic.iter().for_each(|counts| sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count.get()));
+    for counts in traffic.iter() {
+        for (sum, count) in sums.iter_mut().zip(counts) {
+            *sum += count.get();
+        }
+    }
     sums
 }
 
@@ -155,7 +159,8 @@ impl ReplicaMetrics {
 
 impl Collector for ReplicaMetrics {
     fn collect(&self, out: &mut Exposition) {
-        let (topics, totals) = (self.traffic_by_topic(), self.traffic());
+        let topics = self.traffic_by_topic();
+        let totals = self.traffic();
         for (index, (name, help, samples)) in TRAFFIC.into_iter().enumerate() {
             let name = format!("kafka_server_brokertopicmetrics_{name}_total");
             let mut family = out.counter(&name, help);
@@ -163,9 +168,12 @@ impl Collector for ReplicaMetrics {
                 family.value(totals[index]);
             }
             if samples != Samples::Total {
-                topics.iter().for_each(|(labels, counts)| family.sample(labels, counts[index]));
+                for (labels, counts) in &topics {
+                    family.sample(labels, counts[index]);
+                }
             }
         }
+
         let mut family =
             out.counter("milena_replication_cross_rack_bytes_total", "Record bytes for followers in other racks.");
         for (labels, counts) in topics.iter().filter(|(_, counts)| counts[FIRST_ROUTE..].iter().any(|it| *it > 0)) {
@@ -173,6 +181,7 @@ impl Collector for ReplicaMetrics {
                 family.sample(&labels.with("route", route.name()), bytes);
             }
         }
+
         for (name, help, counter) in [
             ("isrshrinks", "Times that an ISR shrank at this leader's request.", &self.isr_shrinks),
             ("isrexpands", "Times that an ISR grew.", &self.isr_expands),
@@ -180,7 +189,9 @@ impl Collector for ReplicaMetrics {
         ] {
             out.counter(&format!("kafka_server_replicamanager_{name}_total"), help).value(counter.get());
         }
-        let (name, mut flushes) = ("kafka_log_logflushstats_logflushrateandtimems", Distribution::default());
+
+        let name = "kafka_log_logflushstats_logflushrateandtimems";
+        let mut flushes = Distribution::default();
         flushes.include(&self.flushes);
         out.summary(name, "Time to fsync a log.", &Labels::default(), &flushes, &mut self.flush_window.lock());
     }

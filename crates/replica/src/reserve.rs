@@ -1,8 +1,8 @@
 //! The reserve file of a directory. It holds space for the time when another process has filled the volume, so that the
 //! node still starts, follows the metadata and deletes.
 //!
-//! It is released by halves, because that process may take whatever becomes free. The file is all its state. A failure
-//! only leaves less in reserve, so none is reported.
+//! The reserve is released by halves, because that process may take whatever becomes free. The file is all its
+//! state. A failure only leaves less in reserve, so none is reported.
 
 mod disk;
 #[cfg(test)]
@@ -44,6 +44,7 @@ impl Reserve {
         let Ok(space) = self.disk.space(&self.dir) else { return };
         let wanted = reserve_bytes(floor(min_free_bytes, space.total)).min(self.max_bytes);
         let held = self.held();
+
         if held > wanted {
             _ = self.shrink(wanted);
         } else if space.usable < wanted * REFILL_FACTOR {
@@ -58,12 +59,13 @@ impl Reserve {
     /// Releases half of the file if much less than that is free. Returns whether it has.
     pub fn release_if_full(&self) -> bool {
         let held = self.held();
-        let is_full = || self.disk.space(&self.dir).is_ok_and(|space| space.usable <= held / 4);
-        let is_released = held > 0 && is_full() && self.shrink(held / 2).is_ok();
-        if is_released {
-            tracing::warn!(path = %self.path().display(), left = held / 2, "the volume is full; half of the reserve is released");
+        let is_full = held > 0 && self.disk.space(&self.dir).is_ok_and(|space| space.usable <= held / 4);
+        if !is_full || self.shrink(held / 2).is_err() {
+            return false;
         }
-        is_released
+
+        tracing::warn!(path = %self.path().display(), left = held / 2, "the volume is full; half of the reserve is released");
+        true
     }
 
     fn path(&self) -> PathBuf {

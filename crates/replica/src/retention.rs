@@ -27,40 +27,44 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
     if partition.is_retired() || partition.log().is_poisoned() {
         return Ok(DueSegments::default());
     }
-    roll_deleted_copy(partition, storage);
+    roll_deleted_mirror(partition, storage);
+
     let due = |view: &LogView| view.due_segments(partition.high_watermark(), now_ms);
     let (due, mut log) = partition.read_optimistically(Log::view_of_all, due);
-    let due = log.exclude_damaged(unless_copied(partition, &log, due?));
+    let due = log.exclude_damaged(apply_mirror_limit(partition, &log, due?));
     report_future_timestamp(partition, due.future_timestamp);
     if due.count() == 0 || partition.is_retired() {
         return Ok(DueSegments::default());
     }
+
+    // A log needs an active segment, so the last one is rolled before it is removed.
     if due.count() == log.segment_base_offsets().count() {
         log.roll(now_ms)?;
     }
     let removal = log.begin_removal(due.count())?;
     drop(log);
-    let removed = remove_segments(partition, storage, removal);
-    if removed.is_ok() {
-        log_deletion(partition, &due);
-    }
-    match removed {
+
+    match remove_segments(partition, storage, removal) {
+        Ok(()) => {
+            log_deletion(partition, &due);
+            Ok(due)
+        }
         // The whole partition was deleted in the meantime.
         Err(_) if partition.is_retired() => Ok(DueSegments::default()),
-        removed => removed.map(|()| due),
+        Err(error) => Err(error),
     }
 }
 
 /// Applies the [limit](crate::partition::MirrorView::expiry_limit) of a mirror's copy. The limit on its size still
 /// protects the disk.
-fn unless_copied(partition: &Partition, log: &Log, due: DueSegments) -> DueSegments {
+fn apply_mirror_limit(partition: &Partition, log: &Log, due: DueSegments) -> DueSegments {
     let Some(limit) = partition.mirror().expiry_limit() else { return due };
     let old = log.local_segments().take(due.count()).skip(due.count() - due.by_age);
     DueSegments { by_age: old.take_while(|segment| segment.end_offset <= limit).count(), future_timestamp: None, ..due }
 }
 
-/// Without an expiry by time, the last segment of an idle copy would stay for good.
-fn roll_deleted_copy(partition: &Partition, storage: &Storage) {
+/// Without an expiry by time, the last segment of an idle mirror would stay for good.
+fn roll_deleted_mirror(partition: &Partition, storage: &Storage) {
     if partition.settings().retention() == Retention::Source {
         roll_if_deleted(partition, storage);
     }
@@ -74,13 +78,17 @@ pub(crate) fn roll_if_deleted(partition: &Partition, storage: &Storage) {
     if log.log_start_offset() == end && log.size() > 0 && !log.is_poisoned() && !partition.is_retired() {
         let rolled = log.roll_below(end, storage.env().now_ms());
         drop(log);
-        rolled.unwrap_or_else(|error| log_failure(partition, &error));
+        if let Err(error) = rolled {
+            log_failure(partition, &error);
+        }
     }
 }
 
 fn remove_segments(partition: &Arc<Partition>, storage: &Storage, removal: Removal) -> Result<(), LogError> {
     removal.sync()?;
     background::yield_if_due();
+
+    // The files that were renamed before a failure are deleted too.
     let mut deleted = Vec::new();
     let removed = partition.remove_oldest(removal, &mut deleted);
     partition.flushes().flush_finished_soon();

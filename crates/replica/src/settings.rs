@@ -104,7 +104,7 @@ pub struct RecordRules {
 /// The schemas that a topic accepts for its keys or for its values.
 #[derive(Debug, Clone)]
 pub struct SchemaRule {
-    /// Whether it applies to keys.
+    /// Whether the rule applies to keys.
     pub is_key: bool,
     /// The subject that the schema must be registered under.
     pub subject: SubjectName,
@@ -137,6 +137,7 @@ impl PartitionSettings {
         static NONE: Overrides = Overrides::new();
         let overrides = image.configs().topic(topic).map_or(&NONE, |overrides| overrides);
         let config = TopicConfig::new(broker, overrides);
+
         Arc::new(Self {
             log: Arc::new(log_config(broker, &config, topic)),
             file_delete_delay_ms: config.file_delete_delay_ms,
@@ -174,6 +175,7 @@ fn record_rules(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> Rec
         CompressionType::Zstd => (Some(Compression::Zstd), config.compression_zstd_level),
     };
     let schemas = schema_rules(config, topic);
+
     RecordRules {
         keyed: config.cleanup_policy.compact,
         timestamp_type: match config.message_timestamp_type {
@@ -186,6 +188,7 @@ fn record_rules(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> Rec
         level,
         max_batch_bytes: usize::try_from(config.max_message_bytes).unwrap_or(0),
         max_record_bytes: config.max_decompressed_message_bytes,
+        // Schema validation needs the records, so it overrides the setting.
         trust_headers: broker.milena_produce_validation() == Some("headers") && schemas.is_empty(),
         schemas,
     }
@@ -196,19 +199,19 @@ fn schema_rules(config: &TopicConfig, topic: &str) -> Box<[SchemaRule]> {
     if OWN_TOPICS.contains(&topic) {
         return Box::default();
     }
+
     let rule = |is_key: bool, checks_id: bool, checks_payload: bool, strategy: SubjectStrategy| {
-        let subject = || match strategy {
+        if !checks_id && !checks_payload {
+            return None;
+        }
+        let subject = match strategy {
             SubjectStrategy::Topic => SubjectName::Fixed(format!("{topic}-{}", if is_key { "key" } else { "value" })),
             SubjectStrategy::Record => SubjectName::Prefixed(String::new()),
             SubjectStrategy::TopicRecord => SubjectName::Prefixed(format!("{topic}-")),
         };
-        (checks_id || checks_payload).then(|| SchemaRule {
-            is_key,
-            subject: subject(),
-            checks_payload,
-            max_message_bytes,
-        })
+        Some(SchemaRule { is_key, subject, checks_payload, max_message_bytes })
     };
+
     let key = rule(
         true,
         config.confluent_key_schema_validation,
@@ -240,6 +243,7 @@ fn tiering_config(config: &TopicConfig) -> TieringConfig {
 fn log_config(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> LogConfig {
     let tiered = config.remote_storage_enable && !is_internal(topic) && topic != REMOTE_METADATA_TOPIC;
     let has_tiering = tiered && broker.remote_log_storage_system_enable() && !config.cleanup_policy.compact;
+
     LogConfig {
         segment_bytes: u64::try_from(config.segment_bytes).unwrap_or(0),
         segment_ms: config.segment_ms,

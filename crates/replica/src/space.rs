@@ -22,7 +22,7 @@ pub enum Work {
 }
 
 impl Work {
-    /// The bytes that it leaves free.
+    /// The bytes that this work must leave free.
     fn margin(self, floor: u64) -> u64 {
         match self {
             Self::Repair | Self::Copy | Self::Move => floor.saturating_mul(4),
@@ -90,11 +90,13 @@ impl Reservation {
 
     /// Sets the bytes that remain to be written, and checks that they fit.
     pub(crate) fn resize(&mut self, bytes: u64) -> Result<(), NoSpace> {
-        // The estimate lacks the space that was freed since the reading.
-        let resized = self.try_resize(bytes).or_else(|_| {
+        let mut resized = self.try_resize(bytes);
+        if resized.is_err() {
+            // The estimate lacks the space that was freed since the reading, so retry with a new one.
             self.directory.expire_free_space();
-            self.try_resize(bytes)
-        });
+            resized = self.try_resize(bytes);
+        }
+
         if let (Err(error), Some((topic, index))) = (&resized, &self.replica) {
             let detail = format!("{error} in {}", self.directory.absolute_path().display());
             if self.directory.health.conditions.set_wait(topic, *index, self.work.name(), detail.clone()) {
@@ -105,13 +107,17 @@ impl Reservation {
     }
 
     fn try_resize(&mut self, bytes: u64) -> Result<(), NoSpace> {
-        let Some(space) = (bytes > 0).then(|| self.directory.free_space()).flatten() else {
+        // Without a floor or a known size, all work fits and nothing is reserved.
+        let space = if bytes > 0 { self.directory.free_space() } else { None };
+        let Some(space) = space else {
             self.release(self.bytes);
             return Ok(());
         };
+
         if self.bytes == 0 {
             self.device = space.device;
         }
+
         let margin = self.margin.unwrap_or(self.work.margin(space.floor));
         let no_space =
             |others| NoSpace { work: self.work, bytes, margin, available: space.free.saturating_sub(others) };
@@ -122,6 +128,7 @@ impl Reservation {
     }
 
     fn release(&mut self, bytes: u64) {
+        debug_assert!(bytes <= self.bytes, "{bytes} bytes are released from a reservation of {}", self.bytes);
         self.directory.health.volumes.release(self.device, bytes);
         self.bytes -= bytes;
     }

@@ -28,7 +28,7 @@ pub(super) struct CleanerManager(Mutex<Reservations>);
 struct Reservations {
     taken: HashSet<(Uuid, i32)>,
     uncleanable: HashSet<(Uuid, i32)>,
-    /// They go last, so that they do not starve the logs that fit.
+    /// The logs that wait for disk space. They go last, so that they do not starve the logs that fit.
     waiting: BTreeMap<(Uuid, i32), SpaceWait>,
 }
 
@@ -44,16 +44,18 @@ impl CleanerManager {
         known
             .uncleanable
             .retain(|(topic, index)| topics.by_id(*topic).is_some_and(|it| it.partition(*index).is_some()));
+
         let mut due_and_waiting = HashSet::new();
         let mut dirtiest: Option<LogToClean> = None;
         for partition in replicas.active().iter().filter(|partition| partition.settings().log.compact) {
             let id = id(partition);
-            let kept = partition.directory().is_offline()
+            let is_paused = partition.directory().is_offline()
                 || partition.log_move().is_being_copied()
                 || partition.repair().awaits_repair();
-            if kept || known.taken.contains(&id) || known.uncleanable.contains(&id) {
+            if is_paused || known.taken.contains(&id) || known.uncleanable.contains(&id) {
                 continue;
             }
+
             match due(partition, now_ms) {
                 Ok(Some(cleanable)) => {
                     if let Some(wait) = known.waiting.get(&id) {
@@ -62,6 +64,8 @@ impl CleanerManager {
                             continue;
                         }
                     }
+
+                    // A log that waits for space ranks below all others, whatever its dirty ratio.
                     let rank = |id, cleanable: &Cleanable| (!known.waiting.contains_key(&id), cleanable.ratio());
                     if dirtiest.as_ref().is_none_or(|it| rank(id, &cleanable) > rank(it.partition.id(), &it.cleanable))
                     {
@@ -70,6 +74,7 @@ impl CleanerManager {
                 }
                 Ok(None) => {}
                 Err(error) if error.is_disk_failure() => partition.note_error(&error),
+                // A damaged log is not uncleanable. It is skipped until it is repaired.
                 Err(error) if error.damaged_segment().is_some() && partition.repair().find_damage() => {}
                 Err(error) => {
                     tracing::warn!(%partition, %error, "the log can't be scanned for cleaning; it is left as it is until the next start");
@@ -77,11 +82,17 @@ impl CleanerManager {
                 }
             }
         }
+
+        // A log that is neither due nor reserved by another thread no longer waits for space.
         let Reservations { taken, waiting, .. } = &mut *known;
         let ended = waiting.extract_if(.., |id, _| !due_and_waiting.contains(id) && !taken.contains(id));
-        let ended = ended.filter_map(|((topic, index), _)| topics.by_id(topic)?.partition(index));
-        ended.for_each(|partition| partition.space().end_wait(Work::Compaction));
-        taken.extend(dirtiest.as_ref().map(|it| id(&it.partition)));
+        for partition in ended.filter_map(|((topic, index), _)| topics.by_id(topic)?.partition(index)) {
+            partition.space().end_wait(Work::Compaction);
+        }
+
+        if let Some(chosen) = &dirtiest {
+            taken.insert(id(&chosen.partition));
+        }
         dirtiest
     }
 
@@ -128,6 +139,7 @@ fn due(partition: &Partition, now_ms: i64) -> Result<Option<Cleanable>, LogError
     let limits = rules.limits(partition.last_stable_offset(), now_ms);
     let cleaned_to = partition.compaction().cleaned_to();
     let cleanable = partition.read_optimistically(Log::view_of_all, |view| view.cleanable(cleaned_to, &limits)).0?;
+
     if cleanable.reset {
         // No warning when retention has moved the log start offset past the checkpoint.
         if !settings.log.delete || cleaned_to > Some(cleanable.first_dirty) {
@@ -136,5 +148,6 @@ fn due(partition: &Partition, now_ms: i64) -> Result<Option<Cleanable>, LogError
         }
         partition.compaction().set_cleaned_to(Some(cleanable.first_dirty));
     }
+
     Ok(rules.is_due(&cleanable).then_some(cleanable))
 }

@@ -18,18 +18,20 @@ pub(super) struct CleanerMetrics {
     time: Duration,
     map_utilization: f64,
     recopy_ratio: f64,
-    /// Of all cleanings.
+    /// The bytes that all cleanings have read and written.
     io_bytes: u64,
 }
 
 impl CleanerMetrics {
     pub(super) fn on_search(&mut self, now: Duration, chosen: Option<&LogToClean>) {
         self.searched_at = Some(now);
-        (self.dirty_ratio, self.delay_ms) = chosen.map_or((0.0, 0), |it| (it.cleanable.ratio(), it.cleanable.delay_ms));
+        self.dirty_ratio = chosen.map_or(0.0, |it| it.cleanable.ratio());
+        self.delay_ms = chosen.map_or(0, |it| it.cleanable.delay_ms);
     }
 
     pub(super) fn on_cleaned(&mut self, Cleaned { stats, .. }: &Cleaned) {
-        (self.time, self.map_utilization) = (stats.time, stats.map_utilization);
+        self.time = stats.time;
+        self.map_utilization = stats.map_utilization;
         self.recopy_ratio = stats.bytes_written as f64 / stats.bytes_read.max(1) as f64;
         self.io_bytes += stats.map_bytes_read + stats.bytes_read + stats.bytes_written;
     }
@@ -40,15 +42,18 @@ impl Collector for Shared {
         let Some(uncleanable) = self.manager.uncleanable(&self.replicas, crate::metrics::lock_deadline(out)) else {
             return;
         };
+
         let name = "kafka_log_logcleanermanager_uncleanable_partitions_count";
         for directory in self.storage.directories() {
             let count = uncleanable.iter().filter(|partition| partition.directory().id == directory.id).count();
             let labels = Labels::new("logDirectory", directory.absolute_path().display());
             out.gauge(name, "Logs that compaction has given up on.").sample(&labels, count);
         }
+
         let last = self.metrics.lock();
         let Some(searched_at) = last.searched_at else { return };
         let idle_ms = self.storage.env().monotonic().saturating_sub(searched_at).as_millis() as f64;
+
         let mut gauge = |name: &str, help, value: f64| out.gauge(&format!("kafka_log_{name}"), help).value(value);
         gauge("logcleanermanager_time_since_last_run_ms", "Time since the search for a dirty log.", idle_ms);
         gauge("logcleanermanager_max_dirty_percent", "Dirty part of the log that was due.", 100.0 * last.dirty_ratio);

@@ -15,7 +15,7 @@ pub(super) struct CleaningSpace {
     reservation: Reservation,
     /// The free bytes when the cleaning began, if they were below the floor.
     below_floor: Option<u64>,
-    /// The floor and half as much for the producers, if that was free.
+    /// The margin that keeps the producers writing: 1.5 times the floor, if that much was free.
     for_producers: Option<u64>,
 }
 
@@ -25,6 +25,7 @@ impl CleaningSpace {
         let directory = partition.directory();
         let replica = shows_wait.then(|| (Arc::clone(&partition.topic), partition.index));
         let reservation = Reservation::new(Arc::clone(&directory), Work::Compaction, replica);
+
         let space = directory.free_space();
         let below_floor = space.filter(|it| it.free < it.floor).map(|it| it.free);
         let for_producers =
@@ -52,9 +53,9 @@ impl CleaningSpace {
 
 /// A cleaning that has skipped segments.
 pub(super) struct SpaceWait {
-    /// The cleaned size of the smallest one.
+    /// The cleaned size of the smallest skipped segment.
     pub bytes: u64,
-    /// Its present size.
+    /// The present size of that segment.
     pub replaced: u64,
     /// The end of the cleanable range.
     pub end: Offset,

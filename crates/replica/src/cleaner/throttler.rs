@@ -21,10 +21,12 @@ impl Throttler {
         if rate.to_bits() != self.rate.to_bits() {
             *self = Self { paid_at: now, rate };
         }
+
         let seconds = bytes as f64 / rate;
         // Capped, because a rate of 0 would give an infinite wait.
         let cost = if seconds > 0.0 { Duration::from_secs_f64(seconds.min(86_400.0)) } else { Duration::ZERO };
         self.paid_at = self.paid_at.max(now) + cost;
+
         let ahead = self.paid_at - now;
         if ahead > AHEAD { ahead } else { Duration::ZERO }
     }

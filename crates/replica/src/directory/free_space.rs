@@ -1,8 +1,8 @@
 //! The free space of a log directory's volume, and the floor (`milena.log.min.free.bytes`).
 //!
-//! A reading of the file system lasts until the next tick of a timer. Meanwhile every byte that the process writes counts
-//! against it, on whichever volume. So the estimate is low, except for what other processes write. Near the floor, each
-//! append takes a reading.
+//! A reading of the file system lasts until the next tick of a timer. Meanwhile every byte that the process
+//! writes counts against it, on whichever volume. So the estimate is low, except for what other processes write.
+//! Near the floor, each append takes a reading.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,9 +26,9 @@ pub struct FreeSpace {
     pub device: u64,
     /// The size of the volume.
     pub total: u64,
-    /// It includes the space that is reserved and not written yet.
+    /// The free space, including what is reserved and not written yet.
     pub free: u64,
-    /// 0 if there is none.
+    /// The minimum free space; 0 if there is none.
     pub floor: u64,
 }
 
@@ -45,7 +45,7 @@ impl FreeSpace {
 /// What all log directories share.
 #[derive(Debug)]
 pub(crate) struct Volumes {
-    /// Negative for the default.
+    /// `milena.log.min.free.bytes`; negative for the default.
     min_free_bytes: AtomicI64,
     /// The bytes that background work has yet to write, by device.
     reserved: Mutex<BTreeMap<u64, u64>>,
@@ -81,7 +81,9 @@ impl Volumes {
     }
 
     pub(crate) fn release(&self, device: u64, bytes: u64) {
-        self.reserved.lock().entry(device).and_modify(|all| *all -= bytes);
+        if let Some(all) = self.reserved.lock().get_mut(&device) {
+            *all -= bytes;
+        }
     }
 }
 
@@ -99,7 +101,7 @@ pub(super) struct Gauge {
 #[derive(Clone, Copy)]
 struct Reading {
     space: Space,
-    /// The bytes that the process had written before it.
+    /// The bytes that the process had written before the reading.
     written: u64,
     is_expired: bool,
 }
@@ -111,11 +113,13 @@ impl Directory {
         let disk = self.files.disk();
         let last = *self.gauge.reading.lock();
         let written = disk.bytes_written();
+
         let lifetime = |it: Reading| self.health.volumes.floor(it.space.total) / READINGS_PER_FLOOR;
         if last.is_none_or(|it| it.is_expired || written - it.written > lifetime(it)) {
             let space = disk.space(self.path()).ok().filter(|space| space.total > 0);
             *self.gauge.reading.lock() = space.map(|space| Reading { space, written, is_expired: false });
         }
+
         self.last_free_space().filter(|it| it.floor > 0)
     }
 
@@ -128,7 +132,9 @@ impl Directory {
 
     /// Makes the next [`free_space`](Self::free_space) read the file system.
     pub(crate) fn expire_free_space(&self) {
-        self.gauge.reading.lock().iter_mut().for_each(|reading| reading.is_expired = true);
+        if let Some(reading) = &mut *self.gauge.reading.lock() {
+            reading.is_expired = true;
+        }
         self.gauge.unchecked_until.store(0, Ordering::Relaxed);
     }
 
@@ -155,6 +161,7 @@ impl Directory {
         let next = space.map_or(Fill::Writable, |space| fill.next(space.free, space.floor, bytes));
         let before = std::mem::replace(&mut *fill, next);
         drop(fill);
+
         let path = self.path().display();
         match (before, next, space) {
             (Fill::Writable, Fill::Full(_), Some(FreeSpace { free, floor, .. })) => {
@@ -183,25 +190,35 @@ impl Directory {
     fn check_margin(&self, writer: Writer, bytes: u64) -> Result<(), LogError> {
         let written = self.files.disk().bytes_written();
         let Some(space) = self.free_space() else {
+            // Without a floor or a size, there is nothing to check until the reading expires.
             self.gauge.unchecked_until.store(u64::MAX, Ordering::Relaxed);
             return Ok(());
         };
+
+        // The maintenance thread then releases the space that logs have reserved ahead of their appends.
         if space.is_below(PREPARATION_FLOORS) && self.gauge.has_prepared.load(Ordering::Relaxed) {
             self.health.volumes.is_low.notify_one();
         }
-        if !space.after(bytes + space.floor / 2).is_below(1) && !self.is_full() {
+
+        // The estimate is good enough while 1.5 floors stay free. The next appends then skip this check.
+        let is_far_from_floor = !space.after(bytes + space.floor / 2).is_below(1);
+        if is_far_from_floor && !self.is_full() {
             self.gauge.unchecked_until.store(written + space.floor / READINGS_PER_FLOOR, Ordering::Relaxed);
             return Ok(());
         }
-        // The estimate lacks the space that was freed, and that files take whole blocks.
+
+        // Take a new reading: the estimate counts neither freed space nor the rounding of files to whole blocks.
         let Some(space) = self.measure() else { return Ok(()) };
         if writer == Writer::Producer {
             self.update_fill(Some(space), bytes);
         }
+
+        // In a full directory, even a small batch of a producer waits, so that it cannot overtake a rejected one.
         let margin = writer.margin(space.floor);
         if space.free >= margin + bytes && !(writer == Writer::Producer && self.is_full()) {
             return Ok(());
         }
+
         let reason = format!(
             "{} bytes are free, and this write must leave {margin} (see milena.log.min.free.bytes)",
             space.free
@@ -214,8 +231,10 @@ impl Directory {
     pub(crate) fn prepare(&self, preparation: Preparation) {
         let _call = self.calls.begin();
         if self.free_space().is_some_and(|space| space.after(preparation.bytes()).is_below(PREPARATION_FLOORS)) {
-            return preparation.without_space().run();
+            preparation.without_space().run();
+            return;
         }
+
         preparation.run();
         self.gauge.has_prepared.store(true, Ordering::Release);
     }

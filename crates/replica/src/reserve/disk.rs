@@ -1,5 +1,5 @@
-//! The disk of the metadata log. A node of a cluster exits when a write to that log fails, so it can't wait for a timer to
-//! release the reserve.
+//! The disk of the metadata log. A node of a cluster exits when a write to that log fails, so it can't wait for a
+//! timer to release the reserve.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -16,14 +16,22 @@ impl Reserve {
     }
 
     fn retry<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        // Another thread or process may have freed space since the call.
-        let mut has_spare_attempt = true;
+        let mut has_extra_attempt = true;
         loop {
             let result = call();
             let is_full = result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull);
-            if !is_full || !(self.release_if_full() || std::mem::take(&mut has_spare_attempt)) {
+            if !is_full {
                 return result;
             }
+            if self.release_if_full() {
+                continue;
+            }
+
+            // Nothing was released, but another thread or process may have freed space since the call.
+            if !has_extra_attempt {
+                return result;
+            }
+            has_extra_attempt = false;
         }
     }
 }

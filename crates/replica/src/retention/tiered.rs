@@ -1,5 +1,5 @@
-//! Retention of a tiered log's local segments. It needs nothing of the store, so `retention.*` also limits the disk while
-//! that is down.
+//! Retention of a tiered log's local segments. It needs nothing of the store, so `retention.*` also limits the
+//! disk while that is down.
 
 use std::sync::Arc;
 
@@ -7,7 +7,9 @@ use milena_log::{Checkpoint, DueSegments, Log, LogError, LogView, repair_snapsho
 use milena_types::Offset;
 use parking_lot::MutexGuard;
 
-use super::{log_deletion, log_failure, remove_segments, report_future_timestamp, roll_deleted_copy, unless_copied};
+use super::{
+    apply_mirror_limit, log_deletion, log_failure, remove_segments, report_future_timestamp, roll_deleted_mirror,
+};
 use crate::partition::{Deletion, Partition};
 use crate::replicas::Replicas;
 use crate::storage::Storage;
@@ -17,9 +19,10 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage,
     if !may_delete(partition) {
         return;
     }
-    roll_deleted_copy(partition, storage);
-    let expired = report(partition, delete_expired(partition, storage, replicas));
-    let copied = report(partition, delete_copied(partition, storage));
+    roll_deleted_mirror(partition, storage);
+
+    let expired = ok_or_log(partition, delete_expired(partition, storage, replicas));
+    let copied = ok_or_log(partition, delete_copied(partition, storage));
     if let Some((expired, copied)) = expired.zip(copied) {
         report_future_timestamp(partition, expired.future_timestamp.or(copied.future_timestamp));
     }
@@ -32,7 +35,8 @@ pub(crate) fn drop_local_copy(partition: &Arc<Partition>, storage: &Storage, end
     let below = log.segment_base_offsets().find(|base| *base >= end).filter(|below| *below <= log.copied_to());
     let Some(below) = below.filter(|below| *below > log.local_log_start_offset()) else { return false };
     drop(log);
-    report(partition, remove_below(partition, storage, below));
+
+    ok_or_log(partition, remove_below(partition, storage, below));
     let is_dropped = partition.local_log_start_offset() >= below;
     if is_dropped {
         tracing::warn!(%partition, below = below.0, "a damaged segment and the earlier ones are left to tiered storage");
@@ -45,13 +49,15 @@ pub(crate) fn drop_oldest_copy(partition: &Arc<Partition>, storage: &Storage) ->
     if partition.settings().log.tiering.is_none_or(|tiering| tiering.copy_disabled) || !may_delete(partition) {
         return false;
     }
+
     let log = partition.log_mut();
     let before = log.local_log_start_offset();
     let limit = local_retention_limit(&log).min(partition.high_watermark());
     // While producers write, a roll in each round would leave tiny segments.
     let is_allowed = log.segment_base_offsets().count() > 1 || partition.directory().is_full();
     let Some(end) = end_of(&log, 1).filter(|end| is_allowed && before < *end && *end <= limit) else { return false };
-    report(partition, remove_copied(partition, storage, log, end, limit));
+
+    ok_or_log(partition, remove_copied(partition, storage, log, end, limit));
     partition.local_log_start_offset() > before
 }
 
@@ -59,7 +65,8 @@ fn may_delete(partition: &Partition) -> bool {
     !partition.is_retired() && !partition.tiering().awaits_remote_check() && !partition.log().is_poisoned()
 }
 
-fn report<T>(partition: &Partition, result: Result<T, LogError>) -> Option<T> {
+/// Logs an error, unless a deletion or another change of the log explains it.
+fn ok_or_log<T>(partition: &Partition, result: Result<T, LogError>) -> Option<T> {
     if let Err(error) = &result
         && !partition.is_retired()
         && !matches!(error, LogError::Interrupted)
@@ -69,22 +76,26 @@ fn report<T>(partition: &Partition, result: Result<T, LogError>) -> Option<T> {
     result.ok()
 }
 
+/// Applies `retention.*`, which advances the log start offset.
 fn delete_expired(partition: &Arc<Partition>, storage: &Storage, replicas: &Replicas) -> Result<DueSegments, LogError> {
     let now_ms = storage.env().now_ms();
     let high_watermark = partition.high_watermark();
     let (due, mut log) =
         partition.read_optimistically(Log::view_of_all, |view| view.due_segments(high_watermark, now_ms));
-    let due = log.exclude_damaged(unless_copied(partition, &log, due?));
+    let due = log.exclude_damaged(apply_mirror_limit(partition, &log, due?));
+
     // The active segment may have grown since.
     let Some(end) = end_of(&log, due.count()).filter(|end| *end <= high_watermark.min(partition.high_watermark()))
     else {
         return Ok(due);
     };
+
     log.roll_below(end, now_ms)?;
     partition.advance_start_of(&mut log, end, Deletion::Expired).map_err(|_| LogError::Interrupted)?;
     drop(log);
     partition.waiters().wake();
-    // After a crash, the removed offsets would count as remote.
+
+    // Checkpoint the new start first. Otherwise the removed offsets would count as remote after a crash.
     match storage.checkpoint(replicas, Checkpoint::LogStart) {
         // Only the removal can make space for it.
         Err(error) if error.is_disk_full() => {}
@@ -94,17 +105,20 @@ fn delete_expired(partition: &Arc<Partition>, storage: &Storage, replicas: &Repl
         }
         Ok(()) => {}
     }
+
     remove_below(partition, storage, end)?;
     log_deletion(partition, &due);
     Ok(due)
 }
 
+/// Applies `local.retention.*`, which advances only the local log start offset.
 fn delete_copied(partition: &Arc<Partition>, storage: &Storage) -> Result<DueSegments, LogError> {
     let now_ms = storage.env().now_ms();
     let limit = local_retention_limit(&partition.log()).min(partition.high_watermark());
     let due = |view: &LogView| view.locally_due_segments(limit, now_ms);
     let (due, log) = partition.read_optimistically(Log::view_of_all, due);
     let due = due?;
+
     let Some(end) = end_of(&log, due.count()).filter(|_| due.count() > due.below_start) else { return Ok(due) };
     remove_copied(partition, storage, log, end, limit)?;
     Ok(due)
@@ -123,8 +137,10 @@ fn remove_copied(
     let end = end.min(log.copied_to()).min(limit).min(partition.high_watermark());
     let before = log.local_log_start_offset();
     drop(log);
+
     partition.flushes().flush_finished_soon();
     remove_below(partition, storage, end)?;
+
     let Offset(local_log_start_offset) = partition.local_log_start_offset();
     if local_log_start_offset > before.0 {
         tracing::info!(%partition, local_log_start_offset, "local copies of remote segments deleted");
@@ -132,8 +148,8 @@ fn remove_copied(
     Ok(())
 }
 
-/// Local retention considers the copied segments, and the active one if it is the next to copy. Damaged ones are left to
-/// the repair.
+/// Local retention considers the copied segments, and the active one if it is the next to copy. Damaged ones are
+/// left to the repair.
 fn local_retention_limit(log: &Log) -> Offset {
     let is_copying = log.config().tiering.is_some_and(|tiering| !tiering.copy_disabled);
     let is_active_next =
@@ -149,12 +165,14 @@ fn end_of(log: &Log, count: usize) -> Option<Offset> {
 
 /// Removes the rolled segments that end at or below `end`.
 ///
-/// The first segment's producer snapshot is the only record of the transactions that begin before it. They go one at a
-/// time, so that whichever is first after a power loss has a durable one.
+/// The first segment's producer snapshot is the only record of the transactions that begin before it. Segments go one
+/// at a time, so that whichever is first after a power loss has a durable snapshot.
 fn remove_below(partition: &Arc<Partition>, storage: &Storage, end: Offset) -> Result<(), LogError> {
     let successors = Vec::from_iter(partition.log().segment_base_offsets().skip(1).take_while(|base| *base <= end));
     for next in successors {
         repair_snapshot(partition.log_mutex(), next)?;
+
+        // The log may have changed while it was not locked.
         let mut log = partition.log_mut();
         if log.segment_base_offsets().nth(1) != Some(next) {
             return Err(LogError::Interrupted);

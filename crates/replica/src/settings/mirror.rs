@@ -15,7 +15,7 @@ pub struct MirrorSettings {
     pub(crate) state: State,
     pub(crate) foreign_epochs: Range<LeaderEpoch>,
     pub(crate) promotion: Option<Promotion>,
-    /// It is [`Retention::Own`] unless the topic is copied.
+    /// [`Retention::Own`] unless the topic is being mirrored.
     pub(crate) retention: Retention,
     rejoin_points: BTreeMap<i32, Vec<RejoinPoint>>,
 }
@@ -24,9 +24,11 @@ impl MirrorSettings {
     pub(super) fn of(topic: &Overrides, image: &Image) -> Option<Self> {
         let TopicMirror { state, origin } = TopicMirror::of(topic)?;
         let promotion = origin.as_ref().and_then(|origin| origin.promotion);
+
         let setting = |key: &str| Some(image.configs().cluster()?.get(key)?.as_str());
-        let copied = origin.as_ref().filter(|_| state.is_mirrored());
-        let retention = copied.map_or(Retention::Own, |origin| Retention::of(&origin.mirror, topic, setting));
+        let mirrored = origin.as_ref().filter(|_| state.is_mirrored());
+        let retention = mirrored.map_or(Retention::Own, |origin| Retention::of(&origin.mirror, topic, setting));
+
         let foreign_epochs = origin.map(|origin| origin.foreign_epochs).unwrap_or_default();
         Some(Self { state, foreign_epochs, promotion, retention, rejoin_points: rejoin_points(topic).collect_map() })
     }
