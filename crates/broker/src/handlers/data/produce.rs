@@ -1,15 +1,31 @@
 //! Produce. v5: log start offset. v8: record errors and a message. v9: flexible. v10: current leader. v12: implicit
 //! transaction partitions. v13: topics by id.
 //!
-//! Consecutive Produce requests from one wake-up are processed together. Each batch is validated in the receive buffer,
-//! each partition appends all its batches in one write, and the responses are sent in request order. A rejected batch
-//! has no effect, and partitions fail or succeed independently. With acks=all, a response waits until its records are
-//! committed. A batch that opens a transaction waits for verification first. Decompressed bytes are limited per request.
-//! When they exceed the reactor's budget, a `worker` thread continues the append. A broker's first write
-//! with acks=0 or acks=1 waits until the broker is exempt from early replacement.
+//! Consecutive Produce requests from one wake-up are processed together, as one [`Plan`]. A rejected batch has no
+//! effect, and partitions fail or succeed independently. [`serve`] takes the plan through these steps:
+//!
+//! 1. `check` decodes each request in the receive buffer, and validates the headers of its batches.
+//! 2. `verify` asks the transaction coordinator about each batch that opens a transaction.
+//! 3. `append` validates the records, and appends all batches of a partition in one write. Decompressed bytes are
+//!    limited per request. When they exceed the reactor's budget, a `worker` thread continues the append.
+//! 4. `reply` responds in request order. With acks=all, `wait` first waits until the records are committed.
+//!
+//! # Where features branch off
+//!
+//! | feature | call | step | effect |
+//! |---|---|---|---|
+//! | mirroring | [`mirror::reject_if_read_only`] | 1 | A mirror or a frozen topic rejects the batch. |
+//! | early failover | [`failover::admits`] | before 2 | The first write with acks=0 or acks=1 waits for an exemption. |
+//! | schema validation | [`schemas::walk`] | 3 | Each record must name a registered schema. |
+//! | the relay | [`plan::ProducePart::awaits_commit`] | 4 | acks=1 waits for the commit of delayed records. |
+//!
+//! Two features also choose the error of a failed append: see [`mirror::reject`] and
+//! [`failover::redirect_sequence_gaps`].
 
 mod append;
 mod check;
+mod failover;
+mod mirror;
 mod plan;
 mod records;
 mod repeats;
@@ -28,14 +44,14 @@ use milena_acl::Operation;
 use milena_api::{Api, Handler, Header, ListenerKind, RequestError, Session, request_log};
 use milena_io::Clock;
 use milena_net::Replies;
-use milena_protocol::{ApiKey, ErrorCode};
+use milena_protocol::ApiKey;
 use milena_runtime::ThreadPool;
 
 use crate::failover::Failover;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas, GuardedTopics};
 use crate::handlers::data::leader_hints::LeaderLookup;
 use crate::handlers::services::{Schemas, guarded_state};
-use plan::{Plan, ProducePart};
+use plan::Plan;
 use records::ValidationBudget;
 use schemas::RegistryView;
 
@@ -64,18 +80,7 @@ impl ProduceState {
         Arc::new(Self { replicas, metadata, coordinators, failover, schemas, workers, clock: env.clock() })
     }
 
-    /// Whether the plan has no batch that an early replacement of this broker could lose.
-    #[inline]
-    fn admits(&self, plan: &Plan) -> bool {
-        if self.failover.admits_unreplicated() || !plan.parts.iter().any(ProducePart::needs_exemption) {
-            return true;
-        }
-        // A single replica has no successor, so its writes do not wait.
-        self.failover.admit_unreplicated(self.clock.monotonic()) || !plan.parts.iter().any(ProducePart::is_unreplicated)
-    }
-
-    /// As [`append::append`]. A gap in a producer's sequence is no error of the producer if a successor may have the
-    /// missing batches.
+    /// Runs [`append::append`], and returns whether no batch is pending any more.
     #[inline]
     fn append(
         &self,
@@ -86,11 +91,7 @@ impl ProduceState {
         registry: &mut RegistryView<'_>,
     ) -> bool {
         let is_done = append::append(frames, plan, budget, now_ms, registry);
-        for part in plan.parts.iter_mut().filter(|part| part.error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER) {
-            if self.failover.may_have_successor(self.clock.monotonic()) {
-                part.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-            }
-        }
+        failover::redirect_sequence_gaps(plan, self);
         is_done
     }
 
@@ -121,7 +122,11 @@ fn serve(
     state: &Arc<ProduceState>,
     replies: &mut Replies<'_>,
 ) -> Result<(), RequestError> {
-    let (topics, now_ms) = (state.replicas.topics(&session.caller, Operation::Write), state.clock.now_ms());
+    let topics = state.replicas.topics(&session.caller, Operation::Write);
+    let now_ms = state.clock.now_ms();
+
+    // A malformed request ends the checks. Its error is returned last, because the requests before it are
+    // served.
     let mut plan = Plan::take();
     let checked = if request_log::is_enabled() {
         frames.iter().try_for_each(|frame| check_logged(frame, session, &topics, &mut plan))
@@ -133,10 +138,13 @@ fn serve(
     {
         last.throttle_ms = throttle_ms;
     }
-    if !state.admits(&plan) {
+
+    // A step that has to wait hands the plan to `wait`, which also runs the remaining steps.
+    if !failover::admits(&plan, state) {
         wait::for_exemption(frames, plan, session, state, replies);
         return checked;
     }
+
     if plan.requests.iter().any(|request| request.transactional_id.is_some()) {
         if let Some(pending) = verify::verify(frames, &mut plan, 0, state) {
             wait::for_verification(frames, plan, pending, session, state, replies);
@@ -144,14 +152,18 @@ fn serve(
         }
         check::transactional(frames, &mut plan);
     }
+
     if !state.append(frames, &mut plan, ValidationBudget::Short, now_ms, &mut state.registry()) {
         wait::for_worker(frames, plan, session, state, replies);
         return checked;
     }
+
+    // A part keeps its ticket only if it cannot be acknowledged yet.
     if plan.parts.iter().any(|part| part.ticket.is_some()) {
         wait::for_commit(plan, session, state, replies);
         return checked;
     }
+
     for request in &plan.requests {
         reply::respond(request, &plan, state.leaders(session), replies)?;
     }

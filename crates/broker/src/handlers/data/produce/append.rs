@@ -9,6 +9,7 @@ use milena_protocol::{ErrorCode, reused};
 use milena_replica::partition::{AppendError, CommitTicket, Partition};
 use milena_replica::settings::PartitionSettings;
 
+use super::mirror;
 use super::plan::{Plan, ProducePart};
 use super::records::{self, Accepted, Rejection, ValidationBudget, Validator};
 use super::schemas::RegistryView;
@@ -18,7 +19,7 @@ const DISK_FULL: &str = "The leader's disk is full: it has no free space above m
 
 /// A batch that is about to be appended.
 struct Due<'f> {
-    /// Its position in [`Plan::parts`].
+    /// The batch's position in [`Plan::parts`].
     part: usize,
     received: &'f mut [u8],
     /// Set once its records are found valid.
@@ -42,26 +43,33 @@ pub(super) fn append(
     registry: &mut RegistryView<'_>,
 ) -> bool {
     let parts = &mut plan.parts;
-    // Whether a batch is rejected must not depend on which requests arrived together.
     let Some(first) = parts.iter().find(|part| part.is_pending()).map(|part| part.frame) else { return true };
+
+    // A worker takes one request at a time, because it rejects what exceeds its budget. Whether a batch is
+    // rejected must not depend on which requests arrived together.
     let is_due = |part: &ProducePart| part.is_pending() && (budget == ValidationBudget::Short || part.frame == first);
     let received = frames[first].len();
     let mut due = due_batches(frames, parts, is_due);
+    // The batches of a partition become neighbours, and stay in the order of their requests.
     due.sort_unstable_by_key(|batch| (parts[batch.part].partition_key(), batch.part));
+
     Validator::with(|validator| {
         validator.begin(budget, received, parts.iter().map(|part| part.rejected.len()).sum());
+
         let mut rest = &mut due[..];
         while let [first, others @ ..] = rest {
             let key = parts[first.part].partition_key();
             let len = 1 + others.iter().take_while(|batch| parts[batch.part].partition_key() == key).count();
             let (group, after) = rest.split_at_mut(len);
             append_group(group, parts, now_ms, validator, registry);
+
             if group.iter().any(|batch| parts[batch.part].is_pending()) {
                 break;
             }
             rest = after;
         }
     });
+
     !parts.iter().any(ProducePart::is_pending)
 }
 
@@ -73,18 +81,20 @@ fn due_batches<'f>(
 ) -> Reused<Due<'f>> {
     let mut due = reused!(Due<'static>);
     let mut next = 0;
+
     for (number, frame) in frames.iter_mut().enumerate() {
         let mut rest = &mut **frame;
-        let mut at = 0;
+        let mut rest_start = 0;
         while let Some(part) = parts.get(next).filter(|part| part.frame == number) {
             if is_due(part) {
-                let (before, after) = rest.split_at_mut(part.batch.end - at);
+                let (before, after) = rest.split_at_mut(part.batch.end - rest_start);
                 due.push(Due {
                     part: next,
-                    received: &mut before[part.batch.start - at..],
+                    received: &mut before[part.batch.start - rest_start..],
                     accepted: Accepted::default(),
                 });
-                (rest, at) = (after, part.batch.end);
+                rest = after;
+                rest_start = part.batch.end;
             }
             next += 1;
         }
@@ -105,6 +115,9 @@ fn append_group(
     if good.is_empty() {
         return;
     }
+
+    // The append time is taken under a guard that lasts until the write, so that the log's timestamps stay in
+    // order.
     let has_append_time = good.iter().any(|batch| batch.accepted.append_time.is_some());
     let (stamping, append_time) = has_append_time.then(|| partition.append_time()).unzip();
     let appended = if let [only] = good {
@@ -116,28 +129,46 @@ fn append_group(
         write(&partition, &mut stored, &guards, now_ms)
     };
     drop(stamping);
+
     match appended {
         Ok((appended, ticket)) => {
-            let is_committed = partition.commit_status(ticket) == Some(Ok(()));
-            let mut is_acknowledged = None;
-            for batch in &mut *good {
-                let part = &mut parts[batch.part];
-                part.base_offset = base_offset(batch.stored(None));
-                part.append_time = batch.accepted.append_time.unwrap_or(-1);
-                part.log_start_offset = partition.log_start_offset().0;
-                let acknowledge = || partition.acknowledge(ticket) == Some(Ok(()));
-                let is_done = is_committed
-                    || (!part.awaits_commit(&partition, ticket) && *is_acknowledged.get_or_insert_with(acknowledge));
-                part.ticket = (!is_done).then_some(ticket);
-            }
+            record_appended(good, parts, &partition, ticket);
             for (index, why) in appended.rejected {
                 record_unwritten(&mut parts[good[index].part], why);
             }
         }
-        Err(AppendError::ReadOnly) => good.iter().for_each(|batch| parts[batch.part].fail_read_only(&partition)),
-        Err(error) => {
-            let message = matches!(&error, AppendError::Log(error) if error.is_disk_full()).then_some(DISK_FULL);
-            good.iter().for_each(|batch| parts[batch.part].fail(partition.append_error(&error), message));
+        Err(error) => record_failure(good, parts, &partition, &error),
+    }
+}
+
+/// Records the offsets of an append. A part gets the ticket if it cannot be acknowledged yet.
+#[inline]
+fn record_appended(batches: &mut [Due<'_>], parts: &mut [ProducePart], partition: &Partition, ticket: CommitTicket) {
+    let is_committed = partition.commit_status(ticket) == Some(Ok(()));
+    // `acknowledge` notes that a producer relies on uncommitted records, so it runs only for a part that needs it.
+    let mut is_acknowledged = None;
+
+    for batch in batches {
+        let part = &mut parts[batch.part];
+        part.base_offset = base_offset(batch.stored(None));
+        part.append_time = batch.accepted.append_time.unwrap_or(-1);
+        part.log_start_offset = partition.log_start_offset().0;
+
+        let is_done = is_committed
+            || (!part.awaits_commit(partition, ticket)
+                && *is_acknowledged.get_or_insert_with(|| partition.acknowledge(ticket) == Some(Ok(()))));
+        part.ticket = (!is_done).then_some(ticket);
+    }
+}
+
+/// Fails all batches of a failed append, because none of them is in the log.
+fn record_failure(batches: &[Due<'_>], parts: &mut [ProducePart], partition: &Partition, error: &AppendError) {
+    let message = matches!(error, AppendError::Log(error) if error.is_disk_full()).then_some(DISK_FULL);
+    for batch in batches {
+        let part = &mut parts[batch.part];
+        match error {
+            AppendError::ReadOnly => mirror::reject(part, partition),
+            _ => part.fail(partition.append_error(error), message),
         }
     }
 }
@@ -164,8 +195,9 @@ fn record_unwritten(part: &mut ProducePart, why: ProducerAppendError) {
         ProducerAppendError::Duplicate { first_offset, timestamp } => (first_offset.0, timestamp),
         _ => (-1, -1),
     };
+
     match why {
-        // It waits for the commit like the original.
+        // A duplicate keeps its ticket, because the original may not be committed yet.
         ProducerAppendError::Duplicate { .. } => return,
         ProducerAppendError::OutOfOrderSequence => part.fail_at_log(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER),
         ProducerAppendError::InvalidProducerEpoch => part.fail_at_log(ErrorCode::INVALID_PRODUCER_EPOCH),
@@ -189,6 +221,7 @@ fn check_records<'g, 'f>(
         let part = &mut parts[group[at].part];
         let bytes = &mut *group[at].received;
         let accepted = records::accept(bytes, &settings.records, now_ms, validator, registry);
+
         match accepted {
             // Reject it here, because the log would also fail the other requests' batches in the same append.
             Ok(accepted) if accepted.rebuilt.as_deref().unwrap_or(bytes).len() as u64 > settings.log.segment_bytes => {
@@ -199,6 +232,7 @@ fn check_records<'g, 'f>(
                 group.swap(good, at);
                 good += 1;
             }
+            // This batch stays pending for a worker. So do the later ones, which must not overtake it.
             Err(rejection) if rejection == Rejection::DEFERRED || validator.is_budget_exhausted(&rejection) => break,
             Err(rejection) => part.reject(rejection),
         }

@@ -11,7 +11,7 @@ use milena_protocol::{ErrorCode, Message, Reader, Records};
 use milena_records::{Batch, BatchError, Compression, batches};
 
 use super::plan::{Plan, ProducePart, Request, Topic, TopicName};
-use super::repeats;
+use super::{mirror, repeats};
 use crate::guarded::GuardedTopics;
 use milena_api::{Header, RequestError};
 use milena_replica::millis::millis;
@@ -40,7 +40,9 @@ pub(super) fn request(
 ) -> Result<(), RequestError> {
     let (header, body_at) = Header::parse(frame)?;
     let body = ProduceRequest::decode(&mut Reader::new(&frame[body_at..]), header.version)?;
-    let (first, first_topic) = (plan.parts.len(), plan.topics.len());
+
+    let first_part = plan.parts.len();
+    let first_topic = plan.topics.len();
     // A topic without partitions is omitted from the response.
     let requested = body.topic_data.iter().filter(|topic| !topic.partition_data.is_empty());
     let mut has_null_records = false;
@@ -50,18 +52,21 @@ pub(super) fn request(
     if repeats::are_in(&body.topic_data) {
         repeats::mark(&mut plan.topics[first_topic..], &mut plan.parts);
     }
-    let parts = &mut plan.parts[first..];
+
+    let parts = &mut plan.parts[first_part..];
     let checked = match check_leading_headers(parts, frame, body.transactional_id.as_deref(), caller) {
         Ok(_) if has_null_records => Err((ErrorCode::INVALID_RECORD, None)),
         Ok(id) => check_parts(parts, frame, header.version, body.acks, id),
         Err(error) => Err(error),
     };
-    let transactional_id = checked.unwrap_or_else(|(error, message)| {
-        for part in parts {
-            (part.error, part.message, part.log_start_offset) = (error, message, -1);
+    let transactional_id = match checked {
+        Ok(id) => id,
+        Err(error) => {
+            fail_all(parts, error);
+            None
         }
-        None
-    });
+    };
+
     plan.requests.push(Request {
         version: header.version,
         correlation_id: header.correlation_id,
@@ -69,12 +74,21 @@ pub(super) fn request(
         timeout: millis(body.timeout_ms),
         transactional_id: transactional_id.map(Authorized::into_owned),
         topics: first_topic..plan.topics.len(),
-        parts: first..plan.parts.len(),
+        parts: first_part..plan.parts.len(),
         throttle_ms: 0,
         logged: None,
     });
     body.recycle();
     Ok(())
+}
+
+/// Fails every partition of a request. Unlike [`ProducePart::fail`], it replaces their earlier errors.
+fn fail_all(parts: &mut [ProducePart], (error, message): WholeRequestError) {
+    for part in parts {
+        part.error = error;
+        part.message = message;
+        part.log_start_offset = -1;
+    }
 }
 
 /// Resolves the partitions of one requested topic. `response` is the topic's index in the response. Returns true if a
@@ -89,13 +103,16 @@ fn add_topic(
 ) -> bool {
     let by_id = version >= FIRST_TOPIC_ID_VERSION;
     let found = if by_id { topics.by_id(topic.topic_id) } else { topics.by_name(&topic.name) };
-    let (start, mut has_null_records) = (plan.parts.len(), false);
+
+    let start = plan.parts.len();
+    let mut has_null_records = false;
     for data in &topic.partition_data {
         let served = found.and_then(|topic| topic.leader(data.index));
         has_null_records |= data.records.is_none() && served.is_ok();
         let batch = range_in_frame(frame, data.records.as_ref());
         plan.parts.push(ProducePart::new(plan.requests.len(), batch, data.index, served.cloned()));
     }
+
     let name = match found {
         Ok(topic) => TopicName::Known(Arc::clone(&topic.identity)),
         Err(_) => TopicName::Unknown(topic.name.to_string()),
@@ -120,16 +137,19 @@ fn check_parts<'r>(
     acks: i16,
     id: Option<TransactionalId<'r>>,
 ) -> Result<Option<TransactionalId<'r>>, WholeRequestError> {
-    let (mut is_transactional, mut producer) = (false, None);
+    let mut is_transactional = false;
+    let mut producer = None;
     for part in parts {
         let Some(batch) = check_part(part, frame, version, acks)?.filter(Batch::is_transactional) else { continue };
         is_transactional = true;
+
         let own = (batch.producer_id(), batch.producer_epoch());
         if batch.producer_id() >= 0 && *producer.get_or_insert(own) != own {
             let message = "The transactional batches have more than one producer id or epoch";
             return Err((ErrorCode::INVALID_PRODUCER_ID_MAPPING, Some(message)));
         }
     }
+
     if is_transactional { id.map(Some).ok_or(TRANSACTION_DENIED) } else { Ok(None) }
 }
 
@@ -153,6 +173,7 @@ fn check_leading_headers<'r>(
             Some(Ok(batch)) => batch.is_transactional(),
             _ => false,
         };
+
         if is_transactional {
             let id = transactional_id.and_then(|id| caller.transactional_id(Operation::Write, id).ok());
             return id.map(Some).ok_or(TRANSACTION_DENIED);
@@ -163,7 +184,9 @@ fn check_leading_headers<'r>(
 
 /// Reads the flag of a batch that is too short to be parsed.
 fn has_transactional_flag(bytes: &[u8]) -> bool {
-    bytes.get(22).is_some_and(|attributes| attributes & 0x10 != 0)
+    const LOW_ATTRIBUTES_AT: usize = 22;
+    const TRANSACTIONAL: u8 = 0x10;
+    bytes.get(LOW_ATTRIBUTES_AT).is_some_and(|attributes| attributes & TRANSACTIONAL != 0)
 }
 
 /// Checks the records of one partition; returns its batch if there is exactly one.
@@ -178,29 +201,33 @@ fn check_part<'f>(
 ) -> Result<Option<Batch<'f>>, WholeRequestError> {
     let Some(partition) = part.partition.clone().filter(|_| part.is_accepted()) else { return Ok(None) };
     let bytes = &frame[part.batch.clone()];
-    match sole_batch(bytes, version) {
-        Ok(batch) => {
-            part.batch.end = part.batch.start + batch.size();
-            part.awaits_isr = acks == -1;
-            part.awaits_leader = acks == 1;
-            if !(-1..=1).contains(&acks) {
-                part.fail(ErrorCode::INVALID_REQUIRED_ACKS, None);
-            } else if is_internal(&partition.topic.name) {
-                part.fail(ErrorCode::INVALID_TOPIC_EXCEPTION, None);
-            } else if partition.mirror().is_read_only() {
-                // Before the checks of producer epochs and schemas, whose errors a producer does not retry.
-                part.fail_read_only(&partition);
-                partition.mirror().postpone(&batch);
-            } else if !batch.is_transactional() {
-                check_batch(part, &batch, &partition);
-            }
-            Ok(Some(batch))
-        }
+    let batch = match sole_batch(bytes, version) {
+        Ok(batch) => batch,
         Err(error) => {
             part.fail(error, None);
-            check_first_header(bytes, version).map(|()| None)
+            check_first_header(bytes, version)?;
+            return Ok(None);
+        }
+    };
+
+    // A trailing partial batch is not stored.
+    part.batch.end = part.batch.start + batch.size();
+    part.awaits_isr = acks == -1;
+    part.awaits_leader = acks == 1;
+
+    if !(-1..=1).contains(&acks) {
+        part.fail(ErrorCode::INVALID_REQUIRED_ACKS, None);
+    } else if is_internal(&partition.topic.name) {
+        part.fail(ErrorCode::INVALID_TOPIC_EXCEPTION, None);
+    } else {
+        // This precedes the checks of producer epochs and schemas, whose errors a producer does not retry.
+        let is_rejected = mirror::reject_if_read_only(part, &batch, &partition);
+        // A transactional batch is checked by `transactional`, after its verification.
+        if !is_rejected && !batch.is_transactional() {
+            check_batch(part, &batch, &partition);
         }
     }
+    Ok(Some(batch))
 }
 
 /// Kafka reads some fields of every header before it appends to any partition.
@@ -214,6 +241,7 @@ fn check_first_header(bytes: &[u8], version: i16) -> Result<(), WholeRequestErro
     // A further batch fails only this partition, before those fields are read.
     let is_last =
         |size: usize| matches!(batches(&bytes[size..]).next(), None | Some(Err(BatchError::Truncated { .. })));
+
     match batches(bytes).next() {
         Some(Err(BatchError::BelowOverhead { size })) if size < needed && is_last(size) => {
             Err((ErrorCode::UNKNOWN_SERVER_ERROR, None))
@@ -245,9 +273,11 @@ fn sole_batch(bytes: &[u8], version: i16) -> Result<Batch<'_>, ErrorCode> {
         )) => return Err(ErrorCode::CORRUPT_MESSAGE),
         _ => return Err(ErrorCode::INVALID_RECORD),
     };
+
     if version < FIRST_ZSTD_VERSION && matches!(batch.compression(), Some(Compression::Zstd) | None) {
         return Err(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE);
     }
+
     match found.next() {
         None | Some(Err(BatchError::Truncated { .. })) => Ok(batch),
         Some(Err(BatchError::LengthTooSmall { .. } | BatchError::UnknownMagic(_))) => Err(ErrorCode::CORRUPT_MESSAGE),
@@ -262,6 +292,7 @@ fn check_batch(part: &mut ProducePart, batch: &Batch<'_>, partition: &Partition)
     {
         return part.fail_at_log(error);
     }
+
     if batch.base_offset() != 0 {
         return part.fail_at_log(ErrorCode::INVALID_RECORD);
     }
@@ -271,6 +302,7 @@ fn check_batch(part: &mut ProducePart, batch: &Batch<'_>, partition: &Partition)
     if batch.verify_crc().is_err() {
         return part.fail(ErrorCode::CORRUPT_MESSAGE, None);
     }
+
     let counted = i64::from(batch.last_offset_delta()) + 1;
     if batch.count() <= 0 || i64::from(batch.count()) != counted || batch.is_control() {
         return part.fail_at_log(ErrorCode::INVALID_RECORD);

@@ -21,7 +21,7 @@ const MAX_REUSED_PARTS: usize = 4096;
 pub(super) struct Plan {
     /// In the order of their frames.
     pub requests: Vec<Request>,
-    /// Their topics, in order.
+    /// The topics of all requests, in order.
     pub topics: Vec<Topic>,
     /// In the order of their frames, and of their bytes in each frame.
     pub parts: Vec<ProducePart>,
@@ -81,8 +81,12 @@ impl Plan {
 
     /// Whether the request's response is ready. With `is_late`, it no longer waits for followers.
     pub(super) fn poll_complete(&mut self, request: usize, is_late: bool) -> bool {
-        let parts = self.parts[self.requests[request].parts.clone()].iter_mut();
-        parts.fold(true, |is_complete, part| part.poll_complete(is_late) & is_complete)
+        // Every part is polled, also after an incomplete one, so that each records its outcome as soon as it has one.
+        let mut is_complete = true;
+        for part in &mut self.parts[self.requests[request].parts.clone()] {
+            is_complete &= part.poll_complete(is_late);
+        }
+        is_complete
     }
 
     /// The partitions that the request's response is waiting for.
@@ -106,11 +110,11 @@ pub(super) struct Request {
     pub throttle_ms: i32,
     /// Set if the request has transactional batches.
     pub transactional_id: Option<OwnedAuthorized<kind::TransactionalId>>,
-    /// Its topics, as positions in [`Plan::topics`].
+    /// The request's topics, as positions in [`Plan::topics`].
     pub topics: Range<usize>,
-    /// Its batches, as positions in [`Plan::parts`].
+    /// The request's batches, as positions in [`Plan::parts`].
     pub parts: Range<usize>,
-    /// Its entry in the request log.
+    /// The entry in the request log.
     pub logged: Option<Arc<LoggedRequest>>,
 }
 
@@ -120,7 +124,7 @@ pub(super) struct Topic {
     pub name: TopicName,
     /// The topic id from the request, or zero if the request uses names.
     pub id: Uuid,
-    /// Its partitions, as positions in [`Plan::parts`].
+    /// The topic's partitions, as positions in [`Plan::parts`].
     pub parts: Range<usize>,
     /// Index of the topic in the response. A repeated topic has the index of its first entry.
     pub response_index: usize,
@@ -168,7 +172,7 @@ pub(super) struct ProducePart {
     pub log_start_offset: i64,
     /// Whether the request has acks=all.
     pub awaits_isr: bool,
-    /// Whether it has acks=1.
+    /// Whether the request has acks=1.
     pub awaits_leader: bool,
     /// Set while the batch is appended but may not be acknowledged yet.
     pub ticket: Option<CommitTicket>,
@@ -202,7 +206,8 @@ impl ProducePart {
         }
     }
 
-    /// Whether the batch is acknowledged only once it is committed.
+    /// Whether the batch is acknowledged only once it is committed. Besides acks=all, that applies to acks=1 while the
+    /// relay delays the records, because a planned change of the leader would lose them.
     #[inline]
     pub(super) fn awaits_commit(&self, partition: &Partition, ticket: CommitTicket) -> bool {
         self.awaits_isr || (self.awaits_leader && partition.relay().delays(ticket))
@@ -215,29 +220,37 @@ impl ProducePart {
             self.fail(ErrorCode::REQUEST_TIMED_OUT, None);
         }
         let Some((partition, ticket)) = self.partition.as_ref().zip(self.ticket) else { return true };
+
         let status = if self.awaits_commit(partition, ticket) {
             partition.commit_status(ticket)
         } else {
             partition.acknowledge(ticket)
         };
         match status {
+            // The leader has written the records, so only the followers are late.
             None if is_late && partition.write_status(ticket).is_some() => {
                 self.fail(ErrorCode::REQUEST_TIMED_OUT, None)
             }
             None => return false,
+            // The records are committed, but the ISR has since shrunk below `min.insync.replicas`.
             Some(Ok(())) if self.awaits_isr && partition.check_min_isr().is_err() => {
                 self.fail(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND, None);
             }
             Some(Ok(())) => {}
             Some(Err(error)) => {
+                // A new leader epoch fails the ticket, but not the write if this broker has led ever since.
                 if let Some(ticket) = partition.carry_over(ticket) {
                     self.ticket = Some(ticket);
                     return self.poll_complete(is_late);
                 }
-                (self.base_offset, self.append_time, self.log_start_offset) = (-1, -1, -1);
+
+                self.base_offset = -1;
+                self.append_time = -1;
+                self.log_start_offset = -1;
                 self.fail(error, None);
             }
         }
+
         self.ticket = None;
         true
     }
@@ -245,19 +258,6 @@ impl ProducePart {
     /// Whether the batch is neither rejected nor superseded.
     pub(super) fn is_accepted(&self) -> bool {
         self.error == ErrorCode::NONE && !self.replaced
-    }
-
-    /// Whether its producer will take the batch for written before the followers have it.
-    #[inline]
-    pub(super) fn is_unreplicated(&self) -> bool {
-        !self.awaits_isr && self.partition.as_ref().is_some_and(|it| it.has_followers()) && self.is_accepted()
-    }
-
-    /// Whether an early fencing would lose such a batch. A fenced broker rejects writes even to a single replica, and
-    /// with acks=0 the producer does not repeat them.
-    #[inline]
-    pub(super) fn needs_exemption(&self) -> bool {
-        !self.awaits_isr && (self.is_unreplicated() || (!self.awaits_leader && self.is_accepted()))
     }
 
     /// Whether the batch still has to be appended.
@@ -273,18 +273,9 @@ impl ProducePart {
     /// Rejects the batch. The first error wins.
     pub(super) fn fail(&mut self, error: ErrorCode, message: Option<&'static str>) {
         if self.error == ErrorCode::NONE {
-            (self.error, self.message) = (error, message);
+            self.error = error;
+            self.message = message;
         }
-    }
-
-    /// Rejects the batch with an error that producers retry until the topic takes writes.
-    #[cold]
-    pub(super) fn fail_read_only(&mut self, partition: &Partition) {
-        let message = match partition.mirror().is_frozen() {
-            true => "The topic is frozen. It takes writes again after `milena mirror freeze --undo`",
-            false => "The topic is a read-only mirror. It takes writes after `milena mirror promote`",
-        };
-        self.fail(ErrorCode::NOT_ENOUGH_REPLICAS, Some(message));
     }
 
     /// Rejects the batch because of its records.
@@ -293,8 +284,10 @@ impl ProducePart {
         if error == ErrorCode::MESSAGE_TOO_LARGE {
             return self.fail(error, message);
         }
+
         self.fail_at_log(error);
-        (self.message, self.rejected) = (message, records);
+        self.message = message;
+        self.rejected = records;
     }
 
     /// Rejects the batch at the log level, so the response includes the log start offset.

@@ -97,7 +97,7 @@ impl Validator {
         }
     }
 
-    /// Runs `work` with this thread's tools.
+    /// Runs `work` with this thread's validator.
     pub(super) fn with<R>(work: impl FnOnce(&mut Self) -> R) -> R {
         thread_local!(static VALIDATOR: RefCell<Validator> = RefCell::new(Validator::new()));
         VALIDATOR.with_borrow_mut(work)
@@ -131,7 +131,7 @@ impl Accepted {
 pub(super) struct Rejection {
     /// Error code for the response.
     pub error: ErrorCode,
-    /// Error message, or `None` where Kafka gives none. That of the first record then takes its place.
+    /// Error message, or `None` where Kafka gives none. The first record's message then takes its place.
     pub message: Option<&'static str>,
     /// The records that caused the error, if individual records did.
     pub records: Vec<RejectedRecord>,
@@ -189,11 +189,13 @@ pub(super) fn accept(
     let Ok(batch) = Batch::parse(bytes) else { return Err(Rejection::of_batch(ErrorCode::INVALID_RECORD)) };
     let source = batch.compression().ok_or(Rejection::of_batch(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE))?;
     let target = rules.codec.unwrap_or(source);
+
     let newest = if source == target && trusted(&batch, rules, now) {
         batch.max_timestamp()
     } else {
         check(&batch, source == target, rules, now, validator, registry)?
     };
+
     let append_time = (rules.timestamp_type == TimestampType::LogAppendTime).then_some(now);
     let rebuilt = if source == target {
         None
@@ -227,15 +229,18 @@ fn check(
     let decompressor = &mut validator.decompressor;
     decompressor.set_limit(limit);
     decompressor.set_max_record_size(rules.max_record_bytes);
+
     let summary = if rules.schemas.is_empty() {
         walk(batch, decompressor)?
     } else {
         schemas::walk(batch, &rules.schemas, registry, validator.budget, decompressor, &mut validator.listed_left)?
     };
+
     let is_compressed = batch.compression() != Some(Compression::None);
     if as_it_is && is_compressed && !summary.offsets_sequential {
         return Err(Rejection::of_batch(ErrorCode::INVALID_RECORD));
     }
+
     // A log append time set by the client overrides the records' own timestamps.
     let (oldest, newest) = match batch.timestamp_type() {
         TimestampType::CreateTime => (summary.min_timestamp, summary.max_timestamp),
@@ -246,9 +251,11 @@ fn check(
         TimestampType::CreateTime => all_in_window(oldest, newest, rules, now) && !is_append_time(batch, newest, rules),
         TimestampType::LogAppendTime => batch.timestamp_type() == TimestampType::CreateTime,
     };
+    // The summary only shows that a record may be invalid. A second pass decides, and finds the records.
     if !(keys_fit && stamps_fit) {
         reject_invalid_records(batch, rules, now, validator)?;
     }
+
     // Kafka can't rebuild a batch with such timestamps or producer fields, though it stores one that needs no rebuild.
     if !as_it_is && (oldest < NO_TIMESTAMP || !is_producer_whole(batch)) {
         return Err(Rejection::of_batch(ErrorCode::UNKNOWN_SERVER_ERROR));
@@ -289,40 +296,47 @@ fn reject_invalid_records(
     now: i64,
     validator: &mut Validator,
 ) -> Result<(), Rejection> {
+    // `records` may stay empty although some are invalid, because only `listed_left` of them are listed.
     let mut records = Vec::new();
-    let (mut any, mut bad_stamps) = (false, false);
-    let base_timestamp = batch.base_timestamp();
-    let fault = |record: &RecordShape| {
-        let timestamp = match batch.timestamp_type() {
-            TimestampType::CreateTime => base_timestamp.wrapping_add(record.timestamp_delta),
-            TimestampType::LogAppendTime => batch.max_timestamp(),
-        };
-        if rules.keyed && record.key_length.is_none() {
-            return Some(NULL_KEY);
-        }
-        if is_append_time(batch, timestamp, rules) {
-            return Some(APPEND_TIME_SET);
-        }
-        let checked = rules.timestamp_type == TimestampType::CreateTime && timestamp != NO_TIMESTAMP;
-        (checked && !in_window(timestamp, rules, now)).then_some(OUT_OF_WINDOW)
-    };
+    let mut has_invalid_record = false;
+    let mut has_invalid_timestamp = false;
     walk_each(batch, &mut validator.decompressor, |record| {
-        if let Some(reason) = fault(record) {
-            any = true;
-            bad_stamps |= reason != NULL_KEY;
+        if let Some(reason) = why_invalid(record, batch, rules, now) {
+            has_invalid_record = true;
+            has_invalid_timestamp |= reason != NULL_KEY;
             if records.len() < validator.listed_left {
                 records.push(RejectedRecord { index: record.index, reason: reason.into() });
             }
         }
     })?;
-    if !any {
+    if !has_invalid_record {
         return Ok(());
     }
+
     validator.listed_left -= records.len();
-    let error = if bad_stamps { ErrorCode::INVALID_TIMESTAMP } else { ErrorCode::INVALID_RECORD };
+    let error = if has_invalid_timestamp { ErrorCode::INVALID_TIMESTAMP } else { ErrorCode::INVALID_RECORD };
     Err(Rejection { error, message: Some(RECORDS_REJECTED), records })
 }
 
+/// The error message for a record of `batch` whose key or timestamp breaks the topic's rules.
+fn why_invalid(record: &RecordShape, batch: &Batch<'_>, rules: &RecordRules, now: i64) -> Option<&'static str> {
+    if rules.keyed && record.key_length.is_none() {
+        return Some(NULL_KEY);
+    }
+
+    let timestamp = match batch.timestamp_type() {
+        TimestampType::CreateTime => batch.base_timestamp().wrapping_add(record.timestamp_delta),
+        TimestampType::LogAppendTime => batch.max_timestamp(),
+    };
+    if is_append_time(batch, timestamp, rules) {
+        return Some(APPEND_TIME_SET);
+    }
+
+    let is_checked = rules.timestamp_type == TimestampType::CreateTime && timestamp != NO_TIMESTAMP;
+    (is_checked && !in_window(timestamp, rules, now)).then_some(OUT_OF_WINDOW)
+}
+
+/// Recompresses a batch with the topic's codec.
 fn rebuilt(
     batch: &Batch<'_>,
     target: RebuildTarget,
@@ -334,6 +348,7 @@ fn rebuilt(
     let size = rebuild(batch, target, &mut validator.decompressor, &mut validator.compressor, &mut out)?;
     // These bytes were already charged during validation.
     validator.produced_before += validator.decompressor.produced() - checked;
+
     if size > rules.max_batch_bytes {
         return Err(Rejection::of_batch(ErrorCode::MESSAGE_TOO_LARGE));
     }

@@ -11,13 +11,13 @@ use super::plan::{ProducePart, Topic};
 pub(super) fn are_in(topics: &[TopicProduceData<'_>]) -> bool {
     let has_repeats = |topic: &TopicProduceData<'_>| {
         let indexes = topic.partition_data.iter().map(|data| data.index);
-        indexes.len() > 1 && has_twins(&mut reused!(i32).with(indexes))
+        indexes.len() > 1 && has_duplicates(&mut reused!(i32).with(indexes))
     };
     let keys = topics.iter().map(|topic| (&*topic.name, topic.topic_id));
-    topics.iter().any(has_repeats) || (keys.len() > 1 && has_twins(&mut reused!((&'static str, Uuid)).with(keys)))
+    topics.iter().any(has_repeats) || (keys.len() > 1 && has_duplicates(&mut reused!((&'static str, Uuid)).with(keys)))
 }
 
-fn has_twins(keys: &mut [impl Ord]) -> bool {
+fn has_duplicates(keys: &mut [impl Ord]) -> bool {
     keys.sort_unstable();
     keys.windows(2).any(|pair| pair[0] == pair[1])
 }
@@ -30,6 +30,7 @@ pub(super) fn mark(topics: &mut [Topic], parts: &mut [ProducePart]) {
         let next = responses.len();
         topic.response_index = *responses.entry((topic.name.as_str().to_owned(), topic.id)).or_insert(next);
     }
+
     let mut last = HashMap::new();
     for topic in topics.iter() {
         for at in topic.parts.clone() {

@@ -43,6 +43,7 @@ pub(super) fn check_unacknowledged(request: &Request, plan: &Plan) -> Result<(),
     if let Some(logged) = &request.logged {
         logged.responded(&|visit| parts.clone().filter(|part| !part.replaced).for_each(|part| visit(part.error.0)));
     }
+
     let Some(failed) = parts.find(|part| part.error != ErrorCode::NONE && !part.replaced) else { return Ok(()) };
     count_failures(request, plan);
     Err(RequestError::SilentFailure(failed.error.name()))
@@ -51,9 +52,9 @@ pub(super) fn check_unacknowledged(request: &Request, plan: &Plan) -> Result<(),
 #[cold]
 fn count_failures(request: &Request, plan: &Plan) {
     let failed = plan.parts(request).iter().filter(|part| is_failure(part.error) && !part.replaced);
-    failed
-        .flat_map(|part| &part.partition)
-        .for_each(|partition| partition.traffic().count_failure(Traffic::FailedProduces));
+    for partition in failed.flat_map(|part| &part.partition) {
+        partition.traffic().count_failure(Traffic::FailedProduces);
+    }
 }
 
 /// Encodes the response to a request.
@@ -66,6 +67,7 @@ pub(super) fn put(
     if !success::applies(request, plan) {
         return put_message(request, plan, leaders, out);
     }
+
     let mut writer = Writer::over(std::mem::take(&mut out.bytes));
     let encoded = success::encode(request, plan, &mut writer);
     out.bytes = writer.into_bytes();
@@ -81,11 +83,13 @@ fn put_message(
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
     count_failures(request, plan);
+
     let mut response = message(request, plan);
     let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     if results.any(is_misdirected) && request.version >= FIRST_LEADER_VERSION {
         add_leaders(&mut response, LeaderHints::new(leaders));
     }
+
     let mut header = Header::new(ApiKey::PRODUCE, request.version, request.correlation_id, None);
     header.logged.clone_from(&request.logged);
     write_response(&header, out, &response)?;
@@ -117,6 +121,7 @@ fn add_leaders(response: &mut ProduceResponse<'_>, mut hints: LeaderHints<'_>) {
 fn topic_responses<'p>(topics: &'p [Topic], parts: &'p [ProducePart], version: i16) -> Vec<TopicProduceResponse<'p>> {
     let mut responses = TopicProduceResponse::list();
     for topic in topics {
+        // A repeated topic has a lower index, and adds its partitions to its first entry.
         if topic.response_index == responses.len() {
             responses.push(TopicProduceResponse {
                 name: Cow::Borrowed(if version < FIRST_TOPIC_ID_VERSION { topic.name.as_str() } else { "" }),
@@ -124,6 +129,7 @@ fn topic_responses<'p>(topics: &'p [Topic], parts: &'p [ProducePart], version: i
                 partition_responses: PartitionProduceResponse::list(),
             });
         }
+
         let results = parts[topic.parts.clone()].iter().filter(|part| !part.replaced);
         responses[topic.response_index].partition_responses.extend(results.map(partition_response));
     }

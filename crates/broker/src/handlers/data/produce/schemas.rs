@@ -61,6 +61,7 @@ pub(super) fn walk(
     if !is_worker && rules.iter().any(|rule| rule.checks_payload) {
         return Err(Rejection::DEFERRED);
     }
+
     let mut checker = Checker { registry, is_worker, recent: Default::default(), lookups: 0 };
     let mut records = Vec::new();
     let mut interruption = None;
@@ -74,23 +75,29 @@ pub(super) fn walk(
             Err(failure) => interruption = Some(failure),
         }
     })?;
+
+    // An undecided id defers the whole batch, or fails it with a retriable error. Invalid records take
+    // precedence over the time limit.
     match interruption {
         Some(Failure::Undecided) => return Err(undecided(&mut registry.catch_up)),
         _ if !records.is_empty() => {}
         Some(_) => return Err(Rejection { error: ErrorCode::REQUEST_TIMED_OUT, message: Some(LATE), records }),
         None => return Ok(summary),
     }
+
     records.truncate(*listed_left);
     records.shrink_to_fit();
     *listed_left -= records.len();
     Err(Rejection { error: ErrorCode::INVALID_RECORD, message: records.is_empty().then_some(INVALID), records })
 }
 
+/// Defers a batch until the node has caught up with the registry, which is tried once.
 fn undecided(catch_up: &mut CatchUp) -> Rejection {
     if matches!(catch_up, CatchUp::Done | CatchUp::Failed) {
         // All producers retry this error, and know that the batch was not written.
         return Rejection { error: ErrorCode::NOT_ENOUGH_REPLICAS, message: Some(UNAVAILABLE), records: Vec::new() };
     }
+
     *catch_up = CatchUp::Needed;
     Rejection::DEFERRED
 }
@@ -116,15 +123,21 @@ impl Checker<'_> {
         let name: &[u8] = if rule.is_key { b"__key_schema_id" } else { b"__value_schema_id" };
         let header = record.headers.iter().filter(|header| header.key == name).last().and_then(|header| header.value);
         let Some(id) = schema_id(header, bytes) else {
-            return Err(invalid(rule, header.map_or("it has no schema id", |_| "its schema id header is malformed")));
+            let reason = if header.is_some() { "its schema id header is malformed" } else { "it has no schema id" };
+            return Err(invalid(rule, reason));
         };
+
         if self.registry.is_late.is_some_and(|is_late| is_late()) {
             return Err(Failure::Late);
         }
+
         let has_caught_up = self.registry.catch_up == CatchUp::Done;
         match self.status(rule, id) {
             SchemaStatus::Registered(None) => Ok(()),
-            SchemaStatus::Registered(Some(check)) => check(bytes, header).map_or(Ok(()), |it| Err(invalid(rule, &it))),
+            SchemaStatus::Registered(Some(check)) => match check(bytes, header) {
+                Some(reason) => Err(invalid(rule, &reason)),
+                None => Ok(()),
+            },
             SchemaStatus::Unregistered(reason) if has_caught_up => Err(invalid(rule, reason)),
             SchemaStatus::Unregistered(_) | SchemaStatus::Undecided => Err(Failure::Undecided),
         }
@@ -138,6 +151,7 @@ impl Checker<'_> {
             self.lookups += 1;
             *entry = self.registry.lookup.map(|lookup| (key, lookup.status(rule, id, self.is_worker)));
         }
+
         static NO_REGISTRY: SchemaStatus = SchemaStatus::Undecided;
         entry.as_ref().map_or(&NO_REGISTRY, |(_, status)| status)
     }

@@ -21,8 +21,10 @@ pub(super) fn applies(request: &Request, plan: &Plan) -> bool {
 pub(super) fn encode(request: &Request, plan: &Plan, writer: &mut Writer) -> Result<(), EncodeError> {
     let version = request.version;
     let is_flexible = version >= FIRST_FLEXIBLE_VERSION;
+
     writer.i32(request.correlation_id);
     no_tagged_fields(writer, is_flexible);
+
     array_length(writer, is_flexible, request.topics.len());
     for topic in plan.topics(request) {
         if version >= FIRST_TOPIC_ID_VERSION {
@@ -30,6 +32,7 @@ pub(super) fn encode(request: &Request, plan: &Plan, writer: &mut Writer) -> Res
         } else {
             writer.string(is_flexible, topic.name.as_str())?;
         }
+
         array_length(writer, is_flexible, topic.parts.len());
         for part in &plan.parts[topic.parts.clone()] {
             writer.i32(part.index);
@@ -40,6 +43,7 @@ pub(super) fn encode(request: &Request, plan: &Plan, writer: &mut Writer) -> Res
                 writer.i64(part.log_start_offset);
             }
             if version >= FIRST_RECORD_ERRORS_VERSION {
+                // The response has no record errors and no error message.
                 array_length(writer, is_flexible, 0);
                 writer.opt_string(is_flexible, None)?;
             }
@@ -47,6 +51,7 @@ pub(super) fn encode(request: &Request, plan: &Plan, writer: &mut Writer) -> Res
         }
         no_tagged_fields(writer, is_flexible);
     }
+
     writer.i32(request.throttle_ms);
     no_tagged_fields(writer, is_flexible);
     Ok(())

@@ -39,7 +39,9 @@ impl AppendTrace {
     /// Logs the offsets and file positions of the appended batches.
     #[cold]
     pub(super) fn end(self, partition: &Partition, batches: &[&mut [u8]], appended: &Appended) {
-        let (thread, time_ms) = (self.thread, self.started.elapsed().as_secs_f64() * 1e3);
+        let thread = self.thread;
+        let time_ms = self.started.elapsed().as_secs_f64() * 1e3;
+
         for (index, bytes) in batches.iter().enumerate() {
             if let Some((_, reason)) = appended.rejected.iter().find(|(rejected, _)| *rejected == index) {
                 trace!(target: LOG, %thread, %partition, ?reason, "batch not appended");
@@ -47,6 +49,7 @@ impl AppendTrace {
                 written(&thread, partition, &batch);
             }
         }
+
         let Appended { first_offset, last_offset, .. } = *appended;
         trace!(target: LOG, %thread, %partition, offset = partition.high_watermark().0, "high watermark after the append");
         let time_ms = format_args!("{time_ms:.3}");
@@ -55,13 +58,17 @@ impl AppendTrace {
 }
 
 fn written(thread: &str, partition: &Partition, batch: &Batch<'_>) {
-    let (first_offset, next_offset) = (batch.base_offset(), batch.next_offset());
+    let first_offset = batch.base_offset();
+    let next_offset = batch.next_offset();
+
     // Retention or a deletion may have removed the batch already.
     let slice = partition.log().read(Offset(first_offset), 0, Offset(next_offset), true);
     if let Ok(Some(slice)) = slice {
         let segment = format_args!("{:020}.log", slice.segment);
         trace!(target: SEGMENT, %thread, %partition, segment, position = slice.position, bytes = batch.size(), "batch written");
     }
-    let (records, leader_epoch) = (batch.count(), partition.leader_epoch().0);
+
+    let records = batch.count();
+    let leader_epoch = partition.leader_epoch().0;
     trace!(target: LOG, %thread, %partition, first_offset, next_offset, records, leader_epoch, "batch appended");
 }

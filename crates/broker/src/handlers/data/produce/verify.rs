@@ -46,14 +46,17 @@ pub(super) fn verify(
     from: usize,
     state: &ProduceState,
 ) -> Option<PendingVerification> {
-    let (always_verify, now_ms) =
-        (state.metadata.config().transaction_partition_verification_enable(), state.clock.now_ms());
+    let always_verify = state.metadata.config().transaction_partition_verification_enable();
+    let now_ms = state.clock.now_ms();
+
     let Plan { requests, parts, .. } = plan;
     for (index, request) in requests.iter().enumerate().skip(from) {
         let support = support(request.version);
         let is_verified = always_verify || support == TransactionSupportedOperation::Implicit;
         let Some(id) = request.transactional_id.as_ref().filter(|_| is_verified) else { continue };
-        let (mut opening, mut producer) = (Vec::new(), None);
+
+        let mut opening = Vec::new();
+        let mut producer = None;
         for at in request.parts.clone() {
             let part = &mut parts[at];
             if let Some(own) = begin(part, &frames[part.frame][part.batch.clone()], support, now_ms) {
@@ -63,6 +66,7 @@ pub(super) fn verify(
             }
         }
         let Some(producer) = producer else { continue };
+
         let partitions = opening.iter().map(|&at| parts[at].partition.as_deref().expect("`begin` has found it"));
         match state.coordinators.verify(&id.get(), producer, support, partitions) {
             Verification::Now(errors) => apply(&opening, errors, support, parts),
@@ -90,6 +94,7 @@ fn begin(
     let partition = part.partition.as_ref().filter(|_| part.is_accepted())?;
     // A batch without a producer id belongs to no transaction, even if its transactional flag is set.
     let batch = Batch::parse(batch).ok().filter(|batch| batch.is_transactional() && batch.producer_id() >= 0)?;
+
     let producer = Producer { id: batch.producer_id(), epoch: batch.producer_epoch() };
     let start = VerificationStart {
         producer_id: producer.id,
@@ -98,7 +103,9 @@ fn begin(
         epoch_bumps: support == TransactionSupportedOperation::Implicit,
         now_ms,
     };
+
     match partition.begin_verification(&start) {
+        // Without a guard, the transaction is already open in the partition.
         Ok(guard) => {
             part.guard = guard;
             guard.map(|_| producer)

@@ -1,14 +1,43 @@
-//! Deferred Produce responses: after the broker's exemption, after transaction verification, after a worker has finished
-//! an expensive append, or after the commit. The reactor is not blocked.
+//! Deferred Produce responses. No wait blocks the reactor.
+//!
+//! # When a write with acks=all is answered
+//!
+//! The append returns a `CommitTicket`, which holds the leader epoch and the offset after the batch. The write
+//! succeeds once the high watermark has reached that offset, which means that every member of the ISR has the batch.
+//! Three files take part:
+//!
+//! - `isr/src/leader.rs` decides how far the followers' fetch offsets let the high watermark advance.
+//! - `replica/src/partition/role.rs` compares the ticket with the high watermark and the leader epoch, in
+//!   `commit_status`.
+//! - [`Responder::respond`] checks the tickets of a request whenever one of its partitions changes, and responds
+//!   when each partition has one of these outcomes:
+//!
+//! | event | outcome |
+//! |---|---|
+//! | The high watermark reaches the ticket. | success |
+//! | The same, but the ISR is below `min.insync.replicas` by now. | NOT_ENOUGH_REPLICAS_AFTER_APPEND |
+//! | The request's timeout passes while followers lack the batch. | REQUEST_TIMED_OUT |
+//! | This broker stops leading. A new epoch of the same leader does not count. | NOT_LEADER_OR_FOLLOWER |
+//! | An fsync fails. | KAFKA_STORAGE_ERROR |
+//! | The partition is removed from this broker. | its `retired_error` |
+//!
+//! For example, a batch with the offsets 100 to 104 has the ticket 105. It is answered when the last follower in the
+//! ISR fetches from 105. With `flush.messages`, it also waits for the leader's fsync, which the timeout does not
+//! cover. An error does not remove the batch from the log, so it may still be committed. A batch that is committed by
+//! its own append, as on a single replica, does not wait here.
+//!
+//! # Waits before the append
+//!
+//! A [`Job`] continues with a copy of the frames when a plan has to wait for the broker's exemption from early
+//! replacement, for the transaction coordinator, or for a worker. It runs the remaining steps in that order, and its
+//! responses then wait for the commit like all others.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use milena_api::{RequestError, Session};
 use milena_net::{Claim, Pipelining, Replies, Reply, spare};
-use milena_protocol::ErrorCode;
 use milena_replica::partition::DelayedOperation;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
@@ -17,14 +46,10 @@ use super::plan::{Plan, Request};
 use super::records::ValidationBudget;
 use super::schemas::{CatchUp, MAX_VALIDATION_TIME, RegistryView};
 use super::verify::{self, PendingVerification};
-use super::{ProduceState, check, reply};
+use super::{ProduceState, check, failover, reply};
 use crate::failover::POLL_INTERVAL;
 use crate::handlers::data::leader_hints::LeaderLookup;
 use crate::purgatory::Waiting;
-
-/// Kafka ignores the timeout of a request with acks=1, so a client may send any value.
-const MIN_EXEMPTION_WAIT: Duration = Duration::from_secs(2);
-const NOT_CONFIRMED: &str = "The broker cannot reach the controller, and may have been replaced as the leader";
 
 /// Responds to each request once its batches are committed. Later requests of the connection are served meanwhile.
 pub(super) fn for_commit(plan: Plan, session: &Arc<Session>, state: &Arc<ProduceState>, replies: &mut Replies<'_>) {
@@ -92,6 +117,9 @@ impl Job {
     ) -> Self {
         let frames: Vec<Vec<u8>> = frames.iter().map(|frame| frame.to_vec()).collect();
         let _claim = replies.claim(frames.iter().map(Vec::len).sum());
+
+        // The job holds the plan's lock for as long as it lives. The connection and the responses wait for that
+        // lock.
         let requests = plan.requests.len();
         let responder = Responder::new(Plan::default(), replies.claim(plan.size()), session, state);
         let plan = Arc::new(Mutex::new(plan));
@@ -100,6 +128,7 @@ impl Job {
         for request in 0..requests {
             replies.later(Rc::clone(&responder).respond_after_job(request, Arc::clone(&plan)), Pipelining::Continue);
         }
+
         let plan = plan.try_lock_owned().expect("no response is polled before the handler has returned");
         Self { frames, plan, state: Arc::clone(state), catch_up: CatchUp::NotNeeded, _claim }
     }
@@ -112,28 +141,19 @@ impl Job {
 
     async fn await_exemption(mut self) {
         let started = Instant::now();
-        while !self.state.admits(&self.plan) {
+        while !failover::admits(&self.plan, &self.state) {
             tokio::time::sleep(POLL_INTERVAL).await;
             if self.is_abandoned() {
                 return;
             }
-
-            let Plan { requests, parts, .. } = &mut *self.plan;
-            for part in parts.iter_mut().filter(|part| part.is_unreplicated()) {
-                // A client that times out sends its batch again, so this copy must be rejected well before then.
-                let is_late = started.elapsed() >= MIN_EXEMPTION_WAIT.max(requests[part.frame].timeout / 2);
-                if let Some(Err(error)) = part.partition.as_ref().map(|partition| partition.check_leader(None)) {
-                    part.fail(error, None);
-                } else if part.awaits_leader && is_late {
-                    part.fail(ErrorCode::NOT_ENOUGH_REPLICAS, Some(NOT_CONFIRMED));
-                }
-            }
+            failover::reject_overdue(&mut self.plan, started);
         }
 
         let pending = verify::verify(&slices(&mut self.frames), &mut self.plan, 0, &self.state);
         self.verify(pending).await;
     }
 
+    /// Completes the verifications one request at a time, and then appends.
     async fn verify(mut self, mut next: Option<PendingVerification>) {
         while let Some(pending) = next {
             let from = pending.complete(&mut self.plan).await;
@@ -142,11 +162,13 @@ impl Job {
             }
             next = verify::verify(&slices(&mut self.frames), &mut self.plan, from, &self.state);
         }
+
         let mut frames = slices(&mut self.frames);
         check::transactional(&frames, &mut self.plan);
         let now_ms = self.state.clock.now_ms();
-        if !self.state.append(&mut frames, &mut self.plan, ValidationBudget::Short, now_ms, &mut self.state.registry())
-        {
+        let is_done =
+            self.state.append(&mut frames, &mut self.plan, ValidationBudget::Short, now_ms, &mut self.state.registry());
+        if !is_done {
             self.append_on_worker().await;
         }
     }
@@ -174,6 +196,7 @@ impl Job {
         let deadline = self.state.clock.monotonic() + MAX_VALIDATION_TIME;
         let is_late = || self.state.clock.monotonic() > deadline;
         let mut registry = RegistryView { catch_up: self.catch_up, is_late: Some(&is_late), ..self.state.registry() };
+
         let is_done = self.state.append(
             &mut slices(&mut self.frames),
             &mut self.plan,
@@ -181,6 +204,7 @@ impl Job {
             now_ms,
             &mut registry,
         );
+
         self.catch_up = registry.catch_up;
         (!is_done).then_some(self)
     }
@@ -229,12 +253,16 @@ impl Responder {
         self.respond(request).await
     }
 
+    /// Waits until each batch of the request has its outcome.
     async fn respond(self: Rc<Self>, request: usize) -> Reply {
+        // The request joins its partitions before the first check, so that no change is missed.
         let mut waiting = Waiting::join(DelayedOperation::Produce, self.plan.borrow().awaited(request));
         let deadline = self.origin().since + self.plan.borrow().requests[request].timeout;
+
         let mut is_late = false;
         while !self.plan.borrow_mut().poll_complete(request, is_late) {
             if is_late {
+                // After the timeout, only this broker's own fsync is still awaited.
                 waiting.changed().await;
             } else {
                 is_late = !waiting.changed_before(deadline).await;
@@ -246,8 +274,12 @@ impl Responder {
     fn reply(self: Rc<Self>, request: usize) -> Reply {
         if self.plan.borrow().requests[request].acks == 0 {
             let checked = self.finish(request, |request, plan, _| reply::check_unacknowledged(request, plan));
-            return checked.map_or_else(Reply::close, |()| Reply::none());
+            return match checked {
+                Ok(()) => Reply::none(),
+                Err(error) => Reply::close(error),
+            };
         }
+
         Reply::write(move |out| self.finish(request, |request, plan, leaders| reply::put(request, plan, leaders, out)))
     }
 
@@ -263,6 +295,7 @@ impl Responder {
         // The plan lives until its last response is built, so release the log entry now.
         plan.requests[request].logged = None;
         drop(plan);
+
         if let Some(responder) = Rc::get_mut(&mut self) {
             responder.origin = None;
             responder.plan.get_mut().clear();
