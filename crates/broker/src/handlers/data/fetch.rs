@@ -5,6 +5,14 @@
 //! A fetch reads each partition's offsets without its lock, returns file ranges rather than bytes, and waits only on
 //! the partitions that it names. Records that are not recent are read on another thread, so that the reactor does not
 //! block on the disk. A follower's fetch also reports its progress, and reads up to the log end.
+//!
+//! [`serve`] takes a request through these steps:
+//!
+//! 1. `context` decodes the request, and applies it to its fetch session (`sessions`).
+//! 2. `follower` records a follower's fetch offsets, which may advance high watermarks.
+//! 3. `read` finds a file range for each partition. A follower in another rack may get pointers instead (`relay`).
+//! 4. `wait` repeats the read until there is enough data. `remote` takes over for offsets in tiered storage.
+//! 5. `reply` encodes the response, and records in the session what the client now knows.
 
 mod context;
 mod follower;
@@ -82,8 +90,10 @@ impl FetchState {
     ) -> Arc<Self> {
         let slots = usize::try_from(metadata.config().max_incremental_fetch_session_cache_slots()).unwrap_or(0);
         let sessions = FetchSessions::new(slots, SESSION_EVICTION, env.random_seed());
-        let (quota, clock) = (ReplicationQuota::default(), env.clock());
+        let quota = ReplicationQuota::default();
+        let clock = env.clock();
         let tail_budget = TailBudget::new(MAX_TAIL_CACHE_BYTES);
+
         env.register(Self {
             replicas,
             metadata,
@@ -121,10 +131,12 @@ fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) ->
         later(serve_long(OwnedRequest::new(call, replies), Arc::clone(state)), replies);
         return Ok(());
     }
+
     let fetch = open(call, state)?;
     if fetch.has_invalid_isolation() {
         return replies.try_ready(|out| reply::reject_isolation(call, out));
     }
+
     if !read::must_wait(&fetch) {
         let mut read = read::read(&fetch, read::ReadSource::Memory);
         if read.is_complete(&fetch) {
@@ -133,6 +145,7 @@ fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) ->
             return Ok(());
         }
     }
+
     // The async block of `later` would double the size of this future, which is moved several times.
     let reply = wait::respond_later(fetch, Arc::clone(state)).unwrap_or_else(|error| Reply::close(error.to_string()));
     replies.later(reply, Pipelining::Hold);
@@ -158,8 +171,13 @@ async fn serve_long(request: OwnedRequest, state: Arc<FetchState>) -> Result<Rep
             let mut out = Outgoing::new();
             return reply::reject_isolation(&call, &mut out).map(|()| Break(out));
         }
-        Ok(wait::respond_from_disk(&fetch, &shared, false)?.map_or(Continue(fetch), Break))
+
+        match wait::respond_from_disk(&fetch, &shared, false)? {
+            Some(response) => Ok(Break(response)),
+            None => Ok(Continue(fetch)),
+        }
     });
+
     let served = served.await.ok_or(RequestError::Abandoned)??;
     match served {
         Break(response) => Ok(Reply::frame(response)),

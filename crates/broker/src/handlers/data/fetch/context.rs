@@ -51,7 +51,7 @@ pub(super) struct Fetch {
     pub version: i16,
     /// Echoed in the response.
     pub correlation_id: i32,
-    /// Its entry in the request log.
+    /// The entry in the request log.
     pub logged: Option<Arc<LoggedRequest>>,
     /// Maximum time to wait for `min_bytes`.
     pub max_wait: Duration,
@@ -67,9 +67,9 @@ pub(super) struct Fetch {
     pub relay: RelayMode,
     /// Whether the follower is in another rack.
     pub crosses_racks: bool,
-    /// It comes from another broker's repair.
+    /// Whether the request comes from another broker's repair.
     pub is_repair: bool,
-    /// Whether a follower may serve it.
+    /// Whether a follower may serve the request.
     pub allows_follower: bool,
     /// The brokers that the consumer would rather read from.
     pub closer_brokers: Vec<BrokerId>,
@@ -113,9 +113,10 @@ impl Fetch {
         last_fetched: LeaderEpoch,
         offset: Offset,
     ) -> Result<Option<EpochEnd>, ErrorCode> {
-        match self.is_consumer() {
-            true => partition.mirror().consumers_diverging_epoch(last_fetched, offset),
-            false => partition.diverging_epoch(last_fetched, offset),
+        if self.is_consumer() {
+            partition.mirror().consumers_diverging_epoch(last_fetched, offset)
+        } else {
+            partition.diverging_epoch(last_fetched, offset)
         }
     }
 
@@ -135,6 +136,7 @@ impl Fetch {
             self.throttle_ms = None;
             return self.client.throttle.exempt();
         }
+
         self.max_bytes = self.max_bytes.min(self.client.throttle.max_fetch_bytes());
         self.min_bytes = self.min_bytes.min(self.max_bytes);
     }
@@ -169,10 +171,10 @@ pub(super) enum SessionUse {
 /// How a request reads offsets that are only in tiered storage.
 #[derive(Default)]
 pub(super) enum RemoteUse {
-    /// It has met none so far.
+    /// The request has met no such offset so far.
     #[default]
     Unprepared,
-    /// The broker has no store, so they are out of range.
+    /// The broker has no store, so such offsets are out of range.
     Disabled,
     Reading(Box<Mutex<RemoteReads>>),
 }
@@ -198,6 +200,9 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState, config: &BrokerConfig) -
     let version = call.header.version;
     let replica =
         if version >= FIRST_REPLICA_STATE_VERSION { request.replica_state.replica_id } else { request.replica_id };
+
+    // Any client can send a replica id. It counts as a follower or a repair only with ClusterAction on the
+    // cluster.
     let caller = &call.session.caller;
     let claims_repair =
         replica == DEBUGGING && call.header.client_id.as_deref() == Some(milena_replica::repair::CLIENT_ID);
@@ -208,8 +213,14 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState, config: &BrokerConfig) -
     } else {
         state.replicas.for_follower(broker.as_ref())
     };
+
     let (partitions, session) = open_session(&mut request, call, &topics, &state.sessions);
+
     let max_bytes = request.max_bytes.min(config.fetch_max_bytes()).min(MAX_BYTES);
+    let relay = if replica >= 0 && broker.is_some() { RelayMode::from_wire(request.relay) } else { RelayMode::Off };
+    let follower = BrokerId::from_wire(replica)
+        .zip(broker)
+        .map(|(id, broker)| Follower::new(broker, id, BrokerEpoch::from_wire(request.replica_state.replica_epoch)));
     let mut fetch = Fetch {
         version,
         correlation_id: call.header.correlation_id,
@@ -218,11 +229,9 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState, config: &BrokerConfig) -
         min_bytes: i64::from(request.min_bytes.min(max_bytes)),
         max_bytes: i64::from(max_bytes),
         isolation: request.isolation_level,
-        relay: if replica >= 0 && broker.is_some() { RelayMode::from_wire(request.relay) } else { RelayMode::Off },
+        relay,
         crosses_racks: false,
-        follower: BrokerId::from_wire(replica)
-            .zip(broker)
-            .map(|(id, broker)| Follower::new(broker, id, BrokerEpoch::from_wire(request.replica_state.replica_epoch))),
+        follower,
         is_repair,
         allows_follower: replica == DEBUGGING || (replica < 0 && version >= FIRST_RACK_VERSION),
         closer_brokers: if replica < 0 && !request.rack_id.is_empty() {
@@ -236,6 +245,7 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState, config: &BrokerConfig) -
         session,
         remote: RemoteUse::Unprepared,
     };
+
     if fetch.throttle_ms.is_some() {
         fetch.apply_quota();
     }
@@ -249,28 +259,34 @@ fn closer_brokers(rack: &str, client: &Session, metadata: &GuardedMetadata) -> V
     if config.replica_selector_class() != Some(RACK_AWARE_SELECTOR) || config.broker_rack() == Some(rack) {
         return Vec::new();
     }
-    let (image, listener) = (metadata.image(&client.caller), &client.peer.listener);
+
+    let image = metadata.image(&client.caller);
+    let listener = &client.peer.listener;
     let reachable = image.cluster().brokers().filter(|broker| !broker.fenced && broker.listener(listener).is_some());
     reachable.filter(|broker| broker.rack.as_deref() == Some(rack)).map(|broker| broker.id).collect()
 }
 
-/// A request with too many unknown partitions gets no session, as if the session cache were full, and does not wait.
+/// The partitions to read, and how the request uses a session. A request with too many unknown partitions gets no
+/// session, as if the session cache were full, and does not wait.
 fn open_session(
     request: &mut FetchRequest<'_>,
     call: &Call<'_>,
     topics: &GuardedTopics<'_>,
     sessions: &FetchSessions,
 ) -> (Arc<Mutex<FetchPartitions>>, SessionUse) {
-    let (version, client) = (call.header.version, call.session);
+    let version = call.header.version;
+    let client = call.session;
     let by_id = version >= FIRST_TOPIC_ID_VERSION;
     let find = |topic: &FetchTopic<'_>| if by_id { topics.by_id(topic.topic_id) } else { topics.by_name(&topic.topic) };
     let named = request.topics.iter().filter(|topic| !topic.partitions.is_empty());
     let requested = reused!(RequestedTopic<'static>).with(named.map(|topic| (topic, find(topic))));
+
     let unknown: usize = requested.iter().copied().map(unknown_bytes).sum();
     let may_be_cached = unknown <= MAX_UNKNOWN_BYTES;
     if !may_be_cached {
         request.max_wait_ms = 0;
     }
+
     let full = |session| {
         let partitions = if session == SessionUse::None { FetchPartitions::recycled() } else { Arc::default() };
         add(&mut partitions.lock(), &requested, by_id);
@@ -279,13 +295,17 @@ fn open_session(
     if version < FIRST_SESSION_VERSION {
         return full(SessionUse::None);
     }
-    let (id, epoch) = (request.session_id, request.session_epoch);
+
+    // A full request ends the session that it names. With the initial epoch, it also asks for a new one.
+    let id = request.session_id;
+    let epoch = request.session_epoch;
     if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
         if id != 0 {
             sessions.close(id, client);
         }
         return full(if epoch == INITIAL_EPOCH && may_be_cached { SessionUse::Begin } else { SessionUse::None });
     }
+
     match sessions.resume(id, client, topics, epoch, by_id, Instant::now()) {
         Ok(partitions) if unknown > 0 && unknown + cached_unknown_bytes(&partitions) > MAX_UNKNOWN_BYTES => {
             sessions.end(id);
@@ -329,6 +349,7 @@ fn apply_incremental_fetch(
     let forgotten = request.forgotten_topics_data.iter();
     partitions
         .forget(forgotten.map(|topic| (key(topic.topic_id, &topic.topic, by_id), topic.partitions.iter().copied())));
+
     if partitions.is_empty() {
         sessions.end(request.session_id);
         return None;
@@ -336,6 +357,7 @@ fn apply_incremental_fetch(
     if partitions.len() != size {
         sessions.resized(request.session_id, partitions.len());
     }
+
     for slot in partitions.slots() {
         refresh(slot, by_id, topics);
     }
@@ -352,11 +374,13 @@ fn add(partitions: &mut FetchPartitions, requested: &[RequestedTopic<'_>], by_id
         if found.is_ok_and(|found| update_few(partitions.slots(), &found.identity, &topic.partitions)) {
             continue;
         }
+
         let identity = match found {
             Ok(found) => Arc::clone(&found.identity),
             Err(_) => Arc::new(TopicIdentity { name: topic.topic.to_string(), id: topic.topic_id }),
         };
         let key = if by_id { TopicKey::Id(topic.topic_id) } else { TopicKey::Name(TopicName(Arc::clone(&identity))) };
+
         let mut slots = partitions.topic(key);
         for partition in &topic.partitions {
             let index = partition.partition;
@@ -371,12 +395,16 @@ fn add(partitions: &mut FetchPartitions, requested: &[RequestedTopic<'_>], by_id
 
 /// Updates the slots of a small session without hashing. Returns whether it has found all partitions.
 fn update_few(slots: &mut [Slot], topic: &Arc<TopicIdentity>, requested: &[FetchPartition]) -> bool {
-    slots.len() <= MAX_SCANNED_SLOTS
-        && requested.iter().all(|requested| {
-            let slot =
-                slots.iter_mut().find(|slot| slot.index == requested.partition && Arc::ptr_eq(&slot.topic, topic));
-            slot.map(|slot| update(slot, requested)).is_some()
-        })
+    if slots.len() > MAX_SCANNED_SLOTS {
+        return false;
+    }
+
+    for requested in requested {
+        let slot = slots.iter_mut().find(|slot| slot.index == requested.partition && Arc::ptr_eq(&slot.topic, topic));
+        let Some(slot) = slot else { return false };
+        update(slot, requested);
+    }
+    true
 }
 
 fn update(slot: &mut Slot, requested: &FetchPartition) {
@@ -394,6 +422,7 @@ fn refresh(slot: &mut Slot, by_id: bool, topics: &GuardedTopics<'_>) {
     if slot.partition.as_ref().is_ok_and(|partition| !partition.is_retired()) {
         return;
     }
+
     let is_resolved = !slot.topic.name.is_empty();
     let found = if by_id && !is_resolved { topics.by_id(slot.topic.id) } else { topics.by_name(&slot.topic.name) };
     slot.partition = match found {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use milena_acl::{Authorized, kind};
 use milena_config::BrokerConfig;
 use milena_isr::FollowerFetch;
+use milena_metadata::Cluster;
 use milena_net::Outgoing;
 use milena_protocol::ErrorCode;
 use milena_replica::fetcher::RelayMode;
@@ -45,61 +46,41 @@ impl Follower {
 
 /// Records the offsets of a request from a follower, which may advance high watermarks and expand ISRs.
 pub(super) fn record_progress(fetch: &mut Fetch, state: &FetchState, config: &BrokerConfig) {
-    let Some(Follower { id, broker_epoch }) = fetch.follower else { return };
+    let Some(follower @ Follower { id, broker_epoch }) = fetch.follower else { return };
     let image = state.metadata.image(&fetch.client.caller);
+    let cluster = image.cluster();
     let now = state.clock.monotonic();
-    let registered = image.cluster().broker(id);
-    fetch.crosses_racks = registered.is_some_and(|broker| broker.rack.is_some())
-        && image.cluster().crosses_racks(id, state.metadata.node().id);
     let max_lag = config.replica_lag_time_max();
-    // A request from before the follower's restart says nothing about its log now.
+
+    let registered = cluster.broker(id);
+    fetch.crosses_racks =
+        registered.is_some_and(|broker| broker.rack.is_some()) && cluster.crosses_racks(id, state.metadata.node().id);
     let is_stale = registered.zip(broker_epoch).is_some_and(|(broker, epoch)| epoch < broker.epoch);
     let is_eligible = registered.is_some_and(|it| it.is_active() && broker_epoch.is_none_or(|epoch| epoch == it.epoch));
+
     state.quota.set_rate(config.leader_replication_throttled_rate());
-    let is_exceeded = state.quota.is_exceeded(now);
-    // If the follower is excluded, the others that can stand in for it.
-    let substitutes = registered.filter(|_| !is_stale).and_then(|broker| {
-        let mut followers = state.failover.followers.lock();
-        let is_excluded = match fetch.relay.is_evidence() {
-            true => followers.on_fetch(id, broker.epoch, fetch.max_wait),
-            false => followers.is_excluded(id, broker.epoch),
-        };
-        is_excluded.then(|| followers.well())
-    });
-    let record = |slot: &mut Slot| {
-        let Ok(partition) = &slot.partition else { return };
-        let stays_out = |well| partition.does_without(id, |isr| can_spare(image.cluster(), partition, isr, id, well));
-        let is_eligible = is_eligible && !substitutes.as_deref().is_some_and(stays_out);
-        let released = (fetch.relay == RelayMode::Pointers).then(|| partition.relay().released_offset(slot.offset));
-        let fetch =
-            FollowerFetch { id, broker_epoch, is_eligible, offset: slot.offset, log_start: slot.log_start, released };
-        let recorded = match is_stale {
-            true => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-            false => partition.record_follower_fetch(fetch, slot.epochs(), now, max_lag),
-        };
-        if recorded.is_ok_and(|recorded| recorded.has_proposed) {
-            state.isr_changes.submit(partition);
-        }
-        if slot.sent_high_watermark < 0 && recorded.is_ok() {
-            partition.repair().note_resumed_fetch(id, slot.offset, slot.max_bytes);
-        }
-        let is_in_sync = recorded.is_ok_and(|recorded| recorded.is_in_sync);
-        slot.is_in_sync = is_in_sync;
-        // Kafka would have kept a follower that left early in the ISR, and so unthrottled, while it is within the lag limit.
-        let left_early = || {
-            let left_at = state.failover.left_isr_at(image.cluster(), partition.id(), id);
-            left_at.is_some_and(|at| now.saturating_sub(partition.caught_up_at(id).unwrap_or(at)) <= max_lag)
-        };
-        slot.is_throttled = is_exceeded && !is_in_sync && is_listed_as_throttled(partition, state) && !left_early();
-        slot.follower_error = recorded.err();
-        if !is_in_sync {
-            slot.idle_rounds = 0;
-        }
+    let is_quota_exceeded = state.quota.is_exceeded(now);
+    let substitutes = match registered {
+        Some(broker) if !is_stale => time_follower(id, broker.epoch, fetch, state),
+        _ => None,
     };
+    let request = FollowerRequest {
+        follower,
+        relay: fetch.relay,
+        is_stale,
+        is_eligible,
+        is_quota_exceeded,
+        substitutes: substitutes.as_deref(),
+        now,
+        max_lag,
+    };
+
     let mut partitions = fetch.partitions.lock();
     if !is_stale {
         partitions.note_request(now, fetch.relay);
     }
+
+    // While some partitions have progress, the idle ones are recorded only at an interval, not in every request.
     let interval = max_lag / REFRESHES_PER_MAX_LAG;
     let skips_unchanged = is_eligible
         && now.saturating_sub(partitions.recorded_at) < interval.min(REFRESH_INTERVAL)
@@ -107,8 +88,98 @@ pub(super) fn record_progress(fetch: &mut Fetch, state: &FetchState, config: &Br
     if !skips_unchanged {
         partitions.recorded_at = now;
     }
-    // A slot of a follower outside the ISR never has a second idle round.
-    partitions.slots().iter_mut().filter(|slot| !skips_unchanged || slot.idle_rounds <= 1).for_each(record);
+
+    for slot in partitions.slots() {
+        // A slot of a follower outside the ISR never has a second idle round.
+        if !skips_unchanged || slot.idle_rounds <= 1 {
+            request.record(slot, cluster, state);
+        }
+    }
+}
+
+/// Passes the request to early failover, which times the followers. If that keeps this follower out of ISRs, returns
+/// the followers that can stand in for it.
+#[inline]
+fn time_follower(id: BrokerId, epoch: BrokerEpoch, fetch: &Fetch, state: &FetchState) -> Option<Vec<BrokerId>> {
+    let mut followers = state.failover.followers.lock();
+    let is_excluded = if fetch.relay.is_evidence() {
+        followers.on_fetch(id, epoch, fetch.max_wait)
+    } else {
+        followers.is_excluded(id, epoch)
+    };
+    is_excluded.then(|| followers.well())
+}
+
+/// The facts of a follower's request that apply to all its partitions.
+struct FollowerRequest<'r> {
+    follower: Follower,
+    relay: RelayMode,
+    /// Whether the request is from before the follower's restart, and so says nothing about its log now.
+    is_stale: bool,
+    /// Whether the follower's registration lets it join ISRs.
+    is_eligible: bool,
+    /// Whether `leader.replication.throttled.rate` is exceeded.
+    is_quota_exceeded: bool,
+    /// See [`time_follower`].
+    substitutes: Option<&'r [BrokerId]>,
+    now: Duration,
+    /// `replica.lag.time.max.ms`.
+    max_lag: Duration,
+}
+
+impl FollowerRequest<'_> {
+    /// Records the follower's progress in one partition, and leaves the outcome in the slot for the read.
+    #[inline]
+    fn record(&self, slot: &mut Slot, cluster: &Cluster, state: &FetchState) {
+        let Ok(partition) = &slot.partition else { return };
+        let Follower { id, broker_epoch } = self.follower;
+
+        let is_eligible = self.is_eligible && !self.stays_out_of_isr(partition, cluster);
+        let released = (self.relay == RelayMode::Pointers).then(|| partition.relay().released_offset(slot.offset));
+        let fetch =
+            FollowerFetch { id, broker_epoch, is_eligible, offset: slot.offset, log_start: slot.log_start, released };
+        let recorded = if self.is_stale {
+            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        } else {
+            partition.record_follower_fetch(fetch, slot.epochs(), self.now, self.max_lag)
+        };
+
+        if recorded.is_ok_and(|recorded| recorded.has_proposed) {
+            state.isr_changes.submit(partition);
+        }
+        // The slot is new. A follower adds a partition again after it has rejected a batch, which may be damaged here.
+        if slot.sent_high_watermark < 0 && recorded.is_ok() {
+            partition.repair().note_resumed_fetch(id, slot.offset, slot.max_bytes);
+        }
+
+        let is_in_sync = recorded.is_ok_and(|recorded| recorded.is_in_sync);
+        slot.is_in_sync = is_in_sync;
+        slot.is_throttled = self.is_quota_exceeded
+            && !is_in_sync
+            && is_listed_as_throttled(partition, state)
+            && !self.has_left_isr_early(partition, cluster, state);
+        slot.follower_error = recorded.err();
+        if !is_in_sync {
+            slot.idle_rounds = 0;
+        }
+    }
+
+    /// Whether early failover excludes the follower, and the partition's ISR is safe without it.
+    #[inline]
+    fn stays_out_of_isr(&self, partition: &Partition, cluster: &Cluster) -> bool {
+        let Some(substitutes) = self.substitutes else { return false };
+        let id = self.follower.id;
+        partition.does_without(id, |isr| can_spare(cluster, partition, isr, id, substitutes))
+    }
+
+    /// Whether the follower has left the ISR early and is still within the lag limit. Kafka would have kept it in the
+    /// ISR, and so would not throttle it.
+    fn has_left_isr_early(&self, partition: &Partition, cluster: &Cluster, state: &FetchState) -> bool {
+        let id = self.follower.id;
+        let Some(left_at) = state.failover.left_isr_at(cluster, partition.id(), id) else { return false };
+        let caught_up_at = partition.caught_up_at(id).unwrap_or(left_at);
+        self.now.saturating_sub(caught_up_at) <= self.max_lag
+    }
 }
 
 fn is_listed_as_throttled(partition: &Partition, state: &FetchState) -> bool {
@@ -135,16 +206,21 @@ pub(super) fn note_response(
             throttled_bytes += read.len() as u64;
         }
     }
+
     if throttled_bytes > 0 {
         state.quota.record(throttled_bytes, state.clock.monotonic());
     }
+
+    // A relay fetcher also waits for the store, so its timing says nothing about its broker.
     if !relay.is_evidence() {
         return;
     }
     let is_large = bytes >= LARGE_RESPONSE_BYTES;
     let lacks_committed = |slot: &Slot| slot.partition.as_ref().is_ok_and(|it| slot.offset < it.high_watermark());
     let is_copying = is_large && slots.iter().any(lacks_committed);
-    if let Some(progress) = state.failover.followers.lock().on_response(follower.id, is_copying).filter(|_| is_large) {
+    if let Some(progress) = state.failover.followers.lock().on_response(follower.id, is_copying)
+        && is_large
+    {
         out.progress = Some(Arc::clone(progress));
     }
 }
@@ -160,7 +236,8 @@ pub(super) fn park_idle(follower: Follower, partitions: &mut FetchPartitions) {
 fn is_idle(slot: &Slot, min_rounds: u8) -> bool {
     slot.idle_rounds >= min_rounds
         && slot.partition.as_ref().is_ok_and(|partition| {
-            (slot.offset, slot.sent_high_watermark) == (partition.log_end_offset(), slot.offset.0)
+            slot.offset == partition.log_end_offset()
+                && slot.sent_high_watermark == slot.offset.0
                 && slot.sent_log_start == partition.log_start_offset().0
                 && partition.check_leader(slot.epochs().current).is_ok()
                 && !partition.is_retired()

@@ -12,7 +12,7 @@ use milena_types::{BrokerId, Offset, Route};
 use super::context::{Fetch, RemoteUse, SessionUse};
 use super::relay;
 use super::sessions::Slot;
-use milena_replica::partition::{FetchedSlice, Partition, Relayed};
+use milena_replica::partition::{FetchedSlice, Isolation, Partition, Relayed};
 
 /// The read result of one partition.
 pub(super) struct PartitionRead {
@@ -97,15 +97,26 @@ pub(super) enum ReadSource {
     Disk,
 }
 
+/// How much the next partition may add to the response.
+#[derive(Clone, Copy)]
+struct ReadLimit {
+    /// The remainder of the request's `max_bytes`.
+    bytes_left: i64,
+    /// The response has no records yet. Its first batch may exceed all limits, so that the client makes progress.
+    at_least_one: bool,
+}
+
 /// The read results of all partitions, in the order of the fetch's slots.
 pub(super) struct Read {
     /// One for each slot.
     pub partitions: Reused<PartitionRead>,
     /// The records that the follower downloads.
     pub pointers: Vec<RelayPointer>,
+    /// Bytes of records in all partitions.
     bytes: i64,
     /// A partition has a result other than records that the client must get at once.
     pub ends_wait: bool,
+    /// The fetch has no partition that could get records, and is not an idle fetcher's poll.
     nothing_to_wait_for: bool,
     /// Some records are not in memory. This result is unusable, and the read must be repeated with [`ReadSource::Disk`],
     /// or after the fetch is prepared for tiered storage.
@@ -140,20 +151,25 @@ pub(super) fn must_wait(fetch: &Fetch) -> bool {
     {
         return false;
     }
+
     let isolation = fetch.isolation();
-    let has_nothing = |slot: &Slot| {
-        let Ok(partition) = &slot.partition else { return false };
-        let epochs = slot.epochs();
-        slot.offset == partition.readable_to(isolation)
-            && partition.reaches(slot.offset)
-            && !partition.is_retired()
-            && partition.check_leader(epochs.current).is_ok()
-            && slot.follower_error.is_none()
-            && !(0..partition.log_start_offset().0).contains(&slot.sent_log_start)
-            && epochs.last_fetched.is_none_or(|epoch| fetch.diverging_epoch(partition, epoch, slot.offset) == Ok(None))
-    };
     let mut partitions = fetch.partitions.lock();
-    !partitions.is_empty() && partitions.slots().iter().all(has_nothing)
+    !partitions.is_empty() && partitions.slots().iter().all(|slot| has_nothing(slot, fetch, isolation))
+}
+
+/// Whether the client is at the end of a partition that this broker leads, and would get no error, no new log start
+/// offset and no diverging epoch.
+#[inline]
+fn has_nothing(slot: &Slot, fetch: &Fetch, isolation: Isolation) -> bool {
+    let Ok(partition) = &slot.partition else { return false };
+    let epochs = slot.epochs();
+    slot.offset == partition.readable_to(isolation)
+        && partition.reaches(slot.offset)
+        && !partition.is_retired()
+        && partition.check_leader(epochs.current).is_ok()
+        && slot.follower_error.is_none()
+        && !(0..partition.log_start_offset().0).contains(&slot.sent_log_start)
+        && epochs.last_fetched.is_none_or(|epoch| fetch.diverging_epoch(partition, epoch, slot.offset) == Ok(None))
 }
 
 /// Reads all partitions within the limits of the request.
@@ -170,6 +186,8 @@ pub(super) fn read(fetch: &Fetch, source: ReadSource) -> Read {
             read_slots(&slots, fetch, source)
         }
     };
+
+    // A parked partition has no slot, but may get records during the wait.
     read.nothing_to_wait_for &= !has_parked;
     read
 }
@@ -184,42 +202,51 @@ fn read_slots(slots: &[Slot], fetch: &Fetch, source: ReadSource) -> Read {
         wants_disk: false,
     };
     read.partitions.reserve(slots.len());
-    let mut left = fetch.max_bytes;
+
+    let mut bytes_left = fetch.max_bytes;
     for slot in slots {
-        let is_on_disk = |partition: &Arc<Partition>| {
-            !partition.is_recent(slot.offset)
-                && slot.offset < partition.readable_to(fetch.isolation())
-                && !slot.is_throttled
-        };
-        if source == ReadSource::Memory && slot.partition.as_ref().is_ok_and(is_on_disk) {
+        if source == ReadSource::Memory && needs_disk(slot, fetch) {
             read.wants_disk = true;
             break;
         }
-        // It is filled in place, because moving it costs more than reading an idle partition.
+
+        // The result is filled in place, because moving it costs more than reading an idle partition.
         read.partitions.push(PartitionRead::new(ErrorCode::NONE, false));
         let part = read.partitions.last_mut().expect("one was just added");
-        read_slot(part, slot, fetch, left, read.bytes == 0);
+        let limit = ReadLimit { bytes_left, at_least_one: read.bytes == 0 };
+        read_slot(part, slot, fetch, limit);
         if fetch.is_relayed(slot) {
-            read.ends_wait |= read_relayed(part, slot, fetch, left, read.bytes == 0, &mut read.pointers);
+            read.ends_wait |= read_relayed(part, slot, fetch, limit, &mut read.pointers);
         }
+
         read.nothing_to_wait_for &= part.unknown;
         if part.error != ErrorCode::NONE {
             read.ends_wait |= !part.unknown;
+            // A follower gets this error. Any other fetch is prepared for tiered storage, and read again.
             read.wants_disk |= part.error == ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE && fetch.follower.is_none();
         }
         read.ends_wait |= part.is_redirected();
         // DeleteRecords waits for the followers to take over the log start offset.
         read.ends_wait |= fetch.follower.is_some() && (0..part.log_start).contains(&slot.sent_log_start);
+
         let len = part.len() as i64;
         read.bytes += len;
         if !part.unknown {
-            left = (left - len).max(0);
+            bytes_left = (bytes_left - len).max(0);
         }
     }
+
     if !read.pointers.is_empty() {
         relay::keep_oldest_objects(&mut read.pointers);
     }
     read
+}
+
+/// Whether the slot has records to return that may not be in memory.
+#[inline]
+fn needs_disk(slot: &Slot, fetch: &Fetch) -> bool {
+    let Ok(partition) = &slot.partition else { return false };
+    !partition.is_recent(slot.offset) && slot.offset < partition.readable_to(fetch.isolation()) && !slot.is_throttled
 }
 
 /// Adds the released records of a partition, or pointers to them. Returns whether the follower must get the response now.
@@ -228,62 +255,72 @@ fn read_relayed(
     read: &mut PartitionRead,
     slot: &Slot,
     fetch: &Fetch,
-    left: i64,
-    at_least_one: bool,
+    limit: ReadLimit,
     pointers: &mut Vec<RelayPointer>,
 ) -> bool {
     let (Ok(partition), Some(follower)) = (&slot.partition, fetch.follower) else { return false };
     if read.error != ErrorCode::NONE || read.is_redirected() {
         return false;
     }
+
     match partition.relay().lookup(follower.id, slot.offset, pointers) {
         Relayed::Held => {}
         Relayed::Stored => read.route = Some(Route::Store),
         Relayed::Direct(end, route) => {
             read.route = Some(route);
-            read_records(read, partition, slot, fetch, end, left, at_least_one)
-                .unwrap_or_else(|error| read.fail(error));
+            if let Err(error) = read_records(read, partition, slot, fetch, end, limit) {
+                read.fail(error);
+            }
         }
     }
+
+    // A new high watermark ends a relayed fetch, because the follower's consumers would otherwise wait for the
+    // next object.
     read.route == Some(Route::Store)
         || (read.high_watermark > slot.sent_high_watermark && partition.relay().is_relaying())
 }
 
-fn read_slot(read: &mut PartitionRead, slot: &Slot, fetch: &Fetch, left: i64, at_least_one: bool) {
+fn read_slot(read: &mut PartitionRead, slot: &Slot, fetch: &Fetch, limit: ReadLimit) {
     match &slot.partition {
         // The partition was deleted, or its log directory failed, while the fetch waited.
         Ok(partition) if partition.is_retired() => read.fail(partition.retired_error()),
         Ok(partition) => {
-            read_partition(read, partition, slot, fetch, left, at_least_one).unwrap_or_else(|error| read.fail(error));
+            if let Err(error) = read_partition(read, partition, slot, fetch, limit) {
+                read.fail(error);
+            }
         }
         Err(error @ (ErrorCode::INCONSISTENT_TOPIC_ID | ErrorCode::NOT_LEADER_OR_FOLLOWER)) => read.fail(*error),
         Err(error) => *read = PartitionRead::new(*error, true),
     }
 }
 
+/// Checks that this replica may serve the fetch, and then reads its offsets and records.
 fn read_partition(
     read: &mut PartitionRead,
     partition: &Arc<Partition>,
     slot: &Slot,
     fetch: &Fetch,
-    left: i64,
-    at_least_one: bool,
+    limit: ReadLimit,
 ) -> Result<(), ErrorCode> {
     let epochs = slot.epochs();
     match epochs.current {
         current if !fetch.allows_follower => partition.check_leader(current)?,
-        // It looks like a follower, but its offsets may be those of a lost log.
+        // The replica looks like a follower, but its offsets may be those of a lost log.
         _ if partition.tiering().awaits_remote_check() && !fetch.is_repair => {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         Some(current) => partition.check_leader_epoch(current)?,
         None => {}
     }
-    slot.follower_error.map_or(Ok(()), Err)?;
-    // Loaded first, so that it is never above the high watermark.
+    if let Some(error) = slot.follower_error {
+        return Err(error);
+    }
+
+    // The last stable offset is loaded first, so that it is never above the high watermark.
     read.last_stable_offset = partition.last_stable_offset().0;
     read.high_watermark = partition.high_watermark().0;
     read.log_start = partition.log_start_offset().0;
+
     if !fetch.closer_brokers.is_empty() {
         read.preferred_replica = partition.preferred_read_replica(&fetch.closer_brokers, slot.offset);
     }
@@ -293,6 +330,7 @@ fn read_partition(
     if read.is_redirected() {
         return Ok(());
     }
+
     if !partition.reaches(slot.offset) {
         // A consumer that has come from a mirror's source waits for the copy. An error would reset its offset.
         if fetch.is_consumer()
@@ -301,13 +339,15 @@ fn read_partition(
         {
             return Ok(());
         }
-        return read_remote(read, partition, slot, fetch, left, at_least_one);
+        return read_remote(read, partition, slot, fetch, limit);
     }
+
+    // A relayed follower gets its records from `read_relayed`.
     let end = partition.readable_to(fetch.isolation());
     if slot.offset >= end || slot.is_throttled || fetch.is_relayed(slot) {
         return Ok(());
     }
-    read_records(read, partition, slot, fetch, end, left, at_least_one)
+    read_records(read, partition, slot, fetch, end, limit)
 }
 
 #[inline(always)]
@@ -317,19 +357,19 @@ fn read_records(
     slot: &Slot,
     fetch: &Fetch,
     end: Offset,
-    left: i64,
-    at_least_one: bool,
+    limit: ReadLimit,
 ) -> Result<(), ErrorCode> {
     // Kafka rejects a negative limit only when it starts to read.
-    let limit = i64::from(slot.max_bytes).min(left);
-    let limit = usize::try_from(limit).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
-    if limit == 0 && !at_least_one {
+    let max_bytes = i64::from(slot.max_bytes).min(limit.bytes_left);
+    let max_bytes = usize::try_from(max_bytes).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
+    if max_bytes == 0 && !limit.at_least_one {
         return Ok(());
     }
-    match partition.read_range(slot.offset..end, limit, at_least_one, fetch.isolation()) {
+
+    match partition.read_range(slot.offset..end, max_bytes, limit.at_least_one, fetch.isolation()) {
         Ok(found) => read.set_records(partition, found),
         // The local segment may just have been deleted.
-        Err(LogError::OffsetOutOfRange { .. }) => return read_remote(read, partition, slot, fetch, left, at_least_one),
+        Err(LogError::OffsetOutOfRange { .. }) => return read_remote(read, partition, slot, fetch, limit),
         Err(error) => return Err(code_of(partition, fetch, &error)),
     }
     Ok(())
@@ -342,26 +382,25 @@ fn read_remote(
     partition: &Arc<Partition>,
     slot: &Slot,
     fetch: &Fetch,
-    left: i64,
-    at_least_one: bool,
+    limit: ReadLimit,
 ) -> Result<(), ErrorCode> {
     if !partition.is_remote(slot.offset) || matches!(fetch.remote, RemoteUse::Disabled) {
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
+
     let Some(mut reads) = fetch.remote.reads() else {
         // Only a follower gets this error. Any other fetch is prepared and read again.
         read.error = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
         read.last_stable_offset = -1;
         return Ok(());
     };
-    let (Ok(max_bytes), Ok(left)) = (usize::try_from(slot.max_bytes), usize::try_from(left)) else {
-        return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
-    };
-    if slot.offset < partition.readable_to(fetch.isolation()) && (at_least_one || max_bytes.min(left) > 0) {
-        read.set_records(
-            partition,
-            reads.read(partition, slot.offset, max_bytes, left, at_least_one, fetch.isolation())?,
-        );
+
+    let ReadLimit { bytes_left, at_least_one } = limit;
+    let max_bytes = usize::try_from(slot.max_bytes).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
+    let bytes_left = usize::try_from(bytes_left).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
+    if slot.offset < partition.readable_to(fetch.isolation()) && (at_least_one || max_bytes.min(bytes_left) > 0) {
+        let found = reads.read(partition, slot.offset, max_bytes, bytes_left, at_least_one, fetch.isolation())?;
+        read.set_records(partition, found);
     }
     Ok(())
 }
@@ -372,6 +411,7 @@ fn code_of(partition: &Partition, fetch: &Fetch, error: &LogError) -> ErrorCode 
         LogError::Damaged { .. } => return partition.failure_error(),
         _ => {}
     }
+
     tracing::error!(%partition, %error, "a read failed");
     match error {
         LogError::Corrupt { .. } if !partition.repair().may_be_repaired() => ErrorCode::CORRUPT_MESSAGE,
@@ -395,7 +435,6 @@ mod tests {
     use super::super::reply;
     use super::*;
     use crate::handlers::data::fetch::sessions::{FetchPartitions, TopicKey};
-    use milena_replica::partition::Isolation;
     use milena_replica::replicas::Replicas;
     use milena_replica::testing::partitions::{append, topic_on};
 

@@ -15,6 +15,7 @@ const MAX_POINTED_BYTES: usize = 4 * FULL_OBJECT_BYTES;
 /// Sorts the pointers by object, and drops whole objects, so that a follower downloads each of them once.
 pub(super) fn keep_oldest_objects(pointers: &mut Vec<RelayPointer>) {
     pointers.sort_unstable_by_key(|pointer| (pointer.object, pointer.position));
+
     let mut kept = 0;
     let mut bytes = 0;
     for of_object in pointers.chunk_by(|one, other| one.object == other.object) {
@@ -35,13 +36,19 @@ pub(super) fn count(mode: RelayMode, slots: &[Slot], read: &Read) {
         RelayMode::Pointers => Route::CatchUp,
         RelayMode::Fallback => Route::DownloadFailed,
     };
+
     // The partitions of a topic share their counters.
     let mut pointed = FxHashMap::<_, usize>::default();
-    read.pointers.iter().for_each(|it| *pointed.entry(it.topic_id).or_default() += it.length as usize);
+    for pointer in &read.pointers {
+        *pointed.entry(pointer.topic_id).or_default() += pointer.length as usize;
+    }
+
     for (slot, read) in slots.iter().zip(&*read.partitions).filter(|(_, read)| read.has_records()) {
         let route = read.route.unwrap_or(unrelayed);
         let bytes = if route == Route::Store { pointed.remove(&slot.topic.id).unwrap_or(0) } else { read.len() };
-        slot.partition.iter().for_each(|partition| partition.traffic().count_cross_rack(route, bytes));
+        if let Ok(partition) = &slot.partition {
+            partition.traffic().count_cross_rack(route, bytes);
+        }
     }
 }
 

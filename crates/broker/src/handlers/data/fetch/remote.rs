@@ -21,8 +21,13 @@ pub(super) fn prepare(fetch: &mut Fetch, state: &FetchState) -> bool {
     if fetch.follower.is_some() || !matches!(fetch.remote, RemoteUse::Unprepared) {
         return false;
     }
+
     let is_remote = |slot: &&Slot| slot.partition.as_ref().is_ok_and(|partition| partition.is_remote(slot.offset));
-    let count @ 1.. = fetch.partitions.lock().slots().iter().filter(is_remote).count() else { return false };
+    let count = fetch.partitions.lock().slots().iter().filter(is_remote).count();
+    if count == 0 {
+        return false;
+    }
+
     let max_bytes = usize::try_from(fetch.max_bytes).unwrap_or(0);
     fetch.remote = match &state.remote.0 {
         Some(reader) => RemoteUse::Reading(Box::new(Mutex::new(RemoteReads::new(reader, max_bytes, count)))),
@@ -52,6 +57,7 @@ pub(super) async fn respond_later(
             Break(response) => return response.map(Reply::frame),
             Continue(until) => until,
         };
+
         let progress = fetch.remote.reads().map(|reads| reads.progress());
         tokio::select! {
             biased;
@@ -62,7 +68,9 @@ pub(super) async fn respond_later(
 }
 
 fn read_anew(fetch: &Fetch, source: ReadSource) -> Read {
-    fetch.remote.reads().iter_mut().for_each(|reads| reads.begin_pass());
+    if let Some(mut reads) = fetch.remote.reads() {
+        reads.begin_pass();
+    }
     read(fetch, source)
 }
 
@@ -75,6 +83,7 @@ fn try_respond(
 ) -> ControlFlow<Result<Outgoing, RequestError>, Instant> {
     let now = Instant::now();
     let mut until = if read.is_complete(fetch) { now } else { deadline };
+
     if let Some(mut reads) = fetch.remote.reads() {
         let found = read.partitions.iter().filter_map(|read| Some((read.partition.as_ref()?, read.len())));
         let local_bytes: usize =
@@ -87,16 +96,22 @@ fn try_respond(
         } else {
             ResponseContent::Nothing
         };
+
         until = match reads.wait_until(content) {
+            // Local records are not held back beyond the fetch's own deadline.
             Some(remote) if local_bytes > 0 && now < until => remote.min(until),
             Some(remote) => remote,
             // As in Kafka, remote records satisfy any `min_bytes`.
             None if has_remote => now,
             None => until,
         };
+
         if now >= until {
-            found.for_each(|(partition, len)| reads.collect(partition, len));
+            for (partition, len) in found {
+                reads.collect(partition, len);
+            }
         }
     }
+
     if now < until { Continue(until) } else { Break(frame(|out| reply::respond(fetch, &mut read, state, out))) }
 }

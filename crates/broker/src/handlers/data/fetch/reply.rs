@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use milena_io::FileExt;
 use milena_log::{AbortedTxn, Slice, TailBudget};
 use milena_net::{FileOwner, FileRange, Outgoing};
-use milena_protocol::extended::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use milena_protocol::extended::fetch_request::FetchRequest;
 use milena_protocol::extended::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
     PartitionData, RelayPointer,
@@ -49,34 +49,25 @@ pub(super) fn respond(
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
     if let Some(throttle_time_ms @ 1..) = fetch.throttle_ms.map(|ms| throttle(fetch, read, ms)) {
-        // Nothing is recorded as sent, so the session's next response has all of it.
-        let mut response = FetchResponse { throttle_time_ms, ..Default::default() };
-        match fetch.session {
-            SessionUse::Incremental { id, .. } => response.session_id = id,
-            SessionUse::Rejected(error) => response.error_code = error.0,
-            SessionUse::None | SessionUse::Begin => {}
-        }
-        return write_response(&fetch.header(), out, &response).map(drop);
+        return put_throttled(fetch, throttle_time_ms, out);
     }
     if let SessionUse::Rejected(error) = fetch.session {
         return fail_all(fetch, 0, error, out);
     }
-    for read in read.partitions.iter_mut().filter(|read| read.error == ErrorCode::OFFSET_OUT_OF_RANGE) {
-        // The consumer would reset an offset that is valid at the successor.
-        if fetch.is_consumer() && state.failover.may_have_successor(state.clock.monotonic()) {
-            read.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-        }
-    }
+    redirect_out_of_range(&mut read.partitions, fetch, state);
+
     // Copying may block on the disk, so it happens before the lock is taken.
     let copied = Copied::small(&mut read.partitions, fetch.follower.map(|_| &state.tail_budget));
     let mut partitions = fetch.partitions.lock();
     let incremental = match fetch.session {
+        // A later request has used the session meanwhile, so the reads may no longer match its slots.
         SessionUse::Incremental { id, request } if request != partitions.newest_request() => {
             return fail_all(fetch, id, ErrorCode::INVALID_FETCH_SESSION_EPOCH, out);
         }
         SessionUse::Incremental { .. } => true,
         _ => false,
     };
+
     let session_id = session_id(fetch, partitions.len(), &state.sessions);
     let listed = select_slots(partitions.slots(), &read.partitions, incremental);
     let content = Content { fetch, session_id, slots: partitions.slots(), reads: &read.partitions, listed: &listed };
@@ -85,9 +76,12 @@ pub(super) fn respond(
     } else {
         put_message(&content, &copied, &read.pointers, state, out)?
     };
+
+    // Each slice that was not copied has left a gap, in the order of the response.
     let large = listed.iter().filter(|&&at| copied.ranges[at].is_none()).map(|&at| &read.partitions[at]);
     let large = large.filter_map(|read| read.slice.as_ref().zip(read.partition.as_ref()));
     fill_gaps(out, &gaps, large);
+
     for read in &*read.partitions {
         if let Some(partition) = &read.partition {
             partition.traffic().count_fetched(read.len(), fetch.follower.is_some());
@@ -99,6 +93,7 @@ pub(super) fn respond(
             relay::count(fetch.relay, partitions.slots(), read);
         }
     }
+
     if incremental && read.has_records() {
         partitions.rotate(|at| read.partitions[at].len() > 0);
     }
@@ -106,6 +101,31 @@ pub(super) fn respond(
         follower::park_idle(follower, &mut partitions);
     }
     Ok(())
+}
+
+/// Responds with only a throttle time. Nothing is recorded as sent, so the session's next response has all of it.
+fn put_throttled(fetch: &Fetch, throttle_time_ms: i32, out: &mut Outgoing) -> Result<(), RequestError> {
+    let mut response = FetchResponse { throttle_time_ms, ..Default::default() };
+    match fetch.session {
+        SessionUse::Incremental { id, .. } => response.session_id = id,
+        SessionUse::Rejected(error) => response.error_code = error.0,
+        SessionUse::None | SessionUse::Begin => {}
+    }
+    write_response(&fetch.header(), out, &response).map(drop)
+}
+
+/// Replaces a consumer's OFFSET_OUT_OF_RANGE with NOT_LEADER_OR_FOLLOWER while an early failover may have given this
+/// broker a successor. The consumer would otherwise reset an offset that is valid there.
+#[inline]
+fn redirect_out_of_range(reads: &mut [PartitionRead], fetch: &Fetch, state: &FetchState) {
+    for read in reads {
+        if read.error == ErrorCode::OFFSET_OUT_OF_RANGE
+            && fetch.is_consumer()
+            && state.failover.may_have_successor(state.clock.monotonic())
+        {
+            read.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+        }
+    }
 }
 
 /// Encodes a response that [`success::applies`] to. Returns the gaps for its large slices.
@@ -128,9 +148,10 @@ fn put_message(
     out: &mut Outgoing,
 ) -> Result<Reused<Gap>, RequestError> {
     let failed = listed.iter().filter(|&&at| is_failure(reads[at].error));
-    failed
-        .flat_map(|&at| &slots[at].partition)
-        .for_each(|partition| partition.traffic().count_failure(Traffic::FailedFetches));
+    for partition in failed.flat_map(|&at| &slots[at].partition) {
+        partition.traffic().count_failure(Traffic::FailedFetches);
+    }
+
     let responses = topics(fetch, slots, listed, reads, copied);
     let mut response = FetchResponse { session_id, responses, pointers: pointers.to_vec(), ..Default::default() };
     if fetch.version >= FIRST_LEADER_VERSION && reads.iter().any(|read| is_misdirected(read.error)) {
@@ -148,6 +169,7 @@ fn put_message(
             response.node_endpoints.clear();
         }
     }
+
     let gaps = write_response(&fetch.header(), out, &response);
     response.recycle();
     gaps
@@ -184,20 +206,25 @@ fn add_leaders(response: &mut FetchResponse<'_>, mut hints: LeaderHints<'_>) {
 pub(super) fn reject_isolation(call: &Call<'_>, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: FetchRequest<'_> = call.request()?;
     let error_code = ErrorCode::UNKNOWN_SERVER_ERROR.0;
-    let partition = |partition: &FetchPartition| PartitionData {
-        partition_index: partition.partition,
-        error_code,
-        high_watermark: -1,
-        records: Some(Records::Bytes(&[])),
-        ..Default::default()
-    };
-    let by_name = request.topics.iter().filter(|_| call.header.version < FIRST_TOPIC_ID_VERSION);
-    let topic = |topic: &FetchTopic<'_>| FetchableTopicResponse {
-        topic: Cow::Owned(topic.topic.to_string()),
-        partitions: topic.partitions.iter().map(partition).collect(),
-        ..Default::default()
-    };
-    let responses = by_name.map(topic).collect();
+
+    let mut responses = Vec::new();
+    if call.header.version < FIRST_TOPIC_ID_VERSION {
+        for topic in &request.topics {
+            let partitions = topic.partitions.iter().map(|requested| PartitionData {
+                partition_index: requested.partition,
+                error_code,
+                high_watermark: -1,
+                records: Some(Records::Bytes(&[])),
+                ..Default::default()
+            });
+            responses.push(FetchableTopicResponse {
+                topic: Cow::Owned(topic.topic.to_string()),
+                partitions: partitions.collect(),
+                ..Default::default()
+            });
+        }
+    }
+
     let response = FetchResponse { error_code, session_id: request.session_id, responses, ..Default::default() };
     write_response(&call.header, out, &response).map(drop)
 }
@@ -208,6 +235,7 @@ fn fail_all(fetch: &Fetch, session_id: i32, error: ErrorCode, out: &mut Outgoing
     write_response(&fetch.header(), out, &response).map(drop)
 }
 
+/// The session id of the response, or 0. It creates the session that the request has asked for.
 fn session_id(fetch: &Fetch, size: usize, sessions: &FetchSessions) -> i32 {
     match fetch.session {
         SessionUse::Begin => {
@@ -228,10 +256,12 @@ fn select_slots(slots: &mut [Slot], reads: &[PartitionRead], incremental: bool) 
         let moved = slot.sent_high_watermark != read.high_watermark || slot.sent_log_start != read.log_start;
         let changed = moved || read.has_records() || read.error != ErrorCode::NONE || read.is_redirected();
         if changed || !incremental {
-            (slot.sent_high_watermark, slot.sent_log_start) = (read.high_watermark, read.log_start);
+            slot.sent_high_watermark = read.high_watermark;
+            slot.sent_log_start = read.log_start;
             listed.push(at);
         }
     }
+
     if reads.iter().any(|read| read.unknown) {
         listed.sort_by_key(|&at| reads[at].unknown.then_some(reads[at].error != ErrorCode::UNKNOWN_TOPIC_ID));
     }
@@ -248,6 +278,7 @@ struct Copied {
     buffer: Vec<u8>,
     /// Bytes of `buffer` in use.
     len: usize,
+    /// The place of each read's records in `buffer`; `None` if they are sent from their file.
     ranges: Reused<Option<Range<usize>>>,
 }
 
@@ -270,6 +301,7 @@ impl Copied {
         }
     }
 
+    /// Copies the records of a read if they are small. A read whose copy fails gets an error and an empty range.
     fn copy(&mut self, read: &mut PartitionRead, tail_budget: Option<&TailBudget>) -> Option<Range<usize>> {
         let start = self.len;
         let Some(slice) = &read.slice else { return Some(start..start) };
@@ -277,6 +309,7 @@ impl Copied {
         if slice.len > COPY_UP_TO || end > MAX_COPIED {
             return None;
         }
+
         self.buffer.resize(self.buffer.len().max(end), 0);
         let buffer = &mut self.buffer[start..end];
         let is_cached = read.partition.as_ref().is_some_and(|it| it.copy_cached(slice, buffer, tail_budget));
@@ -286,6 +319,7 @@ impl Copied {
                 read.fail(ErrorCode::NOT_LEADER_OR_FOLLOWER);
                 return Some(start..start);
             }
+
             tracing::error!(segment = slice.segment.0, position = slice.position, %error, "records can't be read");
             if let Some(partition) = &read.partition {
                 partition.read_failed(slice.segment, error);
@@ -293,6 +327,7 @@ impl Copied {
             read.fail(ErrorCode::KAFKA_STORAGE_ERROR);
             return Some(start..start);
         }
+
         self.len = end;
         Some(start..end)
     }
@@ -304,6 +339,7 @@ impl Drop for Copied {
     }
 }
 
+/// Groups the listed slots by topic. A topic appears again if its slots are not neighbours.
 fn topics<'r>(
     fetch: &Fetch,
     slots: &'r [Slot],
@@ -314,6 +350,7 @@ fn topics<'r>(
     let by_id = fetch.version >= FIRST_TOPIC_ID_VERSION;
     let mut topics = FetchableTopicResponse::list();
     let mut last = None;
+
     for &at in listed {
         let slot = &slots[at];
         if last != Some(&slot.topic) {
@@ -325,6 +362,7 @@ fn topics<'r>(
                 partitions: PartitionData::list(),
             });
         }
+
         let topic = topics.last_mut().expect("a topic was pushed for the first slot");
         topic.partitions.push(partition(fetch, slot, &reads[at], copied.records(reads, at)));
     }
@@ -359,8 +397,9 @@ fn fill_gaps<'r>(out: &mut Outgoing, gaps: &[Gap], large: impl Iterator<Item = (
     for (gap, (slice, partition)) in gaps.iter().zip(large) {
         let file = Arc::clone(&slice.file);
         let owner: Arc<dyn FileOwner> = Arc::<Partition>::clone(partition);
-        let (position, cold, owner) = (slice.position, slice.cold, Some(owner));
-        out.file_at(gap.at, FileRange { file, position, len: gap.len as u64, cold, owner });
+        let range =
+            FileRange { file, position: slice.position, len: gap.len as u64, cold: slice.cold, owner: Some(owner) };
+        out.file_at(gap.at, range);
     }
 }
 

@@ -1,5 +1,20 @@
 //! Fetch sessions (KIP-227). The broker caches a client's partitions between requests, so that requests and responses
 //! carry only changes. Sessions keep resolved partitions.
+//!
+//! A partition of a session is in one of two states:
+//!
+//! | state | meaning |
+//! |---|---|
+//! | in a [`Slot`] | Each request reads it. The response lists it only if it has records, an error or new offsets. |
+//! | parked | It is idle in a follower's session. No request reads it until it changes or a request names it. |
+//!
+//! # Example
+//!
+//! 1. A request with epoch 0 names partition A at offset 100 and B at 50. The response lists both, has the records
+//!    100 to 104 of A, and returns the id of the new session.
+//! 2. The request with epoch 1 names only A, at 105. The session still has B at 50.
+//! 3. B gets the record 50. The response lists only B. A slot that had records moves to the back, so that the byte
+//!    limit of a response starves no partition.
 
 mod cache;
 mod parked;
@@ -82,8 +97,10 @@ impl Slot {
 
     /// The epochs that the client has named.
     pub(crate) fn epochs(&self) -> FetchEpochs {
-        let (current, last_fetched) = (self.current_leader_epoch, self.last_fetched_epoch);
-        FetchEpochs { current: LeaderEpoch::from_wire(current), last_fetched: LeaderEpoch::from_wire(last_fetched) }
+        FetchEpochs {
+            current: LeaderEpoch::from_wire(self.current_leader_epoch),
+            last_fetched: LeaderEpoch::from_wire(self.last_fetched_epoch),
+        }
     }
 
     /// Whether the topic or partition is unknown or denied.
@@ -167,10 +184,14 @@ impl FetchPartitions {
         else {
             return;
         };
+
         slots.clear();
         topics.clear();
         positions.clear();
-        (*last_topic, *forgotten, *request) = (0, 0, 0);
+        *last_topic = 0;
+        *forgotten = 0;
+        *request = 0;
+
         let bytes = size_of::<Self>()
             + slots.capacity() * size_of::<Slot>()
             + topics.capacity() * size_of::<(TopicKey, FetchedTopic)>()
@@ -200,10 +221,12 @@ impl FetchPartitions {
                     topic.slots -= 1;
                 }
             }
+
             if topic.slots == 0 {
                 self.topics.remove(&key);
             }
         }
+
         self.drop_forgotten(0);
     }
 
@@ -238,16 +261,21 @@ impl FetchPartitions {
         if (0..self.slots.len()).map(&served).is_sorted() {
             return;
         }
+
+        // Both the waiting and the served slots keep their order.
         let mut new_positions = reused!(usize);
         new_positions.resize(self.slots.len(), 0);
         let waiting = (0..self.slots.len()).filter(|&at| !served(at)).count();
-        let (mut front, mut back) = (0, waiting);
+        let mut front = 0;
+        let mut back = waiting;
         for (at, place) in new_positions.iter_mut().enumerate() {
             let next = if served(at) { &mut back } else { &mut front };
             *place = *next;
             *next += 1;
         }
         self.update_positions(&new_positions);
+
+        // Each swap puts one slot in its final place, so no second vector of slots is needed.
         for at in 0..new_positions.len() {
             while new_positions[at] != at {
                 let to = new_positions[at];
@@ -264,7 +292,9 @@ impl FetchPartitions {
             if slots.iter().any(|slot| slot.partition.is_ok())
                 && let Err(error) = topics.check(&slots[0].topic.name)
             {
-                slots.iter_mut().for_each(|slot| slot.partition = Err(error));
+                for slot in slots {
+                    slot.partition = Err(error);
+                }
             }
         }
         self.parked.is_unused()
@@ -276,16 +306,19 @@ impl FetchPartitions {
         }
     }
 
+    /// Removes the slots that are marked as forgotten, all in one pass.
     fn drop_forgotten(&mut self, min_capacity: usize) {
         if std::mem::take(&mut self.forgotten) == 0 {
             return;
         }
+
         let mut kept = 0;
         let new_positions = reused!(usize).with(self.slots.iter().map(|slot| {
             kept += usize::from(!slot.forgotten);
             kept.saturating_sub(1)
         }));
         self.update_positions(&new_positions);
+
         self.slots.retain(|slot| !slot.forgotten);
         self.slots.shrink_to(min_capacity.max(2 * kept));
         self.positions.shrink_to(min_capacity.max(2 * kept));
@@ -314,12 +347,15 @@ pub(crate) struct TopicSlots<'p> {
 impl TopicSlots<'_> {
     /// Returns a partition's slot, adding it if it is missing.
     pub(crate) fn entry(&mut self, index: i32, new: impl FnOnce() -> Slot) -> &mut Slot {
-        let (slots, key) = (&mut *self.slots, (self.topic.number, index));
+        let slots = &mut *self.slots;
+        let key = (self.topic.number, index);
         let at = *self.positions.entry(key).or_insert_with(|| {
-            slots.push(self.parked.take(key).unwrap_or_else(|| {
+            if let Some(parked) = self.parked.take(key) {
+                slots.push(parked);
+            } else {
                 self.topic.slots += 1;
-                new()
-            }));
+                slots.push(new());
+            }
             slots.len() - 1
         });
         &mut self.slots[at]

@@ -39,14 +39,17 @@ pub(super) fn encode<'r>(
 ) -> Result<(), EncodeError> {
     writer.i32(fetch.correlation_id);
     writer.uvarint(NO_TAGGED_FIELDS);
+
     writer.i32(NOT_THROTTLED);
     writer.i16(ErrorCode::NONE.0);
     writer.i32(session_id);
+
     let topics = || listed.chunk_by(|&at, &next| slots[at].topic == slots[next].topic);
     array_length(writer, topics().count());
     for partitions in topics() {
         writer.uuid(slots[partitions[0]].topic.id);
         array_length(writer, partitions.len());
+
         for &at in partitions {
             let read = &reads[at];
             writer.i32(slots[at].index);
@@ -54,6 +57,7 @@ pub(super) fn encode<'r>(
             writer.i64(read.high_watermark);
             writer.i64(read.last_stable_offset);
             writer.i64(read.log_start);
+
             if fetch.isolation() == Isolation::Committed {
                 array_length(writer, read.aborted.len());
                 for aborted in &read.aborted {
@@ -64,6 +68,7 @@ pub(super) fn encode<'r>(
             } else {
                 writer.uvarint(NULL_ARRAY);
             }
+
             writer.i32(BrokerId::to_wire(read.preferred_replica));
             writer.records(true, &records(at))?;
             writer.uvarint(NO_TAGGED_FIELDS);

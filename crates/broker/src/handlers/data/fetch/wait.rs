@@ -20,16 +20,20 @@ pub(super) async fn respond_later(mut fetch: Fetch, state: Arc<FetchState>) -> R
     let deadline = Instant::now() + fetch.max_wait;
     let mut waiting = join(&fetch);
     let mut is_late = false;
-    // Checked after the join, so that no change is missed.
-    let mut waits_first = must_wait(&fetch);
+
+    // The first read may come without a wait. That is checked after the join, so that no change is missed.
+    let mut waits = must_wait(&fetch);
     loop {
-        if std::mem::replace(&mut waits_first, true) {
+        if waits {
             tokio::select! {
                 biased;
+                // A partition that returns to the slots must be joined too.
                 () = poll_fn(|cx| poll_unparked(&fetch, cx)) => waiting = join(&fetch),
                 is_in_time = waiting.changed_before(deadline) => is_late = !is_in_time,
             }
         }
+        waits = true;
+
         let mut read = read(&fetch, ReadSource::Memory);
         let wants_disk = read.wants_disk;
         if !wants_disk && (is_late || read.is_complete(&fetch)) {
@@ -41,10 +45,12 @@ pub(super) async fn respond_later(mut fetch: Fetch, state: Arc<FetchState>) -> R
         }
         // Free the read's memory for other fetches during the wait.
         drop(read);
+
         if wants_disk {
             if remote::prepare(&mut fetch, &state) {
                 break;
             }
+
             let shared = Arc::clone(&state);
             // Boxed, because every fetch that waits would otherwise move its state.
             let requested = Box::pin(state.readers.call(move || (respond_from_disk(&fetch, &shared, is_late), fetch)));
@@ -54,16 +60,19 @@ pub(super) async fn respond_later(mut fetch: Fetch, state: Arc<FetchState>) -> R
                 fetch.recycle();
                 return Ok(Reply::frame(response));
             }
+
             // Local segments may have been deleted during the read.
             if remote::prepare(&mut fetch, &state) {
                 break;
             }
         }
     }
+
+    // The fetch has offsets that are only in tiered storage.
     Box::pin(remote::respond_later(fetch, state, waiting, deadline)).await
 }
 
-/// Ready when there are more slots. They belong to the session's newest request alone.
+/// Ready when a parked partition is back in the slots. Only the session's newest request may unpark it.
 fn poll_unparked(fetch: &Fetch, cx: &Context<'_>) -> Poll<()> {
     let SessionUse::Incremental { request, .. } = fetch.session else { return Poll::Pending };
     let mut partitions = fetch.partitions.lock();
@@ -81,8 +90,8 @@ fn join(fetch: &Fetch) -> Waiting {
     )
 }
 
-/// Blocks, so it must not run on a reactor. Returns `None` if there is not enough data, unless `is_late` is set, and if
-/// records are in tiered storage.
+/// Reads and responds. It blocks, so it must not run on a reactor. Returns `None` if records are in tiered storage, or
+/// if there is not enough data and the fetch is not late.
 pub(super) fn respond_from_disk(
     fetch: &Fetch,
     state: &FetchState,
@@ -92,6 +101,7 @@ pub(super) fn respond_from_disk(
     if read.wants_disk || (!is_late && !read.is_complete(fetch)) {
         return Ok(None);
     }
+
     let mut out = Outgoing::new();
     reply::respond(fetch, &mut read, state, &mut out)?;
     Ok(Some(out))

@@ -20,7 +20,7 @@ pub(super) const SHARDS: usize = 256;
 
 /// A cached fetch session.
 pub(super) struct FetchSession {
-    /// Whether its requests name topics by id.
+    /// Whether the session's requests name topics by id.
     uses_topic_ids: bool,
     partitions: Arc<Mutex<FetchPartitions>>,
     /// The connection that began it.
@@ -93,10 +93,13 @@ impl FetchSessions {
         is_followers: bool,
         now: Instant,
     ) -> i32 {
+        // The new session takes a free place in the count, or that of an evicted session.
         let add = |count| (count < self.max_sessions).then_some(count + 1);
         if self.count.fetch_update(Relaxed, Relaxed, add).is_err() && !self.evict_one(is_followers, size, now) {
             return 0;
         }
+
+        // Ids start at 1, because 0 means no session. The shard stays locked until the id is taken.
         let (id, mut sessions) = loop {
             let id = 1 + self.ids.lock().below(i32::MAX as u64) as i32;
             let sessions = self.shard_of(id);
@@ -104,6 +107,7 @@ impl FetchSessions {
                 break (id, sessions);
             }
         };
+
         let partitions = Arc::clone(partitions);
         let owner = Arc::clone(owner);
         sessions.insert(
@@ -115,7 +119,9 @@ impl FetchSessions {
 
     /// Updates a session's partition count.
     pub(crate) fn resized(&self, id: i32, size: usize) {
-        self.shard_of(id).entry(id).and_modify(|session| session.size = size);
+        if let Some(session) = self.shard_of(id).get_mut(&id) {
+            session.size = size;
+        }
     }
 
     /// Ends a session if it belongs to `client`.
@@ -160,10 +166,12 @@ impl FetchSessions {
         if session.uses_topic_ids != uses_topic_ids {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         }
+
         session.epoch = epoch.checked_add(1).unwrap_or(1);
         session.used = now;
         let partitions = Arc::clone(&session.partitions);
         drop(sessions);
+
         if topics.is_restricted() && !partitions.lock().authorize_again(topics) {
             self.end(id);
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
@@ -182,6 +190,7 @@ impl FetchSessions {
             (!is_protected && (session.is_followers, session.size) < (is_followers, size))
                 .then_some(Evictable::Outranked { is_followers: session.is_followers, size: session.size })
         };
+
         let lowest = |shard: &Shard| shard.0.lock().iter().filter_map(|(id, it)| Some((evictable(it)?, *id))).min();
         while let Some((_, id)) = self.shards.iter().filter_map(lowest).min() {
             // Another reactor may have removed it since the scan.

@@ -50,12 +50,16 @@ impl ParkedSlots {
 
 impl Drop for ParkedSlots {
     fn drop(&mut self) {
-        self.slots.values().for_each(|(slot, waiter)| leave(slot, *waiter));
+        for (slot, waiter) in self.slots.values() {
+            leave(slot, *waiter);
+        }
     }
 }
 
 fn leave(slot: &Slot, waiter: u64) {
-    slot.partition.iter().for_each(|partition| partition.waiters().leave(Interest::Append, waiter));
+    if let Ok(partition) = &slot.partition {
+        partition.waiters().leave(Interest::Append, waiter);
+    }
 }
 
 impl FetchPartitions {
@@ -64,19 +68,22 @@ impl FetchPartitions {
         if self.len() < MIN_PARTITIONS || !self.slots.iter().any(&is_idle) {
             return;
         }
+
         let Self { slots, positions, forgotten, parked, .. } = self;
         let woken = parked.woken.get_or_insert_default();
         let clock = parked.clock.get_or_insert_default();
         clock.set(parked.requested_at);
+
         // In the order of the slots, so that the order of the waiters does not depend on a hash seed.
         let idle = positions.iter().map(|(&key, &at)| (at, key)).filter(|&(at, _)| is_idle(&slots[at]));
         let mut idle = reused!((usize, SlotKey)).with(idle);
         idle.sort_unstable();
+
         for &(at, key) in idle.iter() {
             let slot = &mut slots[at];
             let Ok(partition) = &slot.partition else { continue };
             let waiter = partition.waiters().join(Interest::Append, Waiter::Parked(Arc::clone(woken), key));
-            // It may have changed before the waiter was added.
+            // The partition may have changed before the waiter was added.
             if is_idle(slot) && partition.park_follower(follower, slot.log_start..slot.offset, clock) {
                 parked.slots.insert(key, (slot.clone(), waiter));
                 positions.remove(&key);
@@ -86,6 +93,7 @@ impl FetchPartitions {
                 leave(slot, waiter);
             }
         }
+
         self.drop_forgotten(KEPT_CAPACITY);
     }
 
@@ -104,19 +112,28 @@ impl FetchPartitions {
         let Some(woken) = self.parked.woken.as_ref().filter(|woken| !woken.keys.lock().is_empty()) else {
             return false;
         };
+
         let before = self.slots.len();
         // The list must be unlocked when a waiter leaves its partition.
         let keys = reused!(SlotKey).with(woken.keys.lock().drain(..));
-        keys.iter().for_each(|key| self.unpark(*key));
+        for &key in keys.iter() {
+            self.unpark(key);
+        }
         self.slots.len() > before
     }
 
     /// Counts a request for the parked partitions. They return if it changes the use of the relay, which each must record.
     pub(crate) fn note_request(&mut self, now: Duration, relay: RelayMode) {
         self.parked.requested_at = now;
-        self.parked.clock.iter().for_each(|clock| clock.set(now));
+        if let Some(clock) = &self.parked.clock {
+            clock.set(now);
+        }
+
         if std::mem::replace(&mut self.parked.relay, relay) != relay {
-            Vec::from_iter(self.parked.slots.keys().copied()).into_iter().for_each(|key| self.unpark(key));
+            let keys = Vec::from_iter(self.parked.slots.keys().copied());
+            for key in keys {
+                self.unpark(key);
+            }
         }
     }
 
