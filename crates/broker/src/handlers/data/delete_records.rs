@@ -42,11 +42,13 @@ fn handle(request: OwnedRequest, (replicas, Checkpoints(maintenance), metadata, 
         let deadline = Instant::now() + millis(requested.timeout_ms);
         let topics = replicas.topics(&call.session.caller, Operation::Delete);
         let mut response = delete(&requested, &topics);
-        if responses(&mut response).any(|result| succeeded(result)) && !maintenance.checkpoint_log_start_offsets().await
-        {
-            responses(&mut response).filter(|result| succeeded(result)).for_each(|result| {
+
+        // Without the checkpoint, a restart could bring the deleted records back.
+        let has_success = responses(&mut response).any(|result| succeeded(result));
+        if has_success && !maintenance.checkpoint_log_start_offsets().await {
+            for result in responses(&mut response).filter(|result| succeeded(result)) {
                 *result = failed(result.partition_index, ErrorCode::KAFKA_STORAGE_ERROR);
-            });
+            }
         }
 
         if response.topics.iter().any(|topic| has_tiered_success(topic, &topics)) {
@@ -60,6 +62,14 @@ fn handle(request: OwnedRequest, (replicas, Checkpoints(maintenance), metadata, 
     })
 }
 
+/// A deletion that the followers have not all taken over yet.
+struct PendingDeletion<'r> {
+    partition: &'r Arc<Partition>,
+    /// The leader's new log start offset.
+    required: Offset,
+    result: &'r mut DeleteRecordsPartitionResult,
+}
+
 /// Waits until the followers' log start offsets have reached the leader's, which the successful results hold.
 async fn await_followers(
     response: &mut DeleteRecordsResponse<'_>,
@@ -71,21 +81,25 @@ async fn await_followers(
     for topic in response.topics.iter_mut().filter(|topic| topic.partitions.iter().any(succeeded)) {
         let hosted = topics.by_name(&topic.name).ok();
         for result in topic.partitions.iter_mut().filter(|result| succeeded(result)) {
-            let partition = hosted.and_then(|hosted| hosted.partition(result.partition_index));
-            pending.extend(partition.map(|partition| (partition, Offset(result.low_watermark), result)));
+            if let Some(partition) = hosted.and_then(|hosted| hosted.partition(result.partition_index)) {
+                pending.push(PendingDeletion { partition, required: Offset(result.low_watermark), result });
+            }
         }
     }
-    let mut waiting =
-        Waiting::join(DelayedOperation::DeleteRecords, pending.iter().map(|(partition, ..)| Arc::clone(partition)));
+
+    let partitions = pending.iter().map(|deletion| Arc::clone(deletion.partition));
+    let mut waiting = Waiting::join(DelayedOperation::DeleteRecords, partitions);
     loop {
-        pending.retain_mut(|(partition, required, result)| {
+        // A result that still waits is set to REQUEST_TIMED_OUT, so the response is complete whenever the wait ends.
+        pending.retain_mut(|PendingDeletion { partition, required, result }| {
             let (low_watermark, error) = match partition.low_watermark(is_alive) {
                 _ if partition.is_retired() => (-1, partition.retired_error()),
                 None => (-1, ErrorCode::NOT_LEADER_OR_FOLLOWER),
                 Some(reached) if reached >= *required => (reached.0, ErrorCode::NONE),
                 Some(reached) => (reached.0, ErrorCode::REQUEST_TIMED_OUT),
             };
-            (result.low_watermark, result.error_code) = (low_watermark, error.0);
+            result.low_watermark = low_watermark;
+            result.error_code = error.0;
             error == ErrorCode::REQUEST_TIMED_OUT
         });
         if pending.is_empty() || !waiting.changed_before(deadline).await {
@@ -122,20 +136,21 @@ fn delete<'r>(request: &'r DeleteRecordsRequest<'r>, topics: &GuardedTopics<'_>)
         let offsets = topic.partitions.iter().map(|requested| (requested.partition_index, requested.offset));
         requested.entry(&*topic.name).or_default().extend(offsets);
     }
-    let results = requested.into_iter().map(|(name, offsets)| {
+
+    let mut results = Vec::with_capacity(requested.len());
+    for (name, offsets) in requested {
         let hosted = topics.by_name(name);
-        let result = |(partition_index, offset)| {
+        let mut partitions = Vec::with_capacity(offsets.len());
+        for (partition_index, offset) in offsets {
             let partition = hosted.and_then(|hosted| hosted.leader(partition_index));
-            match delete_from(name, partition, offset) {
-                Ok(low_watermark) => {
-                    DeleteRecordsPartitionResult { partition_index, low_watermark: low_watermark.0, error_code: 0 }
-                }
+            partitions.push(match delete_from(name, partition, offset) {
+                Ok(start) => DeleteRecordsPartitionResult { partition_index, low_watermark: start.0, error_code: 0 },
                 Err(error) => failed(partition_index, error),
-            }
-        };
-        DeleteRecordsTopicResult { name: Cow::Borrowed(name), partitions: offsets.into_iter().map(result).collect() }
-    });
-    DeleteRecordsResponse { topics: results.collect(), ..Default::default() }
+            });
+        }
+        results.push(DeleteRecordsTopicResult { name: Cow::Borrowed(name), partitions });
+    }
+    DeleteRecordsResponse { topics: results, ..Default::default() }
 }
 
 /// Validates in Kafka's order, then advances the log start offset. Returns the new one.
@@ -151,6 +166,7 @@ fn delete_from(topic: &str, partition: Result<&Arc<Partition>, ErrorCode>, offse
     if (settings.log.compact && !settings.log.delete) || settings.is_protected || partition.mirror().is_read_only() {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
+
     let offset = if offset == HIGH_WATERMARK { partition.high_watermark() } else { Offset(offset) };
     partition.advance_start(offset, Deletion::Requested).map_err(|error| match error {
         DeletionError::NotLeader => ErrorCode::NOT_LEADER_OR_FOLLOWER,

@@ -18,6 +18,7 @@ use crate::guarded::{GuardedReplicas, GuardedTopics};
 use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError, ResponseBudget};
+use milena_replica::partition::Partition;
 use milena_types::Offset;
 
 /// Lists the active producers of partitions.
@@ -40,32 +41,38 @@ fn topic<'r>(
 ) -> Result<TopicResponse<'r>, RequestError> {
     let hosted = topics.by_name(&requested.name);
     let denial = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
-    let unknown = match validate_topic_name(&requested.name) {
+    let (topic_error, topic_message) = match validate_topic_name(&requested.name) {
         Ok(()) if hosted.err() == Some(denial) => (denial, denial.text()),
         Ok(()) => (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "This server does not host this topic-partition."),
         Err(error) => (error.code, "no topic can have this name"),
     };
-    let partition = |&partition_index: &i32| {
+
+    let mut partitions = Vec::new();
+    for &partition_index in requested.partition_indexes.iter() {
         let mut response = PartitionResponse { partition_index, ..Default::default() };
         match hosted.ok().map(|topic| topic.replica(partition_index)) {
-            Some(Ok(partition)) => match partition.write_error() {
-                None => response.active_producers = partition.log().producers().map(producer).collect(),
-                Some(why) => {
-                    (response.error_code, response.error_message) =
-                        (ErrorCode::KAFKA_STORAGE_ERROR.0, Some(why.into()));
-                }
-            },
+            Some(Ok(partition)) => describe(partition, &mut response),
             Some(Err(error)) => response.error_code = error.0,
             None => {
-                let (error, message) = unknown;
-                (response.error_code, response.error_message) = (error.0, Some(message.into()));
+                response.error_code = topic_error.0;
+                response.error_message = Some(topic_message.into());
             }
         }
+
         budget.take(size_of_val(&response) + size_of_val(&*response.active_producers))?;
-        Ok(response)
-    };
-    let partitions = requested.partition_indexes.iter().map(partition).collect::<Result<_, RequestError>>()?;
+        partitions.push(response);
+    }
     Ok(TopicResponse { name: Cow::Borrowed(&requested.name), partitions })
+}
+
+/// Fills in the producers of a partition, or the reason why it rejects writes.
+fn describe(partition: &Partition, response: &mut PartitionResponse<'_>) {
+    if let Some(reason) = partition.write_error() {
+        response.error_code = ErrorCode::KAFKA_STORAGE_ERROR.0;
+        response.error_message = Some(reason.into());
+    } else {
+        response.active_producers = partition.log().producers().map(producer).collect();
+    }
 }
 
 fn producer(state: ProducerState) -> DescribedProducer {

@@ -46,9 +46,11 @@ impl<'s> LeaderHints<'s> {
         let Some((topic, partition)) = topic.ok().and_then(|topic| Some((topic, topic.partition(index)?))) else {
             return (-1, -1);
         };
+
         // A local replica learns of a change before the image is published.
         let local = self.replicas.leader_and_epoch(topic, index);
         let (leader, epoch) = local.unwrap_or((partition.leader, partition.leader_epoch));
+
         self.named.extend(leader);
         (BrokerId::to_wire(leader), epoch.0)
     }

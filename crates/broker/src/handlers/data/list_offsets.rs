@@ -104,6 +104,8 @@ async fn serve_search(request: OwnedRequest, state: State) -> Result<Outgoing, R
         let call = request.call();
         let decoded = call.request()?;
         let (response, searches) = call.session.throttle.timed(|| handle(&call, &decoded, &state));
+
+        // The response must stop borrowing from the request, because both leave this thread.
         let topics = response.topics.into_iter().map(|ListOffsetsTopicResponse { name, partitions }| {
             ListOffsetsTopicResponse { name: Cow::Owned(name.into_owned()), partitions }
         });
@@ -112,6 +114,8 @@ async fn serve_search(request: OwnedRequest, state: State) -> Result<Outgoing, R
         Ok::<_, RequestError>((request, response, searches))
     });
     let (request, mut response, mut searches) = local.await.ok_or(RequestError::Abandoned)??;
+
+    // The remote searches are queued in the order of the response. Each replaces its partition's local result.
     let call = request.call();
     for topic in &mut response.topics {
         for data in &mut topic.partitions {
@@ -137,7 +141,7 @@ fn handle<'r>(
     request: &'r ListOffsetsRequest<'r>,
     (replicas, _, remote, ..): &State,
 ) -> (ListOffsetsResponse<'r>, VecDeque<RemoteSearch>) {
-    // A follower asks for the compaction as a part of its replication, which needs no right on the topic.
+    // A follower asks for the compaction as a part of its replication, which needs no permission on the topic.
     let caller = &call.session.caller;
     let topics = if request.include_compaction && caller.may_on_cluster(Operation::ClusterAction) {
         replicas.for_follower(caller.cluster(Operation::ClusterAction).ok().as_ref())
@@ -157,6 +161,7 @@ fn response<'r>(
     let Some(bound) = Bound::of(request) else {
         return (ListOffsetsResponse { topics: fail(request), ..Default::default() }, VecDeque::new());
     };
+
     let mut lookup = Lookup::new(request, version, bound, remote);
     let results = result(request, &mut lookup, topics);
     let compaction = if request.include_compaction { compaction(&results, topics) } else { Vec::new() };
@@ -229,22 +234,22 @@ fn result<'r>(
             named.and_modify(|requested| *requested = Err(ErrorCode::INVALID_REQUEST)).or_insert(Ok(partition));
         }
     }
-    let results = requested.into_iter().map(|(name, partitions)| {
+
+    let mut results = Vec::with_capacity(requested.len());
+    for (name, partitions) in requested {
         let hosted = topics.by_name(name);
-        let result = |(index, requested): (i32, Result<&ListOffsetsPartition, ErrorCode>)| match requested {
-            _ if hosted.err() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
-                failed(index, ErrorCode::TOPIC_AUTHORIZATION_FAILED)
-            }
+        let is_denied = hosted.err() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        let partitions = partitions.into_iter().map(|(index, requested)| match requested {
+            _ if is_denied => failed(index, ErrorCode::TOPIC_AUTHORIZATION_FAILED),
             Ok(requested) => {
                 let partition = hosted.and_then(|topic| topic.replica(index));
                 partition_response(index, lookup.find(requested, partition), lookup.version)
             }
             Err(error) => failed(index, error),
-        };
-        let partitions = partitions.into_iter().map(result).collect();
-        ListOffsetsTopicResponse { name: Cow::Borrowed(name), partitions }
-    });
-    results.collect()
+        });
+        results.push(ListOffsetsTopicResponse { name: Cow::Borrowed(name), partitions: partitions.collect() });
+    }
+    results
 }
 
 /// Fails every requested partition.
@@ -312,12 +317,14 @@ impl Lookup {
         if self.needs_leader {
             partition.check_leader(None)?;
         }
-        // Before the high watermark is loaded.
+
+        // This check precedes the load of the high watermark, which could otherwise catch up between the two.
         let is_current = self.check_high_watermark(partition);
         match requested.timestamp {
             LATEST => {
                 is_current?;
-                let (offset, leader_epoch) = (self.bound.offset(partition), Some(partition.leader_epoch()));
+                let offset = self.bound.offset(partition);
+                let leader_epoch = Some(partition.leader_epoch());
                 Ok(Some(TimestampOffset { timestamp: -1, offset, leader_epoch }))
             }
             timestamp if is_in_records(timestamp) => self.find_record(timestamp, partition, is_current),
@@ -365,16 +372,13 @@ impl Lookup {
     fn find_record(&mut self, timestamp: i64, partition: &Arc<Partition>, is_current: Result<(), ErrorCode>) -> Found {
         let limit = self.bound.offset(partition);
         let expected = Some(timestamp).filter(|&timestamp| timestamp != MAX_TIMESTAMP);
-        let view = |log: &Log| log.view_since(expected);
-        let found = partition.read_view(view, |view| self.search(expected, view));
-        let found = found.and_then(|found| {
-            partition.repair().check_intact(found.filter(|_| expected.is_some()).map(|it| it.offset)).map(|()| found)
-        });
-        let local = found.map_err(|error| code_of(partition, &error))?;
+        let local = self.search_local(expected, partition).map_err(|error| code_of(partition, &error))?;
         let visible = move |found: Option<TimestampOffset>| match found {
             Some(found) if found.offset < limit => Ok(Some(found)),
             _ => is_current.map(|()| None),
         };
+
+        // The result of a remote search replaces the local one in `serve_search`.
         if let Some(reader) = self.remote.0.as_ref().filter(|_| partition.has_remote_records()) {
             let search = reader.find_timestamp(partition, expected, local, self.timeout);
             let search = async move {
@@ -387,6 +391,20 @@ impl Lookup {
             self.searches.push_back((Arc::clone(partition), Box::pin(search)));
         }
         visible(local)
+    }
+
+    /// Searches the local log for the first record from the `expected` timestamp on, or else for the largest timestamp.
+    fn search_local(
+        &mut self,
+        expected: Option<i64>,
+        partition: &Partition,
+    ) -> Result<Option<TimestampOffset>, LogError> {
+        let found = partition.read_view(|log: &Log| log.view_since(expected), |view| self.search(expected, view))?;
+
+        // A damaged range may hide a better match: one before the record found, or anywhere for the largest timestamp.
+        let searched_to = found.filter(|_| expected.is_some()).map(|found| found.offset);
+        partition.repair().check_intact(searched_to)?;
+        Ok(found)
     }
 
     fn search(&mut self, expected: Option<i64>, view: &LogView) -> Result<Option<TimestampOffset>, LogError> {

@@ -35,6 +35,7 @@ fn handle(call: &Call<'_>, replicas: &GuardedReplicas, out: &mut Outgoing) -> Re
     } else {
         replicas.topics(caller, Operation::Describe)
     };
+
     let is_follower = request.replica_id >= 0;
     let results = request.topics.iter().map(|requested| topic(requested, is_follower, &topics)).collect();
     call.respond(out, &OffsetForLeaderEpochResponse { topics: results, ..Default::default() })
@@ -73,8 +74,10 @@ fn end_of_epoch(
     let partition = topic?.replica(requested.partition)?;
     let current_epoch = requested.current_leader_epoch;
     partition.check_leader((current_epoch != NO_EPOCH).then_some(LeaderEpoch(current_epoch)))?;
+
     let epoch = LeaderEpoch(requested.leader_epoch);
     Partition::check_epoch_known(&partition.log(), epoch)?;
+
     // A follower that starts from the remote tier asks for the epoch before a record's, which may be a foreign one. It
     // needs this log's history, whereas a consumer has brought its epoch from a mirror's source.
     let foreign_end = if is_follower { None } else { partition.mirror().foreign_epoch_end(epoch) };
