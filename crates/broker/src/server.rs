@@ -441,6 +441,7 @@ impl Components {
             schemas: self.schemas.clone(),
             readers: Readers(self.readers.clone()),
             remote: self.tiering.as_ref().map(|tiering| Arc::clone(&tiering.manager)),
+            relay: self.tiering.as_ref().map(|tiering| Arc::clone(&tiering.relay)),
             mirrors: Arc::clone(&self.mirrors),
             telemetry: ClientMetrics(Telemetry::new(&self.env, Arc::clone(&self.metadata))),
             workers: self.workers.clone(),

@@ -6,6 +6,7 @@ use milena_api::{ApiSpec, FromServices, Guarded};
 use milena_mirror::Mirrors;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_remote::manager::RemoteLogManager;
+use milena_remote::relay::Relay;
 use milena_replica::maintenance::Maintenance;
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;
@@ -80,6 +81,37 @@ impl Guarded for Checkpoints {}
 /// It gives out nothing of a topic.
 impl Guarded for Failover {}
 
+/// The components that DescribeLogDirs reports on. The struct is not `Guarded`, so an API that authorizes per
+/// resource cannot have it.
+#[derive(Clone)]
+pub(crate) struct Reporters {
+    pub replicas: Arc<Replicas>,
+    pub storage: Arc<Storage>,
+    pub metadata: Arc<MetadataCache>,
+    pub progress: Arc<LogProgress>,
+    pub failover: Arc<Failover>,
+    pub mirrors: Arc<Mirrors>,
+    /// `None` if the broker has no store.
+    pub remote: Option<Arc<RemoteLogManager>>,
+    /// `None` if the broker has no store.
+    pub relay: Option<Arc<Relay>>,
+}
+
+impl FromServices<Services> for Reporters {
+    fn from_services(services: &Services) -> Self {
+        Self {
+            replicas: Arc::clone(&services.replicas),
+            storage: Arc::clone(&services.storage),
+            metadata: Arc::clone(&services.metadata),
+            progress: Arc::clone(&services.progress),
+            failover: Arc::clone(&services.failover),
+            mirrors: Arc::clone(&services.mirrors),
+            remote: services.remote.clone(),
+            relay: services.relay.clone(),
+        }
+    }
+}
+
 macro_rules! services {
     ($($name:ident: $type:ty,)*) => {
         pub(crate) struct Services {
@@ -113,6 +145,7 @@ services! {
     readers: Readers,
     schemas: Schemas,
     remote: Option<Arc<RemoteLogManager>>,
+    relay: Option<Arc<Relay>>,
     mirrors: Arc<Mirrors>,
     // Threads for computations that would stall a reactor's other connections.
     workers: ThreadPool,

@@ -29,7 +29,7 @@ pub struct Flusher {
     preparers: ThreadPool,
     env: Env,
     /// Here, because all partitions share the flusher.
-    pub(super) metrics: Arc<ReplicaMetrics>,
+    pub metrics: Arc<ReplicaMetrics>,
     /// Here for the same reason.
     pub uncommitted: Arc<Uncommitted>,
     /// Likewise.

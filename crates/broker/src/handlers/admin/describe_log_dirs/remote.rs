@@ -7,7 +7,7 @@ use milena_acl::{Caller, Operation};
 use milena_api::{OwnedRequest, RequestError, frame};
 use milena_net::Outgoing;
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::describe_log_dirs_request::{DescribeLogDirsRequest, RemoteQuery};
+use milena_protocol::extended::describe_log_dirs_request::RemoteQuery;
 use milena_protocol::extended::describe_log_dirs_response::DescribeLogDirsResponse;
 use milena_remote::manager::RemoteLogManager;
 use milena_remote::report::{Failure, Report, list, probe, verify, with_problem};
@@ -16,11 +16,11 @@ use milena_replica::replicas::Replicas;
 
 pub(super) async fn serve(
     request: OwnedRequest,
+    query: RemoteQuery<'static>,
     replicas: Arc<Replicas>,
     remote: Arc<RemoteLogManager>,
 ) -> Result<Outgoing, RequestError> {
     let call = request.call();
-    let query = call.request::<DescribeLogDirsRequest<'_>>()?.remote.unwrap_or_default();
     let (code, remote) = match report(&query, &call.session.caller, &replicas, &remote).await {
         Ok(report) => (ErrorCode::NONE, Some(report)),
         Err(Failure(code, cause)) => (code, cause.map(with_problem)),
@@ -38,8 +38,11 @@ async fn report(
         caller.cluster(Operation::Alter)?;
         return Ok(probe(remote).await);
     }
+
+    // Without a segment id, the query lists the partition's segments. With one, it verifies that segment.
     let lists = query.segment_id.is_zero();
     caller.topic(if lists { Operation::Describe } else { Operation::Read }, &query.topic)?;
+
     let partition = replicas.topics().by_name(&query.topic).and_then(|topic| topic.partition(query.partition)).cloned();
     let partition = partition.filter(|it| it.is_leader()).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     let at =
