@@ -1,5 +1,8 @@
 //! Replica fetchers, which copy the logs of followed partitions from their leaders. This file assigns partitions to
 //! fetchers. Each fetcher has a thread and a connection to one leader, and exists only while it has partitions.
+//!
+//! `task` has a fetcher's loop, and `followed` the states of its partitions. Relayed partitions get a second fetcher on
+//! the same thread; `relay` pairs the two.
 
 mod continuity;
 mod followed;
@@ -27,6 +30,7 @@ use crate::replicas::Replicas;
 use crate::settings::LiveConfig;
 use crate::storage::Storage;
 use inbox::{Assignment, Inboxes};
+use relay::FetcherRole;
 pub use relay::{RelayMode, RelayStore, RelayedRecords};
 pub use remote::{RemoteStateFuture, RemoteTier};
 pub use session::FetchSession;
@@ -58,7 +62,7 @@ struct FetcherHandle {
     endpoint: Endpoint,
     inboxes: Arc<Inboxes>,
     partitions: usize,
-    /// Dropping it stops the fetcher.
+    /// Dropping the task stops the fetcher.
     _task: Task,
 }
 
@@ -66,7 +70,7 @@ struct FetcherHandle {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Placement {
     fetcher: FetcherId,
-    is_relayed: bool,
+    role: FetcherRole,
     leader_epoch: LeaderEpoch,
     /// Identifies the replica: one that is removed and added again is another.
     sequence: usize,
@@ -108,15 +112,21 @@ impl Fetchers {
         let Some(running) = running.as_mut() else { return };
         let config = self.context.config.load();
         self.context.configure(&config, image.features().metadata_version());
+
         let fetchers_per_leader = usize::try_from(config.num_replica_fetchers()).unwrap_or(1).max(1);
-        let is_resized =
-            std::mem::replace(&mut running.fetchers_per_leader, fetchers_per_leader) != fetchers_per_leader;
-        let is_outdated = |(leader, _): &FetcherId, fetcher: &mut FetcherHandle| {
+        let is_resized = running.fetchers_per_leader != fetchers_per_leader;
+        running.fetchers_per_leader = fetchers_per_leader;
+
+        // A fetcher keeps its address, and a partition's fetcher depends on their number. So a change of either stops
+        // the fetcher, and its partitions are placed anew.
+        let outdated = running.fetchers.extract_if(.., |(leader, _), fetcher| {
             is_resized || self.endpoint(image, *leader) != Some(&fetcher.endpoint)
-        };
-        if running.fetchers.extract_if(.., is_outdated).count() > 0 {
+        });
+        if outdated.count() > 0 {
             running.placements.retain(|_, placement| running.fetchers.contains_key(&placement.fetcher));
         }
+
+        // The placed partitions are included, because this broker may no longer follow some of them.
         let topics = self.context.replicas.topics();
         let followers = topics.partitions().filter(|partition| !partition.is_leader());
         let ids: Vec<_> =
@@ -145,34 +155,42 @@ impl Fetchers {
     }
 
     fn place_all(&self, running: &mut Running, image: &Image, ids: impl IntoIterator<Item = PartitionId>) {
-        ids.into_iter().for_each(|id| self.place(running, image, id));
+        for id in ids {
+            self.place(running, image, id);
+        }
+
         running.fetchers.retain(|_, fetcher| fetcher.partitions > 0);
-        running.fetchers.values().for_each(|fetcher| fetcher.inboxes.notify());
+        for fetcher in running.fetchers.values() {
+            fetcher.inboxes.notify();
+        }
     }
 
+    /// Moves a partition to the fetcher that `image` calls for, or to none.
     fn place(&self, running: &mut Running, image: &Image, id: PartitionId) {
         let wanted = self.assignment(image, id).map(|(leader, assignment)| {
-            let spread = usize::from(id.0.as_bytes()[15]) + id.1.unsigned_abs() as usize;
-            let fetcher = (leader, spread % running.fetchers_per_leader);
-            let (leader_epoch, sequence) = (assignment.leader_epoch, assignment.partition.sequence);
-            let is_relayed = assignment.partition.relay().is_enabled()
-                && self.context.relay_store.get().is_some()
-                && image.cluster().crosses_racks(self.context.node_id, leader);
-            (Placement { fetcher, is_relayed, leader_epoch, sequence }, assignment)
+            let placement = Placement {
+                fetcher: (leader, fetcher_number(id, running.fetchers_per_leader)),
+                role: self.context.role_for(&assignment.partition, leader, image),
+                leader_epoch: assignment.leader_epoch,
+                sequence: assignment.partition.sequence,
+            };
+            (placement, assignment)
         });
         if running.placements.get(&id) == wanted.as_ref().map(|(placement, _)| placement) {
             return;
         }
+
         if let Some(old) = running.placements.remove(&id) {
             let fetcher = running.fetchers.get_mut(&old.fetcher).expect("a fetcher with partitions is kept");
             fetcher.partitions -= 1;
-            fetcher.inboxes.of(old.is_relayed).put(id, None);
+            fetcher.inboxes.of(old.role).put(id, None);
         }
+
         if let Some((placement, assignment)) = wanted
             && let Some(fetcher) = self.fetcher(running, image, placement.fetcher, id)
         {
             fetcher.partitions += 1;
-            fetcher.inboxes.of(placement.is_relayed).put(id, Some(assignment));
+            fetcher.inboxes.of(placement.role).put(id, Some(assignment));
             running.placements.insert(id, placement);
         }
     }
@@ -183,6 +201,7 @@ impl Fetchers {
         let registration = image.topics().get_by_id(topic_id)?.partition(index)?;
         let leader = registration.leader.filter(|leader| *leader != node_id)?;
         let partition = Arc::clone(self.context.replicas.topics().by_id(topic_id)?.partition(index)?);
+
         let is_in_isr = registration.isr.contains(&node_id);
         let is_new = !is_in_isr && registration.adding_replicas.contains(&node_id);
         Some((leader, Assignment { partition, leader_epoch: registration.leader_epoch, is_in_isr, is_new }))
@@ -205,8 +224,11 @@ impl Fetchers {
                 return None;
             };
             running.without_endpoint.remove(&leader);
+
             match self.start((leader, number), endpoint, running.alive.0.clone()) {
-                Ok(fetcher) => drop(running.fetchers.insert((leader, number), fetcher)),
+                Ok(fetcher) => {
+                    running.fetchers.insert((leader, number), fetcher);
+                }
                 Err(error) => {
                     if !self.context.storage.has_missing() {
                         tracing::error!(%leader, %error, "a replica fetcher's thread can't be started; it will be retried");
@@ -220,15 +242,22 @@ impl Fetchers {
 
     fn start(&self, id: FetcherId, endpoint: Endpoint, alive: mpsc::Sender<()>) -> std::io::Result<FetcherHandle> {
         let inboxes = Arc::new(Inboxes::default());
-        let parts = (Arc::clone(&self.context), endpoint.clone(), Arc::clone(&inboxes));
+        let context = Arc::clone(&self.context);
+        let task_endpoint = endpoint.clone();
+        let task_inboxes = Arc::clone(&inboxes);
+
         let name = format!("fetcher-{}-{}", id.1, id.0);
         let task = self.context.storage.env().spawn_networked(&name, move |shutdown| async move {
-            let (context, endpoint, inboxes) = parts;
-            shutdown.unless_requested(task::run(context, id, endpoint, &inboxes)).await;
+            shutdown.unless_requested(relay::run_pair(context, id, task_endpoint, &task_inboxes)).await;
             drop(alive);
         })?;
         Ok(FetcherHandle { endpoint, inboxes, partitions: 0, _task: task })
     }
+}
+
+/// Spreads the partitions of a leader over its fetchers. The topic id spreads topics that have one partition each.
+fn fetcher_number((topic_id, index): PartitionId, fetchers_per_leader: usize) -> usize {
+    (usize::from(topic_id.as_bytes()[15]) + index.unsigned_abs() as usize) % fetchers_per_leader
 }
 
 #[cfg(test)]

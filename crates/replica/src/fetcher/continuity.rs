@@ -1,4 +1,17 @@
 //! Checks that the leader's batches continue a follower's log, in the respects that no checksum covers.
+//!
+//! A gap in the offsets is normal in a compacted topic. In another topic, it is either left from an earlier
+//! `cleanup.policy`, or a damaged base offset. Each response gets a [`Verdict`], which depends on whether the leader
+//! has reported its compaction, and on how often the response was rejected.
+//!
+//! # Example
+//!
+//! The topic is not compacted, the follower's log ends at offset 100, and the response begins at 120.
+//!
+//! 1. The follower has no report, so it asks the leader, and fetches again.
+//! 2. If the leader has compacted its log up to 150, the gap is explained, and the response is appended.
+//! 3. If the leader has never compacted it, the response is rejected, which makes the leader check its file. After
+//!    four rejections, the gap counts as genuine.
 
 use crate::partition::follower::{FetchPosition, Fetched, FollowerError};
 use crate::partition::{CompactionReport, LeaderCompaction, Partition};
@@ -8,7 +21,7 @@ const MAX_REJECTIONS: u8 = 4;
 
 #[derive(Default)]
 pub(super) struct Continuity {
-    /// Consecutive ones. Once a gap counts as genuine, so do all until the follower has caught up.
+    /// Consecutive rejections. Once a gap counts as genuine, so do all until the follower has caught up.
     rejections: u8,
     /// Known from the leader's response until the follower has caught up.
     pub leader: Option<LeaderCompaction>,

@@ -1,6 +1,20 @@
-//! The partitions of one fetcher. Each is in the fetch session, is delayed after a failure or by the throttle, or waits for
-//! tiered storage.
-//! Nothing here takes time in proportion to the number of idle partitions.
+//! The partitions of one fetcher. Nothing here takes time in proportion to the number of idle partitions.
+//!
+//! | state | meaning |
+//! |---|---|
+//! | delayed | The partition is new, has failed or is throttled. It joins the session when its delay ends. |
+//! | probing | It is in the session, but fetches a record that it has, to compare the two logs (`fork.rs`). |
+//! | fetching | It is in the session, at its log end offset. |
+//! | unscheduled | It is outside the session until its state has arrived from tiered storage. |
+//!
+//! # Example
+//!
+//! 1. A replica in the ISR, whose log ends at offset 105, is assigned. Its delay is zero, so it fetches from 105.
+//! 2. The leader has not applied its election yet, and returns UNKNOWN_LEADER_EPOCH. The partition is delayed for
+//!    5 ms, while the others go on.
+//! 3. The next response says that the epoch of the replica's last record ends at 103. The [`Round`] collects that
+//!    truncation. Once the fetcher has applied it, the partition resumes from 103.
+//! 4. The leader returns the records 103 to 109. They are appended, and the next request fetches from 110.
 
 mod probes;
 
@@ -117,8 +131,16 @@ pub(super) struct FollowedPartitions {
 
 impl FollowedPartitions {
     pub(super) fn new(node_id: BrokerId, leader: BrokerId, max_backoff: Duration) -> Self {
-        let (session, partitions, delayed, throttled) = Default::default();
-        Self { session, node_id, leader, max_backoff, partitions, delayed, throttled, probes: BTreeMap::new() }
+        Self {
+            session: FetchSession::default(),
+            node_id,
+            leader,
+            max_backoff,
+            partitions: FxHashMap::default(),
+            delayed: BTreeSet::new(),
+            throttled: BTreeSet::new(),
+            probes: BTreeMap::new(),
+        }
     }
 
     /// Adds, replaces or removes a partition. A new one joins the session with the next [`resume_due`](Self::resume_due).
@@ -136,7 +158,6 @@ impl FollowedPartitions {
         let mut continuity = Continuity::default();
         continuity.leader = self.partitions.remove(&id).filter(is_continued).and_then(|it| it.continuity.leader);
 
-        let (failures, delayed_until) = Default::default();
         let followed = Followed {
             space: SpaceCheck::new(&partition, is_new),
             partition,
@@ -144,8 +165,8 @@ impl FollowedPartitions {
             is_in_sync: is_in_isr,
             is_matched: false,
             continuity,
-            failures,
-            delayed_until,
+            failures: Failures::default(),
+            delayed_until: None,
         };
         self.partitions.insert(id, followed);
         self.delay(id, Duration::ZERO);
@@ -186,6 +207,9 @@ impl FollowedPartitions {
             && !self.session.postpones(id)
         {
             let Some(from) = self.resume(id) else { continue };
+
+            // The leader finds a divergence by the last fetched epoch. A log without one is safe only up to its
+            // high watermark.
             let Followed { partition, is_matched, .. } = self.followed(id);
             let may_diverge = !*is_matched && from.last_epoch.is_none() && partition.high_watermark() < from.offset;
             if may_diverge {
@@ -195,14 +219,24 @@ impl FollowedPartitions {
         }
     }
 
-    /// Fetches a partition from its log end.
+    /// Puts a partition in the session, and returns its log end. Returns `None` if it fails and is delayed instead.
     pub(super) fn resume(&mut self, id: PartitionId) -> Option<FetchPosition> {
         let node_id = self.node_id;
-        self.followed(id).space.before_fetch().map_err(|error| self.fail(id, &error.into())).ok()?;
+        if let Err(error) = self.followed(id).space.before_fetch() {
+            self.fail(id, &error.into());
+            return None;
+        }
+
         let followed = self.followed(id);
         let is_throttled = !followed.is_in_sync && is_throttled(&followed.partition, node_id);
-        let position = followed.partition.follower().fetch_position(followed.leader_epoch);
-        let position = position.map_err(|error| self.fail(id, &error.into())).ok()?;
+        let position = match followed.partition.follower().fetch_position(followed.leader_epoch) {
+            Ok(position) => position,
+            Err(error) => {
+                self.fail(id, &error.into());
+                return None;
+            }
+        };
+
         self.end_delay(id);
         let requested = self.probe_or_end(id, position);
         self.session.set(id, requested);
@@ -211,20 +245,25 @@ impl FollowedPartitions {
     }
 
     fn set_throttled(&mut self, id: PartitionId, is_throttled: bool) {
-        let is_throttled = is_throttled && !self.partitions[&id].partition.is_throttle_suspended();
-        _ = if is_throttled { self.throttled.insert(id) } else { self.throttled.remove(&id) };
+        if is_throttled && !self.partitions[&id].partition.is_throttle_suspended() {
+            self.throttled.insert(id);
+        } else {
+            self.throttled.remove(&id);
+        }
     }
 
     /// Takes the throttled partitions out of the session if the quota `is_exceeded`.
     pub(super) fn throttle(&mut self, is_exceeded: impl FnOnce() -> bool) {
         if !self.throttled.is_empty() && is_exceeded() {
-            std::mem::take(&mut self.throttled).into_iter().for_each(|id| self.delay(id, THROTTLE_DELAY));
+            for id in std::mem::take(&mut self.throttled) {
+                self.delay(id, THROTTLE_DELAY);
+            }
         }
     }
 
     /// Takes a partition out of the session for a backoff.
     pub(super) fn fail(&mut self, id: PartitionId, error: &PartitionError) {
-        let (leader, max_backoff) = (self.leader, self.max_backoff);
+        let Self { leader, max_backoff, .. } = *self;
         let Followed { partition, failures, .. } = self.followed(id);
         let (backoff, should_log) = failures.add(error.is_transient(), max_backoff);
         if should_log {
@@ -270,7 +309,7 @@ impl FollowedPartitions {
         }
     }
 
-    /// `records` are those of the response that follow the log's end, which is at `from`.
+    /// Acts on a partition's response. `records` are those that follow the log's end, which is at `from`.
     fn apply(
         &mut self,
         id: PartitionId,
@@ -280,7 +319,9 @@ impl FollowedPartitions {
         now_ms: i64,
         round: &mut Round,
     ) {
-        let (epoch, end_offset) = (LeaderEpoch(data.diverging_epoch.epoch), Offset(data.diverging_epoch.end_offset));
+        let epoch = LeaderEpoch(data.diverging_epoch.epoch);
+        let end_offset = Offset(data.diverging_epoch.end_offset);
+
         match ErrorCode(data.error_code) {
             // The response's high watermark is not adopted: it may cover records that are about to be truncated.
             ErrorCode::NONE if epoch >= LeaderEpoch(0) => {
@@ -297,7 +338,9 @@ impl FollowedPartitions {
                 });
             }
             ErrorCode::NONE => {
-                self.append(id, &from, data, records, now_ms, round).unwrap_or_else(|error| self.fail(id, &error))
+                if let Err(error) = self.append(id, &from, data, records, now_ms, round) {
+                    self.fail(id, &error);
+                }
             }
             ErrorCode::OFFSET_OUT_OF_RANGE => round.out_of_range.push((Arc::clone(&self.followed(id).partition), from)),
             ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE => {
@@ -322,9 +365,12 @@ impl FollowedPartitions {
             return Err(PartitionError::NoBatch);
         }
         round.has_appended |= !batches.is_empty();
-        let (node_id, leader, high_watermark) = (self.node_id, self.leader, Offset(data.high_watermark));
+
+        let Self { node_id, leader, .. } = *self;
+        let high_watermark = Offset(data.high_watermark);
         let Followed { partition, is_in_sync, is_matched, continuity, space, failures, .. } = self.followed(id);
         space.before_append(records.len(), from.offset < high_watermark)?;
+
         let fetched = Fetched { batches, high_watermark, log_start: Offset(data.log_start_offset) };
         match continuity.check(partition, from, &fetched, now_ms)? {
             Verdict::Append => {}
@@ -346,7 +392,10 @@ impl FollowedPartitions {
         if failures.clear() {
             tracing::info!(%partition, %leader, "a partition is replicated again");
         }
-        (*is_in_sync, *is_matched) = (next.offset >= high_watermark, true);
+        *is_in_sync = next.offset >= high_watermark;
+        *is_matched = true;
+
+        // A listed replica in sync is not throttled, but its bytes count towards the quota.
         let is_listed = is_throttled(partition, node_id);
         if is_listed {
             round.throttled_bytes += records.len() as u64;
@@ -355,6 +404,7 @@ impl FollowedPartitions {
             }
         }
         self.set_throttled(id, is_listed && next.offset < high_watermark);
+
         self.session.set(id, next);
         Ok(())
     }

@@ -2,6 +2,19 @@
 //! metadata has gone back and has issued an epoch twice.
 //!
 //! A follower outside of the ISR first fetches its own last record. If the leader's batch differs, it bisects the log.
+//! [`ForkSearch`] has the states: `Last`, then `Between`, and finally `Found` or `NotFound`.
+//!
+//! # Example
+//!
+//! The follower has the offsets 3 to 19, and its records differ from the leader's from 12 on.
+//!
+//! | probe | result | next state |
+//! |---|---|---|
+//! | 19, the last record | different | between 3 and 19 |
+//! | 11 | same | between 12 and 19 |
+//! | 15 | different | between 12 and 15 |
+//! | 13 | different | between 12 and 13 |
+//! | 12 | different | found: the log is truncated to 12 |
 
 use milena_records::{Batch, batches};
 use milena_types::Offset;
@@ -26,6 +39,7 @@ pub(super) fn compare(own: &Batch<'_>, leaders: &Batch<'_>) -> Likeness {
     let is_original = |it: &Batch<'_>| it.count() > it.last_offset_delta() && it.delete_horizon().is_none();
     // Compaction keeps these, even in an empty batch.
     let origin = |it: &Batch<'_>| (it.producer_id(), it.base_sequence(), it.is_control());
+
     if leaders.partition_leader_epoch() > own.partition_leader_epoch() {
         // The leader reports such a divergence itself.
         Likeness::Unknown

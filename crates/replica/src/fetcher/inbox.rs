@@ -7,6 +7,7 @@ use std::sync::Arc;
 use milena_types::LeaderEpoch;
 use parking_lot::Mutex;
 
+use super::relay::FetcherRole;
 use super::session::PartitionId;
 use crate::partition::{Partition, Signal};
 
@@ -15,24 +16,31 @@ pub(super) struct Assignment {
     pub partition: Arc<Partition>,
     pub leader_epoch: LeaderEpoch,
     pub is_in_isr: bool,
-    /// A reassignment adds it, and it has not caught up.
+    /// Whether a reassignment adds this replica, and it has not caught up.
     pub is_new: bool,
 }
 
 /// The last change of each partition; `None` removes it.
 type Changes = BTreeMap<PartitionId, Option<Assignment>>;
 
-/// Those of a thread's direct fetcher and its relay fetcher.
+/// The inboxes of a thread's two fetchers.
 #[derive(Default)]
-pub(super) struct Inboxes([Inbox; 2]);
+pub(super) struct Inboxes {
+    direct: Inbox,
+    relay: Inbox,
+}
 
 impl Inboxes {
-    pub(super) fn of(&self, is_relay: bool) -> &Inbox {
-        &self.0[usize::from(is_relay)]
+    pub(super) fn of(&self, role: FetcherRole) -> &Inbox {
+        match role {
+            FetcherRole::Direct => &self.direct,
+            FetcherRole::Relay => &self.relay,
+        }
     }
 
     pub(super) fn notify(&self) {
-        self.0.iter().for_each(Inbox::notify);
+        self.direct.notify();
+        self.relay.notify();
     }
 }
 

@@ -102,13 +102,16 @@ impl LeaderOffsets<'_> {
             let pending = self.list(partitions, EARLIEST_PENDING_UPLOAD).await?;
             for ((first, pending), skips) in firsts.iter_mut().zip(pending).zip(skips_copied) {
                 // A new leader does not know the offset yet, and an old one not the timestamp.
-                if let (Ok(first), Ok(pending), true) = (first, pending, skips)
+                if *skips
+                    && let Ok(first) = first
+                    && let Ok(pending) = pending
                     && pending.offset > first.offset
                 {
                     *first = pending;
                 }
             }
         }
+
         let previous = self.previous_epoch_ends(partitions, &firsts).await?;
         let log_starts = self.list(partitions, EARLIEST).await?;
         let all = log_starts.into_iter().zip(firsts).zip(previous);
@@ -124,6 +127,7 @@ impl LeaderOffsets<'_> {
         if partitions.is_empty() {
             return Ok(Vec::new());
         }
+
         let requested = partitions.iter().zip(offsets).map(|((partition, from), offset)| OffsetForLeaderPartition {
             partition: partition.index,
             current_leader_epoch: from.leader_epoch.0,
@@ -132,9 +136,11 @@ impl LeaderOffsets<'_> {
         let topics = by_topic(partitions, requested)
             .map(|(name, partitions)| OffsetForLeaderTopic { topic: name.into(), partitions });
         let request = OffsetForLeaderEpochRequest { replica_id: self.node_id.0, topics: topics.collect() };
+
         let Endpoint { host, port, .. } = self.endpoint;
         let response = self.peer.call(host, *port, &request, OFFSET_FOR_LEADER_EPOCH_VERSION).await?;
         let response = response.decode()?;
+
         let found = response.topics.iter().flat_map(|topic| {
             let partitions = topic.partitions.iter();
             partitions.map(|it| ((&*topic.topic, it.partition), checked(it.error_code, it.end_offset, it.leader_epoch)))
@@ -170,6 +176,8 @@ fn tiered_start(
     if first.offset <= log_start {
         return Ok(TieredStart { log_start, last_remote: None });
     }
+
+    // The record before `first` has the previous epoch if that reaches up to `first`, and otherwise the same.
     let previous_end = previous_end?;
     let epoch = if previous_end.offset >= first.offset { previous_end.epoch } else { first.epoch };
     Ok(TieredStart { log_start, last_remote: Some(OffsetAndEpoch { offset: first.offset - 1, epoch }) })

@@ -1,5 +1,15 @@
 //! The follower's side of an incremental fetch session (KIP-227). After the first request, a request names only the
 //! partitions whose position has changed, so an idle partition costs nothing.
+//!
+//! The session is either *full* (epoch 0), and its next request names all partitions, or *incremental*. A response
+//! with a session id makes it incremental. An error or a lost response makes it full again.
+//!
+//! # Example
+//!
+//! 1. The full request names partition A at offset 100 and B at 50. The response has the session id 7, and the
+//!    records 100 to 104 of A.
+//! 2. The request with epoch 1 names only A, at 105.
+//! 3. Its response is lost. The next request has epoch 0, replaces session 7, and names B at 50 and A at 105.
 
 use std::collections::BTreeSet;
 use std::collections::hash_map::Entry;
@@ -72,9 +82,12 @@ impl FetchSession {
     pub fn set(&mut self, id: PartitionId, position: FetchPosition) {
         match self.positions.entry(id) {
             Entry::Occupied(entry) if entry.get().0 == position => return,
-            entry => _ = entry.insert_entry((position, self.responses)),
+            entry => {
+                entry.insert_entry((position, self.responses));
+            }
         }
         self.changed.push(id);
+
         if self.forgotten.contains(&id) {
             // The leader would not repeat the high watermark of a response that was discarded.
             self.restart();
@@ -90,7 +103,8 @@ impl FetchSession {
 
     /// Makes the next request a full one. Call it when a response is lost or has an error.
     pub fn restart(&mut self) {
-        (self.epoch, self.is_established) = (FULL, false);
+        self.epoch = FULL;
+        self.is_established = false;
         self.forgotten.clear();
     }
 
@@ -98,7 +112,8 @@ impl FetchSession {
     pub fn advance(&mut self, id: i32) {
         let is_kept = id != NO_SESSION && (self.epoch == FULL || id == self.id);
         self.epoch = if is_kept { self.epoch.checked_add(1).unwrap_or(1) } else { FULL };
-        (self.id, self.is_established) = (id, true);
+        self.id = id;
+        self.is_established = true;
         self.responses += 1;
     }
 
@@ -114,9 +129,11 @@ impl FetchSession {
             self.changed.sort_unstable();
             self.changed.dedup();
         }
+
         let mut topics = FetchTopic::list();
         for ids in self.changed.chunk_by(|one, other| one.0 == other.0) {
             let mut partitions = FetchPartition::list();
+            // A partition that was removed since its change has no position.
             partitions.extend(
                 ids.iter().filter_map(|id| Some(fetch_partition(id.1, self.position(*id)?, partition_max_bytes))),
             );
@@ -126,6 +143,7 @@ impl FetchSession {
         }
         self.changed.clear();
         self.changed.shrink_to(CHEAP_PARTITIONS);
+
         FetchRequest {
             session_id: self.id,
             session_epoch: self.epoch,

@@ -64,10 +64,13 @@ impl Failures {
     pub(super) fn add(&mut self, is_transient: bool, max_backoff: Duration) -> (Duration, bool) {
         let doubled = MIN_BACKOFF.saturating_mul(2u32.saturating_pow(self.count));
         self.count = self.count.saturating_add(1);
+
         let has_lasted = self.since.get_or_insert_with(Instant::now).elapsed() >= QUIET_PERIOD;
         let should_log = !self.is_logged && (!is_transient || has_lasted);
         self.is_logged |= should_log;
-        (if is_transient { doubled.min(max_backoff) } else { max_backoff }, should_log)
+
+        let backoff = if is_transient { doubled.min(max_backoff) } else { max_backoff };
+        (backoff, should_log)
     }
 
     /// Notes a success. Returns whether a failure was logged since the previous one.

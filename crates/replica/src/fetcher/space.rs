@@ -8,7 +8,7 @@ use crate::partition::Partition;
 use crate::partition::follower::{FetchPosition, Fetched, FollowerError};
 use crate::space::{NoSpace, Work};
 
-/// Dropping it ends the waits for space that a follower can have.
+/// A follower's checks for disk space. Dropping them ends the follower's waits for space.
 pub(super) struct SpaceCheck {
     partition: Arc<Partition>,
     is_new: bool,
@@ -21,16 +21,19 @@ impl SpaceCheck {
         Self { partition: Arc::clone(partition), is_new, rejected: None }
     }
 
-    /// Spares the leader a response that would be rejected again.
+    /// Fails while the last rejected response would not fit, so that the leader does not send it in vain.
     pub(super) fn before_fetch(&self) -> Result<(), NoSpace> {
-        self.rejected.map_or(Ok(()), |bytes| self.partition.space().reserve(Work::Copy, bytes).map(drop))
+        let Some(bytes) = self.rejected else { return Ok(()) };
+        self.partition.space().reserve(Work::Copy, bytes).map(drop)
     }
 
     /// A replica may be in the ISR unless it `is_behind` the leader's high watermark.
     pub(super) fn before_append(&mut self, bytes: usize, is_behind: bool) -> Result<(), NoSpace> {
         self.is_new &= is_behind;
         self.rejected = self.is_new.then_some(bytes as u64);
-        self.before_fetch().inspect(|()| self.rejected = None)
+        self.before_fetch()?;
+        self.rejected = None;
+        Ok(())
     }
 
     /// Appends a response as [`Partition::append_as_follower`] does, if it fits. Otherwise the replica takes only the leading
@@ -49,6 +52,7 @@ impl SpaceCheck {
         let Err(error) = check(Writer::Follower, fetched.batches.bytes()) else {
             return partition.append_as_follower(from, fetched, now_ms);
         };
+
         let batches = fetched.batches.leading_markers();
         let committed = fetched.high_watermark.min(from.offset);
         let moves_offsets = committed > partition.high_watermark() || fetched.log_start.min(committed) > from.log_start;
@@ -59,6 +63,7 @@ impl SpaceCheck {
                 return Ok(next);
             }
         }
+
         partition.resign_if_full(&error);
         Err(error.into())
     }

@@ -1,10 +1,7 @@
 //! One fetcher's loop: it sends a Fetch request, applies the response, and repeats.
 
-use std::cell::Cell;
-use std::future::poll_fn;
 use std::sync::atomic::{AtomicI16, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::task::Poll;
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
@@ -15,13 +12,13 @@ use milena_protocol::extended::fetch_request::ReplicaState;
 use milena_protocol::extended::{FetchRequest, FetchResponse};
 use milena_rpc::{Peer, Response, RpcError};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::FetcherId;
 use super::followed::{FollowedPartitions, PartitionError, Round};
-use super::inbox::{Inbox, Inboxes};
+use super::inbox::Inbox;
 use super::offsets::{EARLIEST, LATEST, LeaderOffsets, TieredStart};
-use super::relay::{RelayMode, RelayStore, RelayedRecords};
+use super::relay::{FetcherRole, Pair, RelayMode, RelayStore, RelayedRecords};
 use super::remote::{Downloads, RemoteTier, Restart};
 use super::settings::{Failures, FetchSettings, fetch_version};
 use crate::partition::Partition;
@@ -63,7 +60,7 @@ impl Context {
         config: LiveConfig,
         broker_epoch: BrokerEpochSource,
     ) -> Self {
-        let (node_id, fetch_version) = (storage.node_id(), fetch_version(MetadataVersion::MINIMUM).into());
+        let node_id = storage.node_id();
         Self {
             storage,
             replicas,
@@ -72,7 +69,7 @@ impl Context {
             remote_tier: OnceLock::new(),
             relay_store: OnceLock::new(),
             broker_epoch,
-            fetch_version,
+            fetch_version: fetch_version(MetadataVersion::MINIMUM).into(),
             quota: ReplicationQuota::default(),
         }
     }
@@ -90,128 +87,126 @@ impl Context {
     }
 }
 
-/// What the two fetchers of a thread know of each other.
-struct Pair {
-    /// Whether the relay fetcher fetches any partition.
-    has_relayed: Cell<bool>,
-    /// Its one permit is held during a wait for fsyncs. Neither sends a request meanwhile, so a hung disk silences the
-    /// broker, and a partition that changes its fetcher reports no offset too early.
-    flushing: Semaphore,
-}
-
-/// Runs the direct fetcher and the relay fetcher of one thread, until it is dropped.
-pub(super) async fn run(context: Arc<Context>, id: (BrokerId, usize), endpoint: Endpoint, inboxes: &Inboxes) {
-    let pair = Pair { has_relayed: Cell::new(false), flushing: Semaphore::new(1) };
-    let run = |is_relay| Fetcher::new(Arc::clone(&context), id, endpoint.clone(), inboxes, is_relay, &pair).run();
-    if context.relay_store.get().is_none() {
-        return run(false).await;
-    }
-    let relay = async {
-        inboxes.of(true).assigned().await;
-        run(true).await;
-    };
-    // In this order, the direct fetcher sees each change of `has_relayed` without a wake-up of its own.
-    tokio::join!(biased; relay, run(false));
-}
-
-struct Fetcher<'t> {
+/// Copies partitions from one leader, over one connection.
+pub(super) struct Fetcher<'t> {
     context: Arc<Context>,
     settings: FetchSettings,
     leader: BrokerId,
     endpoint: Endpoint,
     peer: Peer,
     inbox: &'t Inbox,
-    /// Set in a relay fetcher.
-    store: Option<Arc<dyn RelayStore>>,
+    role: FetcherRole,
     pair: &'t Pair,
     followed: FollowedPartitions,
     downloads: Downloads,
 }
 
 impl<'t> Fetcher<'t> {
-    fn new(
+    pub(super) fn new(
         context: Arc<Context>,
-        (leader, number): (BrokerId, usize),
+        (leader, number): FetcherId,
         endpoint: Endpoint,
-        inboxes: &'t Inboxes,
-        is_relay: bool,
+        inbox: &'t Inbox,
+        role: FetcherRole,
         pair: &'t Pair,
     ) -> Self {
         let settings = FetchSettings::new(&context.config.load());
         let connector = context.storage.env().broker_connector(settings.socket);
-        let kind = if is_relay { "relay" } else { "fetcher" };
+        let kind = match role {
+            FetcherRole::Direct => "fetcher",
+            FetcherRole::Relay => "relay",
+        };
         let peer = Peer::new(connector, format!("broker-{}-{kind}-{number}", context.node_id), settings.timeout);
+
         let followed = FollowedPartitions::new(context.node_id, leader, settings.max_backoff);
-        let store = context.relay_store.get().filter(|_| is_relay).cloned();
-        Self {
-            context,
-            settings,
-            leader,
-            endpoint,
-            peer,
-            inbox: inboxes.of(is_relay),
-            store,
-            pair,
-            followed,
-            downloads: Downloads::default(),
-        }
+        let downloads = Downloads::default();
+        Self { context, settings, leader, endpoint, peer, inbox, role, pair, followed, downloads }
     }
 
     /// Runs until it is dropped.
-    async fn run(mut self) {
-        let (mut round, mut failures, leader) = (Round::default(), Failures::default(), self.leader);
+    pub(super) async fn run(mut self) {
+        let leader = self.leader;
+        let mut round = Round::default();
+        let mut failures = Failures::default();
         loop {
-            for (id, assignment) in self.inbox.take() {
-                self.downloads.cancel(id);
-                self.followed.assign(id, assignment);
+            self.update_session(&mut round);
+            if self.role == FetcherRole::Relay {
+                self.pair.set_relaying(!self.followed.session.is_empty());
             }
-            self.restart_downloaded();
-            self.followed.resume_due(&mut round.truncations);
-            self.truncate(&mut round);
-            self.followed.throttle(|| self.context.quota.is_exceeded(self.context.storage.env().monotonic()));
-            if self.store.is_some() {
-                self.pair.has_relayed.set(!self.followed.session.is_empty());
-            }
-            if self.pair.flushing.available_permits() == 0 {
-                drop(self.pair.flushing.acquire().await);
+
+            // No request is sent while the other fetcher waits for fsyncs.
+            if self.pair.is_flushing() {
+                drop(self.pair.flush_permit().await);
             }
             if self.followed.session.is_empty() {
                 Box::pin(self.idle()).await;
                 continue;
             }
+
             let fetched = self.fetch(&mut round).await;
             self.truncate(&mut round);
-            match fetched {
-                Ok(()) if failures.clear() => tracing::info!(%leader, "fetching from a leader succeeds again"),
-                Ok(()) => {}
-                Err(error) => {
-                    self.followed.session.restart();
-                    let (backoff, should_log) = failures.add(true, self.settings.max_backoff);
-                    if should_log {
-                        tracing::warn!(%leader, %error, "fetching from a leader fails; it will be retried");
-                    }
-                    self.pause(Some(Instant::now() + backoff)).await;
+
+            if let Err(error) = fetched {
+                // The leader may or may not have applied the request to its session.
+                self.followed.session.restart();
+                let (backoff, should_log) = failures.add(true, self.settings.max_backoff);
+                if should_log {
+                    tracing::warn!(%leader, %error, "fetching from a leader fails; it will be retried");
                 }
+                self.pause(Some(Instant::now() + backoff)).await;
+            } else if failures.clear() {
+                tracing::info!(%leader, "fetching from a leader succeeds again");
             }
         }
+    }
+
+    /// Decides which partitions the next request fetches.
+    #[inline]
+    fn update_session(&mut self, round: &mut Round) {
+        for (id, assignment) in self.inbox.take() {
+            self.downloads.cancel(id);
+            self.followed.assign(id, assignment);
+        }
+
+        self.restart_downloaded();
+        self.followed.resume_due(&mut round.truncations);
+        self.truncate(round);
+        self.followed.throttle(|| self.context.quota.is_exceeded(self.context.storage.env().monotonic()));
     }
 
     /// Waits for a partition to fetch. The leader judges a broker by its direct fetcher, so that one keeps polling while
     /// the relay fetcher works.
     async fn idle(&mut self) {
-        let has_relayed = &self.pair.has_relayed;
-        if has_relayed.get() {
-            let max_wait = self.max_wait();
-            let sent_at = Instant::now();
-            let request = FetchRequest { session_epoch: SESSIONLESS, ..FetchRequest::default() };
-            // The relay fetcher reports failures. A Kafka leader responds at once.
-            let is_served = self.send(request, RelayMode::Idle, Some(max_wait)).await.is_ok();
-            return self.pause(Some(sent_at + if is_served { max_wait } else { max_wait.min(POLL_BACKOFF) })).await;
+        let pair = self.pair;
+        match self.role {
+            FetcherRole::Relay => self.pause(self.followed.next_due()).await,
+            FetcherRole::Direct if pair.is_relaying() => self.poll_leader().await,
+            FetcherRole::Direct => tokio::select! {
+                biased;
+                () = self.pause(self.followed.next_due()) => {}
+                () = pair.until_relaying() => {}
+            },
         }
-        tokio::select! {
-            biased;
-            () = self.pause(self.followed.next_due()) => {}
-            () = poll_fn(|_| if has_relayed.get() { Poll::Ready(()) } else { Poll::Pending }) => {}
+    }
+
+    /// Sends a request without partitions, which only shows the leader that this broker is prompt.
+    async fn poll_leader(&mut self) {
+        let max_wait = self.max_wait();
+        let sent_at = Instant::now();
+        let request = FetchRequest { session_epoch: SESSIONLESS, ..FetchRequest::default() };
+        // A failure is not logged here, because the relay fetcher reports it.
+        let is_served = self.send(request, RelayMode::Idle, Some(max_wait)).await.is_ok();
+
+        // A Kafka leader responds at once, so the rest of the wait is spent here.
+        let interval = if is_served { max_wait } else { max_wait.min(POLL_BACKOFF) };
+        self.pause(Some(sent_at + interval)).await;
+    }
+
+    /// The store of a relay fetcher; `None` in a direct fetcher.
+    fn store(&self) -> Option<&Arc<dyn RelayStore>> {
+        match self.role {
+            FetcherRole::Direct => None,
+            FetcherRole::Relay => self.context.relay_store.get(),
         }
     }
 
@@ -234,7 +229,7 @@ impl<'t> Fetcher<'t> {
     async fn fetch(&mut self, round: &mut Round) -> Result<(), RpcError> {
         // The first request of a session does not wait, so that a series of metadata changes can't stop replication.
         let max_wait = (!self.followed.session.is_new()).then(|| self.max_wait());
-        let mode = match &self.store {
+        let mode = match self.store() {
             None => RelayMode::Off,
             Some(store) if store.is_usable(self.leader) => RelayMode::Pointers,
             Some(_) => RelayMode::Fallback,
@@ -244,21 +239,25 @@ impl<'t> Fetcher<'t> {
             self.followed.session.restart();
             return Ok(());
         };
+
         let decoded = response.decode()?;
-        let relayed = match &self.store {
+        let relayed = match self.store() {
             Some(store) if !decoded.pointers.is_empty() => Some(store.download(self.leader, &decoded.pointers).await),
             _ => None,
         };
         self.receive(decoded, relayed, round)?;
         drop(response);
+
+        // The next request acknowledges the appended records, so it must wait for their fsyncs.
         if !round.flushing.is_empty() {
-            let _permit = self.pair.flushing.acquire().await;
+            let _permit = self.pair.flush_permit().await;
             for (partition, leader_epoch) in round.flushing.drain(..) {
                 if let Err(error) = partition.follower().wait_for_flush(leader_epoch).await {
                     self.followed.fail((partition.topic.id, partition.index), &error.into());
                 }
             }
         }
+
         if round.out_of_range.is_empty() && round.moved.is_empty() && round.compacted.is_empty() {
             Ok(())
         } else {
@@ -266,6 +265,7 @@ impl<'t> Fetcher<'t> {
         }
     }
 
+    /// How long the leader may hold a request. The wait ends when a delayed partition is due.
     fn max_wait(&self) -> Duration {
         let until_due = self.followed.next_due().map(|due| due.saturating_duration_since(Instant::now()));
         self.settings.max_wait.min(until_due.unwrap_or(Duration::MAX))
@@ -282,7 +282,9 @@ impl<'t> Fetcher<'t> {
         request.relay = mode as i8;
         request.max_wait_ms =
             i32::try_from(max_wait.unwrap_or_default().as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
-        (request.min_bytes, request.max_bytes) = (self.settings.min_bytes, self.settings.response_max_bytes);
+        request.min_bytes = self.settings.min_bytes;
+        request.max_bytes = self.settings.response_max_bytes;
+
         let replica_id = self.context.node_id.0;
         if version >= REPLICA_STATE_VERSION {
             let replica_epoch = BrokerEpoch::to_wire((self.context.broker_epoch)());
@@ -290,6 +292,10 @@ impl<'t> Fetcher<'t> {
         } else {
             request.replica_id = replica_id;
         }
+
+        // The leader holds the request until its partitions have records, which would delay a new partition.
+        // But abandoning it restarts the session, so a few partitions rather wait for a large session's short
+        // request.
         let abandoned = async {
             let ends_soon = max_wait <= Some(MAX_JOIN_DELAY);
             self.inbox.assigned_enough(|changes| !ends_soon || self.followed.session.is_worth_restart(changes)).await;
@@ -316,12 +322,16 @@ impl<'t> Fetcher<'t> {
             self.peer.note_outcome(false);
             return Err(ErrorCode(response.error_code).into());
         }
+
+        // If all partitions keep failing, the peer reconnects: the leader's name may have led to another node.
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        self.peer
-            .note_outcome(response.responses.is_empty() || partitions.any(|it| it.error_code == ErrorCode::NONE.0));
+        let is_success = response.responses.is_empty() || partitions.any(|it| it.error_code == ErrorCode::NONE.0);
+        self.peer.note_outcome(is_success);
         self.followed.session.advance(response.session_id);
+
         let now_ms = env.now_ms();
-        (round.throttled_bytes, round.has_appended) = (0, false);
+        round.throttled_bytes = 0;
+        round.has_appended = false;
         for topic in &response.responses {
             for data in &topic.partitions {
                 let id = (topic.topic_id, data.partition_index);
@@ -332,6 +342,7 @@ impl<'t> Fetcher<'t> {
             }
         }
         response.recycle();
+
         if round.throttled_bytes > 0 {
             self.context.quota.record(round.throttled_bytes, env.monotonic());
         }
@@ -343,12 +354,15 @@ impl<'t> Fetcher<'t> {
         if round.truncations.is_empty() {
             return;
         }
+
         let requests = std::mem::take(&mut round.truncations);
         let results = self.context.storage.truncate(&self.context.replicas, &requests);
         for (TruncationRequest { partition, .. }, result) in requests.iter().zip(results) {
             let id = (partition.topic.id, partition.index);
             match result {
-                Ok(()) => _ = self.followed.resume(id),
+                Ok(()) => {
+                    self.followed.resume(id);
+                }
                 Err(error) => self.followed.fail(id, &error.into()),
             }
         }
@@ -358,9 +372,16 @@ impl<'t> Fetcher<'t> {
     fn restart_downloaded(&mut self) {
         for (Restart { partition, from, log_start }, state) in self.downloads.take_finished() {
             let Context { storage, replicas, .. } = &*self.context;
-            let restart = |state| Ok(storage.restart_follower(replicas, &partition, &from, &state, log_start)?);
-            match state.map_err(PartitionError::RemoteTier).and_then(restart) {
-                Ok(()) => _ = self.followed.resume(partition.id()),
+            let restarted = match state {
+                Ok(state) => {
+                    storage.restart_follower(replicas, &partition, &from, &state, log_start).map_err(Into::into)
+                }
+                Err(error) => Err(PartitionError::RemoteTier(error)),
+            };
+            match restarted {
+                Ok(()) => {
+                    self.followed.resume(partition.id());
+                }
                 Err(error) => self.followed.fail(partition.id(), &error),
             }
         }
@@ -393,6 +414,7 @@ impl<'t> Fetcher<'t> {
         let mut moved = std::mem::take(&mut round.moved);
         let ends = self.leader_offsets().list(&partitions, LATEST).await?;
         let starts = self.leader_offsets().list(&partitions, EARLIEST).await?;
+
         for ((partition, from), range) in partitions.into_iter().zip(starts.into_iter().zip(ends)) {
             let truncation = match range {
                 (Err(code), _) | (_, Err(code)) => Err(code),
@@ -401,6 +423,7 @@ impl<'t> Fetcher<'t> {
                 // The leader's log has grown past the fetch offset since.
                 _ => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
             };
+
             match truncation {
                 Ok(Truncation::LeaderStart(_)) if self.context.skips_copied(&partition, &from) => {
                     moved.push((partition, from))
@@ -409,6 +432,7 @@ impl<'t> Fetcher<'t> {
                 Err(code) => self.followed.fail(partition.id(), &PartitionError::Leader(code)),
             }
         }
+
         self.start_downloads(moved, round).await
     }
 
@@ -421,26 +445,32 @@ impl<'t> Fetcher<'t> {
         const MOVED: ErrorCode = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
         let context = Arc::clone(&self.context);
         let Some(remote_tier) = context.remote_tier.get() else {
-            moved.iter().for_each(|(partition, _)| self.followed.fail(partition.id(), &PartitionError::Leader(MOVED)));
+            for (partition, _) in &moved {
+                self.followed.fail(partition.id(), &PartitionError::Leader(MOVED));
+            }
             return Ok(());
         };
+
         let skips_copied = Vec::from_iter(moved.iter().map(|(partition, from)| context.skips_copied(partition, from)));
         let starts = self.leader_offsets().tiered_starts(&moved, &skips_copied).await?;
         for ((partition, from), start) in moved.into_iter().zip(starts) {
             match start {
                 Ok(TieredStart { log_start, last_remote: Some(last) }) => {
                     self.followed.unschedule(partition.id());
-                    let state = match partition.tiering().has_diverged_remotely() {
-                        true => remote_tier.state_within(&partition, last.epoch, last.offset),
-                        false => remote_tier.state_after(&partition, last.epoch, last.offset),
+                    let state = if partition.tiering().has_diverged_remotely() {
+                        remote_tier.state_within(&partition, last.epoch, last.offset)
+                    } else {
+                        remote_tier.state_after(&partition, last.epoch, last.offset)
                     };
                     self.downloads.add(Restart { partition, from, log_start }, state);
                 }
+                // No remote segment precedes the first record to fetch, so there is no state to download.
                 Ok(TieredStart { log_start, .. }) if log_start > from.offset => {
                     let truncation = Truncation::LeaderStart(log_start);
                     round.truncations.push(TruncationRequest { partition, from, truncation });
                 }
-                other => self.followed.fail(partition.id(), &PartitionError::Leader(other.err().unwrap_or(MOVED))),
+                Ok(_) => self.followed.fail(partition.id(), &PartitionError::Leader(MOVED)),
+                Err(code) => self.followed.fail(partition.id(), &PartitionError::Leader(code)),
             }
         }
         Ok(())

@@ -38,6 +38,7 @@ impl FollowedPartitions {
             self.probes.remove(&id);
             return end;
         }
+
         let earlier = self.probes.get(&id).filter(|probes| probes.end.offset == end.offset);
         let search = earlier.map_or(ForkSearch::Last(end.offset - 1), |probes| probes.search);
         self.probes.insert(id, Probes { end, search });
@@ -50,18 +51,20 @@ impl FollowedPartitions {
         let Probes { end, search } = self.probes[&id];
         let code = ErrorCode(data.error_code);
         let records = data.records.map_or(&[][..], |records| records.bytes());
+        // The search has ended without a fork, so this response is for the log's end.
         let Some(probe) = search.probe() else {
             self.probes.remove(&id);
             return self.apply(id, end, data, records, now_ms, round);
         };
+
         let partition = Arc::clone(&self.followed(id).partition);
-        let is_cut_short = matches!(
+        let lacks_batch = matches!(
             milena_records::batches(records).next(),
             None | Some(Err(milena_records::BatchError::Truncated { .. }))
         );
         // Only a divergence from the log's real end truncates it: the leader may need the last record for a repair.
         let is_served = code == ErrorCode::NONE && data.diverging_epoch.epoch < 0;
-        if is_served && is_cut_short && (records.is_empty() || round.has_appended) {
+        if is_served && lacks_batch && (records.is_empty() || round.has_appended) {
             // Either the response was full or throttled, or the leader's log ends at the probe.
             if Offset(data.high_watermark) <= probe {
                 round.out_of_range.push((partition, end));
@@ -71,11 +74,13 @@ impl FollowedPartitions {
         if code != ErrorCode::NONE && !UNREADABLE.contains(&code) {
             return self.fail(id, &PartitionError::Leader(code));
         }
-        round.has_appended |= !is_cut_short;
+        round.has_appended |= !lacks_batch;
+
         let own = partition.log().read_batch(probe).unwrap_or_default();
         let pair = batch_at(&own, probe).zip(batch_at(records, probe));
         let likeness = pair.map_or(Likeness::Unknown, |(own, leaders)| compare(&own, &leaders));
         let start = partition.log().local_log_start_offset().max(Offset(data.log_start_offset));
+
         self.probes.remove(&id);
         match (search.advance(likeness, start), pair) {
             (ForkSearch::Found(offset), _) => {
@@ -85,6 +90,7 @@ impl FollowedPartitions {
                     truncation: Truncation::Fork(offset),
                 });
             }
+            // The last batches are equal, and the rest of the response continues the log.
             (ForkSearch::NotFound, Some((_, last))) if likeness == Likeness::Same => {
                 self.apply(id, end, data, &records[last.size()..], now_ms, round);
             }
