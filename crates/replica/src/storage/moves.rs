@@ -294,7 +294,7 @@ impl Storage {
                     self.assign_current_directory(partition);
                     self.delete_after(path, partition.settings().file_delete_delay_ms);
                 }
-                // The future replica has fallen too far behind.
+                // The future replica has fallen too far behind, or lacks a new `*.cut` file.
                 Ok(None) => self.mover.queue(replica_move),
                 Err(error) => {
                     tracing::error!(%partition, %error, "a move can't be completed");
