@@ -1,7 +1,8 @@
 //! A follower's changes to its log: appending the leader's batches, and truncating what the leader lacks.
 //!
 //! Each change answers a fetch from some [`FetchPosition`]. It is applied only if, under the log's lock, the partition
-//! still follows in that leader epoch and its log still ends there.
+//! still follows in that leader epoch and its log still ends there. `removal.rs` decides whether truncated records may
+//! be dropped.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use tokio::sync::Notify;
 use super::removal::{Deletion, Fate, Reason, Target, TruncationError};
 use super::{CommitListener, Partition};
 
-/// What a follower tells the leader about its log.
+/// The state of a follower's log, as its Fetch reports it to the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchPosition {
     /// The epoch of the leader that is followed.
@@ -108,29 +109,37 @@ impl Partition {
             self.fail_if_poisoned(&log);
             return Err(error.into());
         }
+
         // A response that is empty because of its size limit does not show that there is space.
         if !fetched.batches.is_empty() || from.offset >= fetched.high_watermark {
             self.clear_disk_full();
         }
         let lag = fetched.high_watermark.saturating_since(log.log_end_offset());
         self.traffic().count_replicated(fetched.batches.bytes().len(), lag);
+
         // A new leader's high watermark may lag behind the one that its predecessor has sent.
         let high_watermark = fetched.high_watermark.min(log.log_end_offset()).max(self.high_watermark());
         self.publish_offsets(&mut log, high_watermark);
         if fetched.log_start > log.log_start_offset() {
             self.advance_start_of(&mut log, fetched.log_start, Deletion::Replicated).expect("any replica may follow");
         }
+
         if log.log_end_offset() >= fetched.high_watermark {
             log.note_caught_up(now_ms);
+            // The log now has all committed records, so it could lead without a remote check. If the mark can't be
+            // removed, the next response retries that.
+            if log.needs_remote_check()
+                && let Err(error) = log.set_needs_remote_check(false)
+            {
+                self.note_error(&error);
+            }
         }
-        if log.needs_remote_check() && log.log_end_offset() >= fetched.high_watermark {
-            // The next response retries it.
-            log.set_needs_remote_check(false).unwrap_or_else(|error| self.note_error(&error));
-        }
+
         let after = self.after_append(&mut log);
         let awaits_flush = log.config().flush_messages < i64::MAX && self.settings().follower_awaits_flush;
         let next = (FetchPosition::of(&log, from.leader_epoch), awaits_flush);
         drop(log);
+
         self.flushes().request_due(&after);
         self.waiters.wake();
         Ok(next)
@@ -143,21 +152,25 @@ impl<'a> FollowerView<'a> {
         Ok(FetchPosition::of(&*self.lock(leader_epoch)?, leader_epoch))
     }
 
+    /// Locks the log, if the partition still follows in `leader_epoch` and its log may be changed.
     fn lock(self, leader_epoch: LeaderEpoch) -> Result<MutexGuard<'a, Log>, FollowerError> {
         let partition = self.partition;
         let log = partition.log.lock();
         if partition.is_retired() || partition.is_leader() || partition.leader_epoch() != leader_epoch {
             return Err(FollowerError::Superseded);
         }
+
         partition.fail_if_poisoned(&log);
         partition.check_online()?;
         partition.checkpoints().check_current(&log)?;
         Ok(log)
     }
 
+    /// Locks the log to apply the response to a fetch at `from`, if the log still ends there.
     pub(super) fn lock_at(self, from: &FetchPosition) -> Result<MutexGuard<'a, Log>, FollowerError> {
         let log = self.lock(from.leader_epoch)?;
         let now = FetchPosition::of(&log, from.leader_epoch);
+
         // Retention may have raised the log start offset, and dropped the last epoch with the last record.
         let is_same = now.offset == from.offset && (now.last_epoch == from.last_epoch || now.last_epoch.is_none());
         if is_same { Ok(log) } else { Err(FollowerError::Superseded) }
@@ -165,15 +178,22 @@ impl<'a> FollowerView<'a> {
 
     /// Returns when the records that `flush.messages` requires on disk are fsynced.
     pub(crate) async fn wait_for_flush(self, leader_epoch: LeaderEpoch) -> Result<(), FollowerError> {
-        let awaits_flush = || self.lock(leader_epoch).map(drop).map(|()| self.partition.awaits_flush());
-        while awaits_flush()? {
+        while self.awaits_flush(leader_epoch)? {
             let listener = Arc::new(FlushListener::default());
             self.partition.add_listener(Arc::<FlushListener>::clone(&listener));
-            if awaits_flush()? {
+
+            // The flush may have ended before the listener was added.
+            if self.awaits_flush(leader_epoch)? {
                 listener.0.notified().await;
             }
         }
         Ok(())
+    }
+
+    /// Whether records wait for an fsync. Fails if the partition can no longer follow in `leader_epoch`.
+    fn awaits_flush(self, leader_epoch: LeaderEpoch) -> Result<bool, FollowerError> {
+        drop(self.lock(leader_epoch)?);
+        Ok(self.partition.awaits_flush())
     }
 
     /// Truncates the log and the future replica after a fetch at `from`. Marks the checkpoints that may now have too
@@ -181,6 +201,7 @@ impl<'a> FollowerView<'a> {
     pub(crate) fn truncate(self, from: &FetchPosition, truncation: Truncation) -> Result<(), FollowerError> {
         let log = self.lock_at(from)?;
         log.check_epochs_settled()?;
+
         let target = self.truncation_target(&log, truncation);
         let reason = if matches!(truncation, Truncation::Fork(_)) { Reason::Fork } else { Reason::Leader };
         self.truncate_and_unlock(log, target, reason)?;
@@ -205,6 +226,7 @@ impl<'a> FollowerView<'a> {
         drop(log);
 
         partition.waiters.wake();
+        // A truncation that has failed may have created `*.cut` files too.
         if !matches!(truncated, Ok(Fate::Drop)) && partition.check_online().is_ok() {
             partition.repair().check_kept_files();
         }
@@ -222,6 +244,7 @@ impl<'a> FollowerView<'a> {
         if !log.config().tiered || state.next_offset() <= from.offset {
             return Err(FollowerError::Superseded);
         }
+
         self.truncate_and_unlock(log, Target::AfterRemote { state, log_start }, Reason::Leader)?;
         self.partition.tiering().clear_divergence();
         tracing::info!(partition = %self.partition, from = from.offset.0, to = state.next_offset().0, "the log restarts after a remote segment");
@@ -231,6 +254,7 @@ impl<'a> FollowerView<'a> {
     fn truncation_target(self, log: &Log, truncation: Truncation) -> Target<'static> {
         match truncation {
             Truncation::DivergingEpoch(EpochEnd { epoch, end_offset }) => {
+                // The logs can agree only as far as both have that epoch.
                 Target::End(log.end_offset_for_epoch(epoch).map_or(end_offset, |own| own.end_offset.min(end_offset)))
             }
             Truncation::HighWatermark => Target::End(self.partition.high_watermark()),

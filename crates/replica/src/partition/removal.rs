@@ -1,7 +1,24 @@
 //! The only code that removes records from a hosted log, besides compaction and repair. `clippy.toml` bans the log's own
 //! methods for that in the rest of this crate, and other crates can only read a log.
 //!
-//! A caller states its target and its reason. [`DivergedRecords::fate`] decides what becomes of the records, and
+//! # When a follower may drop records
+//!
+//! At the **start** of its log, a follower deletes records when their retention has ended or the leader's log start
+//! offset has passed them, and never above its own high watermark (`removal/start.rs`).
+//!
+//! At the **end** of its log, a follower truncates when the leader's responses show that the logs differ: by a
+//! diverging epoch (KIP-595), by an offset out of range, or by other records in the same epoch. A log without epochs
+//! is truncated to its high watermark. The follower *drops* the truncated records only if they lie at or above its
+//! high watermark, and nothing suggests that they were committed, or acknowledged with acks=1 before a fencing.
+//! Otherwise it *keeps* them: they are quarantined in `*.cut` files, which no consumer reads and retention does not
+//! delete. `removal/tail.rs` has the exact rules, and an example with offsets.
+//!
+//! A follower **empties** its log when the leader has deleted the records at its fetch offset, or has them only in
+//! the remote tier. The same rules then decide whether the old log is dropped or kept.
+//!
+//! # The steps of a truncation
+//!
+//! A caller states its [`Target`] and its [`Reason`]. [`DivergedRecords::fate`] decides what becomes of the records.
 //! [`Partition::truncate`] checks them, reserves space, keeps and reports them, and updates what depends on the log.
 
 #![expect(clippy::disallowed_methods, reason = "this is the guard")]
@@ -24,11 +41,11 @@ pub(super) use tail::{Fate, Reason};
 /// What a log becomes.
 #[derive(Clone, Copy)]
 pub(super) enum Target<'a> {
-    /// It ends at this offset.
+    /// The log ends at this offset.
     End(Offset),
-    /// It is empty and starts at this offset, because the earlier ones are deleted.
+    /// The log is empty and starts at this offset, because the earlier ones are deleted.
     Start(Offset),
-    /// It has no local records, and continues after a remote segment.
+    /// The log has no local records, and continues after a remote segment.
     AfterRemote { state: &'a RemoteState, log_start: Offset },
 }
 
@@ -81,6 +98,7 @@ impl Target<'_> {
         }
     }
 
+    /// Whether the target is possible: an end must lie within the log, and a new start at or after its end.
     fn fits(self, log: &Log) -> bool {
         match self {
             Self::End(offset) => (Offset::ZERO..log.log_end_offset()).contains(&offset),
@@ -95,31 +113,34 @@ impl Partition {
     /// [stale](super::CheckpointView::is_stale). Unless the records were dropped, the caller
     /// [checks the kept files](super::RepairView::check_kept_files) after it has unlocked the log.
     pub(super) fn truncate(&self, log: &mut Log, target: Target<'_>, reason: Reason) -> Result<Fate, TruncationError> {
-        let mut tail = self.tail_for(log, target, reason);
-        if tail.fate() == Fate::Refuse {
-            return Err(TruncationError::Refused(tail.start));
+        let mut diverged = self.diverged_records(log, target, reason);
+        if diverged.fate() == Fate::Refuse {
+            return Err(TruncationError::Refused(diverged.start));
         }
 
-        if tail.start < log.log_end_offset() {
-            let checked = self.repair().check_before_truncation(log, tail.start);
-            // Only a follower can wait for a repair. Otherwise the damaged batches are kept with the tail.
+        if diverged.start < log.log_end_offset() {
+            let checked = self.repair().check_before_truncation(log, diverged.start);
+            // Only a follower can wait for a repair. Otherwise the damaged batches are kept with the records.
             if reason.is_from_leader() {
                 checked?;
             }
-            tail.follows_hole = log.before_holes(tail.start) < tail.start;
+            diverged.follows_hole = log.before_holes(diverged.start) < diverged.start;
         }
 
-        let fate = tail.fate();
+        // The fate is decided again, because the check may have found a hole.
+        let fate = diverged.fate();
         if fate == Fate::Drop {
-            assert!(tail.start >= tail.high_watermark, "{self} would drop committed records: {tail:?}");
+            assert!(diverged.start >= diverged.high_watermark, "{self} would drop committed records: {diverged:?}");
         } else {
             // The histories may have parted anywhere among the offsets that cannot be compared.
-            let from = if tail.start <= target.comparable_from() { log.local_log_start_offset() } else { tail.start };
-            self.keep_from(log, from, tail)?;
+            let from =
+                if diverged.start <= target.comparable_from() { log.local_log_start_offset() } else { diverged.start };
+            self.keep_from(log, from, diverged)?;
         }
 
         let from = log.log_end_offset().0;
         match target {
+            // Keeping the records has already truncated the log.
             Target::End(_) if fate != Fate::Drop => {}
             Target::End(offset) => {
                 self.apply_truncation(log, |log| log.truncate_to(offset).map(drop))?;
@@ -131,14 +152,17 @@ impl Partition {
                 log.restart_from_remote(state, log_start)
             })?,
         }
+
         self.space().end_wait(Work::Cut);
         Ok(fate)
     }
 
-    fn tail_for(&self, log: &Log, target: Target<'_>, reason: Reason) -> DivergedRecords {
+    /// Collects the facts that decide the fate of the records. `follows_hole` is known only after a check of the log.
+    fn diverged_records(&self, log: &Log, target: Target<'_>, reason: Reason) -> DivergedRecords {
         let end = log.log_end_offset();
         let divergence = target.divergence(log);
         let start = divergence.unwrap_or(end);
+
         DivergedRecords {
             reason,
             start,
@@ -156,14 +180,15 @@ impl Partition {
         }
     }
 
-    /// The leader epoch before a tail. The epochs that a mirror has skipped are no sign of an unclean election.
+    /// The leader epoch of the record before `offset`. The epochs that a mirror has skipped are no sign of an unclean
+    /// election.
     fn epoch_before(&self, log: &Log, offset: Offset) -> Option<LeaderEpoch> {
         let first_copied = self.settings().mirror.as_ref().map(|mirror| mirror.foreign_epochs.end);
         log.epoch_for_offset(offset - 1).max(first_copied.filter(|first| Some(*first) <= log.epoch_for_offset(offset)))
     }
 
     /// Moves the records from `offset` on to `*.cut` files, and reports them.
-    fn keep_from(&self, log: &mut Log, offset: Offset, tail: DivergedRecords) -> Result<(), TruncationError> {
+    fn keep_from(&self, log: &mut Log, offset: Offset, diverged: DivergedRecords) -> Result<(), TruncationError> {
         // The producer state at a remote offset is unknown, so the replica begins like a new one.
         let remote = log.log_start_offset()..log.local_log_start_offset();
         let is_remote = remote.contains(&offset) && log.config().tiering.is_some();
@@ -178,12 +203,12 @@ impl Partition {
             log.truncate_committed(kept_from).map(drop)
         })?;
 
-        let from = tail.end.0;
+        let from = diverged.end.0;
         let to = if is_remote { offset } else { log.log_end_offset() };
-        if tail.fate() == Fate::ReportLost {
-            tracing::warn!(partition = %self, from, to = to.0, high_watermark = tail.high_watermark.0, "the log is truncated below its high watermark: the records are kept in *.cut files");
-            self.repair().report_loss(to..tail.high_watermark);
-        } else if tail.reason == Reason::Rejoin {
+        if diverged.fate() == Fate::ReportLost {
+            tracing::warn!(partition = %self, from, to = to.0, high_watermark = diverged.high_watermark.0, "the log is truncated below its high watermark: the records are kept in *.cut files");
+            self.repair().report_loss(to..diverged.high_watermark);
+        } else if diverged.reason == Reason::Rejoin {
             tracing::warn!(partition = %self, from, to = to.0, "the log is truncated to rejoin a mirror: the records are kept in *.cut files");
         } else {
             tracing::warn!(partition = %self, from, to = to.0, "truncated records that may have been acknowledged: they are kept in *.cut files");
@@ -227,6 +252,8 @@ impl Partition {
         if let Some(future) = &future {
             future.rewind_to(end);
         }
+
+        // Compaction never covers the active segment, and the truncation may have made a compacted one active.
         let active = log.segment_base_offsets().last();
         let is_dirty_again = self.compaction().cleaned_to() > active;
         if is_dirty_again {

@@ -54,7 +54,8 @@ impl Deletion {
 }
 
 impl Partition {
-    /// Raises the log start offset towards `offset`, and returns it. It is durable with the next log start checkpoint.
+    /// Raises the log start offset towards `offset`, and returns the new one, which is durable with the next log start
+    /// checkpoint.
     ///
     /// # Errors
     /// If the reason does not allow this replica to delete those records.
@@ -100,6 +101,7 @@ impl Partition {
         let removed = log.remove_segments(removal, deleted);
         self.publish_log_start(&mut log);
         drop(log);
+
         if self.log_start_offset() != before {
             self.waiters.wake();
         }

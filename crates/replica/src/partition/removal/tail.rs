@@ -1,4 +1,36 @@
-//! Decides what becomes of the records that a truncation removes.
+//! Decides what becomes of the records that a truncation removes: a replica drops them, or keeps them in `*.cut` files.
+//!
+//! A clean election chooses a leader that has every committed record, so records that this leader lacks were never
+//! committed and may be dropped. Each rule that keeps records is a reason to doubt that. The first rule that
+//! matches applies:
+//!
+//! | Case | [`Fate`] |
+//! |---|---|
+//! | The target does not fit the log, or the replica leads and this is no rejoin | `Refuse` |
+//! | The log has no records, or the remote tier has them all | `Drop` |
+//! | A mirror's rejoin truncates the records, or they are from an epoch before the last rejoin | `Keep` |
+//! | The records begin below this replica's high watermark | `ReportLost` |
+//! | The leader has other records in the same epoch, or its epoch is below that of the last record | `Keep` |
+//! | The remote tier contradicts the records of an elected replica | `Keep` |
+//! | Damaged batches precede the records, and must go with them | `Keep` |
+//! | This replica had acknowledged records with acks=1 when a fencing ended its leadership | `Keep` |
+//! | There may have been an unclean election since the preceding record | `Keep` |
+//! | Any other | `Drop` |
+//!
+//! The high watermark alone cannot decide, because a follower learns of a commit later than the leader. So the
+//! controller marks an unclean election by a *step*: it raises the leader epoch by 1,000. [`may_span_step`] takes a
+//! rise of 500 or more for one.
+//!
+//! # Example
+//!
+//! A follower has the offsets 0 to 119, all of leader epoch 4, and its high watermark is 100. It fetches from 120, and
+//! a new leader responds with the offset at which epoch 4 ends in its own log.
+//!
+//! | New leader's epoch | Epoch 4 ends at | Result |
+//! |---|---|---|
+//! | 5 | 110 | 110 to 119 are dropped: the election was clean, so they were never committed |
+//! | 1004 | 110 | 110 to 119 are kept: the old leader may have committed them without this follower's knowledge |
+//! | 1004 | 90 | 90 to 119 are kept, and 90 to 99 are reported as lost: they are known to be committed |
 
 use milena_metadata::may_span_step;
 use milena_types::{LeaderEpoch, Offset};
@@ -10,7 +42,7 @@ pub(in crate::partition) enum Reason {
     Leader,
     /// The leader has other records in the same epoch.
     Fork,
-    /// An operator has given the records up, so that the topic is a mirror again.
+    /// An operator makes the topic a mirror again, and its source lacks the records.
     Rejoin,
     /// The remote tier is ahead of this elected replica.
     RemoteCheck,
@@ -26,23 +58,26 @@ impl Reason {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct DivergedRecords {
     pub reason: Reason,
-    /// Equal to `end` if that history has deleted all their offsets, so that they cannot be compared.
+    /// The first offset to remove. Equal to `end` if the next history has deleted all offsets of the log, so that they
+    /// cannot be compared.
     pub start: Offset,
+    /// The log end offset.
     pub end: Offset,
     /// The target is possible for this log.
     pub fits: bool,
     pub is_leader: bool,
     /// The log has no records, or the remote tier has them all.
     pub is_empty: bool,
-    /// This replica's. It lags, by up to a checkpoint's interval after a crash.
+    /// This replica's high watermark. It lags, by up to a checkpoint's interval after a crash.
     pub high_watermark: Offset,
-    /// The leader epoch of the record before them, if it is known. Their own epochs may be from a history that a
-    /// rollback has lost, in which a step would hide the leader's.
+    /// The leader epoch of the record before `start`, if it is known. The later records' epochs may be from a history
+    /// that a rollback has lost, in which a step would hide the leader's.
     pub previous_epoch: Option<LeaderEpoch>,
     /// The leader epoch of the last record, if its format has one.
     pub last_epoch: Option<LeaderEpoch>,
+    /// The partition's current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Damaged batches before `start` go with them, because a log cannot end in a hole.
+    /// Damaged batches before `start` go with the records, because a log cannot end in a hole.
     pub follows_hole: bool,
     /// The end of the records that this replica had acknowledged with acks=1 when it was deposed early.
     pub keep_to: Offset,
@@ -50,40 +85,45 @@ pub(super) struct DivergedRecords {
     pub rejoined_in: Option<LeaderEpoch>,
 }
 
+/// What becomes of [`DivergedRecords`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::partition) enum Fate {
     /// Every leader since had all committed records, so these were never committed, are deleted, or are remote.
     Drop,
-    /// They may have been acknowledged, and move to `*.cut` files.
+    /// The records may have been acknowledged, and move to `*.cut` files.
     Keep,
-    /// Some are known to be committed. They move to `*.cut` files, and the loss is reported.
+    /// Some records are known to be committed. All move to `*.cut` files, and the loss is reported.
     ReportLost,
     /// The log stays as it is.
     Refuse,
 }
 
 impl DivergedRecords {
+    /// Applies the rules in the table of this module, in their order.
     pub(super) fn fate(self) -> Fate {
         // A rejoin precedes the replica's next role.
         if !self.fits || (self.is_leader && self.reason != Reason::Rejoin) {
             return Fate::Refuse;
         }
 
+        if self.is_empty {
+            return Fate::Drop;
+        }
+        // A rejoin removes committed records on purpose, so they are not reported as lost.
+        if self.reason == Reason::Rejoin || self.last_epoch < self.rejoined_in {
+            return Fate::Keep;
+        }
+        if self.start < self.high_watermark {
+            return Fate::ReportLost;
+        }
+
+        // An epoch is written twice, or the leader's is lower than a record's, when the cluster has lost its history.
+        let is_rolled_back = self.reason == Reason::Fork || self.last_epoch > Some(self.leader_epoch);
         // No leader vouches that the records beside a remote segment were never committed.
         let is_unvouched = self.reason == Reason::RemoteCheck && self.start < self.end;
-        let is_rolled_back = self.reason == Reason::Fork || self.last_epoch > Some(self.leader_epoch);
-        if self.is_empty {
-            Fate::Drop
-        } else if self.reason == Reason::Rejoin || self.last_epoch < self.rejoined_in {
-            Fate::Keep
-        } else if self.start < self.high_watermark {
-            Fate::ReportLost
-        } else if is_rolled_back
-            || is_unvouched
-            || self.follows_hole
-            || self.start < self.keep_to
-            || may_span_step(self.previous_epoch.unwrap_or(LeaderEpoch(0)), self.leader_epoch)
-        {
+        let was_acknowledged = self.start < self.keep_to;
+        let may_be_unclean = may_span_step(self.previous_epoch.unwrap_or(LeaderEpoch(0)), self.leader_epoch);
+        if is_rolled_back || is_unvouched || self.follows_hole || was_acknowledged || may_be_unclean {
             Fate::Keep
         } else {
             Fate::Drop
