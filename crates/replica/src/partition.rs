@@ -168,6 +168,7 @@ impl Partition {
         flusher: &Arc<Flusher>,
     ) -> Self {
         static OPENED: AtomicUsize = AtomicUsize::new(1);
+
         Self {
             traffic: traffic::TrafficState::new(&flusher.metrics, &topic.name),
             topic,
@@ -247,11 +248,16 @@ impl Partition {
         now_ms: i64,
     ) -> Result<(Appended, CommitTicket), AppendError> {
         self.check_min_isr().map_err(|_| AppendError::NotEnoughReplicas)?;
+
+        let bytes = batch.len();
         let admit = |_: &Log| self.require_epoch(leader_epoch);
-        self.append_with(Writer::Cluster, batch.len(), admit, |log, epoch| {
-            log.append_as_coordinator(batch, guard, epoch, now_ms)
-        })
-        .inspect(|(appended, _)| self.traffic().count_appended(&[batch], appended))
+        let append = |log: &mut Log, epoch| log.append_as_coordinator(batch, guard, epoch, now_ms);
+
+        let result = self.append_with(Writer::Cluster, bytes, admit, append);
+        if let Ok((appended, _)) = &result {
+            self.traffic().count_appended(&[batch], appended);
+        }
+        result
     }
 
     /// Starts verifying a transaction with its coordinator, which must precede its first batch. Pass the guard with
@@ -281,12 +287,16 @@ impl Partition {
             return Ok(Ok(ticket));
         }
         self.check_min_isr().map_err(|_| AppendError::NotEnoughReplicas)?;
+
         let admit = |_: &Log| {
-            leader_epoch.map_or(Ok(()), |epoch| self.require_epoch(epoch))?;
+            if let Some(epoch) = leader_epoch {
+                self.require_epoch(epoch)?;
+            }
             self.mirror().check_takes_markers()
         };
-        let (appended, ticket) =
-            self.append_with(Writer::Cluster, 0, admit, |log, epoch| log.append_marker(marker, epoch, now_ms))?;
+        let append = |log: &mut Log, epoch| log.append_marker(marker, epoch, now_ms);
+
+        let (appended, ticket) = self.append_with(Writer::Cluster, 0, admit, append)?;
         Ok(appended.map(|_| ticket))
     }
 
@@ -341,6 +351,7 @@ impl Partition {
             self.waiters.wake_for(Interest::Append);
         }
 
+        // The broker looks for followers that hold up a commit only in the listed partitions.
         if self.role.high_watermark_limit() < ticket.end_offset {
             self.list_as_uncommitted();
         }
@@ -372,13 +383,13 @@ impl Partition {
         self.log.observe()
     }
 
-    /// The log's mutex, for callers that lock it repeatedly. It leaves an idle partition idle, so a caller
+    /// The log's mutex, for callers that lock it repeatedly. Such a lock leaves an idle partition idle, so a caller
     /// that has changed the log must [lock](Self::log) it once more.
     pub(crate) fn log_mutex(&self) -> &Mutex<Log> {
         self.log.untracked()
     }
 
-    /// Locks the log to read it, unless that takes longer than `timeout`. It leaves an idle partition idle.
+    /// Locks the log to read it, unless that takes longer than `timeout`. An idle partition stays idle.
     pub fn try_log_for(&self, timeout: Duration) -> Option<impl Deref<Target = Log>> {
         self.log_mutex().try_lock_for(timeout)
     }
@@ -413,39 +424,45 @@ impl Partition {
             return Ok(());
         }
         self.check_online()?;
+
         log.roll_below(base + 1, self.flusher.now_ms()).inspect_err(|error| self.note_error(error))?;
         drop(log);
+
         self.flushes().flush_finished_soon();
         Ok(())
     }
 
     /// Applies new settings.
     pub fn set_settings(self: &Arc<Self>, settings: Arc<PartitionSettings>) {
-        let timed = settings.log.flush_ms < i64::MAX;
-        let (before, unflushed) = {
-            let mut log = self.log.lock();
-            log.set_config(Arc::clone(&settings.log));
-            self.publish_log_start(&mut log);
-            if let Some(future) = self.log_move().future() {
-                future.log_mut().set_config(Arc::clone(&settings.log));
-            }
-            let before = self.settings.swap(Arc::clone(&settings));
-            self.mirror().publish_read_only();
-            if before.has_relay != settings.has_relay {
-                self.relay().reset(&log);
-                self.waiters.wake();
-            }
-            (before, log.flushed_to() < log.log_end_offset())
-        };
+        let mut log = self.log.lock();
+        log.set_config(Arc::clone(&settings.log));
+        self.publish_log_start(&mut log);
+        if let Some(future) = self.log_move().future() {
+            future.log_mut().set_config(Arc::clone(&settings.log));
+        }
+
+        // Appends read the mirror's and the relay's state under the log's lock, so both change under it.
+        let before = self.settings.swap(Arc::clone(&settings));
+        self.mirror().publish_read_only();
+        if before.has_relay != settings.has_relay {
+            self.relay().reset(&log);
+            self.waiters.wake();
+        }
+        let has_unflushed_records = log.flushed_to() < log.log_end_offset();
+        drop(log);
+
         if before.log.tiered && !settings.log.tiered {
             // The epoch checkpoint still covers the remote records.
             self.flushes().flush_finished_soon();
         }
         if before.min_isr != settings.min_isr {
+            // The ISR is the same, but the limit that it sets for the high watermark must be computed again.
             self.change_leader(|_, _| ());
         }
         self.tiering().lead_if_untiered();
-        if timed && unflushed {
+
+        // Otherwise only the next append would register these records with the `flush.ms` timer.
+        if settings.log.flush_ms < i64::MAX && has_unflushed_records {
             self.flushes().watch();
         }
     }
@@ -458,9 +475,11 @@ impl Partition {
 
     /// Marks the partition as removed: appends fail, and waiters and listeners are notified.
     pub fn retire(&self) {
+        // Appends check the flag under this lock, so none is in progress once it is set.
         let log = self.log.lock();
         self.retired.store(true, Ordering::Release);
         drop(log);
+
         self.directory().health.conditions.forget(self.id());
         self.traffic().end_hosting();
         self.waiters.wake();
@@ -481,10 +500,12 @@ impl Partition {
 
     /// The error code for requests to a removed partition.
     pub fn retired_error(&self) -> ErrorCode {
-        match self.directory().is_offline() {
-            true => ErrorCode::KAFKA_STORAGE_ERROR,
-            false if self.reassigned.load(Ordering::Acquire) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        if self.directory().is_offline() {
+            ErrorCode::KAFKA_STORAGE_ERROR
+        } else if self.reassigned.load(Ordering::Acquire) {
+            ErrorCode::NOT_LEADER_OR_FOLLOWER
+        } else {
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
         }
     }
 
@@ -509,12 +530,18 @@ impl Partition {
 
     /// Notifies the listeners that the commit status may have changed outside of an append.
     fn notify_commit_listeners(&self) {
-        let listeners = match &*self.listeners.lock() {
-            listeners if listeners.is_empty() => return,
-            listeners => listeners.clone(),
-        };
-        for one in listeners.iter().filter(|one| !one.committed()) {
-            self.listeners.lock().retain(|other| !Arc::ptr_eq(one, other));
+        let registered = self.listeners.lock();
+        if registered.is_empty() {
+            return;
+        }
+        let listeners = registered.clone();
+        drop(registered);
+
+        for listener in &listeners {
+            let stays_subscribed = listener.committed();
+            if !stays_subscribed {
+                self.listeners.lock().retain(|other| !Arc::ptr_eq(listener, other));
+            }
         }
     }
 

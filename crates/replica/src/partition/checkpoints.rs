@@ -40,6 +40,7 @@ impl CheckpointView<'_> {
             Checkpoint::LogStart => log.log_start_needs_checkpoint().then(|| log.log_start_offset()),
             Checkpoint::Cleaner => partition.compaction().cleaned_to(),
         };
+
         let future = partition.log_move().future().map(|future| {
             let offset = match which {
                 Checkpoint::RecoveryPoint => future.log().recovery_point(),
@@ -50,6 +51,7 @@ impl CheckpointView<'_> {
             };
             Some((Arc::clone(&future.directory), offset))
         });
+
         [here.map(|offset| (Arc::clone(&partition.directory()), offset)), future.flatten()]
     }
 
@@ -61,12 +63,15 @@ impl CheckpointView<'_> {
 
     /// Records whether a checkpoint [is stale](Self::is_stale).
     pub(crate) fn set_stale(self, which: Checkpoint, is_stale: bool) {
-        match is_stale {
-            true => self.checkpoints.0.fetch_or(1 << which as u8, Ordering::AcqRel),
-            false => self.checkpoints.0.fetch_and(!(1 << which as u8), Ordering::AcqRel),
-        };
+        let bit = 1 << which as u8;
+        if is_stale {
+            self.checkpoints.0.fetch_or(bit, Ordering::AcqRel);
+        } else {
+            self.checkpoints.0.fetch_and(!bit, Ordering::AcqRel);
+        }
     }
 
+    /// Fails while any checkpoint [is stale](Self::is_stale).
     #[inline]
     pub(super) fn check_current(self, log: &Log) -> Result<(), LogError> {
         match self.checkpoints.0.load(Ordering::Acquire) {

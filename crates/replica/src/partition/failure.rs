@@ -51,6 +51,7 @@ impl Partition {
         }
         let is_io = matches!(error, LogError::Io { .. });
         *self.write_failures.last.lock() = is_io.then(|| (self.flusher.ticks_ms(), error.to_string()));
+
         self.note_error(error);
         self.resign_if_full(error);
         if self.is_replaceable() {
@@ -71,6 +72,7 @@ impl Partition {
         if self.log().is_poisoned() {
             return Some("its log has failed and takes no writes until the broker restarts".to_owned());
         }
+
         let (at_ms, error) = self
             .write_failures
             .last
@@ -91,9 +93,14 @@ impl Partition {
     pub fn note_error(&self, error: &LogError) {
         if self.flushes.has_failed() && self.is_replaceable() {
             self.directory().fail(error);
-        } else if !(self.repair().request_check_for(error) || (error.is_not_found() && self.is_retired())) {
-            self.directory().note_error(error);
+            return;
         }
+
+        let is_left_to_repair = self.repair().request_check_for(error);
+        if is_left_to_repair || (error.is_not_found() && self.is_retired()) {
+            return;
+        }
+        self.directory().note_error(error);
     }
 
     /// Call for an error that blocks appends. A follower on a full disk has the condition `DiskFull` until it appends
@@ -102,11 +109,13 @@ impl Partition {
         if !error.is_disk_full() {
             return;
         }
+
         if !self.is_leader() {
             self.set_condition(Condition::DiskFull, error.to_string());
             self.write_failures.is_full.store(true, Ordering::Release);
             return;
         }
+
         let directory = self.directory();
         directory.measure();
         if !directory.is_full() && self.is_replaceable() {

@@ -1,6 +1,24 @@
 //! When a partition is flushed, and what waits for the flush. An append that reaches `flush.messages` delays responses
 //! and the high watermark until everything up to it is fsynced, matching Kafka's synchronous flush. Nothing waits for
 //! other flushes.
+//!
+//! # States
+//!
+//! | State | A flush is requested | The flusher begins | The flush ends |
+//! |---|---|---|---|
+//! | `IDLE` | `QUEUED` | | |
+//! | `QUEUED` | no change | `RUNNING` | |
+//! | `RUNNING` | `AGAIN` | | `IDLE` |
+//! | `AGAIN` | no change | | `QUEUED` |
+//!
+//! # Example
+//!
+//! `flush.messages` is 3, and the log is fsynced up to its end at offset 100.
+//!
+//! 1. The offsets 100 and 101 are appended. No flush is due, so the high watermark may reach 102.
+//! 2. Offset 102 is the third record. A flush is queued, and the high watermark stays at or below 102.
+//! 3. While that flush runs, 103 to 105 are appended. The flush does not cover them, so the state becomes `AGAIN`.
+//! 4. The flush ends, and the high watermark may reach 103. After the second flush it may reach 106.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
@@ -33,7 +51,7 @@ pub(super) struct Flushes {
     overdue: AtomicBool,
     /// The next flush includes the active segment.
     with_active_segment: AtomicBool,
-    /// The next flush also includes it, and captures a resume point.
+    /// The next flush includes the active segment, and captures a resume point.
     with_resume_point: AtomicBool,
     /// Records below this offset are acknowledged and visible only once they are durable. Changes only under the log's
     /// lock.
@@ -83,9 +101,13 @@ impl Flushes {
 pub(super) struct AfterAppend {
     /// The high watermark advanced.
     pub(super) moved: bool,
+    /// The append has reached `flush.messages`.
     flush: bool,
+    /// A rolled segment is not flushed yet.
     rolled: bool,
+    /// The log requests a [preparation](Log::request_preparation).
     prepare: bool,
+    /// The `flush.ms` timer must begin to watch the partition.
     watch: bool,
 }
 
@@ -106,13 +128,18 @@ impl Partition {
     /// Advances the high watermark after an append, unless a flush must come first. The log must be locked.
     #[inline]
     pub(super) fn after_append(&self, log: &mut Log) -> AfterAppend {
-        let (end, flushed_to) = (log.log_end_offset(), log.flushed_to());
+        let end = log.log_end_offset();
+        let flushed_to = log.flushed_to();
+
+        // Records that a pending flush already covers do not count towards the next one.
         let mut must_flush_to = self.flushes.must_flush_to.load(Ordering::Relaxed);
         let due = end.saturating_since(flushed_to.max(must_flush_to)) >= log.config().flush_messages;
         if due {
             must_flush_to = end;
             self.flushes.must_flush_to.store(end, Ordering::Relaxed);
         }
+
+        // While any record waits for an fsync, the end of that flush advances the high watermark instead.
         let moved = must_flush_to <= flushed_to && self.advance_high_watermark(log, end);
         let watch = log.config().flush_ms < i64::MAX && !self.flushes.watched.load(Ordering::Relaxed);
         AfterAppend { moved, flush: due, rolled: log.needs_flush(), prepare: log.request_preparation(), watch }
@@ -125,14 +152,21 @@ impl Partition {
     pub fn flush(&self, with_active_segment: bool) -> Result<bool, LogError> {
         let begin = if with_active_segment { Log::begin_flush } else { Log::begin_flush_of_finished };
         let begun = begin(&mut self.log.lock())?;
+
+        // The fsync runs without the log's lock, so appends continue.
         if let Some(flush) = &begun {
             let _call = self.directory().calls.begin();
             self.flusher.timed(|| if self.is_flush_urgent() { flush.sync() } else { flush.sync_in_background() })?;
         }
+
         let mut log = self.log.lock();
-        if begun.is_some_and(|flush| !log.flushed(flush)) {
+        if let Some(flush) = begun
+            && !log.flushed(flush)
+        {
+            // The caller would flush again, which a removed partition does not need.
             return Ok(self.is_retired());
         }
+
         self.update_high_watermark(&mut log);
         if with_active_segment {
             self.flushes.last_ms.store(self.flusher.ticks_ms(), Ordering::Relaxed);
@@ -154,7 +188,8 @@ impl Partition {
     /// Advances the high watermark over the records that wait for no fsync, and returns whether it moved. The log
     /// must be locked.
     pub(super) fn update_high_watermark(&self, log: &mut Log) -> bool {
-        let (end, flushed_to) = (log.log_end_offset(), log.flushed_to());
+        let end = log.log_end_offset();
+        let flushed_to = log.flushed_to();
         let held = self.flushes.must_flush_to.load(Ordering::Relaxed) > flushed_to;
         let written_to = if held { self.offsets.written_to().max(flushed_to) } else { end };
         self.advance_high_watermark(log, written_to)
@@ -224,6 +259,7 @@ impl FlushView<'_> {
         let flush_ms = self.partition.settings().log.flush_ms;
         let late = ticks_ms.saturating_sub(self.flushes.last_ms.load(Ordering::Relaxed)) >= flush_ms;
         let done = late || flush_ms == i64::MAX || self.partition.is_retired();
+
         if done {
             self.flushes.watched.store(false, Ordering::Release);
         }
@@ -239,13 +275,22 @@ impl FlushView<'_> {
         self.flushes.state.store(RUNNING, Ordering::Release);
         let with_resume_point = self.flushes.with_resume_point.swap(false, Ordering::AcqRel);
         let with_active_segment = self.flushes.with_active_segment.swap(false, Ordering::AcqRel) || with_resume_point;
-        let point = with_resume_point.then(|| partition.resume_points().begin(&partition.log())).flatten();
+
+        // The resume point is captured first, so that the flush covers all its records.
+        let point = if with_resume_point { partition.resume_points().begin(&partition.log()) } else { None };
         let flushed = partition.flush(with_active_segment);
         if with_active_segment && !matches!(flushed, Ok(true)) {
+            // The request was taken above, and still stands for the next attempt.
             self.flushes.with_active_segment.store(true, Ordering::Release);
         }
+
         match flushed {
-            Ok(true) => point.into_iter().for_each(|point| partition.resume_points().sync(point)),
+            Ok(true) => {
+                if let Some(point) = point {
+                    partition.resume_points().sync(point);
+                }
+            }
+            // The log was truncated during the flush.
             Ok(false) => self.flushes.state.store(AGAIN, Ordering::Release),
             Err(error) if partition.is_retired() => tracing::debug!(%partition, %error, "not flushed"),
             Err(error) if error.is_out_of_files() && !partition.log.lock().is_poisoned() => {
@@ -254,6 +299,7 @@ impl FlushView<'_> {
             }
             Err(error) => self.flush_failed(&error),
         }
+
         partition.waiters.wake();
         partition.notify_commit_listeners();
         if self.flushes.end() {
@@ -270,6 +316,7 @@ impl FlushView<'_> {
             tracing::error!(%partition, %error, "a flush failed; the next one retries it");
             return;
         }
+
         log.poison();
         drop(log);
         self.flushes.failed.store(true, Ordering::Release);

@@ -14,7 +14,7 @@ use super::{Partition, RelayQueue, Uncommitted};
 use crate::metrics::ReplicaMetrics;
 use crate::millis::millis;
 
-/// Threads that reserve space and create files. They mostly wait for the disk.
+/// The threads that reserve space and create files mostly wait for the disk.
 const PREPARER_THREADS: usize = 2;
 /// A smaller segment takes fewer reads to scan than to resume.
 const MIN_RESUME_BYTES: u64 = 256 << 10;
@@ -23,16 +23,17 @@ const MIN_RESUME_BYTES: u64 = 256 << 10;
 pub struct Flusher {
     threads: ThreadPool,
     /// One thread per log directory, by directory id; `None` once shutdown has begun. Partitions that fill evenly roll
-    /// together, and the fsync of a whole segment keeps a CPU busy, so many at once would starve the reactors.
+    /// together, and the fsync of a whole segment keeps a CPU busy, so many at once would starve the
+    /// network threads.
     roll_threads: Mutex<Option<FxHashMap<Uuid, ThreadPool>>>,
-    /// Apart from the flushes, which can take seconds.
+    /// Preparations have their own threads, because a flush can take seconds.
     preparers: ThreadPool,
     env: Env,
-    /// Here, because all partitions share the flusher.
+    /// The counters of all replicas. This field and the next two are here because all partitions share the flusher.
     pub metrics: Arc<ReplicaMetrics>,
-    /// Here for the same reason.
+    /// The partitions whose records wait for followers.
     pub uncommitted: Arc<Uncommitted>,
-    /// Likewise.
+    /// The relay's next objects.
     pub relay: RelayQueue,
     /// Partitions with unflushed records that are subject to `flush.ms`.
     watched: Mutex<Vec<Arc<Partition>>>,
@@ -76,7 +77,8 @@ impl Flusher {
 
     /// Runs an fsync, and records its duration.
     pub(super) fn timed<T>(&self, fsync: impl FnOnce() -> T) -> T {
-        let (started, result) = (self.env.monotonic(), fsync());
+        let started = self.env.monotonic();
+        let result = fsync();
         self.metrics.flushes.record(self.env.monotonic() - started, 1);
         result
     }
@@ -138,7 +140,9 @@ impl Flusher {
     /// Requeues the flushes that could not open a file.
     pub(crate) fn retry(&self) {
         let retries = std::mem::take(&mut *self.retries.lock());
-        retries.values().for_each(|partition| partition.flushes().queue());
+        for partition in retries.values() {
+            partition.flushes().queue();
+        }
     }
 
     /// Checks the partition at every tick until it is flushed.
@@ -155,6 +159,7 @@ impl Flusher {
         if interval_ms <= 0 || interval_ms == i64::MAX {
             return Ok(None);
         }
+
         let flusher = Arc::clone(self);
         let mut wait = delay;
         let timer = self.env.spawn("flush-timer", move |shutdown| async move {
@@ -176,10 +181,14 @@ impl Flusher {
 
     /// Finishes the queued flushes and accepts no new ones.
     pub fn stop(&self) {
+        // The roll threads stop first, because they hand their remaining flushes to `threads`.
         let roll_threads = self.roll_threads.lock().take().unwrap_or_default();
-        roll_threads.values().for_each(ThreadPool::stop);
+        for thread in roll_threads.values() {
+            thread.stop();
+        }
         self.threads.stop();
         self.preparers.stop();
+
         self.watched.lock().clear();
         self.retries.lock().clear();
         self.resume_points.lock().clear();
@@ -190,7 +199,8 @@ fn flush(partition: &Arc<Partition>) {
     // After a panic the partition would never be queued again, and its producers would wait for ever.
     let _guard = partition.flusher.env.fatal().guard("flusher");
     if is_hung(partition) {
-        return drop(tokio::task::spawn_local(flush_after_hang(Arc::clone(partition))));
+        tokio::task::spawn_local(flush_after_hang(Arc::clone(partition)));
+        return;
     }
     partition.flushes().flush_now();
 }

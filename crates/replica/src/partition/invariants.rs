@@ -13,12 +13,15 @@ impl Partition {
             return;
         }
         log.assert_invariants();
+
         let published = [self.log_start_offset(), self.local_log_start_offset(), self.log_end_offset()];
         let [start, local_start, end] = [log.log_start_offset(), log.local_log_start_offset(), log.log_end_offset()];
         assert_eq!(published, [start, local_start, end], "{self}: the readers' copy is stale");
+
         assert!(local_start <= self.high_watermark(), "{self}: the high watermark is below the segments");
         let offsets = [start, self.last_stable_offset(), self.high_watermark(), end];
         assert!(offsets.is_sorted(), "{self}: start, last stable offset, high watermark and end are {offsets:?}");
+
         let written_to = self.offsets.written_to();
         assert!(written_to <= end, "{self}: written to {written_to}, after the log end {end}");
     }

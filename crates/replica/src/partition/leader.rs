@@ -16,7 +16,7 @@ use super::{Interest, Partition};
 pub struct FetchEpochs {
     /// The leader epoch that the sender believes to be current.
     pub current: Option<LeaderEpoch>,
-    /// The epoch of the last record that it has.
+    /// The epoch of the last record that the sender has.
     pub last_fetched: Option<LeaderEpoch>,
 }
 
@@ -41,21 +41,38 @@ impl Partition {
         now: Duration,
         max_lag: Duration,
     ) -> Result<FetchRecorded, ErrorCode> {
-        // A follower holds the log's lock for long while it truncates.
+        // The role is first checked without the log's lock, because a follower holds that for long while it truncates.
         self.check_leader(epochs.current)?;
-        let record = |leader: &mut Leader, log: &Log| {
-            let recorded = self.check_follower(leader, log, fetch, epochs).map(|is_prefix| {
-                let log = LogOffsets { high_watermark: self.high_watermark(), log_end: log.log_end_offset() };
-                let has_proposed = is_prefix && leader.on_fetch(fetch, log, now, max_lag);
-                FetchRecorded { is_in_sync: leader.is_in_sync(fetch.id), has_proposed }
-            });
+
+        let changed = self.change_leader(|leader, log| {
+            let recorded = self.record_fetch_locked(leader, log, fetch, epochs, now, max_lag);
             (recorded, self.is_deleting_records.swap(false, Ordering::Relaxed))
-        };
-        let (recorded, is_deleting) = self.change_leader(record).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        if is_deleting {
+        });
+        let (recorded, is_deleting_records) = changed.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+
+        // The fetch has the follower's log start offset, which a DeleteRecords request may be waiting for.
+        if is_deleting_records {
             self.waiters.wake_for(Interest::Commit);
         }
         recorded
+    }
+
+    #[inline]
+    fn record_fetch_locked(
+        &self,
+        leader: &mut Leader,
+        log: &Log,
+        fetch: FollowerFetch,
+        epochs: FetchEpochs,
+        now: Duration,
+        max_lag: Duration,
+    ) -> Result<FetchRecorded, ErrorCode> {
+        let is_prefix = self.check_follower(leader, log, fetch, epochs)?;
+
+        // A fetch acknowledges the records below its offset, but a follower that diverges has other records there.
+        let offsets = LogOffsets { high_watermark: self.high_watermark(), log_end: log.log_end_offset() };
+        let has_proposed = is_prefix && leader.on_fetch(fetch, offsets, now, max_lag);
+        Ok(FetchRecorded { is_in_sync: leader.is_in_sync(fetch.id), has_proposed })
     }
 
     /// See [`Leader::park`].
@@ -76,10 +93,15 @@ impl Partition {
             // If the fetcher sends an epoch, the metadata that makes it a replica may not have arrived yet.
             return Err(epochs.current.map_or(ErrorCode::NOT_LEADER_OR_FOLLOWER, |_| ErrorCode::UNKNOWN_LEADER_EPOCH));
         }
-        epochs.last_fetched.map_or(Ok(()), |epoch| Self::check_epoch_known(log, epoch))?;
-        let is_in_log = (log.local_log_start_offset()..=log.log_end_offset()).contains(&fetch.offset);
-        let diverging = epochs.last_fetched.map(|epoch| divergence(self.epoch_end(log, epoch), epoch, fetch.offset));
-        Ok(is_in_log && diverging.transpose()?.flatten().is_none())
+        if let Some(epoch) = epochs.last_fetched {
+            Self::check_epoch_known(log, epoch)?;
+        }
+
+        if !(log.local_log_start_offset()..=log.log_end_offset()).contains(&fetch.offset) {
+            return Ok(false);
+        }
+        let Some(epoch) = epochs.last_fetched else { return Ok(true) };
+        Ok(divergence(self.epoch_end(log, epoch), epoch, fetch.offset)?.is_none())
     }
 
     /// The epoch and end offset at which a log diverges from this one, if it does. That log ends at `offset`, with a
@@ -92,9 +114,11 @@ impl Partition {
         if last_fetched == self.leader_epoch() && self.is_leader() && offset <= self.log_end_offset() {
             return Ok(None);
         }
+
         let log = self.log();
         Self::check_epoch_known(&log, last_fetched)?;
         let diverging = divergence(self.epoch_end(&log, last_fetched), last_fetched, offset)?;
+
         // The epoch may lie in the hole, and the follower would truncate the last copy of its records.
         let may_hide_epoch = |Damage { offsets, kind }: &Damage| {
             let ends_there = diverging.is_some_and(|end| (offsets.start..=offsets.end).contains(&end.end_offset));
@@ -113,7 +137,7 @@ impl Partition {
         self.change_leader(|leader, log| leader.check_lag(log.log_end_offset(), now, max_lag, is_active)) == Some(true)
     }
 
-    /// When one of these followers last fetched from this leader, on the monotonic clock. It waits for no lock.
+    /// When one of these followers last fetched from this leader, on the monotonic clock. Waits for no lock.
     pub fn last_fetch_time(&self, followers: &[BrokerId]) -> Option<Duration> {
         let mut state = self.state.try_lock()?;
         let leader = state.leading()?;
@@ -193,14 +217,17 @@ impl Partition {
 
     /// Runs `change` if this broker is the leader, and advances the high watermark as far as the result allows.
     pub(super) fn change_leader<T>(&self, change: impl FnOnce(&mut Leader, &Log) -> T) -> Option<T> {
-        let (result, moved) = {
-            let (mut log, mut state) = (self.log.lock(), self.state.lock());
-            let leader = state.leading()?;
-            let result = change(leader, &log);
-            self.publish_isr(Some(leader));
-            self.assert_role_invariants(&log, &mut state);
-            (result, self.update_high_watermark(&mut log))
-        };
+        let mut log = self.log.lock();
+        let mut state = self.state.lock();
+        let leader = state.leading()?;
+        let result = change(leader, &log);
+
+        self.publish_isr(Some(leader));
+        self.assert_role_invariants(&log, &mut state);
+        let moved = self.update_high_watermark(&mut log);
+        drop(state);
+        drop(log);
+
         if moved {
             self.waiters.wake_for(Interest::Commit);
             if self.relay().is_relaying() {
@@ -213,6 +240,9 @@ impl Partition {
     }
 }
 
+/// Compares a log that ends at `offset` in the epoch `last_fetched` with `end`: the end of this log's largest epoch
+/// that is not above that one (KIP-595). If this log ends epoch 4 at 110, a log that ends at 120 in epoch 4 diverges.
+/// So does one that ends at 105 in epoch 5, if this log has no epoch 5.
 fn divergence(end: Option<EpochEnd>, last_fetched: LeaderEpoch, offset: Offset) -> Result<Option<EpochEnd>, ErrorCode> {
     let end = end.ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
     Ok((end.epoch < last_fetched || end.end_offset < offset).then_some(end))

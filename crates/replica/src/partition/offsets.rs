@@ -1,4 +1,4 @@
-//! The offsets that readers load without the log's lock. They change only under it.
+//! The offsets that readers load without the log's lock, and that change only under it.
 
 use std::sync::atomic::Ordering;
 
@@ -98,14 +98,17 @@ impl Partition {
     #[inline]
     pub(super) fn advance_high_watermark(&self, log: &mut Log, written_to: Offset) -> bool {
         self.offsets.written_to.store(written_to, Ordering::Release);
+
         let end = written_to.min(self.role.high_watermark_limit());
         let log_end = log.log_end_offset();
         assert!(end <= log_end, "high watermark {end} is beyond the log end {log_end}");
+
         let moves = end > self.high_watermark();
         if moves {
             self.offsets.high_watermark.store(end, Ordering::Release);
             self.offsets.last_stable_offset.store(log.last_stable_offset(end), Ordering::Release);
         }
+
         self.assert_invariants(log);
         moves
     }
@@ -113,16 +116,21 @@ impl Partition {
     /// Publishes a follower's offsets after an append or a truncation, which may lower them. `high_watermark` is clamped
     /// to the log. The log must be locked.
     pub(super) fn publish_offsets(&self, log: &mut Log, high_watermark: Offset) {
-        let (start, end) = (log.local_log_start_offset(), log.log_end_offset());
+        let start = log.local_log_start_offset();
+        let end = log.log_end_offset();
         let high_watermark = high_watermark.max(start).min(end);
+
         self.flushes.truncate_to(end);
         self.offsets.written_to.store(self.offsets.written_to().min(end), Ordering::Release);
         self.offsets.publish_end(log);
+
+        // Readers must never see the last stable offset above the high watermark. So it falls before the high
+        // watermark is stored, and rises afterwards.
         let last_stable_offset = log.last_stable_offset(high_watermark);
-        // Readers must never see it above the high watermark.
         self.offsets.last_stable_offset.store(last_stable_offset.min(self.last_stable_offset()), Ordering::Release);
         self.offsets.high_watermark.store(high_watermark, Ordering::Release);
         self.offsets.last_stable_offset.store(last_stable_offset, Ordering::Release);
+
         self.offsets.log_start.store(log.log_start_offset(), Ordering::Release);
         self.offsets.local_log_start.store(start, Ordering::Release);
         self.assert_invariants(log);

@@ -15,7 +15,7 @@ use crate::checks::Check;
 pub enum Isolation {
     /// Every record, for a follower.
     LogEnd,
-    /// Every record, for another replica's repair. It passes no gap that may be a loss.
+    /// Every record, for another replica's repair. The read passes no gap that may be a loss.
     Repair,
     /// The records below the high watermark.
     Uncommitted,
@@ -88,16 +88,24 @@ impl Partition {
         isolation: Isolation,
     ) -> Result<Option<FetchedSlice>, LogError> {
         self.check_online()?;
-        let end =
-            if self.repair().has_damage() { self.repair().end_before_damage(offset, end, isolation)? } else { end };
+        let repair = self.repair();
+        let end = if repair.has_damage() { repair.end_before_damage(offset, end, isolation)? } else { end };
+
         let params = ReadParams { offset, max_bytes, end, at_least_one, isolation };
         let mut found = self.find(&params).inspect_err(|error| self.note_error(error))?;
-        if let Some(FetchedSlice { slice, .. }) = &mut found {
-            slice.missing.take_if(|missing| self.compaction().may_be_compacted(&self.log(), missing.from));
-            if let Some(missing) = &slice.missing {
-                self.repair().request_check(Check::Read(offset, 0));
-                // A sole replica records no damage. The reader retries until the range is left to the remote tier.
-                if offset < slice.segment && !self.repair().has_peers() && self.log().may_be_copied(offset) {
+
+        // The read has skipped offsets. Unless compaction explains the gap, the log may be damaged.
+        if let Some(FetchedSlice { slice, .. }) = &mut found
+            && let Some(missing) = &slice.missing
+        {
+            let is_compacted = self.compaction().may_be_compacted(&self.log(), missing.from);
+            if is_compacted {
+                slice.missing = None;
+            } else {
+                repair.request_check(Check::Read(offset, 0));
+                // With replication factor 1, no damage is recorded. The reader retries until the range is left to the
+                // remote tier.
+                if offset < slice.segment && !repair.has_peers() && self.log().may_be_copied(offset) {
                     return Err(LogError::Damaged { offset });
                 }
                 tracing::warn!(partition = %self, "{missing}");
@@ -107,19 +115,22 @@ impl Partition {
     }
 
     fn find(&self, params: &ReadParams) -> Result<Option<FetchedSlice>, LogError> {
-        if !self.is_recent(params.offset) {
-            let view = |log: &Log| match params.isolation {
-                Isolation::LogEnd | Isolation::Repair | Isolation::Uncommitted => log.view_from(params.offset),
-                Isolation::Committed => log.view_of_committed_from(params.offset),
-            };
-            let (found, log) = self
-                .read_optimistically(view, |view| params.find_in(view, LogView::read, LogView::aborted_transactions));
-            return match found? {
-                Some(found) => Ok(Some(found)),
-                None => params.find_in(&*log, Log::read, Log::aborted_transactions),
-            };
+        // Recent records are located in memory, so the lock is held only briefly.
+        if self.is_recent(params.offset) {
+            return params.find_in(&*self.log.lock(), Log::read, Log::aborted_transactions);
         }
-        params.find_in(&*self.log.lock(), Log::read, Log::aborted_transactions)
+
+        let view = |log: &Log| match params.isolation {
+            Isolation::LogEnd | Isolation::Repair | Isolation::Uncommitted => log.view_from(params.offset),
+            Isolation::Committed => log.view_of_committed_from(params.offset),
+        };
+        let (found, log) =
+            self.read_optimistically(view, |view| params.find_in(view, LogView::read, LogView::aborted_transactions));
+
+        match found? {
+            Some(found) => Ok(Some(found)),
+            None => params.find_in(&*log, Log::read, Log::aborted_transactions),
+        }
     }
 
     /// Locates the records from `offset` up to `end` (exclusive), committed or not; `None` when there are none. May
@@ -128,11 +139,9 @@ impl Partition {
     /// # Errors
     /// [`LogError::OffsetOutOfRange`] outside of the log; a damaged file.
     pub fn read_written(&self, offset: Offset, max_bytes: usize, end: Offset) -> Result<Option<Slice>, LogError> {
-        let end = if self.repair().has_damage() {
-            self.repair().end_before_damage(offset, end, Isolation::LogEnd)?
-        } else {
-            end
-        };
+        let repair = self.repair();
+        let end = if repair.has_damage() { repair.end_before_damage(offset, end, Isolation::LogEnd)? } else { end };
+
         let (found, log) =
             self.read_optimistically(|log| log.view_from(offset), |view| view.read(offset, max_bytes, end, true));
         match found? {
@@ -148,12 +157,14 @@ impl Partition {
         if !self.repair().has_peers() {
             return false;
         }
+
         // Reading the file is cheaper than waiting for an append.
         let Some(mut log) = self.log_mutex().try_lock() else { return false };
         if let Some(bytes) = log.cached_bytes(slice) {
             buffer.copy_from_slice(bytes);
             return true;
         }
+
         if let Some(budget) = budget {
             log.cache_tail_after(slice, budget);
         }
@@ -203,7 +214,9 @@ impl Partition {
         if !self.is_retired() {
             let released = log.release_reserved_if_idle();
             drop(log);
-            released.unwrap_or_else(|error| self.note_error(&error));
+            if let Err(error) = released {
+                self.note_error(&error);
+            }
         }
     }
 
@@ -218,7 +231,8 @@ impl Partition {
         view: impl Fn(&Log) -> LogView,
         read: impl FnMut(&LogView) -> T,
     ) -> (T, MutexGuard<'_, Log>) {
-        // Before, in case the read hangs; afterwards, because the caller may change the log.
+        // The partition becomes active before the read, which may hang, and again afterwards, because the caller may
+        // change the log.
         self.log.note_use();
         let found = milena_log::read_optimistically(self.log_mutex(), view, read);
         self.log.note_use();

@@ -1,5 +1,7 @@
 //! Whether this broker leads a partition, and in which epoch. `milena_isr` decides; this module applies the
 //! decision to the log and publishes it to readers.
+//!
+//! [`Partition::commit_status`] decides whether a write with acks=all may be answered.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, Ordering};
 use std::time::Duration;
@@ -73,7 +75,7 @@ impl PublishedRole {
         self.is_handing_over.load(Ordering::Relaxed)
     }
 
-    /// How far the ISR lets the high watermark advance. It changes only under the log's lock.
+    /// How far the ISR lets the high watermark advance. The limit changes only under the log's lock.
     #[inline]
     pub(super) fn high_watermark_limit(&self) -> Offset {
         self.high_watermark_limit.load(Ordering::Relaxed)
@@ -92,6 +94,7 @@ impl Partition {
         self.tiering().mark_if_recovering(&mut log, leadership)?;
         self.apply_role(&mut log, leadership)?;
         drop(log);
+
         if is_truncated {
             self.repair().check_kept_files();
         }
@@ -100,10 +103,14 @@ impl Partition {
         Ok(())
     }
 
+    /// Applies `leadership` to the locked log and to the ISR, and publishes the result. The caller wakes the waiters.
     pub(super) fn apply_role(&self, log: &mut Log, leadership: &Leadership) -> Result<(), LogError> {
         let mut state = self.state.lock();
+        // A tiered log that may have lost records acts as if it had no leader until its remote check.
         let leaderless = self.tiering().hold_leadership(log, &state, leadership);
         let leadership = leaderless.as_ref().unwrap_or(leadership);
+
+        // Recording the epoch is the only step that can fail, so it precedes the change of the role.
         let transition = state.transition(leadership);
         let log_end = log.log_end_offset();
         if transition == Transition::Leader {
@@ -111,25 +118,31 @@ impl Partition {
             // A leader reports a full disk by `write_error`.
             self.clear_disk_full();
         }
+
         self.repair.apply(leadership);
         state.apply(leadership, log_end);
         if let Some(leader) = state.leading() {
             self.role.has_followers.store(leader.has_followers(), Ordering::Release);
         }
+
         if transition != Transition::SameEpoch {
-            // Before the high watermark moves, so that it can't complete a ticket of the previous epoch. A reader
-            // that sees the new epoch also sees the new role.
+            // The epoch is published before the high watermark moves, which could otherwise complete a ticket of the
+            // previous epoch. The role is stored first, so that a reader that sees the new epoch also sees the
+            // new role.
             let has_led = self.role.is_leader.swap(transition == Transition::Leader, Ordering::Release);
             self.role.leader_epoch.store(leadership.leader_epoch.0, Ordering::Release);
+
             self.mirror().publish_read_only();
             self.relay().reset(log);
             self.mirror().expire_copied_producers(log);
+
             if has_led && transition == Transition::Follower {
                 self.on_leadership_ended();
             } else if !has_led && transition == Transition::Leader {
                 self.on_leadership_begun();
             }
         }
+
         self.publish_isr(state.leading().as_deref());
         self.update_high_watermark(log);
         self.assert_role_invariants(log, &mut state);
@@ -141,9 +154,9 @@ impl Partition {
         let min_isr = self.settings().min_isr;
         let limit = leader.map_or(Offset::MIN, |leader| leader.high_watermark_limit(min_isr));
         self.role.high_watermark_limit.store(limit, Ordering::Relaxed);
-        self.role
-            .is_under_min_isr
-            .store(leader.is_some_and(|leader| leader.is_under_min_isr(min_isr)), Ordering::Release);
+
+        let is_under_min_isr = leader.is_some_and(|leader| leader.is_under_min_isr(min_isr));
+        self.role.is_under_min_isr.store(is_under_min_isr, Ordering::Release);
     }
 
     /// Whether this broker is the leader.
@@ -194,12 +207,15 @@ impl Partition {
     /// Those of [`check_leader_epoch`](Self::check_leader_epoch), then NOT_LEADER_OR_FOLLOWER.
     #[inline]
     pub fn check_leader(&self, current_epoch: Option<LeaderEpoch>) -> Result<(), ErrorCode> {
-        current_epoch.map_or(Ok(()), |epoch| self.check_leader_epoch(epoch))?;
+        if let Some(epoch) = current_epoch {
+            self.check_leader_epoch(epoch)?;
+        }
+
         let leads = self.is_leader() && self.leader_epoch().0 > self.role.resigned_epoch.load(Ordering::Relaxed);
         if leads { Ok(()) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
     }
 
-    /// Stops serving as the leader of `epoch` or an earlier one, which the controller has ended. It takes no lock,
+    /// Stops serving as the leader of `epoch` or an earlier one, which the controller has ended. Takes no lock,
     /// because a stalled disk may keep the new role from being applied.
     pub fn resign(&self, epoch: LeaderEpoch) {
         self.role.resigned_epoch.fetch_max(epoch.0, Ordering::Relaxed);
@@ -212,6 +228,7 @@ impl Partition {
         if !self.state.lock().leading()?.is_in_sync(successor) || self.role.is_under_min_isr() {
             return None;
         }
+
         self.role.is_handing_over.store(true, Ordering::Relaxed);
         Some(CommitTicket { leader_epoch: self.leader_epoch(), end_offset: log.log_end_offset() })
     }
@@ -262,10 +279,33 @@ impl Partition {
         log.end_offset_for_epoch(epoch)
     }
 
-    /// Whether appended records may be acknowledged; `None` while they wait for the ISR or an fsync.
+    /// Whether a write with acks=all may be answered; `None` while its records wait for the ISR or an fsync.
+    ///
+    /// The write succeeds when the high watermark has reached the ticket's end offset, and the partition is still in
+    /// the ticket's leader epoch. A leader's high watermark advances to the lower of two offsets:
+    ///
+    /// - [`Leader::high_watermark_limit`], below which every awaited follower has the records. While the ISR is
+    ///   smaller than `min.insync.replicas`, that limit holds the high watermark still.
+    /// - The end of the records that wait for no fsync on this broker. That is the log end offset, unless an append
+    ///   has reached `flush.messages`.
+    ///
+    /// For example, an append of the offsets 100 to 104 in epoch 7 gets the ticket (7, 105). Its status is `None` at
+    /// the high watermark 103, and `Ok` at 105. Once the partition is in epoch 8 the status is an error at any high
+    /// watermark, because another leader may have committed other records at those offsets.
+    ///
+    /// This method does not block. The Produce handler calls it after the append, and again whenever the partition
+    /// wakes its [waiters](Self::waiters). The handler adds three rules:
+    ///
+    /// - If this broker has led without interruption, the ticket is [carried over](Self::carry_over) to the new epoch.
+    /// - A write that had to wait gets NOT_ENOUGH_REPLICAS_AFTER_APPEND if the ISR is too small after its commit.
+    /// - A write that still waits for followers after the request's timeout gets REQUEST_TIMED_OUT.
     ///
     /// # Errors
-    /// When they never will be: the leader epoch has ended, an fsync has failed or the partition was removed.
+    /// When the ticket can no longer succeed. The first of these applies:
+    ///
+    /// 1. KAFKA_STORAGE_ERROR if an fsync has failed.
+    /// 2. [`retired_error`](Self::retired_error) if the partition was removed.
+    /// 3. NOT_LEADER_OR_FOLLOWER if the ticket's leader epoch has ended.
     #[inline]
     pub fn commit_status(&self, ticket: CommitTicket) -> Option<Result<(), ErrorCode>> {
         self.status(ticket, self.high_watermark())
@@ -282,6 +322,8 @@ impl Partition {
         self.state.lock().carry_over(ticket)
     }
 
+    /// The status of a ticket that succeeds once `reached` covers it. `reached` is loaded before the leader epoch, and
+    /// a new epoch is published before its offsets move, so an offset of a later epoch never completes the ticket.
     #[inline]
     fn status(&self, ticket: CommitTicket, reached: Offset) -> Option<Result<(), ErrorCode>> {
         match ticket.is_committed(reached, self.leader_epoch()) {

@@ -57,7 +57,7 @@ pub(super) struct UncommittedTail {
     is_listed: AtomicBool,
     /// The end of the records that were acknowledged before their commit.
     acknowledged_to: AtomicI64,
-    /// The same for the leaderships that a fencing has ended, until the log is truncated.
+    /// The log end offset when a fencing ended a leadership with such records. A truncation lowers it.
     keep_to: AtomicOffset,
     /// When the last leadership began, in ms of the monotonic clock.
     led_since_ms: AtomicU64,
@@ -99,16 +99,19 @@ impl Partition {
         if ticket.end_offset <= self.high_watermark() {
             return self.write_status(ticket);
         }
-        // Before the status is read, so that the end of the leadership cannot fall between the two unnoticed.
+
+        // The offset is recorded before the status is read. So either the status shows that the leadership has ended,
+        // or `on_leadership_ended` sees the offset.
         self.tail.acknowledged_to.fetch_max(ticket.end_offset.0, Ordering::SeqCst);
         self.write_status(ticket)
     }
 
-    /// Call it under the log's lock.
+    /// Records when this broker began to lead. Call it under the log's lock.
     pub(super) fn on_leadership_begun(&self) {
         self.tail.led_since_ms.store(self.flusher.monotonic().as_millis() as u64, Ordering::Relaxed);
     }
 
+    /// If a fencing has ended the leadership, protects the records that acks=1 has acknowledged from being dropped.
     /// Call it under the log's lock, once the new leader epoch is published.
     pub(super) fn on_leadership_ended(&self) {
         std::sync::atomic::fence(Ordering::SeqCst);
@@ -124,7 +127,7 @@ impl Partition {
 
     /// Adds the followers that lack records to `behind`, unless it has them.
     pub fn find_behind(&self, behind: &mut Vec<Behind>) {
-        // A blocked append keeps its reactor from serving fetches. Waiting for it stops the followers' clocks.
+        // A blocked append keeps its network thread from serving fetches. Waiting for it stops the followers' clocks.
         let _log = self.log.lock();
         let mut state = self.state.lock();
         for follower in state.leading().into_iter().flat_map(|leader| leader.behind(self.log_end_offset())) {

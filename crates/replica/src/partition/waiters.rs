@@ -74,6 +74,7 @@ impl Waiters {
         waiting.by_id.insert(id, waiter);
         list.count.store(waiting.by_id.len(), Ordering::Relaxed);
         drop(waiting);
+
         // Either the waiter sees the change, or the writer sees the waiter.
         fence(Ordering::SeqCst);
         id
@@ -101,7 +102,9 @@ impl Waiters {
     #[inline]
     pub(crate) fn wake(&self) {
         fence(Ordering::SeqCst);
-        self.0.iter().for_each(WaitList::wake);
+        for list in &self.0 {
+            list.wake();
+        }
     }
 
     /// Wakes the waiters with this interest.
