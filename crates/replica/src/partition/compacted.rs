@@ -4,6 +4,10 @@
 //! A follower has a key's value at offset 5, and ends at 10. If the key's tombstone at 12 has expired on the leader, the
 //! follower would keep the value for good: its records are *stale*. They are not if it has copied them from a log that
 //! was already compacted past 12.
+//!
+//! Before an append, [`CatchUp::step`] chooses one [`Step`]: to ask the leader for its [`CompactionReport`] first, to
+//! append, or to mark the log as stale. In the example, a report with `expired_to` 13 marks the offsets below
+//! 10 as stale.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -56,8 +60,11 @@ struct CatchUp {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
+    /// The response can't be judged without the leader's report.
     AskLeader,
+    /// The log records this state, and takes the response.
     Append(Compacted),
+    /// As `Append`, and the log's earlier records are marked as stale, so that the repair replaces them.
     CopyAfresh(Compacted),
 }
 
@@ -95,6 +102,7 @@ impl CatchUp {
         Step::Append(compacted)
     }
 
+    /// Whether a tombstone or a marker that this log needs may have expired on the leader.
     fn has_missed_expiry(&self, leader: CompactionReport, caught_up_ms: i64) -> bool {
         let Some(horizon_ms) = self.horizon_ms.filter(|_| !self.is_empty) else { return false };
 
@@ -104,6 +112,7 @@ impl CatchUp {
         leader.expired_to > unaffected_to || (leader.unrecorded_to > unaffected_to && caught_up_ms <= horizon_ms)
     }
 
+    /// The log's state once it has records from a leader with this report.
     fn inherit(&self, leader: CompactionReport) -> Compacted {
         let mut own = self.own;
         own.sparse_to = own.sparse_to.max(leader.sparse_to);
@@ -118,6 +127,7 @@ impl CatchUp {
         own
     }
 
+    /// The log's state under a leader that sends no report. Only the gaps and the time of the absence are known then.
     fn estimate(&self, caught_up_ms: i64) -> Compacted {
         let mut own = Compacted { copied_clean_to: Offset::ZERO, ..self.own };
         if self.has_gap && self.next_offset > own.unrecorded_to.min(own.sparse_to) {

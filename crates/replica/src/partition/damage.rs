@@ -82,6 +82,7 @@ impl RepairView<'_> {
     }
 
     /// Call when a follower adds this partition to its fetch session, as it does after it has rejected a batch.
+    /// If it does so twice at the same offset, the records there are checked.
     pub fn note_resumed_fetch(self, follower: BrokerId, offset: Offset, max_bytes: i32) {
         let slots = &self.repair.resumed_at;
         let slot = &slots[follower.0.unsigned_abs() as usize % slots.len()];
@@ -94,6 +95,7 @@ impl RepairView<'_> {
     pub(super) fn request_check_for(self, error: &LogError) -> bool {
         let Some(segment) = error.damaged_segment() else { return false };
         self.request_check(Check::Segment(segment));
+
         let directory = self.partition.directory();
         let exists = || {
             matches!(directory.files.disk().metadata(&directory.path().join(self.partition.to_string())), Ok(Some(_)))
@@ -107,9 +109,11 @@ impl RepairView<'_> {
         if partition.is_retired() || partition.directory().is_offline() {
             return None;
         }
+
         cursor.set_sole_replica(!self.has_peers());
         let outlook = if self.has_peers() { "; it will be repaired" } else { "" };
         let scrubbed = scrub(partition.log_mutex(), cursor).inspect_err(|error| partition.note_error(error)).ok()??;
+
         for finding in &scrubbed.findings {
             tracing::error!(%partition, "{finding}{outlook}");
         }
@@ -126,15 +130,18 @@ impl RepairView<'_> {
         let end = next_segment.unwrap_or(partition.log_end_offset());
         let mut cursor = ScrubCursor::at(offset);
         if !self.has_other_copies() {
-            // The startup finds those of a replicated log.
+            // The startup finds the gaps of a replicated log.
             cursor.find_gaps_from(partition.compaction().cleaned_to().unwrap_or(Offset::ZERO));
         }
+
         let mut bytes = 0;
         while cursor.offset() < end && bytes <= max_bytes && !is_cancelled() {
             // The check starts at an index entry, which may lie far below the offset.
             let counts = cursor.offset() > offset;
             let Some(read) = self.scrub(&mut cursor) else { break };
-            bytes += if counts { read } else { 0 };
+            if counts {
+                bytes += read;
+            }
         }
     }
 
@@ -146,6 +153,7 @@ impl RepairView<'_> {
             tracing::error!(partition = %self.partition, "{finding}; it will be repaired or truncated");
         }
         self.report_damage(log);
+
         let offset = log.before_holes(offset);
         if offset < planned { Err(LogError::Damaged { offset }) } else { Ok(()) }
     }
@@ -155,7 +163,9 @@ impl RepairView<'_> {
         let partition = self.partition;
         if correct_epochs(partition.log_mutex(), partition.leader_epoch()) {
             tracing::error!(%partition, "leader-epoch-checkpoint did not match the batches, and was corrected");
-            _ = partition.flush(false).inspect_err(|error| partition.note_error(error));
+            if let Err(error) = partition.flush(false) {
+                partition.note_error(&error);
+            }
         }
         self.report_damage(&mut partition.log_mut());
     }
@@ -197,12 +207,12 @@ impl RepairView<'_> {
         self.repair.has_damage.store(log.damage().next().is_some(), Ordering::Release);
         partition.publish_log_start(log);
         self.publish_losses(log);
-        match log.damage().find(|damage| damage.kind.needs_records()) {
-            Some(damage) => {
-                partition.set_condition(Condition::Damaged, format!("{damage} wait for another replica's copy"))
-            }
-            None => partition.clear_condition(Condition::Damaged),
-        };
+
+        if let Some(damage) = log.damage().find(|damage| damage.kind.needs_records()) {
+            partition.set_condition(Condition::Damaged, format!("{damage} wait for another replica's copy"));
+        } else {
+            partition.clear_condition(Condition::Damaged);
+        }
     }
 
     /// Checks that a search which has ended at `last`, or else at the log end, has passed no damage.
@@ -216,7 +226,8 @@ impl RepairView<'_> {
         if offset < end { Err(LogError::Damaged { offset }) } else { Ok(()) }
     }
 
-    /// Lowers the `end` of a read to the start of the next damage.
+    /// Lowers the `end` of a read to the start of the next damage. Fails if the read begins in that damage, or
+    /// needs the transaction markers that it may hide.
     #[cold]
     pub(super) fn end_before_damage(
         self,
@@ -232,6 +243,7 @@ impl RepairView<'_> {
             Isolation::Uncommitted | Isolation::Committed if damage.kind == DamageKind::Disputed => false,
             _ => damage.kind.is_pending() && (needs_markers || !damage.kind.is_local()),
         };
+
         let ahead = log.damage().filter(blocks).filter(|damage| damage.offsets.end > offset);
         match ahead.map(|damage| damage.offsets.start).min() {
             Some(start) if start <= offset || needs_markers => Err(LogError::Damaged { offset }),

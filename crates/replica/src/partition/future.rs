@@ -29,7 +29,7 @@ pub struct FutureReplica {
     log: Mutex<Log>,
     dropped: AtomicBool,
     failing: AtomicBool,
-    /// It is empty, and waits for space.
+    /// The replica is empty, and waits for space.
     is_postponed: AtomicBool,
     /// How often the source was truncated. Changes only while both logs are locked.
     truncations: AtomicU64,
@@ -161,12 +161,11 @@ impl MoveView<'_> {
 
     /// Removes the future replica and marks it dropped.
     pub fn take_future(self) -> Option<Arc<FutureReplica>> {
-        let future = self.log_move.future.lock().take();
-        future.inspect(|future| {
-            future.dropped.store(true, Ordering::Release);
-            future.release_space();
-            self.partition.space().end_wait(Work::Move);
-        })
+        let future = self.log_move.future.lock().take()?;
+        future.dropped.store(true, Ordering::Release);
+        future.release_space();
+        self.partition.space().end_wait(Work::Move);
+        Some(future)
     }
 
     /// Reserves the space for all that the future replica still lacks.
@@ -178,6 +177,7 @@ impl MoveView<'_> {
             Some(mut held) => held.resize(bytes).map(|()| held),
             None => partition.space().reserve_in(&future.directory, Work::Move, bytes),
         };
+
         future.is_postponed.store(reserved.is_err() && future.log().size() == 0, Ordering::Release);
         // The move may have been cancelled meanwhile.
         if future.is_dropped() {
@@ -196,6 +196,7 @@ impl MoveView<'_> {
             let segments = source.segment_bytes().filter(|(base_offset, _)| *base_offset >= next.segment);
             segments.map(|(_, bytes)| bytes).sum::<u64>().saturating_sub(next.position)
         });
+
         if !self.partition.has_condition(Condition::Kept) {
             return records;
         }
@@ -217,13 +218,16 @@ impl MoveView<'_> {
             future.find(&log).inspect_err(|error| partition.note_error(error))
         };
         let Some(Chunk { slice, .. }) = find()? else { return Ok(0) };
+
         // The copy verifies checksums, which cover neither a batch's offset nor its epoch.
         let from = future.log().log_end_offset().max(slice.segment);
         if partition.repair().has_peers() {
             partition.repair().scrub_segment(from, slice.len as u64, || future.is_dropped());
         }
-        // Again, because the log may now await a repair, or have had one.
-        find()?.map_or(Ok(0), |chunk| self.copy(future, &chunk, now_ms))
+
+        // The chunk is located again, because the log may now await a repair, or have had one.
+        let Some(chunk) = find()? else { return Ok(0) };
+        self.copy(future, &chunk, now_ms)
     }
 
     /// Copies one of the log's `*.cut` files, which may hold the last copy of some records. Returns its size; 0 if the
@@ -243,16 +247,20 @@ impl MoveView<'_> {
         let partition = self.partition;
         let mut bytes = vec![0; slice.len];
         let read = slice.file.read_exact_at(&mut bytes, slice.position);
+
+        // After a truncation of the source, the bytes are outdated and an error of the read means nothing. The
+        // result is not 0, so the caller goes on with the next chunk.
         let mut log = future.log_mut();
         if future.truncations.load(Ordering::Relaxed) != *truncations {
             return Ok(slice.len);
         }
-        read.map_err(|source| LogError::Io {
-            operation: "reading",
-            path: partition.directory().path().join(partition.to_string()),
-            source,
-        })
-        .inspect_err(|error| partition.note_error(error))?;
+        if let Err(source) = read {
+            let path = partition.directory().path().join(partition.to_string());
+            let error = LogError::Io { operation: "reading", path, source };
+            partition.note_error(&error);
+            return Err(error);
+        }
+
         let copied = match any_batches(&bytes).next() {
             // A chunk has at least one whole batch, unless its length field is damaged.
             Some(Err(error)) => Err(error.into()),
@@ -277,20 +285,25 @@ impl MoveView<'_> {
         now_ms: i64,
     ) -> Result<Option<(Arc<Directory>, PathBuf)>, LogError> {
         let partition = self.partition;
-        let mut missing = 0..MAX_LAG_CHUNKS;
+
+        // As much as possible is copied and fsynced before the log is locked, because appends wait for that lock.
+        let mut copied_chunks = 0;
         while self.copy_chunk(future, now_ms)? > 0 {
-            if missing.next().is_none() {
+            copied_chunks += 1;
+            if copied_chunks > MAX_LAG_CHUNKS {
                 return Ok(None);
             }
         }
         future.flush()?;
-        // A truncation may have left one since the replica caught up.
+        // A truncation may have left a `*.cut` file since the replica caught up.
         while self.copy_kept_file(future)? > 0 {}
+
         let mut log = partition.log.lock();
         partition.check_online()?;
         while let Some(chunk) = future.find(&log)? {
             self.copy(future, &chunk, now_ms)?;
         }
+
         let mut copy = future.log_mut();
         if uncopied_kept_file(&**log.disk(), log.dir(), copy.dir())?.is_some() {
             return Ok(None);
@@ -300,6 +313,7 @@ impl MoveView<'_> {
             let (offset, start, end) = (log.log_end_offset(), copy.log_start_offset(), copy.log_end_offset());
             return Err(LogError::OffsetOutOfRange { offset, start, end });
         }
+
         partition.mirror().record_rejoin_in(&copy).inspect_err(|error| future.directory.note_error(error))?;
         copy.replace_current(&mut log, suffix)?;
         std::mem::swap(&mut *log, &mut *copy);

@@ -1,4 +1,4 @@
-//! Decides for how long no periodic task has work in a partition. It applies the tasks' own rules to a later time.
+//! Decides for how long no periodic task has work in a partition, by applying the tasks' own rules to a later time.
 
 use milena_log::{DueSegments, Log, LogView};
 use milena_types::Condition;
@@ -15,10 +15,14 @@ impl Partition {
             if !self.is_settled(&log) || (flushes_in_background && self.needs_background_flush(&log)) {
                 return None;
             }
+
             let times = IDLE_MINUTES.map(|minutes| now_ms.saturating_add(minutes * 60_000));
             let unexpired = times.partition_point(|time| !log.has_expired_producers(*time));
             let view = log.view_of_all();
             drop(log);
+
+            // The partition is idle until the last of these times at which no producer has expired and no
+            // segment is due.
             times[..unexpired].iter().copied().take_while(|time| self.keeps_segments(&view, *time)).last()
         });
     }
@@ -28,7 +32,8 @@ impl Partition {
         log.has_unsynced_records() || log.bytes_since_resume_point() >= self.flusher.min_resume_bytes()
     }
 
-    /// Repairs, moves and uploads change the log through its untracked lock.
+    /// Whether nothing is in progress. Repairs, moves and uploads count, because they change the log through its
+    /// untracked lock.
     fn is_settled(&self, log: &Log) -> bool {
         let end = log.log_end_offset();
         log.recent_from() >= end
@@ -36,7 +41,7 @@ impl Partition {
             && !self.is_retired()
             && !self.repair().has_damage()
             && !self.log_move().is_moving()
-            // Only retention ends it, which skips idle partitions.
+            // Only retention ends this condition, and it skips idle partitions.
             && !self.has_condition(Condition::FutureTimestamp)
             && self.state.lock().leading().is_none_or(|leader| leader.is_settled(end))
     }

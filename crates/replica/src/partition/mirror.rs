@@ -18,7 +18,7 @@ use crate::floor::Writer;
 use batches::Seal;
 pub use batches::{MAX_FILLER_OFFSETS, push_fillers};
 
-/// The state of [`MirrorView`]. It changes under the log's lock.
+/// The state of [`MirrorView`], which changes under the log's lock.
 pub(super) struct MirrorState {
     is_read_only: AtomicBool,
     /// The epoch of the last rejoin point that the log is known to have had; -1 without one.
@@ -123,8 +123,11 @@ impl MirrorView<'_> {
 
     /// The ticket for a local coordinator's marker that is not written.
     pub(super) fn skip_marker(self) -> Option<CommitTicket> {
-        (self.is_read_only() && self.is_mirrored() && self.partition.is_leader())
-            .then(|| CommitTicket { leader_epoch: self.partition.leader_epoch(), end_offset: Offset::ZERO })
+        if !(self.is_read_only() && self.is_mirrored() && self.partition.is_leader()) {
+            return None;
+        }
+        // Every high watermark has reached offset 0, so this ticket waits for nothing.
+        Some(CommitTicket { leader_epoch: self.partition.leader_epoch(), end_offset: Offset::ZERO })
     }
 
     /// During a promotion the coordinator must retry, because a later leader may already have records of its transaction.
@@ -182,6 +185,7 @@ impl MirrorView<'_> {
         if epoch == partition.leader_epoch() || !is_foreign() {
             return None;
         }
+
         let log = partition.log();
         let promotion = partition.settings().mirror.as_ref()?.promotion;
         Some(EpochEnd { epoch, end_offset: promotion_offset(&log, promotion).unwrap_or(Offset::MAX) })
@@ -217,11 +221,14 @@ impl MirrorWriter<'_> {
         now_ms: i64,
     ) -> Result<CommitTicket, AppendError> {
         let partition = self.partition;
-        let admit = |log: &Log| match partition.mirror().is_mirrored() && log.log_end_offset() == log_end {
-            true => partition.require_epoch(leader_epoch),
-            false => Err(AppendError::NotLeader),
+        let admit = |log: &Log| {
+            if !partition.mirror().is_mirrored() || log.log_end_offset() != log_end {
+                return Err(AppendError::NotLeader);
+            }
+            partition.require_epoch(leader_epoch)
         };
         let append = |log: &mut Log, epoch| log.append_mirrored(batches, epoch, now_ms);
+
         let ((), ticket) = partition.append_with(Writer::Producer, batches.len(), admit, append)?;
         partition.traffic().count_mirrored(batches);
         Ok(ticket)
@@ -243,6 +250,8 @@ impl MirrorWriter<'_> {
             Some(State::Promoting) => partition.require_epoch(leader_epoch),
             _ => Err(AppendError::NotLeader),
         };
+
+        // The batches depend on the log end and on the producers, so they are built under the log's lock.
         let append = |log: &mut Log, epoch| {
             let settings = partition.settings();
             let promotion = settings.mirror.as_ref().and_then(|mirror| mirror.promotion);
@@ -257,7 +266,9 @@ impl MirrorWriter<'_> {
             let batches = seal.missing_batches(log.log_end_offset(), log.producers());
             log.append_mirrored(&batches, epoch, now_ms)
         };
-        partition.append_with(Writer::Cluster, 0, admit, append).map(|((), ticket)| ticket)
+
+        let ((), ticket) = partition.append_with(Writer::Cluster, 0, admit, append)?;
+        Ok(ticket)
     }
 }
 

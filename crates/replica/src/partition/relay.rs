@@ -20,7 +20,7 @@ use spans::{Span, Spans};
 
 /// The state of [`RelayView`].
 pub(super) struct RelayState {
-    /// `milena.relay.enable`. It changes under the log's lock.
+    /// `milena.relay.enable`, which changes under the log's lock.
     is_enabled: AtomicBool,
     /// The objects may lack records below this offset.
     gap_end: AtomicOffset,
@@ -94,6 +94,7 @@ impl RelayView<'_> {
         let offsets = partition.log_end_offset()..log.log_end_offset();
         let mut state = partition.state.lock();
         let Some(leader) = state.leading().filter(|_| !offsets.is_empty()) else { return false };
+
         let queue = &partition.flusher.relay;
         let mut spans = self.relay.spans.lock();
         let mut objects = queue.objects.lock();
@@ -114,16 +115,19 @@ impl RelayView<'_> {
         let is_offered = may_hold && followers.clone().next().is_some();
         let is_held = is_offered && queue.is_holding();
         if !is_held {
-            spans.bypass = match is_urgent || is_offered {
-                _ if !queue.is_uploading() => Route::UploadFailed,
-                true => Route::Small,
-                false => Route::CatchUp,
+            spans.bypass = if !queue.is_uploading() {
+                Route::UploadFailed
+            } else if is_urgent || is_offered {
+                Route::Small
+            } else {
+                Route::CatchUp
             };
             if !is_restorable && !is_offered {
                 return false;
             }
         }
 
+        // The object needs a range only if a follower or a restore will read it. Consecutive appends share one.
         match spans.last_in(&open.object, offsets.start).filter(|last| last.is_held == is_held) {
             _ if !is_held && !is_restorable => {}
             Some(last) => {
@@ -150,7 +154,9 @@ impl RelayView<'_> {
         }
 
         let is_first = open.bytes == 0;
-        open.offered_bytes += if is_offered { bytes } else { 0 };
+        if is_offered {
+            open.offered_bytes += bytes;
+        }
         open.bytes += bytes;
         if is_first {
             open.opened_at = partition.flusher.monotonic();
@@ -207,6 +213,7 @@ impl RelayView<'_> {
         if partition.flusher.relay.is_shutting_down() {
             return Relayed::Direct(log_end, Route::CatchUp);
         }
+
         let found = self.relay.spans.lock().lookup(follower, offset, |span, range, position| {
             pointers.push(RelayPointer {
                 topic_id: partition.topic.id,
@@ -218,6 +225,8 @@ impl RelayView<'_> {
                 checksum: range.checksum.cast_signed(),
             });
         });
+
+        // Records after the log end that was loaded above may be held.
         if let Relayed::Direct(end, route) = found { Relayed::Direct(end.min(log_end), route) } else { found }
     }
 
@@ -236,9 +245,13 @@ impl RelayView<'_> {
     }
 
     /// The base offset of a tiered leader's active segment, and whether the objects lack some of its records. `None` if
-    /// it is empty. It waits for the log's lock.
+    /// the segment is empty. Waits for the log's lock.
     pub fn active_segment(self) -> Option<(Offset, bool)> {
-        let log = Some(self.partition.log.lock()).filter(|log| self.partition.is_leader() && uploads_segments(log))?;
+        let log = self.partition.log.lock();
+        if !self.partition.is_leader() || !uploads_segments(&log) {
+            return None;
+        }
+
         let base = log.segment_base_offsets().last().filter(|base| *base < log.log_end_offset())?;
         Some((base, base < self.relay.gap_end.load(Ordering::Relaxed)))
     }

@@ -1,5 +1,11 @@
 //! Holds back the leadership of a tiered log that may have lost records, until it is compared with the remote tier. A new
 //! epoch below the end of that tier would disown the remote segments after it.
+//!
+//! The log's mark, [`Log::needs_remote_check`], survives a restart. A marked replica that is elected is *held*: it acts
+//! as if the partition had no leader. It leads once [`TieringView::finish_remote_check`] has applied a [`RemoteCheck`].
+//!
+//! For example, a power loss leaves a log that ends at 80, while the remote segments end at 100. If the replica led at
+//! once, it would assign the offsets 80 to 99 again. Instead its log restarts at 100, and its new epoch begins there.
 
 use std::sync::Arc;
 
@@ -65,12 +71,14 @@ impl TieringView<'_> {
             Transition::Leader => log.needs_remote_check() && log.config().tiering.is_some(),
             Transition::Follower => false,
         };
+
         if is_held && !was_held {
             tracing::info!(partition = %self.partition, end = log.log_end_offset().0, "a log may lack records of tiered storage; it leads once they are compared");
         }
         if is_held || was_held {
             self.tiering.held_leadership.0.store(is_held.then(|| Arc::new(leadership.clone())));
         }
+
         is_held.then(|| Leadership { leader: None, ..leadership.clone() })
     }
 
@@ -86,18 +94,26 @@ impl TieringView<'_> {
         if !seen.awaits_remote_check {
             return Err(TieringError::Superseded);
         }
+
         let mut log = self.lock_unchanged(seen)?;
         let caught_up = self.catch_up(&mut log, check);
         let restarted = TieredLog { version: log.lineage_version(), ..seen.clone() };
         drop(log);
-        // Also after an error, which may follow a truncation.
+
+        // The files are checked after an error too, because it may have followed a truncation.
         self.partition.repair().check_kept_files();
         let remote_end = caught_up?;
         checkpoint()?;
+
+        // The log was unlocked while the checkpoints were written, so the partition may have changed.
         let mut log = self.lock_unchanged(&restarted)?;
-        let aborted =
-            remote_end.map_or(Ok(()), |remote_end| self.abort_lost_transactions(shared, &mut log, remote_end));
-        aborted.and_then(|()| self.lead(log)).map_err(|error| self.report_error(error))
+        if let Some(remote_end) = remote_end
+            && let Err(error) = self.abort_lost_transactions(shared, &mut log, remote_end)
+        {
+            drop(log);
+            return Err(self.report_error(error));
+        }
+        self.lead(log).map_err(|error| self.report_error(error))
     }
 
     /// Returns the end of the remote segments in the log's lineage.
@@ -120,6 +136,7 @@ impl TieringView<'_> {
         }
     }
 
+    /// Restarts the log after the remote segment of `state` if it is behind that. Returns what `catch_up` does.
     fn adopt(self, log: &mut Log, state: &RemoteState, log_start: Offset) -> Result<Option<Offset>, LogError> {
         let partition = self.partition;
         let remote_end = state.next_offset();
@@ -129,16 +146,19 @@ impl TieringView<'_> {
                 format!("tiered storage has leader epoch {epoch}, above the current {}", partition.leader_epoch());
             return Err(LogError::BadFile { path: log.dir().to_owned(), reason });
         }
+
         if log.is_behind(state) {
             let from = log.log_end_offset().0;
             let target = Target::AfterRemote { state, log_start: log_start.max(log.log_start_offset()) };
             partition.truncate(log, target, Reason::RemoteCheck).map_err(|error| error.into_log_error(log))?;
             tracing::warn!(%partition, from, to = remote_end.0, "the log continues after its remote segments; any later records are lost");
         }
+
         let is_in_lineage = remote_end <= log.log_end_offset() && log.epoch_for_offset(remote_end - 1) == remote_epoch;
         Ok((is_in_lineage || remote_end <= log.local_log_start_offset()).then_some(remote_end))
     }
 
+    /// Aborts the transactions that were open at the end of the remote tier, and whose markers the log lacks.
     fn abort_lost_transactions(
         self,
         shared: &Arc<Partition>,
@@ -154,10 +174,13 @@ impl TieringView<'_> {
         if log.awaits_repair() {
             return Err(LogError::Damaged { offset: remote_end });
         }
+
+        // The offsets are published before an error is returned, because some markers may have been appended.
         let first_marker = log.log_end_offset();
         let aborted = log.abort_transactions_below(remote_end, partition.leader_epoch(), partition.flusher.now_ms());
         partition.publish_offsets(log, partition.high_watermark());
         partition.relay().add_markers(shared, log, first_marker);
+
         let transactions = aborted?;
         if transactions > 0 {
             tracing::warn!(%partition, transactions, "transactions whose markers are lost are aborted");
@@ -185,9 +208,11 @@ impl TieringView<'_> {
         // The steps that can fail come before the role is reset.
         log.assign_epoch(leadership.leader_epoch, end)?;
         log.set_needs_remote_check(false)?;
+
         *partition.state.lock() = ReplicaState::new(leadership.leader.expect("only a leader is held back"));
         partition.apply_role(&mut log, &leadership)?;
         drop(log);
+
         partition.waiters.wake();
         partition.notify_commit_listeners();
         Ok(())

@@ -1,5 +1,5 @@
-//! What tiered storage reads and changes in a partition. It decides on a [`TieredLog`], and a change is applied only if
-//! the log still has that lineage.
+//! What tiered storage reads and changes in a partition. Decisions rest on a [`TieredLog`], and a change is applied
+//! only if the log still has that lineage.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -42,12 +42,12 @@ pub struct TieredLog {
     pub segments: Vec<LocalSegment>,
     /// See [`MirrorView::expiry_limit`](super::MirrorView::expiry_limit).
     pub expiry_limit: Option<Offset>,
-    /// The cuts of the topic's rejoins.
+    /// The partition's rejoin points.
     pub cuts: Vec<RejoinPoint>,
 }
 
 impl TieredLog {
-    /// Whether a rejoin has given up the record with this leader epoch and offset.
+    /// Whether a rejoin has truncated the record with this leader epoch and offset.
     pub fn has_given_up(&self, epoch: Option<LeaderEpoch>, offset: Offset) -> bool {
         self.cuts.iter().any(|cut| epoch < Some(cut.epoch) && offset >= cut.offset)
     }
@@ -199,6 +199,7 @@ impl<'a> TieringView<'a> {
         log.complete_epochs(remote);
         partition.publish_log_start(&mut log);
         drop(log);
+
         partition.waiters.wake();
         tracing::info!(%partition, log_start_offset = partition.log_start_offset().0, "the leader epochs were completed from tiered storage");
         // Kafka would take an incomplete checkpoint at its word.
@@ -227,11 +228,15 @@ impl<'a> TieringView<'a> {
         let end = end.filter(|end| *end <= partition.last_stable_offset()).ok_or(TieringError::NotReady)?;
         let is_durable = end <= log.flushed_to();
         drop(log);
-        // Otherwise a power loss could leave the log shorter than the remote tier, without a sign of it.
+
+        // The segment is fsynced before its copy. Otherwise a power loss could leave the log shorter than the remote
+        // tier, without a sign of it.
         if !is_durable && !partition.flush(false).map_err(|error| self.report_error(error))? {
             return Err(TieringError::Superseded);
         }
+
         let export = milena_log::export_segment(partition.log_mutex(), base_offset);
+        // The log was unlocked meanwhile, so the export counts only if the lineage and the role are still the same.
         drop(self.lock_as_tiering_leader(seen)?);
         export.map_err(|error| self.report_error(error))
     }
@@ -261,6 +266,7 @@ impl<'a> TieringView<'a> {
             partition.advance_start_of(&mut log, offset, Deletion::Expired).map_err(|_| TieringError::NotReady)?;
         let is_tiered = log.config().tiered;
         drop(log);
+
         if self.tiering.durable_log_start.load(Ordering::Acquire) == log_start {
             return Ok(());
         }
@@ -269,6 +275,7 @@ impl<'a> TieringView<'a> {
             // The checkpoint omits this log, so only its epochs show where it starts if it is tiered again.
             partition.flush(false).map_err(|error| self.report_error(error))?;
         }
+
         checkpoint()?;
         // A failed directory's checkpoint is skipped.
         partition.check_online()?;
@@ -287,6 +294,7 @@ impl<'a> TieringView<'a> {
         if partition.repair().has_damage() {
             partition.repair().end_before_damage(from, to, Isolation::Committed)?;
         }
+
         let (aborted, log) =
             partition.read_optimistically(|log| log.view_of_aborted_from(from), |view| view.aborted_between(from, to));
         let first = log.segment_base_offsets().next().expect("a log has a segment");

@@ -46,6 +46,7 @@ impl Seal {
         let mut out = Vec::new();
         let gap_end = self.promotion_offset.saturating_add(self.gap.min(MAX_GAP)).max(log_end);
         push_fillers(&mut out, log_end..gap_end, self.epoch);
+
         for (index, marker) in (0..).zip(producers.filter_map(|producer| self.marker(&producer))) {
             push(&mut out, marker, gap_end.saturating_add(index), self.epoch)
                 .set_max_timestamp(self.timestamp_type, self.now_ms);
@@ -61,6 +62,7 @@ impl Seal {
         let is_shared = producer.producer_id < self.producer_id_floor;
         let sealed = if is_shared { (NO_PRODUCER_EPOCH, NO_COORDINATOR_EPOCH) } else { current };
         let (epoch, coordinator_epoch) = sealed;
+
         let abort = EndTransaction { committed: false, coordinator_epoch };
         (producer.current_txn_first_offset.is_some() || current != sealed)
             .then(|| abort.marker(producer.producer_id, epoch, self.now_ms))

@@ -3,6 +3,9 @@
 //!
 //! The records move to `*.cut` files, the checkpoints are rewritten, and then a file in the log's directory confirms
 //! the rejoin. A crash before that repeats all steps.
+//!
+//! For example, a partition has rejoined in epoch 10 at offset 4, and in epoch 20 at offset 7. A log that ends at 9 in
+//! epoch 9 has missed both rejoins, and is truncated to 4. One that ends at 9 in epoch 19 is truncated to 7.
 
 use std::sync::atomic::Ordering;
 
@@ -116,7 +119,12 @@ impl MirrorView<'_> {
 
     /// Records the last confirmed rejoin in the directory of the log or of its future replica.
     pub(in crate::partition) fn record_rejoin_in(self, log: &Log) -> Result<(), LogError> {
-        self.rejoin_epoch().filter(|_| !self.has_unconfirmed_rejoin()).map_or(Ok(()), |epoch| log.set_rejoined(epoch))
+        if let Some(epoch) = self.rejoin_epoch()
+            && !self.has_unconfirmed_rejoin()
+        {
+            log.set_rejoined(epoch)?;
+        }
+        Ok(())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Collects the appends of all relayed partitions into the broker's next objects. It has offsets, and no records.
+//! Collects the appends of all relayed partitions into the broker's next objects. The queue has only offsets.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -19,19 +19,19 @@ pub const FULL_OBJECT_BYTES: usize = 4 << 20;
 /// Consecutive records that a leader has appended in one epoch.
 #[derive(Clone)]
 pub struct AppendedRange {
-    /// The log that has them.
+    /// The partition whose log has the records.
     pub partition: Arc<Partition>,
-    /// Their leader epoch.
+    /// The leader epoch of the records.
     pub epoch: LeaderEpoch,
-    /// That of the record before them.
+    /// The leader epoch of the preceding record.
     pub previous_epoch: Option<LeaderEpoch>,
-    /// Their offsets.
+    /// The offsets of the records.
     pub offsets: Range<Offset>,
-    /// An upper bound of their size.
+    /// An upper bound of the size of the records.
     pub bytes: usize,
-    /// The followers that wait for them.
+    /// The followers that wait for the records.
     pub followers: Vec<BrokerId>,
-    /// Whether a restore needs them.
+    /// Whether a restore needs the records.
     pub is_restorable: bool,
 }
 
@@ -63,11 +63,15 @@ impl PendingObject {
         &self.ranges
     }
 
-    /// Gives the followers the place of each range, or else the records. Only the first call counts. It takes no log's lock.
+    /// Gives the followers the place of each range, or else the records. Only the first call counts.
+    /// Takes no log's lock.
     pub fn release(&self, outcome: Result<Vec<StoredRange>, Route>) {
         if self.object.outcome.set(outcome).is_ok() {
-            let held = self.ranges.iter().filter(|range| !range.followers.is_empty());
-            held.for_each(|range| range.partition.waiters.wake_for(Interest::Append));
+            for range in &self.ranges {
+                if !range.followers.is_empty() {
+                    range.partition.waiters.wake_for(Interest::Append);
+                }
+            }
         }
     }
 }
@@ -86,7 +90,7 @@ pub struct RelayQueue {
     /// Whether the queue is open, and the uploads do not pause.
     is_uploading: AtomicBool,
     is_holding: AtomicBool,
-    /// Never on a broker without a store.
+    /// Whether the queue was ever open, which it is not on a broker without a store.
     pub(super) was_opened: AtomicBool,
     is_shutting_down: AtomicBool,
     /// An object has got its first bytes, or is full.
@@ -138,7 +142,11 @@ impl RelayQueue {
     /// Holds no records from now on, and releases those of `partitions`.
     pub fn begin_shutdown<'p>(&self, partitions: impl Iterator<Item = &'p Arc<Partition>>) {
         self.is_shutting_down.store(true, Ordering::Relaxed);
-        partitions.filter(|it| it.relay().is_enabled()).for_each(|it| it.waiters.wake_for(Interest::Append));
+        for partition in partitions {
+            if partition.relay().is_enabled() {
+                partition.waiters.wake_for(Interest::Append);
+            }
+        }
     }
 
     pub(super) fn is_shutting_down(&self) -> bool {
@@ -162,6 +170,9 @@ impl RelayQueue {
     }
 }
 
+/// Opens the object after the last one, unless the queue is closed.
 pub(super) fn open_next(objects: &mut VecDeque<PendingObject>) {
-    objects.extend(objects.back().map(|last| PendingObject::new(last.number() + 1)));
+    if let Some(last) = objects.back() {
+        objects.push_back(PendingObject::new(last.number() + 1));
+    }
 }

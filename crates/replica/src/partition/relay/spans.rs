@@ -1,4 +1,14 @@
 //! Which of a leader's uncommitted records belong to which object, and what a relayed follower gets for an offset.
+//!
+//! A span that followers wait for is *held* until its object has an outcome. Then it is *stored*, or has *failed*.
+//! Suppose that the offsets 0 to 9 are stored, 10 to 19 have failed, and 20 to 29 are held:
+//!
+//! | Fetch offset | The follower gets |
+//! |---|---|
+//! | 0 | a pointer to the offsets 0 to 9 |
+//! | 5 | the records 5 to 9 directly, because a pointer covers a whole span |
+//! | 10 | the records 10 to 19 directly |
+//! | 20 | nothing yet |
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -9,7 +19,7 @@ use milena_types::{BrokerId, Offset, Route};
 /// Limit while the high watermark stands still. The records of a dropped span go directly.
 const MAX_SPANS: usize = 1024;
 
-/// An object as its partitions see it. They share it, so that its pointers appear in all of them at once.
+/// An object as its partitions see it. The partitions share it, so that its pointers appear in all of them at once.
 #[derive(Debug, Default)]
 pub(super) struct Object {
     pub number: i64,
@@ -20,11 +30,11 @@ pub(super) struct Object {
 /// The place of one partition's records in an uploaded object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredRange {
-    /// Where the section of each follower has them. Empty if they could not be read.
+    /// Where the section of each follower has the records. Empty if they could not be read.
     pub positions: Vec<(BrokerId, u64)>,
-    /// Their size in bytes.
+    /// The size of the records in bytes.
     pub length: u32,
-    /// Their CRC-32C. Unlike a batch's own, it covers the offsets and leader epochs.
+    /// The CRC-32C of the records. Unlike a batch's own, it covers the offsets and leader epochs.
     pub checksum: u32,
 }
 
@@ -32,7 +42,7 @@ pub struct StoredRange {
 pub(super) struct Span {
     pub offsets: Range<Offset>,
     pub object: Arc<Object>,
-    /// Its place among the object's ranges.
+    /// The span's place among the object's ranges.
     pub index: usize,
     /// Whether followers wait for the object. Otherwise only a restore reads it.
     pub is_held: bool,
@@ -58,6 +68,7 @@ pub(super) struct Spans {
 }
 
 impl Spans {
+    /// Adds a span. Drops the committed ones, or the oldest if there are [`MAX_SPANS`].
     pub(super) fn push(&mut self, span: Span, high_watermark: Offset) {
         let committed = self.list.partition_point(|span| span.offsets.end <= high_watermark);
         self.list.drain(..committed.max(usize::from(self.list.len() == MAX_SPANS)));
@@ -92,12 +103,16 @@ impl Spans {
         mut point: impl FnMut(&Span, &StoredRange, u64),
     ) -> Relayed {
         let Some(first) = self.held_from(offset).next() else { return Relayed::Direct(Offset::MAX, self.bypass) };
+        if offset < first.offsets.start {
+            return Relayed::Direct(first.offsets.start, self.bypass);
+        }
         match first.object.outcome.get() {
-            _ if offset < first.offsets.start => return Relayed::Direct(first.offsets.start, self.bypass),
             None => return Relayed::Held,
             Some(Err(route)) => return Relayed::Direct(first.offsets.end, *route),
             Some(Ok(_)) => {}
         }
+
+        // The pointers end at a gap, at a span that is not stored, or at one that was not stored for this follower.
         let mut next = offset;
         for span in self.held_from(offset) {
             let Some(Ok(ranges)) = span.object.outcome.get().filter(|_| span.offsets.start == next) else { break };
@@ -106,6 +121,7 @@ impl Spans {
             point(span, range, *position);
             next = span.offsets.end;
         }
+
         if next > offset { Relayed::Stored } else { Relayed::Direct(first.offsets.end, Route::CatchUp) }
     }
 }
