@@ -2,7 +2,8 @@
 //! topic. It shares its thread with the direct fetcher, so a disk that hangs silences both.
 //!
 //! The leader judges a broker by its direct fetcher alone, because the relay fetcher also waits for the store. While
-//! the relay fetcher has partitions, a direct fetcher without any therefore sends empty requests ([`RelayMode::Idle`]).
+//! the relay fetcher has partitions in its session, a direct fetcher without any therefore sends empty requests
+//! ([`RelayMode::Idle`]).
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -53,7 +54,6 @@ pub(super) async fn run_pair(context: Arc<Context>, id: FetcherId, endpoint: End
         inboxes.of(FetcherRole::Relay).assigned().await;
         run(FetcherRole::Relay).await;
     };
-    // The order of the polls is fixed only so that simulations are deterministic.
     tokio::join!(biased; relay, run(FetcherRole::Direct));
 }
 
@@ -84,7 +84,7 @@ impl Pair {
         }
     }
 
-    /// Returns once the relay fetcher has a partition.
+    /// Returns once the relay fetcher has a partition in its session. A delayed partition does not count.
     pub(super) async fn until_relaying(&self) {
         // `notify_one` stores a permit if no task waits, so no wake-up is lost. A permit may be stale, hence the loop.
         while !self.is_relaying() {

@@ -62,7 +62,7 @@ enum Query {
 }
 
 impl Query {
-    /// A long or malformed request counts as [`Query::Directories`], whose handler reports a decoding error.
+    /// A long request counts as [`Query::Directories`]. So does a malformed one, whose error that handler reports.
     fn decode(call: &Call<'_>, reporters: &Reporters) -> Self {
         if call.body.len() > MAX_REPORT_REQUEST_BYTES {
             return Self::Directories;
