@@ -17,7 +17,7 @@
 //!
 //! 1. The offsets 100 and 101 are appended. No flush is due, so the high watermark may reach 102.
 //! 2. Offset 102 is the third record. A flush is queued, and the high watermark stays at or below 102.
-//! 3. While that flush runs, 103 to 105 are appended. The flush does not cover them, so the state becomes `AGAIN`.
+//! 3. While that flush runs, 103 to 105 are appended. They reach `flush.messages` again, so the state becomes `AGAIN`.
 //! 4. The flush ends, and the high watermark may reach 103. After the second flush it may reach 106.
 
 use std::sync::Arc;

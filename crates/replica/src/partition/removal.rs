@@ -14,7 +14,8 @@
 //! delete. `removal/tail.rs` has the exact rules, and an example with offsets.
 //!
 //! A follower **empties** its log when the leader has deleted the records at its fetch offset, or has them only in
-//! the remote tier. The same rules then decide whether the old log is dropped or kept.
+//! the remote tier. Here the high watermark protects only records that the remote tier contradicts. The others are
+//! dropped even if they were committed, unless one of the other rules, such as an unclean election, keeps them.
 //!
 //! # The steps of a truncation
 //!
