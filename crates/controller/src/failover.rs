@@ -6,12 +6,13 @@
 //!
 //! # When a broker is replaced
 //!
-//! Every early replacement needs all of these:
+//! The early replacement of a silent or slow broker needs all of these:
 //!
 //! - `milena.fast.failover.enable` is on, and `broker.session.timeout.ms` is at most its default of 9 s.
 //! - The broker has called itself *replaceable*. Kafka's brokers never do. Milena's are *exempt* for 5 minutes after
 //!   a write with acks=0 or acks=1, which a successor would lack, and for 10 minutes after a return from a failover.
 //! - The replaced brokers, with this one, are in one rack and are fewer than half of all ([`Failover::may_replace`]).
+//!   So a cluster needs three brokers, and without racks only one is replaced at a time.
 //!
 //! A **silent** broker is fenced if, in addition:
 //!
@@ -28,8 +29,8 @@
 //! 3. the rest of the partition's ISR is well, has `min.insync.replicas` members and at least two, and spans two
 //!    racks if the ISR did. `hand_over` in `cluster/heartbeat.rs` checks that, and elects the new leaders.
 //!
-//! A broker whose process is known to have ended needs no such evidence. `on_broker_exited` in `engine.rs` ends its
-//! session and fences it at once.
+//! A broker whose process is known to have ended needs no such evidence, and neither an exemption nor the limit on
+//! replaced brokers protects it. `on_broker_exited` in `engine.rs` ends its session and fences it at once.
 //!
 //! # States of a broker
 //!

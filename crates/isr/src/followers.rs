@@ -1,7 +1,7 @@
 //! A broker's followers across all its partitions: which of them are silent (unresponsive) or slow, and how long
 //! those stay out of the ISRs.
 //!
-//! # When a broker is replaced early
+//! # When a follower leaves an ISR early
 //!
 //! This module is the leader's half: it removes a follower from ISRs before `replica.lag.time.max.ms` has passed.
 //! The controller's half is `controller/src/failover.rs`, which fences a silent broker before its session has

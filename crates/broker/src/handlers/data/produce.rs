@@ -17,10 +17,11 @@
 //! | mirroring | [`mirror::reject_if_read_only`] | 1 | A mirror or a frozen topic rejects the batch. |
 //! | early failover | [`failover::admits`] | before 2 | The first write with acks=0 or acks=1 waits for an exemption. |
 //! | schema validation | [`schemas::walk`] | 3 | Each record must name a registered schema. |
-//! | the relay | [`plan::ProducePart::awaits_commit`] | 4 | acks=1 waits for the commit of delayed records. |
+//! | the relay | [`plan::ProducePart::awaits_commit`] | 3, 4 | acks=1 waits for the commit of delayed records. |
 //!
 //! Two features also choose the error of a failed append: see [`mirror::reject`] and
-//! [`failover::redirect_sequence_gaps`].
+//! [`failover::redirect_sequence_gaps`]. Under the log's lock, `Partition::append_as_leader` rejects the write during a
+//! handover of the leadership, checks again that the topic is writable, and calls the relay's `on_append`.
 
 mod append;
 mod check;

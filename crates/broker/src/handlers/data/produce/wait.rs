@@ -10,7 +10,7 @@
 //! - `replica/src/partition/role.rs` compares the ticket with the high watermark and the leader epoch, in
 //!   `commit_status`.
 //! - [`Responder::respond`] checks the tickets of a request whenever one of its partitions changes, and responds
-//!   when each partition has one of these outcomes:
+//!   when each partition has one of these outcomes, which `poll_complete` in `plan.rs` assigns:
 //!
 //! | event | outcome |
 //! |---|---|
@@ -21,10 +21,12 @@
 //! | An fsync fails. | KAFKA_STORAGE_ERROR |
 //! | The partition is removed from this broker. | its `retired_error` |
 //!
-//! For example, a batch with the offsets 100 to 104 has the ticket 105. It is answered when the last follower in the
-//! ISR fetches from 105. With `flush.messages`, it also waits for the leader's fsync, which the timeout does not
-//! cover. An error does not remove the batch from the log, so it may still be committed. A batch that is committed by
-//! its own append, as on a single replica, does not wait here.
+//! For example, a batch with the offsets 100 to 104 has the ticket 105. It is answered when the last follower that is
+//! in the ISR, or about to join it, fetches from 105. With `flush.messages`, it also waits for the leader's fsync,
+//! which the timeout does not cover. An error does not remove the batch from the log, so it may still be committed.
+//!
+//! Two kinds of batches do not wait here. One is committed by its own append, as on a single replica. The other
+//! arrives while the ISR is below `min.insync.replicas`, and `check.rs` rejects it with NOT_ENOUGH_REPLICAS.
 //!
 //! # Waits before the append
 //!
