@@ -85,7 +85,7 @@ fn the_assignment_of_a_hidden_topic_fails_no_list_of_lags() {
     let server = options.start().unwrap();
     topic(&server, "t", 1, "a\n");
     let line = "kafka-console-consumer {at} --topic t --group g --from-beginning";
-    let mut member = command(&server, &format!("{line} --consumer-property group.protocol=classic")).spawn().unwrap();
+    let mut member = command(&server, &format!("{line} --command-property group.protocol=classic")).spawn().unwrap();
     assert_eq!(lines(&mut member, 1), ["a"]);
 
     // The group keeps the assignment of a killed member for its session timeout.
