@@ -124,7 +124,8 @@ fn the_shutdown_snapshots_have_the_offsets_that_were_set_during_the_last_backups
 #[test]
 fn a_store_that_takes_the_last_records_of_a_stop_also_gets_its_snapshots() {
     with_backups(|zones| {
-        zones.disturb_store(zones.brokers, &Faults::delay(3 * SECOND / 2));
+        // So slow that the last backup uses up its time.
+        zones.disturb_store(zones.brokers, &Faults::delay(3 * SECOND));
         let _writer = zones.write(TOPIC, 3, "all");
         zones.brokers.iter().for_each(|broker| zones.sim.request_stop(broker));
         zones.sim.run_until("all are down", |sim| zones.brokers.iter().all(|broker| sim.is_down(broker)));
