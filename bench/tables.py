@@ -16,10 +16,9 @@ UNITS = {
     "latency_us.p99": "µs p99",
     "served_ms": "ms until served",
 }
+CPU_FIGURES = ("us_per_record", "us_per_request", "cpu_s_per_gb", "server_cores")
 # A profile's line leaves out what takes fewer per cent of the time.
 LEAST_SHARE = 5
-# A ratio counts only if JIT compilers took less than this share of the CPU time in the median round.
-MAX_JIT_SHARE = 0.1
 
 
 def plain(server: str) -> str:
@@ -40,8 +39,7 @@ def compiling(report: dict) -> float:
 
 def cold_mark(rounds: list[dict[str, dict]], server: str) -> str:
     """The note behind a ratio to a JVM that was not warm."""
-    jit = [compiling(reports[server]) for reports in rounds if server in reports]
-    return " **does not count: cold JVM**" if jit and statistics.median(jit) >= MAX_JIT_SHARE else ""
+    return " **does not count: cold JVM**" if any(reports.get(server, {}).get("cold") for reports in rounds) else ""
 
 
 def median(values: list[float]) -> str:

@@ -10,6 +10,7 @@ mod crash;
 mod floor;
 mod memory;
 mod mirror;
+mod readme;
 mod registry;
 mod relay;
 mod rounds;
@@ -19,6 +20,7 @@ mod secure;
 mod startup;
 mod tiered;
 mod validation;
+mod warm_up;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -34,7 +36,6 @@ use serde_json::Value;
 
 use crate::setup;
 use floor::Floor;
-use rounds::median;
 
 /// The JVM flags of Kafka's own start script, except for the heap size.
 const JVM: &[&str] = &[
@@ -48,8 +49,9 @@ const JVM: &[&str] = &[
     "-XX:-UseDynamicNumberOfCompilerThreads",
 ];
 
-/// A JVM is warm when its compilers take at most this share of its CPU time.
-const WARM_JIT_SHARE: f64 = 0.1;
+/// The default files of `--out`.
+const RUNS: &str = "target/bench-runs.jsonl";
+const CLUSTER_RUNS: &str = "target/bench-cluster-runs.jsonl";
 
 /// Options of `cargo xtask bench`.
 #[derive(clap::Args)]
@@ -80,9 +82,10 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with_all = ["clients", "cluster", "secure", "tiered", "crash", "mirror", "servers", "out", "compare"])]
     #[arg(conflicts_with_all = ["server_cpu", "client_cpu"])]
     relay: bool,
-    /// With `--mirror`: the longest warm-up of MirrorMaker, in seconds
-    #[arg(long, default_value_t = 70, requires = "mirror")]
-    mirror_warm_limit: u64,
+    /// Repeats the figures of the README, and draws their chart in target/performance.svg
+    #[arg(long, conflicts_with_all = ["clients", "cluster", "secure", "tiered", "crash", "mirror", "relay"])]
+    #[arg(conflicts_with_all = ["cells", "servers", "out"])]
+    readme: bool,
     /// Measures nothing, and prints an SVG chart of the latest runs of each cell in these files of `--out`
     #[arg(long, num_args = 1.., value_name = "RUNS", exclusive = true)]
     chart: Vec<PathBuf>,
@@ -98,7 +101,7 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with = "clients")]
     kbench: Option<PathBuf>,
     /// Number of measured rounds
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 3)]
     rounds: u32,
     /// Comma-separated servers to compare; ratios are relative to the last one. A `+` after a name makes that server
     /// run checkpoints, retention and compaction continuously
@@ -110,6 +113,12 @@ pub(crate) struct Args {
     /// Skip the warm-up, for a quick run (a JVM is slow without it)
     #[arg(long)]
     no_warm: bool,
+    /// The longest warm-up of a JVM for one cell, in seconds
+    #[arg(long, default_value_t = 600, alias = "mirror-warm-limit")]
+    warm_limit: u64,
+    /// Adds this many milliseconds to each fsync of the compared servers, like a cloud's network disk. It needs strace
+    #[arg(long, conflicts_with_all = ["clients", "tiered", "mirror", "relay", "readme"])]
+    fsync_delay_ms: Option<u32>,
     /// Where the data directories go
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -117,8 +126,8 @@ pub(crate) struct Args {
     #[arg(long, requires = "dir")]
     keep_data: bool,
     /// File to which each run's JSON is appended
-    #[arg(long, default_value = "target/bench-runs.jsonl")]
-    #[arg(default_value_if("cluster", "true", "target/bench-cluster-runs.jsonl"))]
+    #[arg(long, default_value = RUNS)]
+    #[arg(default_value_if("cluster", "true", CLUSTER_RUNS))]
     #[arg(default_value_if("crash", "true", "target/bench-crash-runs.jsonl"))]
     out: PathBuf,
     /// CPU of the servers
@@ -179,7 +188,11 @@ impl Running {
 }
 
 /// Builds, starts the servers, measures and prints the table.
-pub(crate) fn run(args: &Args) -> Result<()> {
+pub(crate) fn run(args: Args) -> Result<()> {
+    if args.readme { readme::run(args) } else { measure(&args) }
+}
+
+fn measure(args: &Args) -> Result<()> {
     if let Some(cell) = &args.cell {
         return match cell {
             Cell::Console(args) => console::run(args),
@@ -192,7 +205,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         };
     }
     if !args.chart.is_empty() {
-        return chart::run(&args.chart);
+        return chart::of(&args.chart).map(|svg| print!("{svg}"));
     }
     if args.crash {
         return crash::run(args);
@@ -244,11 +257,23 @@ fn server_options(args: &Args, name: &str, dir: &Path) -> Result<Options> {
         "milena" => milena(args)?,
         other => bail!("no server named {other}: milena, kafka and, without --secure, floor exist"),
     };
-    let options = Options::new(kind).dir(dir).cpu(args.server_cpu).production(1024, JVM);
-    // Delete a topic's files right after its run, as the baseline server does, and not during a later run.
-    let options = options.set("log.segment.delete.delay.ms", "100");
+    let options = as_compared(args, kind, &["taskset", "-c", &args.server_cpu.to_string()]).dir(dir);
     let busy = BUSY.iter().filter(|_| name.ends_with('+'));
     Ok(busy.fold(options, |options, (key, value)| options.set(key, value)))
+}
+
+/// The options that all compared servers share. The server runs under `wrapper`.
+fn as_compared(args: &Args, kind: Kind, wrapper: &[&str]) -> Options {
+    // With -D the server stays the child, and with --seccomp-bpf only the delayed calls stop it.
+    let strace = args.fsync_delay_ms.map_or_else(String::new, |ms| {
+        let calls = "fsync,fdatasync";
+        format!("strace -D -f --seccomp-bpf -o /dev/null -e trace={calls} -e inject={calls}:delay_enter={ms}ms")
+    });
+    let wrapper = Vec::from_iter(wrapper.iter().copied().chain(strace.split_whitespace()));
+
+    // Files are deleted during the run that wrote them, or right after it, and not during a later run.
+    let options = Options::new(kind).under(&wrapper).production(1024, JVM).set("log.segment.delete.delay.ms", "100");
+    options.set("log.retention.check.interval.ms", "5000").set("log.initial.task.delay.ms", "5000")
 }
 
 /// `compare.py run`, without its servers and cells.
@@ -259,7 +284,7 @@ fn compare_command(args: &Args, kbench: &Path) -> Result<Command> {
     compare.args(["--client-cpu", &args.client_cpu.to_string(), "--out"]).arg(std::path::absolute(&args.out)?);
     compare.args(["--fill-scale", &args.fill_scale.to_string()]).args(&args.compare);
     if !args.no_warm {
-        compare.arg("--warm");
+        compare.args(["--warm", "--warm-limit", &args.warm_limit.to_string()]);
     }
     Ok(compare)
 }
@@ -303,11 +328,6 @@ fn figures(load: Child) -> Result<Value> {
 /// The share of the brokers' CPU time that JIT compilers took.
 fn jit_share(run: &Value) -> f64 {
     thread_share(run, "Compiler")
-}
-
-/// Whether a server was warm in the median of these runs.
-fn is_warm<'a>(runs: impl IntoIterator<Item = &'a Value>) -> bool {
-    median(runs.into_iter().map(jit_share)) <= WARM_JIT_SHARE
 }
 
 /// The share of the brokers' CPU time in the threads whose names contain `part`.

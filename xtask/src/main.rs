@@ -86,7 +86,7 @@ fn main() -> ExitCode {
 
 fn run() -> Result<()> {
     match Cli::parse().command {
-        Command::Bench(args) => bench::run(&args),
+        Command::Bench(args) => bench::run(*args),
         Command::Cluster { args, binary } => cluster::run(&args, binary.path()?),
         Command::Compat { args, server } => compat::run(&args, &server.options()?),
         Command::Differential(args) => differential::run(&args),

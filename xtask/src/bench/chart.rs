@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::is_warm;
 use super::rounds::median;
+use super::warm_up::is_warm;
 
 /// The values of a run's `per` that are CPU time.
 const CPU_FIGURES: [&str; 5] = ["us_per_record", "us_per_request", "cpu_s_per_gb", "server_cores", "cpu_without_jit"];
-const SERVERS: [(&str, &str); 3] = [("kafka", "Apache Kafka"), ("milena", "Milena"), ("floor", "floor (only the I/O)")];
+const SERVERS: [(&str, &str); 3] = [("kafka", "Apache Kafka"), ("milena", "Milena"), ("floor", "baseline (only I/O)")];
 /// The layout, in pixels.
 const MARGIN: usize = 16;
 const PANEL_WIDTH: usize = 420;
@@ -37,7 +37,8 @@ struct Row<'a> {
     ratios: [Option<f64>; 3],
 }
 
-pub(super) fn run(files: &[PathBuf]) -> Result<()> {
+/// The chart of the runs in these files, as SVG.
+pub(super) fn of(files: &[PathBuf]) -> Result<String> {
     let mut runs = Vec::new();
     for file in files {
         let name = || file.display().to_string();
@@ -47,8 +48,7 @@ pub(super) fn run(files: &[PathBuf]) -> Result<()> {
     }
     let rows = rows(&runs);
     ensure!(!rows.is_empty(), "no cell has the CPU time of Milena and of a warm Apache Kafka");
-    print!("{}", draw(&rows)?);
-    Ok(())
+    draw(&rows)
 }
 
 /// The CPU figure of a run that counts.
@@ -99,7 +99,8 @@ fn draw(rows: &[Row<'_>]) -> Result<String> {
     writeln!(svg, r#"<svg xmlns="http://www.w3.org/2000/svg" role="img" {size} viewBox="0 0 {width} {height}">"#)?;
     writeln!(svg, r#"<title>{title}</title><style>{STYLE}</style><rect class="page" {size} rx="6"/>"#)?;
     svg += &text("title", MARGIN, 26, title);
-    for (x, (server, label)) in (MARGIN..).step_by(LABEL_WIDTH).zip(SERVERS) {
+    let drawn = SERVERS.iter().enumerate().filter(|(at, _)| rows.iter().any(|row| row.ratios[*at].is_some()));
+    for (x, (_, (server, label))) in (MARGIN..).step_by(LABEL_WIDTH).zip(drawn) {
         svg += &bar(server, x, 40, BAR_HEIGHT as f64);
         svg += &text("label", x + 18, 50, label);
     }
@@ -136,20 +137,19 @@ mod tests {
 
     #[test]
     fn only_the_latest_counted_runs_against_a_warm_jvm_are_drawn() {
-        let round = |cell: &str, session: u32, number: u32, cost: f64, jit_s: f64| {
+        let round = |cell: &str, session: u32, number: u32, cost: f64, is_cold: bool| {
             [("milena", cost), ("kafka", 8.0)].map(|(server, cost)| {
                 json!({
                     "cell": cell, "session": session, "round": number, "server": server,
-                    "per": "us_per_record", "us_per_record": cost,
-                    "server_cpu_s": 1.0, "server_cpu_s_by_thread": {"C2 CompilerThre": jit_s},
+                    "per": "us_per_record", "us_per_record": cost, "cold": is_cold,
                 })
             })
         };
         let runs = [
-            round("warm", 1, 1, 6.0, 0.0),
-            round("warm", 2, 0, 7.0, 0.5),
-            round("warm", 2, 1, 2.0, 0.05),
-            round("cold", 2, 1, 1.0, 0.2),
+            round("warm", 1, 1, 6.0, false),
+            round("warm", 2, 0, 7.0, false),
+            round("warm", 2, 1, 2.0, false),
+            round("cold", 2, 1, 1.0, true),
         ];
         let rows = rows(runs.as_flattened());
         assert_eq!(rows, [Row { cell: "warm", is_cluster: false, ratios: [Some(1.0), Some(0.25), None] }]);

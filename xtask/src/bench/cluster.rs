@@ -23,11 +23,11 @@ use serde_json::{Value, json};
 
 use super::floor::Floor;
 use super::rounds::{digits, take_turns};
-use super::{Args, JVM, kbench, milena, named_cells, open_out, temp_dir};
+use super::warm_up::{MINUTE_S, until_warm, without_jit};
+use super::{Args, JVM, field, kbench, milena, named_cells, open_out, temp_dir};
 use cells::{CELLS, Cell, Load};
 use operations::OPERATIONS;
 use side::{Side, start, start_with};
-use warm_up::Retries;
 
 /// The topic that a cell copies.
 const FILLED_TOPIC: &str = "kbench-filled";
@@ -49,7 +49,7 @@ const QUIET_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(clap::Args)]
 pub(super) struct ClusterArgs {
     /// With `--cluster`: the measured window of a run, in seconds
-    #[arg(long, default_value_t = 60.0, requires = "cluster")]
+    #[arg(long, default_value_t = 20.0, requires = "cluster")]
     duration: f64,
     /// With `--cluster`: the length of the cell `false-alarms`, in seconds
     #[arg(long, default_value_t = 600.0, requires = "cluster")]
@@ -57,11 +57,15 @@ pub(super) struct ClusterArgs {
     /// With `--cluster`: scale factor for the cells' rates
     #[arg(long, default_value_t = 1.0, requires = "cluster")]
     rate_scale: f64,
-    /// With `--cluster`: the longest warm-up of Apache Kafka, in seconds. Each cell may add a tenth of it
-    #[arg(long, default_value_t = 600, requires = "cluster")]
-    warm_limit: u64,
     /// With `--cluster`: directory for `CELL.data`, a `perf` recording of Milena's brokers in the uncounted round
     #[arg(long, requires = "cluster")]
+    perf: Option<PathBuf>,
+}
+
+/// The measured part of a run.
+struct Window {
+    seconds: f64,
+    /// The file for a `perf` recording of the brokers.
     perf: Option<PathBuf>,
 }
 
@@ -111,10 +115,7 @@ pub(super) fn run(args: &Args) -> Result<()> {
             let dir = temp.path().join(name);
             bench.sides.push(match name {
                 "floor" => Box::new(Floor::start(&bench.kbench, &dir, 3)?),
-                _ => Box::new(start_with(args, name, &dir, |node| {
-                    let node = node.production(1024, &[JVM, &[warm_up::COMPILERS]].concat());
-                    node.set("log.retention.check.interval.ms", "5000").set("log.initial.task.delay.ms", "5000")
-                })?),
+                _ => Box::new(start_with(args, name, &dir, |node| node.production(1024, &[JVM, &[warm_up::COMPILERS]].concat()))?),
             });
         }
         note("warm-up", warm_up::run(&bench, &cells));
@@ -139,7 +140,7 @@ impl Bench<'_> {
         match cell.load {
             Load::Paced { is_beside_idle, .. } => {
                 if is_beside_idle && !has_create {
-                    self.sides().try_for_each(|side| self.measure(&cells::CREATE, None, side, None).map(drop))?;
+                    self.sides().try_for_each(|side| self.measure(&cells::CREATE, None, side, self.window()).map(drop))?;
                 }
                 self.rounds(cell, warm_up::sustained_rate(self, cell)?)
             }
@@ -155,7 +156,7 @@ impl Bench<'_> {
             Load::Create => {
                 let create = |side| {
                     rustix::fs::sync();
-                    self.record(cell, 1, self.measure(cell, None, side, None)?)
+                    self.record(cell, 1, self.measure(cell, None, side, self.window())?)
                 };
                 table::print(cell, &[self.sides().map(create).collect::<Result<_>>()?]);
                 Ok(())
@@ -169,17 +170,23 @@ impl Bench<'_> {
 
     /// Lets the clusters take turns, and prints the rounds that succeeded.
     fn rounds(&self, cell: &Cell, rate: Option<f64>) -> Result<()> {
+        let mut cold = Vec::new();
         for side in self.sides() {
-            if let Some(file) = self.perf_file(cell, side)? {
-                self.record(cell, 0, self.measure(cell, rate, side, Some(file))?)?;
+            if !self.warm_up(cell, side, |window| self.measure(cell, rate, side, window))? {
+                cold.push(side.name());
+            }
+            if let Some(window) = self.profiled_window(cell, side)? {
+                self.record(cell, 0, self.measure(cell, rate, side, window)?)?;
             }
         }
+
         let mut rounds = Vec::new();
         let mut failures = 0;
-        let mut retries = Retries::new(self.args);
         for number in 1..=self.args.rounds {
             let round = take_turns(number, &self.sides, |side| {
-                self.record(cell, number, retries.until_warm(|| self.measure(cell, rate, side.as_ref(), None))?)
+                let mut run = self.measure(cell, rate, side.as_ref(), self.window())?;
+                run["cold"] = json!(cold.contains(&side.name()));
+                self.record(cell, number, run)
             });
             match round {
                 Ok(round) => rounds.push(round),
@@ -197,20 +204,38 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// The file for a profile of this side, if `--perf` asks for one.
-    fn perf_file(&self, cell: &Cell, side: &dyn Side) -> Result<Option<PathBuf>> {
+    /// Runs minutes of a cell's load on Apache Kafka. Returns whether the side is warm, as the others always are.
+    fn warm_up(&self, cell: &Cell, side: &dyn Side, measure: impl Fn(Window) -> Result<Value>) -> Result<bool> {
+        let cost = if cell.figures[0].is_cpu { cell.figures[0].pointer } else { "/server_cores" };
+        let minute = || {
+            // A copy takes as long as it takes, so it is repeated.
+            let mut runs = Vec::new();
+            while runs.iter().map(|run| field(run, "/window_s")).sum::<f64>() < MINUTE_S - 1.0 {
+                runs.push(measure(Window { seconds: MINUTE_S, perf: None })?);
+            }
+            Ok(runs.iter().map(|run| without_jit(run, cost)).sum::<f64>() / runs.len() as f64)
+        };
+        Ok(side.name() != "kafka" || until_warm(self.args, minute)?)
+    }
+
+    fn window(&self) -> Window {
+        Window { seconds: self.args.cluster_args.duration, perf: None }
+    }
+
+    /// The window for a profile of this side, if `--perf` asks for one.
+    fn profiled_window(&self, cell: &Cell, side: &dyn Side) -> Result<Option<Window>> {
         let dir = self.args.cluster_args.perf.as_ref().filter(|_| side.name() == "milena");
         dir.map(std::fs::create_dir_all).transpose()?;
-        Ok(dir.map(|dir| dir.join(cell.name).with_extension("data")))
+        Ok(dir.map(|dir| Window { perf: Some(dir.join(cell.name).with_extension("data")), ..self.window() }))
     }
 
     /// Runs a cell once under kbench's load.
-    fn measure(&self, cell: &Cell, rate: Option<f64>, side: &dyn Side, perf: Option<PathBuf>) -> Result<Value> {
+    fn measure(&self, cell: &Cell, rate: Option<f64>, side: &dyn Side, window: Window) -> Result<Value> {
         let mut timeout_s = LONG_TIMEOUT_S;
         let arguments = match cell.load {
             Load::Paced { record_bytes, is_beside_idle, .. } => {
                 let rate = rate.context("a paced cell has a rate")?;
-                let duration = self.args.cluster_args.duration.max(if is_beside_idle { IDLE_WINDOW_S } else { 0.0 });
+                let duration = window.seconds.max(if is_beside_idle { IDLE_WINDOW_S } else { 0.0 });
                 timeout_s = PACED_TIMEOUT_S + duration;
                 let mib = written_mib(rate * record_bytes, LEAD_S + duration);
                 let retention = cells::retention(rate * record_bytes);
@@ -221,7 +246,7 @@ impl Bench<'_> {
             Load::Java { .. } => unreachable!("the Java tools generate this load"),
         };
         wait_for_quiet()?;
-        let mut run = self.kbench(side, &format!("{} {arguments}", cell.arguments()), timeout_s, perf)?;
+        let mut run = self.kbench(side, &format!("{} {arguments}", cell.arguments()), timeout_s, window.perf)?;
         ensure!(rate.is_none() || run["bytes"] != 0, "{} completed no request in the window", side.name());
         run["rate"] = json!(rate);
         Ok(run)

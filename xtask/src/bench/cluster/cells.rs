@@ -88,7 +88,7 @@ pub(super) const CREATE: Cell = Cell {
 
 /// The cells, in the order in which they run. The first warms up most of a JVM's request path, and the last two leave
 /// thousands of partitions behind. A rate is lowered on a machine where Apache Kafka does not sustain it.
-pub(super) const CELLS: [Cell; 11] = [
+pub(super) const CELLS: [Cell; 12] = [
     Cell {
         name: "rf3-small",
         command: "produce --connections 16 --depth 5 --records 1",
@@ -100,6 +100,16 @@ pub(super) const CELLS: [Cell; 11] = [
         command: "produce --connections 12 --depth 5 --idempotent --records 1",
         load: paced(200.0, 1024.0),
         figures: &[time("/latency_us/p50", "µs p50", Some(0.3)), time("/latency_us/p99", "µs p99", Some(0.3))],
+    },
+    Cell {
+        name: "rf3-flush",
+        command: "produce --connections 12 --depth 5 --idempotent --records 1 --config flush.messages=1",
+        load: paced(200.0, 1024.0),
+        figures: &[
+            Figure { floor_reach: None, ..cpu("/us_per_request", "µs/request", 0.3) },
+            time("/latency_us/p50", "µs p50", None),
+            time("/latency_us/p99", "µs p99", None),
+        ],
     },
     Cell {
         name: "rf3-1k",
@@ -123,7 +133,7 @@ pub(super) const CELLS: [Cell; 11] = [
         name: "java-single",
         command: "--command-property linger.ms=0",
         load: Load::Java { rate: 300.0, record_bytes: 100.0, has_consumer: true },
-        figures: &java_figures(0.18),
+        figures: &java_figures(0.25),
     },
     Cell {
         name: "java-default",
@@ -135,7 +145,7 @@ pub(super) const CELLS: [Cell; 11] = [
         name: "java-batched",
         command: "--command-property batch.size=262144 linger.ms=20",
         load: Load::Java { rate: 20_000.0, record_bytes: 1024.0, has_consumer: false },
-        figures: &java_figures(0.35),
+        figures: &java_figures(0.4),
     },
     Cell { name: "catch-up", command: "catch-up", load: Load::Copy, figures: &[cpu("/cpu_s_per_gb", "CPU s/GB", 0.4)] },
     CREATE,

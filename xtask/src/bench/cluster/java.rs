@@ -2,7 +2,6 @@
 //! windows of one run.
 
 use std::io::{BufRead, BufReader};
-use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
@@ -14,8 +13,9 @@ use milena_testkit::tool::Tool::Kafka;
 use serde_json::{Value, json};
 
 use super::cells::{Cell, Load, REPLICATED, retention};
-use super::{Bench, PACED_TIMEOUT_S, Retries, Side, table};
+use super::{Bench, PACED_TIMEOUT_S, Side, Window, table, written_mib};
 use crate::bench::field;
+use crate::bench::warm_up::MINUTE_S;
 use crate::setup;
 
 /// The longest wait for a tool's next report.
@@ -29,12 +29,18 @@ pub(super) fn measure(bench: &Bench<'_>, cell: &Cell) -> Result<()> {
     for side in bench.sides().filter(|side| side.name() != "floor") {
         let clients = Clients::start(bench, cell, side, cell.name)?;
         clients.wait_until_steady()?;
-        let mut retries = Retries::new(bench.args);
-        for (number, round) in (1..).zip(&mut rounds) {
-            round.push(bench.record(cell, number, retries.until_warm(|| clients.window(bench, side, None))?)?);
+        // The load is not steady until retention deletes segments. Kafka's warm-up outlasts that.
+        if side.name() != "kafka" && !bench.args.no_warm {
+            clients.measure(bench, side, Window { seconds: MINUTE_S, perf: None })?;
         }
-        if let Some(file) = bench.perf_file(cell, side)? {
-            bench.record(cell, 0, clients.window(bench, side, Some(file))?)?;
+        let is_warm = bench.warm_up(cell, side, |window| clients.measure(bench, side, window))?;
+        for (number, round) in (1..).zip(&mut rounds) {
+            let mut run = clients.measure(bench, side, bench.window())?;
+            run["cold"] = json!(!is_warm);
+            round.push(bench.record(cell, number, run)?);
+        }
+        if let Some(window) = bench.profiled_window(cell, side)? {
+            bench.record(cell, 0, clients.measure(bench, side, window)?)?;
         }
         clients.stop(side)?;
     }
@@ -46,6 +52,7 @@ pub(super) fn measure(bench: &Bench<'_>, cell: &Cell) -> Result<()> {
 pub(super) struct Clients {
     topic: &'static str,
     rate: f64,
+    record_bytes: f64,
     producer: Tool,
     consumer: Option<Tool>,
 }
@@ -71,7 +78,7 @@ impl Clients {
             "ProducerPerformance {common} --throughput {rate} --record-size {record_bytes} {}",
             cell.command
         ))?;
-        Ok(Self { topic, rate, producer, consumer })
+        Ok(Self { topic, rate, record_bytes, producer, consumer })
     }
 
     pub(super) fn stop(self, side: &dyn Side) -> Result<()> {
@@ -95,14 +102,14 @@ impl Clients {
     }
 
     /// Measures the brokers' CPU time, and adds the rate and the latency that the producer reports meanwhile.
-    fn window(&self, bench: &Bench<'_>, side: &dyn Side, perf: Option<PathBuf>) -> Result<Value> {
-        let duration = bench.args.cluster_args.duration;
-        let mut arguments = format!("watch --duration {duration}");
+    fn measure(&self, bench: &Bench<'_>, side: &dyn Side, window: Window) -> Result<Value> {
+        let mib = written_mib(self.rate * self.record_bytes, bench.window().seconds);
+        let mut arguments = format!("watch --duration {} --touch-mib {mib}", window.seconds);
         for tool in self.consumer.iter().chain([&self.producer]) {
             tool.take_lines();
             arguments += &format!(" --client-pid {}", tool.process.id());
         }
-        let mut run = bench.kbench(side, &arguments, PACED_TIMEOUT_S + duration, perf)?;
+        let mut run = bench.kbench(side, &arguments, PACED_TIMEOUT_S + window.seconds, window.perf)?;
         let (rate, latency_ms) = parse_reports(&self.producer.take_lines())?;
         ensure!(self.consumer.iter().all(|tool| !tool.take_lines().is_empty()), "the consumer reported no records");
         run["rate"] = json!(self.rate);

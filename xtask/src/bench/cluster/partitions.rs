@@ -22,6 +22,8 @@ const HEAP_MIB: u32 = 4096;
 const TIMEOUT_S: f64 = 1800.0;
 /// The time in which the first records are flushed and stop being recent.
 const SETTLE_S: f64 = 70.0;
+/// The window of an idle node covers the longest interval of a periodic task but retention.
+const IDLE_S: f64 = 60.0;
 
 struct Run<'a> {
     bench: &'a Bench<'a>,
@@ -36,7 +38,9 @@ fn run(bench: &Bench<'_>, dir: &Path) -> Result<()> {
     );
     for name in bench.args.servers.split(',').filter(|name| *name != "floor") {
         rustix::fs::sync();
-        let cluster = start_with(bench.args, name, &dir.join(name), |node| node.production(HEAP_MIB, JVM))?;
+        let cluster = start_with(bench.args, name, &dir.join(name), |node| {
+            node.production(HEAP_MIB, JVM).set("log.retention.check.interval.ms", "300000")
+        })?;
         Run { bench, cluster, partitions }.steps()?;
     }
     Ok(())
@@ -45,7 +49,7 @@ fn run(bench: &Bench<'_>, dir: &Path) -> Result<()> {
 impl Run<'_> {
     fn steps(mut self) -> Result<()> {
         let topics = format!("--prefix kbench --partitions {}", self.partitions);
-        let window = format!("--duration {}", self.bench.args.cluster_args.duration);
+        let window = format!("--duration {IDLE_S}");
         self.measure("create", &format!("create --replicas 3 {topics}"))?;
         self.measure("first writes", &format!("touch {topics}"))?;
         self.measure("their flush", &format!("watch --duration {SETTLE_S}"))?;

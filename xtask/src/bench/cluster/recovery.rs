@@ -46,7 +46,7 @@ fn scrubber(bench: &Bench<'_>, dir: &Path) -> Result<()> {
         switch_scrubber(side, is_on)?;
         let before = mib_read(side, &[0.0; 3])?;
         let started = Instant::now();
-        let run = bench.record(cell, number, bench.measure(cell, rate, side, None)?)?;
+        let run = bench.record(cell, number, bench.measure(cell, rate, side, bench.window())?)?;
         let read = mib_read(side, &before)?.iter().sum::<f64>() / 3.0 / started.elapsed().as_secs_f64();
         eprintln!("    a broker read {read:.1} MiB/s from its disk");
         ensure!(!is_on || read > 1.0, "the scrubbers were idle; raise --fill-scale");

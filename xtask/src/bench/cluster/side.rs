@@ -11,7 +11,7 @@ use milena_testkit::tool::Tool;
 use serde_json::json;
 
 use crate::bench::floor::Floor;
-use crate::bench::{Args, JVM, milena};
+use crate::bench::{Args, as_compared, milena};
 use crate::setup;
 
 pub(super) trait Side {
@@ -82,8 +82,7 @@ pub(super) fn start_with(
         "milena" => milena(args)?,
         other => bail!("no cluster named {other}: floor, milena and kafka exist"),
     };
-    // Delete a topic's files right after its run, and not during a later run.
-    let node = edit(Options::new(kind).production(1024, JVM).set("log.segment.delete.delay.ms", "100"));
+    let node = edit(as_compared(args, kind, &[]));
     let nodes = (1..=3).map(|id| node.clone().dir(&dir.join(id.to_string()))).collect();
     Cluster::with_quorum(Quorum::Static, Vec::new(), nodes)
 }

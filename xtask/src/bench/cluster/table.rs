@@ -4,7 +4,8 @@ use serde_json::Value;
 
 use super::cells::{Cell, Figure};
 use crate::bench::rounds::{digits, median, summary};
-use crate::bench::{field, is_warm, jit_share};
+use crate::bench::warm_up::{is_warm, without_jit};
+use crate::bench::{field, jit_share};
 
 /// On a busier machine, latency is mostly the wait for a CPU.
 const MAX_BUSY_SHARE: f64 = 0.5;
@@ -69,9 +70,9 @@ pub(super) fn reach(target: f64, is_missed: bool) -> String {
     if is_missed { format!("**{target} missed**") } else { target.to_string() }
 }
 
-/// A figure of one run. CPU time excludes a JVM's compilers, which a broker that has run for days no longer needs.
+/// A figure of one run.
 pub(super) fn value(run: &Value, figure: &Figure) -> f64 {
-    field(run, figure.pointer) * if figure.is_cpu { 1.0 - jit_share(run) } else { 1.0 }
+    if figure.is_cpu { without_jit(run, figure.pointer) } else { field(run, figure.pointer) }
 }
 
 /// The share of all CPUs that was busy.
@@ -92,22 +93,22 @@ mod tests {
     use super::super::cells::CELLS;
     use super::*;
 
-    fn row_with_jit(jit_s: f64) -> String {
+    fn row_of(is_cold: bool) -> String {
         let run = |server: &str, cost: f64, jit_s: f64| {
             json!({
                 "us_per_request": cost, "server_cpu_s": 2.0, "server_cpu_s_by_thread": {"C2 CompilerThre": jit_s},
                 "server": server, "peak_rss_mib": cost, "rate": 1000.0, "records_per_s": 1000.0 - cost,
-                "other_cpu_s": 0.2, "stolen_cpu_s": 0.1, "window_s": 3.0,
+                "other_cpu_s": 0.2, "stolen_cpu_s": 0.1, "window_s": 3.0, "cold": is_cold && server == "kafka",
             })
         };
-        let round = |cost| vec![run("floor", 50.0, 0.0), run("milena", cost, 0.0), run("kafka", 200.0, jit_s)];
+        let round = |cost| vec![run("floor", 50.0, 0.0), run("milena", cost, 0.0), run("kafka", 200.0, 0.1)];
         row(&CELLS[0], &CELLS[0].figures[0], &[38.0, 76.0, 57.0].map(round))
     }
 
     #[test]
     fn a_row_leaves_out_jit_time_and_marks_a_missed_target() {
         assert_eq!(
-            row_with_jit(0.1),
+            row_of(false),
             "| rf3-small | µs/request | 1000 | 3 | 190 | 57.0 | 50.0 | 0.300 [0.200..0.400] | **0.2 missed** \
              | 1.14 [0.760..1.52] | 1.4 | 200 / 57 / 50 | 80 / 92 / 95 | 5 / 0 / 0 | 0.10 / 0.10 / 0.10 |"
         );
@@ -131,6 +132,6 @@ mod tests {
 
     #[test]
     fn a_ratio_to_a_cold_jvm_does_not_count() {
-        assert!(row_with_jit(0.22).contains("| **does not count: cold JVM** | 1.14 [0.760..1.52] | 1.4 |"));
+        assert!(row_of(true).contains("| **does not count: cold JVM** | 1.14 [0.760..1.52] | 1.4 |"));
     }
 }

@@ -1,18 +1,21 @@
-//! Warms up Apache Kafka's JVMs, which compile a method only after thousands of calls.
+//! Shortens the warm-ups of Apache Kafka's cells. A JVM compiles a method only after thousands of calls, and a slow load
+//! takes many minutes to make them.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::Result;
-use serde_json::Value;
 
 use super::cells::{CELLS, Cell, Load};
 use super::java::Clients;
 use super::{Bench, MAX_FAILED_ROUNDS, PACED_TIMEOUT_S, Side};
-use crate::bench::{Args, field, is_warm, jit_share};
+use crate::bench::{field, jit_share};
 
 /// A cell's rate is at most this share of the rate that Apache Kafka reaches at full speed.
 const SUSTAINED_SHARE: f64 = 0.6;
+
+/// A load at full speed has done its part when the compilers take at most this share of the CPU time.
+const MAX_JIT_SHARE: f64 = 0.1;
 
 /// The compiler threads that a JVM has on eight CPUs. With fewer, the load leaves them too little time.
 pub(super) const COMPILERS: &str = "-XX:CICompilerCount=4";
@@ -21,7 +24,7 @@ fn kafka<'a>(bench: &'a Bench<'_>) -> Option<&'a dyn Side> {
     bench.sides().find(|side| side.name() == "kafka" && !bench.args.no_warm)
 }
 
-/// Runs the paced cells in turn at full speed, each until it is warm. A new kind of request invalidates compiled code,
+/// Runs the paced cells in turn at full speed, each until the compilers are quiet. A new kind of request invalidates compiled code,
 /// so all kinds occur from the start, also those of the Java clients.
 pub(super) fn run(bench: &Bench<'_>, cells: &[&Cell]) -> Result<()> {
     let Some(side) = kafka(bench) else { return Ok(()) };
@@ -34,7 +37,7 @@ pub(super) fn run(bench: &Bench<'_>, cells: &[&Cell]) -> Result<()> {
         cold.push_back(&CELLS[0]);
     }
     let mut failures = 0;
-    while started.elapsed().as_secs() < bench.args.cluster_args.warm_limit
+    while started.elapsed().as_secs() < bench.args.warm_limit
         && let Some(cell) = cold.pop_front()
     {
         // Smaller batches make more calls.
@@ -47,7 +50,7 @@ pub(super) fn run(bench: &Bench<'_>, cells: &[&Cell]) -> Result<()> {
                     jit_share(&run) * 100.0,
                     started.elapsed()
                 );
-                cold.extend((!is_warm([&run])).then_some(cell));
+                cold.extend((jit_share(&run) > MAX_JIT_SHARE).then_some(cell));
             }
             // A cold JVM may stall for long enough to fail a run.
             Err(error) => {
@@ -77,25 +80,4 @@ pub(super) fn sustained_rate(bench: &Bench<'_>, cell: &Cell) -> Result<Option<f6
         rate = rate.min(limit);
     }
     Ok(Some((rate * bench.args.cluster_args.rate_scale).ceil()))
-}
-
-/// The time that a cell may still spend on runs in which a JVM was not warm.
-pub(super) struct Retries(Duration);
-
-impl Retries {
-    pub(super) fn new(args: &Args) -> Self {
-        Self(if args.no_warm { Duration::ZERO } else { Duration::from_secs(args.cluster_args.warm_limit) / 10 })
-    }
-
-    pub(super) fn until_warm(&mut self, mut measure: impl FnMut() -> Result<Value>) -> Result<Value> {
-        loop {
-            let started = Instant::now();
-            let run = measure()?;
-            if self.0.is_zero() || is_warm([&run]) {
-                return Ok(run);
-            }
-            eprintln!("  repeating a run with JIT {:.0} %", jit_share(&run) * 100.0);
-            self.0 = self.0.saturating_sub(started.elapsed());
-        }
-    }
 }

@@ -13,7 +13,8 @@ use serde_json::Value;
 
 use super::{Bench, Topic, mirror_maker, print_threads};
 use crate::bench::rounds::{digits, median, summary, take_turns};
-use crate::bench::{field, is_warm, jit_share, now_ms, pid};
+use crate::bench::warm_up::{MINUTE_S, until_warm, without_jit};
+use crate::bench::{field, jit_share, now_ms, pid};
 
 const PARTITIONS: i32 = 12;
 const RECORDS_PER_S: i32 = 20_000;
@@ -54,11 +55,14 @@ pub(super) fn beside_mirror_maker(bench: &Bench<'_>) -> Result<()> {
 
     // Smaller batches make more calls.
     let load = produce(bench, &source, &small, "--record-bytes 100 --records 8")?;
-    warm_up(bench, &jvm)?;
+    if !bench.args.no_warm {
+        bench.watch(&[jvm.id()], MINUTE_S / 2.0)?;
+    }
     drop(load);
     small.await_copy(&source, &plain)?;
     let load = produce(bench, &source, &topic, &format!("--touch-mib {}", bench.scaled(TOUCHED_MIB)))?;
-    warm_up(bench, &jvm)?;
+    let minute = || Ok(without_jit(&bench.watch(&[jvm.id()], MINUTE_S)?[0], "/server_cpu_s"));
+    let is_warm = until_warm(bench.args, minute)?;
     let rounds = measure(bench, &topic, targets, Some(&jvm))?;
     let probe = |number| take_turns(number, &targets, |target| lag_ms(&source, target, &probes));
     let lags = (0..LAG_PROBES).map(probe).collect::<Result<Vec<_>>>()?;
@@ -70,7 +74,7 @@ pub(super) fn beside_mirror_maker(bench: &Bench<'_>) -> Result<()> {
     let ratio = digits(median(ours.clone()) / median(theirs.clone()));
     println!("  lag in ms, mirror / MirrorMaker: {} / {} = {ratio}", summary(ours), summary(theirs));
     let of_jvm = rounds.iter().map(|round| &round[2]);
-    let verdict = if is_warm(of_jvm.clone()) { "warm" } else { "NOT WARM, so these figures do not count" };
+    let verdict = if is_warm { "warm" } else { "NOT WARM, so these figures do not count" };
     println!("  JIT compilers, % of the JVM: {}; {verdict}", summary(of_jvm.map(|run| jit_share(run) * 100.0)));
     Ok(())
 }
@@ -86,19 +90,6 @@ fn produce(bench: &Bench<'_>, server: &Server, topic: &Topic, options: &str) -> 
     let load = Process::spawn(Command::new(bench.kbench).args(arguments.split_whitespace()).stdout(Stdio::null()))?;
     poll("the load", || topic.records(server), |records| *records > 0)?;
     Ok(load)
-}
-
-/// One of the two phases.
-fn warm_up(bench: &Bench<'_>, jvm: &Process) -> Result<()> {
-    let started = Instant::now();
-    while !bench.args.no_warm && started.elapsed().as_secs() < bench.args.mirror_warm_limit / 2 {
-        let runs = bench.watch(&[jvm.id()], 5.0)?;
-        eprintln!("  warm-up: JIT {:.0} % after {:.0?}", jit_share(&runs[0]) * 100.0, started.elapsed());
-        if is_warm(&runs) {
-            break;
-        }
-    }
-    Ok(())
 }
 
 /// Watches the nodes and then the JVM. Fails unless both nodes have taken records at the load's rate.
@@ -141,7 +132,7 @@ fn lag_ms(source: &Server, target: &Server, topic: &Topic) -> Result<f64> {
 /// Compares the first process with the others together.
 fn print_costs(bench: &Bench<'_>, others: &str, rounds: &[Vec<Value>]) {
     let rate = f64::from(bench.scaled(RECORDS_PER_S));
-    let cpu = |run: &Value| field(run, "/server_cpu_s") * (1.0 - jit_share(run)) / field(run, "/window_s") / rate * 1e6;
+    let cpu = |run: &Value| without_jit(run, "/server_cpu_s") / field(run, "/window_s") / rate * 1e6;
     let print = |label: &str, figure: &dyn Fn(&Value) -> f64| {
         let pairs = rounds.iter().map(|round| [figure(&round[0]), round[1..].iter().map(figure).sum()]);
         // A median would leave out the round with the background flush.

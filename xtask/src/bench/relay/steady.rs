@@ -6,24 +6,21 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use milena_system_tests::relay::Zones;
 use milena_testkit::batch::Batch;
-use milena_testkit::cluster::{Cluster, Quorum};
+use milena_testkit::cluster::Cluster;
 use milena_testkit::requests::{Fetch, Produce};
-use milena_testkit::server::Kind;
-use milena_testkit::tool::Tool;
 use milena_testkit::{ports, registry};
 use serde_json::{Value, json};
 
 use super::{Bench, LOAD, latency_ms, print_latency};
 use crate::bench::rounds::{digits, summary, take_turns};
-use crate::bench::{field, figures, is_warm, jit_share, now_ms};
-use crate::setup;
+use crate::bench::{field, figures, now_ms};
 
-/// The seconds of a run whose CPU time is compared, and of any other.
+/// The seconds of a single run, of a round whose CPU time is compared, and of any other.
 const LONG: u64 = 60;
+const ROUND: u64 = 20;
 const SHORT: u64 = 10;
 /// The sockets and the requests are counted from then on, until a second before the end.
 const COUNTED_FROM: Duration = Duration::from_secs(3);
-const MAX_WARM_UP: Duration = Duration::from_secs(600);
 const PROBE: &str = "probe";
 
 /// One run of the load, with the rates of bytes and requests. `meanwhile` is repeated during their count.
@@ -86,27 +83,16 @@ fn print_requests<'a>(runs: impl Iterator<Item = &'a Value> + Clone, brokers: u3
     println!("  GETs for each object and follower: {}", summary(gets));
 }
 
-/// The relay, Milena's direct replication and Kafka's take turns.
+/// The relay and direct replication take turns.
 pub(super) fn beside_direct(bench: &Bench<'_>) -> Result<()> {
-    let kafka =
-        Cluster::with_quorum(Quorum::Static, Vec::new(), bench.nodes(&Kind::Kafka(setup::fetch(Tool::Kafka)?), 3))?;
-    let on_kafka =
-        |seconds| figures(bench.produce(&kafka, false, &format!("{LOAD} --warmup 2 --duration {seconds}"))?);
-    let started = Instant::now();
-    // Small batches make the JIT compile the same code sooner.
-    let warm_up = "--partitions 100 --spread 3 --batch-bytes 2048 --duration 30";
-    while !is_warm([&on_kafka(SHORT)?]) && started.elapsed() < MAX_WARM_UP {
-        figures(bench.produce(&kafka, false, warm_up)?)?;
-    }
     let zones = bench.zones(3)?;
     zones.cluster.create_topic(PROBE, &[&[1, 2, 3]], &[("milena.relay.enable", "true")])?;
     let mut probes = Vec::new();
-    let sides = ["relay", "direct", "Kafka"];
+    let sides = ["relay", "direct"];
     let round = |number| {
         take_turns(number, &sides, |side| match *side {
-            "relay" => measure(bench, &zones, true, LOAD, LONG, || probe_ms(&zones.cluster).map(|ms| probes.push(ms))),
-            "direct" => measure(bench, &zones, false, LOAD, LONG, || Ok(())),
-            _ => on_kafka(LONG),
+            "relay" => measure(bench, &zones, true, LOAD, ROUND, || probe_ms(&zones.cluster).map(|ms| probes.push(ms))),
+            _ => measure(bench, &zones, false, LOAD, ROUND, || Ok(())),
         })
     };
     let rounds = (1..=bench.args.rounds).map(round).collect::<Result<Vec<_>>>()?;
@@ -117,13 +103,14 @@ pub(super) fn beside_direct(bench: &Bench<'_>) -> Result<()> {
             ["/server_cores", "/peak_rss_mib"].map(|name| summary(of(at).map(|run| field(run, name))));
         println!("  {side}: p50 {p50} ms, p99 {p99} ms, {cores} cores, peak {memory} MiB");
     }
-    let ratio =
-        |name, other: usize| summary(rounds.iter().map(|round| field(&round[0], name) / field(&round[other], name)));
-    println!("  CPU: {} of Kafka's, whose JIT took {}", ratio("/cpu_s_per_gb", 2), summary(of(2).map(jit_share)));
-    println!("  bytes between the nodes: {} of direct replication", ratio("/between", 1));
+    let ratio = |name| summary(rounds.iter().map(|round| field(&round[0], name) / field(&round[1], name)));
+    println!("  CPU: {} of direct replication", ratio("/cpu_s_per_gb"));
+    println!("  bytes between the nodes: {} of direct replication", ratio("/between"));
     print_probes(&probes);
     print_requests(of(0), 3, 2);
-    eprintln!("  CPU s by thread: {}", rounds[0][0]["server_cpu_s_by_thread"]);
+    for (side, run) in sides.iter().zip(&rounds[0]) {
+        eprintln!("  {side}, CPU s by thread: {}", run["server_cpu_s_by_thread"]);
+    }
     Ok(())
 }
 

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use milena_system_tests::tiered::stores;
@@ -13,10 +12,9 @@ use serde_json::{Value, json};
 
 use super::{Bench, Filled, pid, print_ratio};
 use crate::bench::rounds::{summary, take_turns};
-use crate::bench::{WARM_JIT_SHARE, field, jit_share, server_options};
+use crate::bench::warm_up::{MINUTE_S, until_warm, without_jit};
+use crate::bench::{field, jit_share, server_options};
 use crate::setup;
-
-const WARM_UP_LIMIT: Duration = Duration::from_secs(100);
 
 pub(super) fn run(bench: &Bench<'_>, dir: &Path) -> Result<()> {
     setup::install(&[Tool::KafkaTiered])?;
@@ -25,8 +23,8 @@ pub(super) fn run(bench: &Bench<'_>, dir: &Path) -> Result<()> {
         stores::directory(server_options(bench.args, name, &dir)?, &dir.join("store"), 1)?.start()
     };
     let servers = [start("milena")?, start("kafka")?];
-    if !bench.args.no_warm {
-        warm_up(bench, &servers[1])?;
+    if bench.args.no_warm || !warm_up(bench, &servers[1])? {
+        println!("  Kafka is NOT WARM, so these figures do not count");
     }
     let rounds = bench.rounds(|number| take_turns(number, &servers, |server| measure(bench, server, number)))?;
     for (at, work) in ["copied", "read back"].into_iter().enumerate() {
@@ -38,20 +36,14 @@ pub(super) fn run(bench: &Bench<'_>, dir: &Path) -> Result<()> {
 }
 
 /// Small segments and fetches reach the JVM's thresholds sooner.
-fn warm_up(bench: &Bench<'_>, kafka: &Server) -> Result<()> {
-    let until = Instant::now() + WARM_UP_LIMIT;
+fn warm_up(bench: &Bench<'_>, kafka: &Server) -> Result<bool> {
     let filled = bench.fill(kafka, "warm-up", 256, 1)?;
     filled.copy()?;
     filled.delete_local_segments()?;
-    let arguments = "fetch --topic warm-up --warmup 0 --duration 10 --partition-bytes 100000";
-    while Instant::now() < until {
-        let share = jit_share(&bench.kbench(kafka, arguments)?);
-        eprintln!("  warm-up: JIT {:.0} %", share * 100.0);
-        if share <= WARM_JIT_SHARE {
-            break;
-        }
-    }
-    delete(kafka, &filled)
+    let arguments = format!("fetch --topic warm-up --warmup 0 --duration {MINUTE_S} --partition-bytes 100000");
+    let is_warm = until_warm(bench.args, || Ok(cost(&bench.kbench(kafka, &arguments)?)))?;
+    delete(kafka, &filled)?;
+    Ok(is_warm)
 }
 
 /// The reports of the copy and of the read, with kbench's fields.
@@ -77,7 +69,7 @@ fn measure(bench: &Bench<'_>, server: &Server, number: u32) -> Result<[Value; 2]
 }
 
 fn cost(run: &Value) -> f64 {
-    field(run, "/server_cpu_s") * (1.0 - jit_share(run)) / field(run, "/bytes") * 1e9
+    without_jit(run, "/server_cpu_s") / field(run, "/bytes") * 1e9
 }
 
 fn delete(server: &Server, filled: &Filled) -> Result<()> {
