@@ -466,14 +466,15 @@ impl Active {
 
 impl Pending {
     fn new(committed: &Committed, static_config: &BrokerConfig, now: Duration) -> Self {
+        let config = with_overrides(static_config, &committed.image);
         Self {
+            totals: PartitionTotals::count(config.policies(), &committed.image),
             image: committed.image.clone(),
             kraft_version: committed.kraft_version,
             voters: committed.voters.clone(),
-            config: with_overrides(static_config, &committed.image),
+            config,
             end_offset: committed.high_watermark,
             elections: PeriodicElections::new(static_config, &committed.image, now),
-            totals: PartitionTotals::default(),
         }
     }
 
@@ -504,7 +505,7 @@ impl Pending {
         if delta.configs.iter().any(|resource| resource.kind == ConfigResourceType::BROKER) {
             let config = with_overrides(&self.config, &self.image);
             if !config.shares_policies(&self.config) {
-                self.totals = PartitionTotals::default();
+                self.totals = PartitionTotals::count(config.policies(), &self.image);
             }
             self.config = config;
         }

@@ -68,7 +68,7 @@ impl<'a> GuardedView<'a> {
 
     /// The state in which policies judge the new partitions of one request.
     pub(crate) fn partition_budget(&self) -> PartitionBudget<'a> {
-        PartitionBudget::new(self.config.policies(), self.image, self.totals)
+        PartitionBudget::new(self.config.policies(), self.totals)
     }
 
     /// Charges the partitions that are created or deleted for one topic. Fails with THROTTLING_QUOTA_EXCEEDED.

@@ -131,6 +131,6 @@ impl TestNode {
     /// Applies records to the image.
     pub(crate) fn commit(&mut self, records: &[MetadataRecord<'_>]) {
         self.image = with(&self.image, records);
-        self.totals = PartitionTotals::default();
+        self.totals = PartitionTotals::count(self.config.policies(), &self.image);
     }
 }

@@ -82,6 +82,11 @@ impl Topics {
         self.by_name.values().map(|id| &self.by_id[id])
     }
 
+    /// The names of all topics, ascending.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.by_name.keys().map(|name| &**name)
+    }
+
     /// The topics whose names are at or after `name`, ascending.
     pub fn iter_from<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<Topic>> {
         let from: (Bound<&str>, Bound<&str>) = (Bound::Included(name), Bound::Unbounded);

@@ -62,18 +62,27 @@ impl Policies {
         self.of(topic).filter(move |_| !is_exempt)
     }
 
+    /// The positions in [`all`](Self::all) of the policies whose `max.total.partitions` counts a topic.
+    pub fn counting<'a>(&'a self, topic: &str) -> impl Iterator<Item = usize> + use<'a> {
+        let is_exempt = OWN_TOPICS.contains(&topic);
+        self.selection.positions(topic).filter(move |position| !is_exempt && self.all[*position].limits_total())
+    }
+
     /// Judges the change of a config's effective value.
     pub fn check_config(&self, topic: &str, config: &str, before: &Value, after: &Value) -> Verdict {
         self.check_protected_config(topic, config, before, after)?;
         self.bounding(topic).try_for_each(|policy| policy.check_config(topic, config, Some(before), after))
     }
 
-    /// Whether [`check_config`](Self::check_config) can fail for any topic.
-    pub fn may_refuse(&self, config: &str, before: &Value, after: &Value) -> bool {
-        self.all.iter().any(|policy| {
+    /// Tells the topics for which [`check_config`](Self::check_config) can fail, at a fraction of its cost. `None` if it
+    /// can fail for none.
+    pub fn may_refuse(&self, config: &str, before: &Value, after: &Value) -> Option<impl Fn(&str) -> bool> {
+        let refuses = Vec::from_iter(self.all.iter().map(|policy| {
             (policy.protects && deletes_more(config, before, after))
                 || policy.bounds.get(config).is_some_and(|bound| bound.is_worsened(config, Some(before), after))
-        })
+        }));
+        let any = refuses.contains(&true);
+        any.then_some(move |topic: &str| self.selection.positions(topic).any(|position| refuses[position]))
     }
 
     /// A policy that restricts this config of its topics.

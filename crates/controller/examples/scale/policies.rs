@@ -7,7 +7,6 @@ use crate::{Step, measure};
 const SIZES: [(i32, i32); 3] = [(1000, 100), (10_000, 10), (100_000, 1)];
 
 const STEPS: [(&str, Step); 4] = [
-    // With policies, it counts the partitions of all topics.
     ("create the first topic", |cluster| create_topics(cluster, 1)),
     ("create 100 topics", |cluster| create_topics(cluster, 100)),
     ("raise a default", |cluster| cluster.set_defaults(&[("log.retention.ms".into(), "-1".into())])),
@@ -44,9 +43,8 @@ pub(crate) fn print_costs() {
     for (topics, width) in SIZES {
         let mut cluster = Cluster::new(20, topics, width);
         let without = STEPS.map(|(_, step)| measure(&mut cluster, step).cpu);
-        add_policies(&mut cluster);
-
         println!("100 policies, {topics} topics of {width} partitions:");
+        println!("  {:<23}{:>9.1?} CPU", "set the policies", measure(&mut cluster, add_policies).cpu);
         for ((name, step), without) in STEPS.into_iter().zip(without) {
             println!("  {name:<23}{:>9.1?} CPU, {without:>9.1?} without policies", measure(&mut cluster, step).cpu);
         }

@@ -166,11 +166,8 @@ impl<'a> ConfigChecks<'a> {
         for brokers in &affected {
             for config in definition::topic().iter() {
                 let change = (config.name, brokers.each_ref().map(|broker| effective_value(broker, &NONE, config)));
-                let (name, [before, after]) = &change;
-                if before != after
-                    && !scanned.contains(&change)
-                    && self.config.policies().may_refuse(name, before, after)
-                {
+                let (_, [before, after]) = &change;
+                if before != after && !scanned.contains(&change) {
                     self.check_inheritors(config, before, after)?;
                     scanned.push(change);
                 }
@@ -194,11 +191,12 @@ impl<'a> ConfigChecks<'a> {
 
     /// Judges the change of a default for every topic that does not override it.
     fn check_inheritors(&self, config: &Definition, before: &Value, after: &Value) -> Result<(), ApiError> {
-        for topic in self.image.topics().iter() {
-            if override_value(self.overrides(&ConfigResource::topic(&topic.name)), config).is_some() {
+        let Some(may_refuse) = self.config.policies().may_refuse(config.name, before, after) else { return Ok(()) };
+        for topic in self.image.topics().names().filter(|topic| may_refuse(topic)) {
+            if override_value(self.overrides(&ConfigResource::topic(topic)), config).is_some() {
                 continue;
             }
-            if let Err(violation) = self.config.policies().check_config(&topic.name, config.name, before, after) {
+            if let Err(violation) = self.config.policies().check_config(topic, config.name, before, after) {
                 return Err(inherited(&violation, config));
             }
         }
