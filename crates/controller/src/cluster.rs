@@ -1,5 +1,6 @@
 //! The nodes of the cluster, and state that belongs to the whole cluster.
 
+pub(crate) mod evacuation;
 pub(crate) mod features;
 pub(crate) mod heartbeat;
 pub(crate) mod producer_ids;

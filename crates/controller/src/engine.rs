@@ -35,6 +35,7 @@ use milena_protocol::{ApiKey, ErrorCode, MetadataRecord, Uuid};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use crate::apis::{self, Context};
+use crate::cluster::evacuation::Evacuation;
 use crate::cluster::heartbeat;
 use crate::cluster::sessions::BrokerSessions;
 use crate::configs::{warn_of_overridden, with_overrides};
@@ -142,6 +143,7 @@ struct Active {
     pending: Pending,
     sessions: BrokerSessions,
     reports: BrokerReports,
+    evacuation: Option<Evacuation>,
     /// Ascending by offset. The driver bounds it, by limiting the requests that it passes in between commits.
     deferred: VecDeque<DeferredResponse>,
 }
@@ -224,7 +226,7 @@ impl Engine {
                 if let Some(active) = &mut self.active {
                     active.reports.record_survivor();
                 }
-                self.on_broker_exited(now, id, epoch, effects);
+                self.on_broker_exited(now, id, epoch, false, effects);
             }
             Event::BrokerReplaced(id, epoch, disconnected) => {
                 if let Some(active) = &mut self.active {
@@ -232,7 +234,7 @@ impl Engine {
                         active.reports.record_silence(remote);
                     }
                 }
-                self.on_broker_exited(now, id, epoch, effects);
+                self.on_broker_exited(now, id, epoch, true, effects);
             }
             Event::LeaderHeard(id) => self.last_leader = Some((id, now)),
             Event::Fetched(id) => {
@@ -269,7 +271,7 @@ impl Engine {
             pending.elections.schedule_unclean(now + timeout);
         }
 
-        self.active = Some(Active { pending, sessions, reports, deferred: VecDeque::new() });
+        self.active = Some(Active { pending, sessions, reports, evacuation: None, deferred: VecDeque::new() });
     }
 
     fn on_committed(&mut self, committed: Committed, effects: &mut Vec<Effect>) {
@@ -291,7 +293,7 @@ impl Engine {
 
     fn on_request(&mut self, now: Duration, id: RequestId, request: Request, effects: &mut Vec<Effect>) {
         let reject = |code| Effect::Respond(id, apis::reject(&request, code));
-        let Some(Active { pending, sessions, reports, deferred }) = &mut self.active else {
+        let Some(Active { pending, sessions, reports, deferred, .. }) = &mut self.active else {
             return effects.push(reject(ErrorCode::NOT_CONTROLLER));
         };
 
@@ -354,7 +356,9 @@ impl Engine {
     fn on_tick(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let Some(active) = &mut self.active else { return };
 
-        let fencing = active.expire_session(now, self.static_config.node_id()).or_else(|| active.fence_silent());
+        let local = self.static_config.node_id();
+        let fencing =
+            active.evacuate(now, local).or_else(|| active.expire_session(now, local)).or_else(|| active.fence_silent());
         if let Some(records) = fencing {
             return self.append_own(now, records, effects);
         }
@@ -378,22 +382,45 @@ impl Engine {
         self.append_own(now, records, effects);
     }
 
-    /// Ends the session of a broker whose process has ended, and fences it.
-    fn on_broker_exited(&mut self, now: Duration, id: BrokerId, epoch: BrokerEpoch, effects: &mut Vec<Effect>) {
-        let Some(Active { pending, sessions, reports, .. }) = &mut self.active else { return };
-        let Some(broker) = pending.image.cluster().broker(id) else { return };
-        if broker.epoch != epoch || sessions.is_local(id, broker.incarnation_id) {
+    /// Ends the session of a broker whose process has ended, and fences it. If it `is_replaced`, its successor's
+    /// registration follows, and cannot wait for an evacuation.
+    fn on_broker_exited(
+        &mut self,
+        now: Duration,
+        id: BrokerId,
+        epoch: BrokerEpoch,
+        is_replaced: bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(active) = &mut self.active else { return };
+        let Some(broker) = active.pending.image.cluster().broker(id).cloned() else { return };
+        if broker.epoch != epoch || active.sessions.is_local(id, broker.incarnation_id) {
             return;
         }
 
-        reports.record_silence(id);
-        reports.failover.on_session_ended(id);
-        sessions.end(id);
+        active.reports.record_silence(id);
+        active.reports.failover.on_session_ended(id);
+        if broker.fenced {
+            return active.sessions.end(id);
+        }
 
-        if !broker.fenced {
-            tracing::info!(broker = id.0, "fencing a broker whose process has ended");
-            let records = heartbeat::fence(pending.view(reports), broker);
-            self.append_own(now, records, effects);
+        tracing::info!(broker = id.0, "fencing a broker whose process has ended");
+        if !is_replaced && active.sessions.get(&broker).is_some() && active.begin_evacuation(&[id], now) {
+            return;
+        }
+
+        // Brokers that were lost earlier are fenced first. Otherwise one of them could be left as the last member of an ISR.
+        active.evacuation = None;
+        let earlier = Vec::from_iter(active.sessions.ending().filter(|ending| *ending != id));
+        for id in earlier.into_iter().chain([id]) {
+            let Some(active) = &mut self.active else { return };
+            active.reports.failover.on_session_ended(id);
+            active.sessions.end(id);
+
+            let view = active.pending.view(&active.reports);
+            let unfenced = view.image.cluster().broker(id).filter(|broker| !broker.fenced);
+            let records = unfenced.map(|broker| heartbeat::fence(view, broker));
+            self.append_own(now, records.unwrap_or_default(), effects);
         }
     }
 
@@ -409,16 +436,47 @@ impl Engine {
 }
 
 impl Active {
+    /// Starts to evacuate these unfenced brokers, unless they have few partitions or others are not fenced yet. Their
+    /// sessions then stay expired, so a tick is due until they are fenced.
+    fn begin_evacuation(&mut self, lost: &[BrokerId], now: Duration) -> bool {
+        if self.sessions.ending().next().is_some() {
+            return false;
+        }
+
+        self.evacuation = Evacuation::plan(&self.pending.image, lost);
+        for id in lost.iter().filter(|_| self.evacuation.is_some()) {
+            self.sessions.begin_ending(*id, now);
+        }
+        self.evacuation.is_some()
+    }
+
+    /// The records of the next step of an evacuation, which begins if sessions have expired.
+    fn evacuate(&mut self, now: Duration, local: BrokerId) -> Option<Records> {
+        let cluster = self.pending.image.cluster();
+        let lost =
+            Vec::from_iter(self.sessions.expired(now).filter(|id| cluster.broker(*id).is_some_and(|it| !it.fenced)));
+        // The successor of this node's previous process waits for its fencing.
+        if !lost.contains(&local) && self.begin_evacuation(&lost, now) {
+            tracing::info!(brokers = ?lost, "fencing brokers whose sessions have timed out");
+        }
+
+        let records = self.evacuation.as_mut()?.step(self.pending.view(&self.reports), &self.sessions);
+        self.evacuation.take_if(|_| records.is_none());
+        records
+    }
+
     /// The records for the first expired session that has consequences.
     fn expire_session(&mut self, now: Duration, local: BrokerId) -> Option<Records> {
-        while let Some(id) = self.sessions.take_expired(now) {
+        while let Some(id) = self.sessions.next_to_fence(now) {
+            let is_evacuated = self.sessions.is_ending(id);
+            self.sessions.end(id);
             let was_fenced_early = self.reports.failover.on_session_ended(id);
             let view = self.pending.view(&self.reports);
             let Some(broker) = view.image.cluster().broker(id) else { continue };
 
             if !broker.fenced {
                 // The session of this node's previous process has not timed out. It was expired from the start.
-                if id != local {
+                if id != local && !is_evacuated {
                     tracing::info!(broker = id.0, "fencing a broker whose session has timed out");
                 }
                 return Some(heartbeat::fence(view, broker));

@@ -30,7 +30,8 @@
 //!    racks if the ISR did. `hand_over` in `cluster/heartbeat.rs` checks that, and elects the new leaders.
 //!
 //! A broker whose process is known to have ended needs no such evidence, and neither an exemption nor the limit on
-//! replaced brokers protects it. `on_broker_exited` in `engine.rs` ends its session and fences it at once.
+//! replaced brokers protects it. `on_broker_exited` in `engine.rs` ends its session and fences it, with many
+//! partitions after an evacuation (`cluster/evacuation.rs`).
 //!
 //! # States of a broker
 //!

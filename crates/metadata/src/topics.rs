@@ -98,6 +98,11 @@ impl Topics {
         self.partitions_from(set, FIRST_ID)
     }
 
+    /// As [`partitions_in`](Self::partitions_in), but only the ids, which is much faster.
+    pub fn ids_in(&self, set: PartitionSet) -> impl Iterator<Item = PartitionId> {
+        self.index.members(set, FIRST_ID)
+    }
+
     /// As [`partitions_in`](Self::partitions_in), without the partitions before `from`.
     pub fn partitions_from(
         &self,

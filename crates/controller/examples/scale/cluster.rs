@@ -6,7 +6,7 @@ use std::time::Duration;
 use milena_config::{BrokerConfig, Settings};
 use milena_controller::{Committed, Effect, Engine, Event, Request, RequestId};
 use milena_io::SimRng;
-use milena_metadata::{ConfigResourceType, Image, bootstrap_features, features};
+use milena_metadata::{ConfigResourceType, Image, VersionedRecord, bootstrap_features, features};
 use milena_protocol::messages::broker_registration_request::Feature;
 use milena_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use milena_protocol::messages::create_topics_request::CreatableTopic;
@@ -23,12 +23,17 @@ use rustix::time::{ClockId, clock_gettime};
 const CLUSTER_ID: &str = "scale";
 /// The lowest broker id. The controller is node 1.
 pub(crate) const FIRST_BROKER: i32 = 2;
+/// The default of `broker.session.timeout.ms`.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(9);
 const RACKS: i32 = 4;
 /// The controller's limit on the partitions that one request creates is 10,000 records.
 const PARTITIONS_PER_REQUEST: i32 = 5000;
 
 pub(crate) struct Cluster {
     engine: Engine,
+    now: Duration,
+    /// The CPU time at the last commit of an election.
+    elected_at: Duration,
     pub(crate) committed: Committed,
     /// The CPU time of the replays so far. A node has another thread for them.
     pub(crate) replay_cpu: Duration,
@@ -45,7 +50,8 @@ impl Cluster {
         let (image, _) = Image::default().apply(&records).expect("the levels are supported");
         let engine = Engine::new(config, CLUSTER_ID.into(), Uuid::ONE, Box::new(SimRng::new(1)));
         let committed = Committed { image, ..Default::default() };
-        let mut cluster = Self { engine, committed, replay_cpu: Duration::ZERO };
+        let mut cluster =
+            Self { engine, now: Duration::ZERO, elected_at: Duration::ZERO, committed, replay_cpu: Duration::ZERO };
         cluster.step(Event::Committed(cluster.committed.clone().into()));
         cluster.step(Event::LeadershipGained);
         for id in FIRST_BROKER..FIRST_BROKER + brokers {
@@ -103,42 +109,48 @@ impl Cluster {
         });
     }
 
-    /// Fences the brokers of one rack, one after the other.
-    pub(crate) fn lose_rack_of(&mut self, first: i32) {
-        let image = self.committed.image.clone();
-        for id in (first..).step_by(RACKS as usize).take_while(|id| image.cluster().broker(BrokerId(*id)).is_some()) {
-            self.heartbeat(id, |request| request.want_fence = true);
+    /// Lets the sessions of one rack's brokers expire, and returns the CPU time until they lead no partition.
+    pub(crate) fn lose_rack_of(&mut self, first: i32) -> Duration {
+        let start = cpu_time();
+        let is_lost = |id: BrokerId| (id.0 - first) % RACKS == 0;
+        let ids = Vec::from_iter(self.committed.image.cluster().brokers().map(|broker| broker.id));
+        self.now += SESSION_TIMEOUT / 2;
+        for id in ids.iter().filter(|id| !is_lost(**id)) {
+            let heartbeat = self.heartbeat_of(id.0);
+            self.step(Event::Request(RequestId(0), encoded(&heartbeat)));
         }
+
+        self.now += SESSION_TIMEOUT / 2;
+        while ids.iter().any(|id| is_lost(*id) && self.committed.image.cluster().is_active(*id)) {
+            self.step(Event::Tick);
+        }
+        self.elected_at - start
     }
 
     /// Sends the heartbeat of a caught-up broker.
     pub(crate) fn heartbeat(&mut self, broker_id: i32, edit: impl FnOnce(&mut BrokerHeartbeatRequest<'_>)) {
-        let broker = self.committed.image.cluster().broker(BrokerId(broker_id)).expect("the broker has registered");
-        let (broker_epoch, current_metadata_offset) = (broker.epoch.0, self.committed.high_watermark.0);
-        let mut request =
-            BrokerHeartbeatRequest { broker_id, broker_epoch, current_metadata_offset, ..Default::default() };
+        let mut request = self.heartbeat_of(broker_id);
         edit(&mut request);
         self.send(&request);
     }
 
+    fn heartbeat_of(&self, broker_id: i32) -> BrokerHeartbeatRequest<'static> {
+        let broker = self.committed.image.cluster().broker(BrokerId(broker_id)).expect("the broker has registered");
+        let (broker_epoch, current_metadata_offset) = (broker.epoch.0, self.committed.high_watermark.0);
+        BrokerHeartbeatRequest { broker_id, broker_epoch, current_metadata_offset, ..Default::default() }
+    }
+
     /// Sends a request that must change the metadata.
     fn send<'a, M: Message<'a> + milena_protocol::Request>(&mut self, message: &M) {
-        let (mut body, before) = (Writer::new(), self.committed.high_watermark);
-        message.encode(&mut body, M::MAX_VERSION).expect("the newest version has all fields");
-        let request = Request {
-            key: M::KEY,
-            version: M::MAX_VERSION,
-            body: body.into_bytes().into(),
-            sender: milena_controller::Sender::NODE,
-        };
-        self.step(Event::Request(RequestId(0), request));
+        let before = self.committed.high_watermark;
+        self.step(Event::Request(RequestId(0), encoded(message)));
         assert!(self.committed.high_watermark > before, "{} changed nothing", M::KEY);
     }
 
     /// Steps the engine, and replays its records into the committed image as a node does.
     pub(crate) fn step(&mut self, event: Event) {
         let mut effects = Vec::new();
-        self.engine.step(Duration::ZERO, event, &mut effects);
+        self.engine.step(self.now, event, &mut effects);
         for effect in effects {
             if let Effect::Append(append) = effect {
                 let records = append.records.iter().map(|versioned| &versioned.record);
@@ -147,8 +159,24 @@ impl Cluster {
                 self.replay_cpu += cpu_time() - start;
                 self.committed.high_watermark += append.records.len() as i64;
                 self.step(Event::Committed(self.committed.clone().into()));
+
+                let is_election = |it: &VersionedRecord<'_>| matches!(&it.record, MetadataRecord::PartitionChange(it) if it.leader >= 0);
+                if append.records.iter().any(is_election) {
+                    self.elected_at = cpu_time();
+                }
             }
         }
+    }
+}
+
+fn encoded<'a, M: Message<'a> + milena_protocol::Request>(message: &M) -> Request {
+    let mut body = Writer::new();
+    message.encode(&mut body, M::MAX_VERSION).expect("the newest version has all fields");
+    Request {
+        key: M::KEY,
+        version: M::MAX_VERSION,
+        body: body.into_bytes().into(),
+        sender: milena_controller::Sender::NODE,
     }
 }
 

@@ -45,7 +45,9 @@ const LATER_STEPS: [(&str, Step); 4] = [
     ("create 20 topics", |cluster| (0..20).for_each(|n| cluster.create_topic(&format!("new-{n}"), 100))),
     ("delete 20 topics", |cluster| (0..20).for_each(|n| cluster.delete_topic(&format!("new-{n}")))),
     ("replay a snapshot", replay_snapshot),
-    ("lose a rack", |cluster| cluster.lose_rack_of(FIRST_BROKER + 2)),
+    ("lose a rack", |cluster| {
+        println!("  new leaders for a rack after {:.1?} of CPU", cluster.lose_rack_of(FIRST_BROKER + 2))
+    }),
 ];
 
 struct Cost {

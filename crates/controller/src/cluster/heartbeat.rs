@@ -39,7 +39,18 @@ pub(crate) fn heartbeat(
     now: Duration,
 ) -> Result<(Records, BrokerHeartbeatResponse<'static>), ErrorCode> {
     let broker = view.broker(BrokerId(request.broker_id), BrokerEpoch(request.broker_epoch))?;
+    // The broker has lost leaderships without being fenced yet. A response would renew its lease on them.
+    if sessions.is_ending(broker.id) {
+        return Err(ErrorCode::REQUEST_TIMED_OUT);
+    }
+
+    // A shutdown waits for an evacuation, because it could hand its leaderships to a lost broker that is not fenced yet.
+    let must_wait = request.want_shut_down && sessions.ending().next().is_some();
     let session = sessions.touch(broker, now);
+    if must_wait {
+        return Err(ErrorCode::REQUEST_TIMED_OUT);
+    }
+
     let is_first = session.metadata_offset.is_none();
     session.metadata_offset = Offset::from_wire(request.current_metadata_offset);
 

@@ -13,6 +13,8 @@ pub(crate) struct BrokerSession {
     incarnation_id: Uuid,
     /// `None` for the broker in this process, which cannot die without the controller.
     expires_at: Option<Duration>,
+    /// The broker is being [evacuated](super::evacuation), and is fenced afterwards whatever it does.
+    is_ending: bool,
     /// The record that the broker must read to be caught up: its registration, or a record after its fencing.
     pub(crate) required_offset: Offset,
     /// The last metadata offset that the broker has reported.
@@ -86,6 +88,7 @@ impl BrokerSessions {
         let session = BrokerSession {
             incarnation_id,
             expires_at,
+            is_ending: false,
             required_offset: registration_offset,
             metadata_offset: None,
             shutdown_offset: None,
@@ -101,7 +104,7 @@ impl BrokerSessions {
         }
 
         let session = self.sessions.get_mut(&id).expect("the session was started above");
-        if let Some(expires_at) = &mut session.expires_at {
+        if let Some(expires_at) = session.expires_at.as_mut().filter(|_| !session.is_ending) {
             *expires_at = now + self.timeout;
         }
         session
@@ -116,10 +119,30 @@ impl BrokerSessions {
         self.sessions.values().filter_map(|session| session.expires_at).min()
     }
 
-    /// Ends one expired session and returns its broker's id.
-    pub(crate) fn take_expired(&mut self, now: Duration) -> Option<BrokerId> {
-        let (&id, _) = self.sessions.iter().find(|(_, session)| session.expires_at.is_some_and(|at| at <= now))?;
-        self.sessions.remove(&id);
-        Some(id)
+    /// The brokers whose sessions have expired, ascending.
+    pub(crate) fn expired(&self, now: Duration) -> impl Iterator<Item = BrokerId> {
+        self.sessions.iter().filter(move |(_, it)| it.expires_at.is_some_and(|at| at <= now)).map(|(id, _)| *id)
+    }
+
+    /// Lets a session expire now, for good.
+    pub(crate) fn begin_ending(&mut self, id: BrokerId, now: Duration) {
+        if let Some(session) = self.sessions.get_mut(&id) {
+            session.expires_at = Some(now);
+            session.is_ending = true;
+        }
+    }
+
+    pub(crate) fn is_ending(&self, id: BrokerId) -> bool {
+        self.sessions.get(&id).is_some_and(|session| session.is_ending)
+    }
+
+    /// The brokers whose sessions are [ending](Self::begin_ending).
+    pub(crate) fn ending(&self) -> impl Iterator<Item = BrokerId> {
+        self.sessions.keys().copied().filter(|id| self.is_ending(*id))
+    }
+
+    /// A broker whose session has expired. Those that were evacuated were lost earlier.
+    pub(crate) fn next_to_fence(&self, now: Duration) -> Option<BrokerId> {
+        self.ending().chain(self.expired(now)).next()
     }
 }

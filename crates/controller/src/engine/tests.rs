@@ -5,6 +5,7 @@ mod commits;
 mod comparisons;
 mod directories;
 mod elections;
+mod evacuation;
 mod failover;
 mod isr;
 mod lifecycle;
