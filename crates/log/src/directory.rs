@@ -62,17 +62,27 @@ impl CheckpointOffsets {
         self.0.get(topic)?.get(&partition).copied()
     }
 
-    /// Sets the offset of a partition.
-    pub fn insert(&mut self, topic: &str, partition: i32, offset: Offset) {
+    /// The number of offsets.
+    pub fn count(&self) -> usize {
+        self.0.values().map(BTreeMap::len).sum()
+    }
+
+    /// Sets the offset of a partition, and returns the earlier one.
+    pub fn insert(&mut self, topic: &str, partition: i32, offset: Offset) -> Option<Offset> {
         match self.0.get_mut(topic) {
             Some(partitions) => partitions.insert(partition, offset),
             None => self.0.entry(topic.to_owned()).or_default().insert(partition, offset),
-        };
+        }
     }
 
     /// Removes the offset of a partition, and returns it.
     pub fn remove(&mut self, topic: &str, partition: i32) -> Option<Offset> {
-        self.0.get_mut(topic)?.remove(&partition)
+        let partitions = self.0.get_mut(topic)?;
+        let removed = partitions.remove(&partition);
+        if partitions.is_empty() {
+            self.0.remove(topic);
+        }
+        removed
     }
 
     /// Topic, partition and offset, sorted.
@@ -95,9 +105,8 @@ impl CheckpointOffsets {
     }
 
     fn format(&self) -> String {
-        let count = self.0.values().map(BTreeMap::len).sum();
         let line = |(topic, partition, offset)| std::fmt::from_fn(move |f| write!(f, "{topic} {partition} {offset}"));
-        format_checkpoint(count, self.iter().map(line))
+        format_checkpoint(self.count(), self.iter().map(line))
     }
 }
 
@@ -238,13 +247,10 @@ impl LogDirectory {
         let disk = &*self.disk;
         let content = offsets.format().into_bytes();
 
-        let copy = self.copy_path(checkpoint);
-        if read_file(disk, &copy).ok().flatten().as_ref() != Some(&content) {
-            // The fsync of the directory below covers both renames.
-            let replacement = Replacement::write(disk, &copy, &content)?;
-            replacement.sync(disk)?;
-            replacement.rename(disk)?;
-        }
+        // The fsync of the directory below covers both renames.
+        let copy = Replacement::write(disk, &self.copy_path(checkpoint), &content)?;
+        copy.sync(disk)?;
+        copy.rename(disk)?;
 
         replace_file(disk, &self.path.join(checkpoint.file_name()), &content)
     }

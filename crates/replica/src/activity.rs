@@ -3,7 +3,7 @@
 //! A partition is *active* from the moment that its log is locked, so no change can go unnoticed. `maintenance`
 //! makes it *idle* once it has no work for some time. It is active again at the end of that time at the latest.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -12,12 +12,12 @@ use milena_metadata::PartitionId;
 use milena_ordered::SortIndirect;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::journal::Journal;
+
 /// The value of [`TrackedLog::idle_until`] for an active partition.
 const ACTIVE: i64 = i64::MIN;
 /// Its value while [`TrackedLog::rest`] decides whether the partition becomes idle.
 const EXAMINED: i64 = i64::MAX;
-/// A *rest* is a partition's change from active to idle. A task that has missed more rests visits all partitions.
-const MAX_RESTED: usize = 4096;
 
 /// The activity of a broker's partitions. No other lock is taken while its own is held.
 #[derive(Default)]
@@ -29,9 +29,8 @@ struct Lists {
     /// By the end of their idleness, in ms since 1970.
     idle: BTreeSet<(i64, PartitionId)>,
     activations: u64,
-    /// The partitions that have last become idle, and the count of all such rests.
-    rested: VecDeque<PartitionId>,
-    rests: usize,
+    /// The partitions that have become idle.
+    rested: Journal<PartitionId, 4096>,
 }
 
 /// A time in which no partition was active. If two are equal, no log has changed between them.
@@ -47,11 +46,7 @@ impl Lists {
     fn rest(&mut self, id: PartitionId, until: i64) {
         self.active.remove(&id);
         self.idle.insert((until, id));
-        if self.rested.len() == MAX_RESTED {
-            self.rested.pop_front();
-        }
-        self.rested.push_back(id);
-        self.rests += 1;
+        self.rested.push(id);
     }
 }
 
@@ -64,10 +59,7 @@ impl Activity {
     /// The partitions that were active at any time since the last call with this counter, unless that is too long ago.
     pub(crate) fn active_since(&self, rests: &mut usize) -> Option<Vec<PartitionId>> {
         let lists = self.0.lock();
-        let seen = std::mem::replace(rests, lists.rests);
-        let missed = lists.rests.checked_sub(seen)?;
-        let first = lists.rested.len().checked_sub(missed)?;
-        let mut ids = Vec::from_iter(lists.rested.range(first..).chain(&lists.active).copied());
+        let mut ids = Vec::from_iter(lists.rested.since(rests)?.chain(&lists.active).copied());
         drop(lists);
 
         ids.sort_indirect();
@@ -182,24 +174,6 @@ impl TrackedLog {
         let mut lists = activity.0.lock();
         if self.idle_until.compare_exchange(EXAMINED, until, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
             lists.rest(*id, until);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::image::id;
-
-    #[test]
-    fn a_task_gets_each_rest_once_or_learns_that_it_has_missed_some() {
-        let activity = Activity::default();
-        let mut seen = 0;
-        for (rests, listed) in
-            [(2, Some(2)), (0, Some(0)), (MAX_RESTED, Some(MAX_RESTED)), (MAX_RESTED + 1, None), (1, Some(1))]
-        {
-            (0..rests).for_each(|index| activity.0.lock().rest((id(1), index as i32), 0));
-            assert_eq!(activity.active_since(&mut seen).map(|ids| ids.len()), listed, "{rests}");
         }
     }
 }

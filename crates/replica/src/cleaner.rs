@@ -22,7 +22,7 @@ use crate::partition::Partition;
 use crate::replicas::Replicas;
 use crate::retention;
 use crate::settings::LiveConfig;
-use crate::storage::Storage;
+use crate::storage::{Storage, log_checkpoint_failure};
 use manager::{CleanerManager, LogToClean};
 use metrics::CleanerMetrics;
 use space::{CleaningSpace, SpaceWait};
@@ -156,31 +156,62 @@ impl Shared {
         }
     }
 
-    /// Cleans the dirtiest log. Returns false if no log was due or the cleaning failed.
+    /// Cleans a batch of the dirtiest logs, which share their checkpoints. Returns false if no log was due, or a cleaning
+    /// has failed.
     fn clean_dirtiest(self: &Arc<Self>, number: usize) -> bool {
-        let now_ms = self.storage.env().now_ms();
-        let chosen = self.manager.choose(&self.replicas, now_ms);
-        self.metrics.lock().on_search(self.storage.env().monotonic(), chosen.as_ref());
-        let Some(chosen) = chosen else { return false };
+        let env = self.storage.env();
+        let lines = self.storage.checkpoint_lines(Checkpoint::RecoveryPoint);
+        let batch = self.manager.choose(&self.replicas, env.now_ms(), self.configured_threads().max(1), lines);
+        self.metrics.lock().on_search(env.monotonic(), batch.first());
+        if batch.is_empty() {
+            return false;
+        }
 
-        let partition = Arc::clone(&chosen.partition);
-        let cleaned = catch_unwind(AssertUnwindSafe(|| self.clean(number, &chosen, now_ms)));
-        let is_cleaned = match cleaned {
-            Ok(Ok(cleaned)) => {
-                log_cleaning(&partition, number, &chosen, &cleaned);
-                self.metrics.lock().on_cleaned(&cleaned);
-                self.manager.end_wait(&partition);
-                true
+        // A failure ends the batch, because its cause may be the whole disk's.
+        let mut flushed = Vec::new();
+        for LogToClean { partition, cleanable } in batch.iter().take_while(|_| self.should_run(number)) {
+            if self.attempt(number, partition, || fsync_before_cleaning(partition, cleanable.end)).is_none() {
+                break;
             }
-            Ok(Err(CleanError::NoSpace { bytes, replaced })) => {
-                let wait =
-                    SpaceWait { bytes, replaced, end: chosen.cleanable.end, since_ms: self.storage.env().now_ms() };
-                self.manager.wait_for_space(&partition, wait);
-                false
-            }
+            flushed.push(partition);
+        }
+        self.checkpoint(Checkpoint::RecoveryPoint, &flushed);
+
+        let mut is_complete = flushed.len() == batch.len();
+        let mut has_cleaned = false;
+        for partition in flushed.iter().take_while(|_| self.should_run(number)) {
+            let Some(was_due) = self.attempt(number, partition, || self.clean(number, partition)) else {
+                is_complete = false;
+                break;
+            };
+            has_cleaned |= was_due;
+        }
+        self.checkpoint(Checkpoint::Cleaner, &flushed);
+
+        for log in &batch {
+            self.manager.release(&log.partition);
+        }
+        has_cleaned && is_complete
+    }
+
+    fn checkpoint(&self, which: Checkpoint, partitions: &[&Arc<Partition>]) {
+        let written = self.storage.checkpoint_partitions(&self.replicas, which, partitions.iter().copied());
+        log_checkpoint_failure(which, &written);
+    }
+
+    /// Runs a step of a log's cleaning and deals with its failure.
+    fn attempt<T>(
+        &self,
+        number: usize,
+        partition: &Arc<Partition>,
+        step: impl FnOnce() -> Result<T, CleanError>,
+    ) -> Option<T> {
+        match catch_unwind(AssertUnwindSafe(step)) {
+            Ok(Ok(result)) => return Some(result),
+            // `clean` has recorded the wait.
+            Ok(Err(CleanError::NoSpace { .. })) => {}
             Ok(Err(CleanError::Aborted)) => {
                 tracing::info!(%partition, thread = number, "the cleaning was aborted");
-                false
             }
             // The fault is not in this log, so the log stays cleanable.
             Ok(Err(CleanError::Log(error)))
@@ -188,23 +219,18 @@ impl Shared {
             {
                 tracing::error!(%partition, %error, "the log can't be cleaned now");
                 partition.note_error(&error);
-                false
             }
             // A damaged log is not uncleanable. The search skips it until it is repaired.
-            Ok(Err(CleanError::Log(_))) if partition.repair().find_damage() => false,
+            Ok(Err(CleanError::Log(_))) if partition.repair().find_damage() => {}
             Ok(Err(error)) => {
-                self.mark_uncleanable(&partition, &error);
-                false
+                self.mark_uncleanable(partition, &error);
             }
             // The panic itself has been printed.
             Err(_) => {
-                self.mark_uncleanable(&partition, &"a bug, see the panic before this line");
-                false
+                self.mark_uncleanable(partition, &"a bug, see the panic before this line");
             }
-        };
-
-        self.manager.release(&partition);
-        is_cleaned
+        }
+        None
     }
 
     /// Marks the log uncleanable until the next start, because a retry would fail again.
@@ -213,11 +239,36 @@ impl Shared {
         self.manager.mark_uncleanable(partition);
     }
 
-    fn clean(self: &Arc<Self>, number: usize, chosen: &LogToClean, now_ms: i64) -> Result<Cleaned, CleanError> {
+    /// Cleans a log of a batch, if it is still due. Returns whether it was.
+    ///
+    /// The range is below the recovery point, including the checkpointed one. Recovery then never scans it for a torn tail,
+    /// where offsets removed by compaction would look like data loss once the topic is no longer compacted.
+    fn clean(self: &Arc<Self>, number: usize, partition: &Arc<Partition>) -> Result<bool, CleanError> {
+        let now_ms = self.storage.env().now_ms();
+        let checkpointed = self.storage.checkpointed(Checkpoint::RecoveryPoint, partition).unwrap_or(Offset::ZERO);
+        let durable = checkpointed.min(partition.log().recovery_point());
+        let Some(cleanable) = manager::due(partition, now_ms, durable)?.filter(|it| it.end <= durable) else {
+            return Ok(false);
+        };
+
+        let chosen = LogToClean { partition: Arc::clone(partition), cleanable };
+        let cleaned = self.compact(number, &chosen, now_ms).inspect_err(|error| {
+            if let CleanError::NoSpace { bytes, replaced } = *error {
+                let since_ms = self.storage.env().now_ms();
+                self.manager
+                    .wait_for_space(partition, SpaceWait { bytes, replaced, end: chosen.cleanable.end, since_ms });
+            }
+        })?;
+
+        log_cleaning(partition, number, &chosen, &cleaned);
+        self.metrics.lock().on_cleaned(&cleaned);
+        self.manager.end_wait(partition);
+        Ok(true)
+    }
+
+    fn compact(self: &Arc<Self>, number: usize, chosen: &LogToClean, now_ms: i64) -> Result<Cleaned, CleanError> {
         let partition = &chosen.partition;
         let settings = Arc::clone(&partition.settings());
-        self.fsync_before_cleaning(partition, chosen.cleanable.end)?;
-
         let task = CleanTask {
             first_dirty: chosen.cleanable.first_dirty,
             end: chosen.cleanable.end,
@@ -243,7 +294,6 @@ impl Shared {
         drop(log);
 
         record_segments(partition, cleaned.end)?;
-        self.storage.checkpoint(&self.replicas, Checkpoint::Cleaner)?;
         Ok(cleaned)
     }
 
@@ -259,20 +309,6 @@ impl Shared {
         }
     }
 
-    /// Ensures that the range to clean is below the recovery point, including the checkpointed one. Recovery then never
-    /// scans it for a torn tail, where offsets removed by compaction would look like data loss once the topic is no
-    /// longer compacted.
-    fn fsync_before_cleaning(&self, partition: &Arc<Partition>, end: Offset) -> Result<(), CleanError> {
-        if partition.log().recovery_point() < end {
-            partition.flush(false)?;
-        }
-        if partition.log().recovery_point() < end {
-            return Err(CleanError::Aborted);
-        }
-
-        Ok(self.storage.checkpoint(&self.replicas, Checkpoint::RecoveryPoint)?)
-    }
-
     /// The cleaner also applies retention to compacted logs, because it knows which ones are being cleaned.
     fn delete_old_segments(&self) {
         for partition in self.replicas.active().iter().filter(|it| it.settings().log.compact) {
@@ -282,6 +318,14 @@ impl Shared {
             }
         }
     }
+}
+
+/// Raises the recovery point to `end`, in memory.
+fn fsync_before_cleaning(partition: &Partition, end: Offset) -> Result<(), CleanError> {
+    if partition.log().recovery_point() < end {
+        partition.flush(false)?;
+    }
+    if partition.log().recovery_point() < end { Err(CleanError::Aborted) } else { Ok(()) }
 }
 
 /// Lists a replicated log's segments below `cleaned_to`, so that startup notices a loss in them.

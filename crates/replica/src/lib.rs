@@ -8,6 +8,7 @@ pub mod conditions;
 pub mod directory;
 pub mod fetcher;
 mod floor;
+mod journal;
 pub mod leaderless;
 pub mod maintenance;
 mod marks;

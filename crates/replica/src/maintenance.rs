@@ -6,18 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use milena_log::{Checkpoint, LogError};
+use milena_log::Checkpoint;
 use milena_runtime::{Shutdown, Task};
 use milena_types::Condition;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::activity::Lull;
 use crate::directory::Directory;
 use crate::partition::Partition;
 use crate::replicas::Replicas;
 use crate::retention;
 use crate::settings::LiveConfig;
-use crate::storage::Storage;
+use crate::storage::{Storage, log_checkpoint_failure};
 
 /// How often the thread checks for due tasks.
 const TICK: Duration = Duration::from_secs(1);
@@ -31,12 +30,22 @@ const RECLAIM_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the `*.cut` files and the stray directories are checked.
 const KEPT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// A checkpoint of the high watermarks skips one interval for each further this many lines. Otherwise one active partition
+/// would have the lines of 100,000 idle ones rewritten every five seconds.
+const LINES_PER_INTERVAL: usize = 10_000;
+
 /// Limit on the callers that share one checkpoint. Further ones wait for the next.
 const MAX_WAITING: usize = 1024;
 
 /// Sends requests to the maintenance thread.
 #[derive(Clone)]
-pub struct Maintenance(mpsc::Sender<oneshot::Sender<bool>>);
+pub struct Maintenance(mpsc::Sender<Request>);
+
+/// Asks for a checkpoint of these partitions' log start offsets.
+struct Request {
+    partitions: Vec<Arc<Partition>>,
+    done: oneshot::Sender<bool>,
+}
 
 impl Maintenance {
     /// Starts the thread.
@@ -55,10 +64,10 @@ impl Maintenance {
         Ok((Self(requests), task))
     }
 
-    /// Checkpoints the current log start offsets. Concurrent callers share one write. Returns false if it failed.
-    pub async fn checkpoint_log_start_offsets(&self) -> bool {
+    /// Checkpoints the log start offsets of these partitions. Concurrent callers share one write. Returns false if it failed.
+    pub async fn checkpoint_log_start_offsets(&self, partitions: Vec<Arc<Partition>>) -> bool {
         let (done, written) = oneshot::channel();
-        self.0.send(done).await.is_ok() && written.await.unwrap_or(false)
+        self.0.send(Request { partitions, done }).await.is_ok() && written.await.unwrap_or(false)
     }
 }
 
@@ -70,8 +79,8 @@ struct Scheduler {
     tick: Timer,
     /// For the checkpoints of the high watermarks, the recovery points and the log start offsets, in this order.
     checkpoints: [Timer; 3],
-    /// The lull in which each of these checkpoints was last written, if any.
-    checkpointed_in: [Option<Lull>; 3],
+    /// The intervals that the high watermarks' checkpoint has yet to skip.
+    skipped_intervals: usize,
     /// For producer expiry.
     expiry: Timer,
     /// For segment retention.
@@ -135,7 +144,7 @@ impl Scheduler {
             config: live,
             tick,
             checkpoints,
-            checkpointed_in: [None; 3],
+            skipped_intervals: 0,
             expiry,
             retention,
             reclaim: Timer { due: now },
@@ -152,7 +161,7 @@ impl Scheduler {
         self.tick.left(now).min(self.retention.left(now)).min(high_watermark.left(now))
     }
 
-    async fn run(mut self, mut queue: mpsc::Receiver<oneshot::Sender<bool>>, shutdown: Shutdown) {
+    async fn run(mut self, mut queue: mpsc::Receiver<Request>, shutdown: Shutdown) {
         let mover = Arc::clone(self.storage.mover());
         let mut waiting = Vec::new();
         loop {
@@ -160,13 +169,7 @@ impl Scheduler {
             tokio::select! {
                 biased;
                 () = shutdown.requested() => return,
-                1.. = queue.recv_many(&mut waiting, MAX_WAITING) => {
-                    let written = self.checkpoint(Checkpoint::LogStart, Storage::checkpoint);
-                    // A caller may have stopped waiting.
-                    for done in waiting.drain(..) {
-                        let _ = done.send(written);
-                    }
-                }
+                1.. = queue.recv_many(&mut waiting, MAX_WAITING) => self.serve(&mut waiting),
                 () = self.storage.space_is_low() => self.storage.refresh_space(&self.replicas),
                 () = mover.throttle_changed.notified() => {}
                 () = tokio::time::sleep(pause) => {}
@@ -176,6 +179,17 @@ impl Scheduler {
             if self.pause().is_zero() {
                 self.tick();
             }
+        }
+    }
+
+    fn serve(&self, requests: &mut Vec<Request>) {
+        let which = Checkpoint::LogStart;
+        let partitions = requests.iter().flat_map(|request| &request.partitions);
+        let written = self.storage.checkpoint_partitions(&self.replicas, which, partitions);
+        log_checkpoint_failure(which, &written);
+        for request in requests.drain(..) {
+            // The caller may have stopped waiting.
+            let _ = request.done.send(written.is_ok());
         }
     }
 
@@ -213,7 +227,7 @@ impl Scheduler {
         drop(config);
         for (at, (which, interval)) in intervals.into_iter().enumerate() {
             if self.checkpoints[at].is_due(now, interval) {
-                self.periodic_checkpoint(at, which);
+                self.periodic_checkpoint(which);
             }
         }
 
@@ -234,18 +248,23 @@ impl Scheduler {
         }
     }
 
-    /// Writes the checkpoint `which`, whose timer has the index `at`.
-    fn periodic_checkpoint(&mut self, at: usize, which: Checkpoint) {
-        // No log changes during a lull, so a second write would have the same lines.
-        let lull = self.replicas.activity.lull();
-        if lull.is_some() && lull == self.checkpointed_in[at] {
-            self.storage.probe_checkpoint(which);
-        } else if self.checkpoint(which, Storage::update_checkpoint) {
-            self.checkpointed_in[at] = lull;
+    fn periodic_checkpoint(&mut self, which: Checkpoint) {
+        let Self { storage, replicas, skipped_intervals, .. } = self;
+        if which == Checkpoint::HighWatermark && *skipped_intervals > 0 {
+            *skipped_intervals -= 1;
+            return storage.probe_checkpoint(which);
         }
 
-        if which == Checkpoint::RecoveryPoint {
-            self.storage.forget_deleted(&self.replicas);
+        log_checkpoint_failure(which, &storage.checkpoint_or_probe(replicas, which));
+        match which {
+            Checkpoint::HighWatermark => {
+                *skipped_intervals = storage.checkpoint_lines(which).saturating_sub(1) / LINES_PER_INTERVAL;
+            }
+            // The cleaner's checkpoint has no interval of its own. It may have lines of deleted topics.
+            Checkpoint::RecoveryPoint => {
+                log_checkpoint_failure(Checkpoint::Cleaner, &storage.checkpoint(replicas, Checkpoint::Cleaner));
+            }
+            Checkpoint::LogStart | Checkpoint::Cleaner => {}
         }
     }
 
@@ -312,30 +331,19 @@ impl Scheduler {
     /// Skips compacted logs if the cleaner is enabled, because it applies their retention.
     fn delete_old_segments<'p>(&self, partitions: impl Iterator<Item = &'p Arc<Partition>>) {
         let has_cleaner = self.config.load().log_cleaner_enable();
+        let mut tiered = Vec::new();
         for partition in partitions {
             let left_to_cleaner = has_cleaner && partition.settings().log.compact;
             if left_to_cleaner || partition.directory().is_offline() {
                 continue;
             }
             if partition.settings().log.tiering.is_some() {
-                retention::tiered::delete_old_segments(partition, &self.storage, &self.replicas);
+                tiered.push(partition);
             } else {
                 retention::delete_old_segments_or_log(partition, &self.storage);
             }
         }
-    }
-
-    /// Writes a checkpoint. Returns false on failure.
-    fn checkpoint(
-        &self,
-        which: Checkpoint,
-        write: fn(&Storage, &Replicas, Checkpoint) -> Result<(), LogError>,
-    ) -> bool {
-        let written = write(&self.storage, &self.replicas, which);
-        if let Err(error) = &written {
-            tracing::error!(file = which.file_name(), %error, "a checkpoint can't be written");
-        }
-        written.is_ok()
+        retention::tiered::delete_old_segments(&tiered, &self.storage, &self.replicas);
     }
 }
 
@@ -384,7 +392,7 @@ mod tests {
         work.storage.flushes_in_background.store(false, Ordering::Relaxed);
         let rest = || (0..2).for_each(|_| work.age_partitions());
         let lines = || {
-            work.storage.update_checkpoint(&work.replicas, Checkpoint::HighWatermark).unwrap();
+            work.storage.checkpoint(&work.replicas, Checkpoint::HighWatermark).unwrap();
             let offsets = work.storage.directories()[0].files.read_checkpoint(Checkpoint::HighWatermark).unwrap();
             Vec::from_iter(offsets.iter().map(|(topic, _, offset)| format!("{topic} {offset}"))).join(", ")
         };

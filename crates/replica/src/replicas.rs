@@ -1,16 +1,18 @@
 //! The hosted partitions, by topic. The metadata determines which ones should exist.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use milena_metadata::MAX_NAME_LENGTH;
 use milena_metadata::PartitionId;
 use milena_ordered::SortIndirect;
 use milena_protocol::{ErrorCode, Uuid};
+use parking_lot::Mutex;
 use rpds::HashTrieMapSync;
 use rustc_hash::FxBuildHasher;
 
 use crate::activity::Activity;
+use crate::journal::Journal;
 use crate::partition::{Partition, TopicIdentity};
 
 /// A topic, with the state of each of its partitions on this broker.
@@ -145,6 +147,8 @@ impl Topics {
 pub struct Replicas {
     topics: ArcSwap<Topics>,
     pub(crate) activity: Arc<Activity>,
+    /// The partitions that have left `topics`. Few are kept, because each keeps the name of its topic in memory.
+    removed: Mutex<Journal<(Arc<TopicIdentity>, i32), 256>>,
 }
 
 /// The partitions that were active at one moment.
@@ -166,8 +170,17 @@ impl ActivePartitions {
 /// When a task has last asked for [changes](Replicas::changed_since).
 #[derive(Default)]
 pub(crate) struct Visit {
-    topics: Weak<Topics>,
+    is_repeated: bool,
     rests: usize,
+    removals: usize,
+}
+
+/// What has happened since a [`Visit`].
+pub(crate) struct Changes {
+    /// The partitions that were removed or went offline. Some may be back.
+    pub removed: Vec<(Arc<TopicIdentity>, i32)>,
+    /// The partitions that are new, or whose logs may have changed.
+    pub changed: ActivePartitions,
 }
 
 impl Replicas {
@@ -182,15 +195,23 @@ impl Replicas {
         ActivePartitions { ids: self.activity.active(), topics: self.topics.load_full() }
     }
 
-    /// The partitions whose logs may have changed since the last visit. With `None`, the caller must read all of them
-    /// anew, because some may have been added or removed.
-    pub(crate) fn changed_since(&self, visit: &mut Visit) -> Option<ActivePartitions> {
+    /// The changes since the last visit. With `None`, the caller must read all partitions anew.
+    pub(crate) fn changed_since(&self, visit: &mut Visit) -> Option<Changes> {
+        let is_repeated = std::mem::replace(&mut visit.is_repeated, true);
+        let removed = self.removed.lock().since(&mut visit.removals).map(|removed| removed.cloned().collect());
         let ids = self.activity.active_since(&mut visit.rests);
-        let topics = self.topics.load_full();
 
-        // Adding or removing a partition stores a new snapshot, so the same pointer means the same partitions.
-        let earlier = std::mem::replace(&mut visit.topics, Arc::downgrade(&topics));
-        earlier.ptr_eq(&visit.topics).then_some(ActivePartitions { ids: ids?, topics })
+        // The snapshot is taken last, so it has all these changes.
+        let changed = ActivePartitions { ids: ids?, topics: self.topics.load_full() };
+        is_repeated.then_some(Changes { removed: removed?, changed })
+    }
+
+    /// Call when the snapshot without these partitions is stored.
+    fn note_removed(&self, partitions: &[Arc<Partition>]) {
+        let mut removed = self.removed.lock();
+        for partition in partitions {
+            removed.push((Arc::clone(&partition.topic), partition.index));
+        }
     }
 
     /// Takes the removed partitions off the list of the active ones.
@@ -244,10 +265,13 @@ impl Replicas {
         // Grouping by topic copies each topic's list of partitions only once.
         added.sort_indirect_by_key(|change| change.topic.id);
         let mut topics = Topics::clone(&self.topics.load());
+        let replaced = added.iter().filter_map(|change| topics.by_id(change.topic.id)?.partition(change.index));
+        let replaced = Vec::from_iter(replaced.cloned());
         for of_topic in added.chunk_by(|one, other| one.topic.id == other.topic.id) {
             topics.put(of_topic);
         }
         self.topics.store(Arc::new(topics));
+        self.note_removed(&replaced);
     }
 
     /// Removes topics, retires their partitions and returns them. Only the thread that applies metadata calls this.
@@ -257,6 +281,7 @@ impl Replicas {
         self.topics.store(Arc::new(topics));
 
         let partitions: Vec<_> = removed.iter().flat_map(|topic| topic.partitions().cloned()).collect();
+        self.note_removed(&partitions);
         for partition in &partitions {
             partition.retire();
         }

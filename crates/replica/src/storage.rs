@@ -44,7 +44,8 @@ use crate::directory::{Directory, DirectoryHealth};
 use crate::mover::Mover;
 use crate::partition::{Flusher, FutureReplica};
 use crate::replicas::{Replicas, Topics};
-use checkpoints::Checkpointed;
+use checkpoints::Checkpoints;
+pub(crate) use checkpoints::log_checkpoint_failure;
 use created::Created;
 use deferred::DeferredReplicas;
 use deletions::Deletions;
@@ -81,7 +82,7 @@ pub struct Storage {
     topic_ids: TopicIds,
     /// The growth of the logs, by the index of their directory.
     growth: Mutex<BTreeMap<usize, Growth>>,
-    checkpointed: Mutex<Checkpointed>,
+    checkpoints: Checkpoints,
     /// A checkpoint could not be written after a truncation.
     has_stale_checkpoints: AtomicBool,
     /// `milena.log.flush.lag.ms` is above 0.
@@ -197,11 +198,11 @@ impl Storage {
         self.sync_created();
         let are_created_synced = self.created.is_empty();
 
-        // The cleaner's checkpoint is written whenever it changes.
+        // As in Kafka, the cleaner's checkpoint stays as it is unless a log was cleaned or deleted.
         for which in Checkpoint::ALL.into_iter().filter(|which| *which != Checkpoint::Cleaner) {
-            self.checkpoint(replicas, which)?;
+            self.rewrite_checkpoint(replicas, which)?;
         }
-        self.forget_deleted(replicas);
+        self.checkpoint(replicas, Checkpoint::Cleaner)?;
         if closed.iter().all(Result::is_ok) {
             self.write_final_resume_points(replicas);
         }

@@ -1,10 +1,11 @@
-//! Selects the next log to clean: the one with the highest dirty ratio among those that are due. Like Kafka's
-//! `LogCleanerManager`.
+//! Selects the next logs to clean: those with the highest dirty ratios among the ones that are due. Like Kafka's
+//! `LogCleanerManager`, which selects one at a time.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use milena_log::{Cleanable, Log, LogError};
+use milena_ordered::SortIndirect;
 use milena_protocol::Uuid;
 use milena_types::Offset;
 use parking_lot::Mutex;
@@ -13,6 +14,10 @@ use super::space::SpaceWait;
 use crate::partition::Partition;
 use crate::replicas::Replicas;
 use crate::space::Work;
+
+/// A batch has up to this many bytes for each partition that the search or a checkpoint covers, and at least one log. Those
+/// then stay a small part of a batch's cost. Among few partitions, a large log is cleaned alone.
+const BATCH_BYTES_PER_PARTITION: u64 = 64 << 10;
 
 /// A log selected for cleaning.
 pub(super) struct LogToClean {
@@ -37,8 +42,9 @@ fn id(partition: &Partition) -> (Uuid, i32) {
 }
 
 impl CleanerManager {
-    /// Selects the dirtiest log and reserves it until it is [released](Self::release).
-    pub(super) fn choose(&self, replicas: &Replicas, now_ms: i64) -> Option<LogToClean> {
+    /// Selects a batch of logs, the dirtiest first, and reserves them until they are [released](Self::release). It leaves
+    /// the other `threads` their share. A checkpoint has this many `lines`.
+    pub(super) fn choose(&self, replicas: &Replicas, now_ms: i64, threads: usize, lines: usize) -> Vec<LogToClean> {
         let topics = replicas.topics();
         let mut known = self.0.lock();
         known
@@ -46,7 +52,7 @@ impl CleanerManager {
             .retain(|(topic, index)| topics.by_id(*topic).is_some_and(|it| it.partition(*index).is_some()));
 
         let mut due_and_waiting = HashSet::new();
-        let mut dirtiest: Option<LogToClean> = None;
+        let mut logs = Vec::new();
         for partition in replicas.active().iter().filter(|partition| partition.settings().log.compact) {
             let id = id(partition);
             let is_paused = partition.directory().is_offline()
@@ -56,7 +62,7 @@ impl CleanerManager {
                 continue;
             }
 
-            match due(partition, now_ms) {
+            match due(partition, now_ms, Offset::MAX) {
                 Ok(Some(cleanable)) => {
                     if let Some(wait) = known.waiting.get(&id) {
                         due_and_waiting.insert(id);
@@ -64,13 +70,7 @@ impl CleanerManager {
                             continue;
                         }
                     }
-
-                    // A log that waits for space ranks below all others, whatever its dirty ratio.
-                    let rank = |id, cleanable: &Cleanable| (!known.waiting.contains_key(&id), cleanable.ratio());
-                    if dirtiest.as_ref().is_none_or(|it| rank(id, &cleanable) > rank(it.partition.id(), &it.cleanable))
-                    {
-                        dirtiest = Some(LogToClean { partition: Arc::clone(partition), cleanable });
-                    }
+                    logs.push(LogToClean { partition: Arc::clone(partition), cleanable });
                 }
                 Ok(None) => {}
                 Err(error) if error.is_disk_failure() => partition.note_error(&error),
@@ -90,10 +90,21 @@ impl CleanerManager {
             partition.space().end_wait(Work::Compaction);
         }
 
-        if let Some(chosen) = &dirtiest {
-            taken.insert(id(&chosen.partition));
-        }
-        dirtiest
+        // A log that waits for space ranks below all others, whatever its dirty ratio.
+        let is_waiting = |log: &LogToClean| waiting.contains_key(&id(&log.partition));
+        logs.sort_indirect_by(|one, other| {
+            is_waiting(one).cmp(&is_waiting(other)).then(other.cleanable.ratio().total_cmp(&one.cleanable.ratio()))
+        });
+
+        let mut bytes_left = Some(lines.max(logs.len()) as u64 * BATCH_BYTES_PER_PARTITION);
+        let fitting = logs.iter().take_while(|LogToClean { cleanable, .. }| {
+            bytes_left =
+                bytes_left.and_then(|left| left.checked_sub(cleanable.clean_bytes + cleanable.cleanable_bytes));
+            bytes_left.is_some()
+        });
+        logs.truncate(fitting.count().min(logs.len().div_ceil(threads)).max(1));
+        taken.extend(logs.iter().map(|log| id(&log.partition)));
+        logs
     }
 
     /// Reserves a log until it is [released](Self::release). Returns false if it is already reserved.
@@ -132,11 +143,11 @@ impl CleanerManager {
     }
 }
 
-/// The cleanable range of a log, if a cleaning is due.
-fn due(partition: &Partition, now_ms: i64) -> Result<Option<Cleanable>, LogError> {
+/// The cleanable range of a log below `max_end`, if a cleaning is due.
+pub(super) fn due(partition: &Partition, now_ms: i64, max_end: Offset) -> Result<Option<Cleanable>, LogError> {
     let settings = partition.settings();
     let rules = &settings.compaction;
-    let limits = rules.limits(partition.last_stable_offset(), now_ms);
+    let limits = rules.limits(partition.last_stable_offset().min(max_end), now_ms);
     let cleaned_to = partition.compaction().cleaned_to();
     let cleanable = partition.read_optimistically(Log::view_of_all, |view| view.cleanable(cleaned_to, &limits)).0?;
 

@@ -123,7 +123,7 @@ mod tests {
         let order = |free, end, now_ms| {
             leave_free(&disk, free);
             manager.wait_for_space(&first, SpaceWait { bytes: 500, replaced: 500, end: Offset(end), since_ms: 0 });
-            let chosen = Vec::from_iter(std::iter::from_fn(|| manager.choose(&replicas, now_ms)));
+            let chosen = manager.choose(&replicas, now_ms, 1, 0);
             chosen.iter().for_each(|it| manager.release(&it.partition));
             Vec::from_iter(chosen.iter().map(|it| it.partition.index))
         };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use milena_config::BrokerConfig;
 use milena_isr::ReplicationQuota;
+use milena_log::RemoteState;
 use milena_metadata::{Endpoint, MetadataVersion};
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::fetch_request::ReplicaState;
@@ -370,14 +371,21 @@ impl<'t> Fetcher<'t> {
 
     /// Restarts the logs whose remote state has arrived.
     fn restart_downloaded(&mut self) {
-        for (Restart { partition, from, log_start }, state) in self.downloads.take_finished() {
-            let Context { storage, replicas, .. } = &*self.context;
+        let restart = |(Restart { partition, from, log_start }, state): (_, Result<RemoteState, _>)| {
             let restarted = match state {
-                Ok(state) => {
-                    storage.restart_follower(replicas, &partition, &from, &state, log_start).map_err(Into::into)
-                }
+                Ok(state) => partition.follower().restart(&from, &state, log_start).map_err(Into::into),
                 Err(error) => Err(PartitionError::RemoteTier(error)),
             };
+            (partition, restarted)
+        };
+        let finished = Vec::from_iter(self.downloads.take_finished().into_iter().map(restart));
+        if finished.is_empty() {
+            return;
+        }
+
+        let Context { storage, replicas, .. } = &*self.context;
+        storage.checkpoint_truncations(replicas, finished.iter().map(|(partition, _)| partition));
+        for (partition, restarted) in finished {
             match restarted {
                 Ok(()) => {
                     self.followed.resume(partition.id());

@@ -71,12 +71,15 @@ impl CheckpointView<'_> {
         }
     }
 
+    /// Whether no checkpoint [is stale](Self::is_stale).
+    #[inline]
+    pub(crate) fn is_current(self) -> bool {
+        self.checkpoints.0.load(Ordering::Acquire) == 0
+    }
+
     /// Fails while any checkpoint [is stale](Self::is_stale).
     #[inline]
     pub(super) fn check_current(self, log: &Log) -> Result<(), LogError> {
-        match self.checkpoints.0.load(Ordering::Acquire) {
-            0 => Ok(()),
-            _ => Err(LogError::StaleCheckpoint { dir: log.dir().to_owned() }),
-        }
+        if self.is_current() { Ok(()) } else { Err(LogError::StaleCheckpoint { dir: log.dir().to_owned() }) }
     }
 }

@@ -180,6 +180,7 @@ impl CompactionView<'_> {
     /// Sets the first dirty offset. The caller writes the checkpoint.
     pub fn set_cleaned_to(self, offset: Option<Offset>) {
         self.compaction.cleaned_to.store(Offset::to_wire(offset), Ordering::Release);
+        self.partition.log.note_use();
     }
 
     /// How far the log is compacted, for a follower.

@@ -39,6 +39,7 @@ impl Partition {
         log.recent_from() >= end
             && log.config().tiering.is_none()
             && !self.is_retired()
+            && self.checkpoints().is_current()
             && !self.repair().has_damage()
             && !self.log_move().is_moving()
             // Only retention ends this condition, and it skips idle partitions.

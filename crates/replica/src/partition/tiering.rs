@@ -253,6 +253,13 @@ impl<'a> TieringView<'a> {
         }
     }
 
+    /// Raises a leader's log start offset in memory. Returns the resulting one, and whether the log is tiered.
+    pub(crate) fn advance_log_start(self, seen: &TieredLog, offset: Offset) -> Result<(Offset, bool), TieringError> {
+        let mut log = self.lock_as_tiering_leader(seen)?;
+        let advanced = self.partition.advance_start_of(&mut log, offset, Deletion::Expired);
+        Ok((advanced.map_err(|_| TieringError::NotReady)?, log.config().tiered))
+    }
+
     /// Raises a leader's log start offset. Calls `checkpoint` unless the resulting one is durable already.
     pub(crate) fn raise_log_start(
         self,
@@ -261,12 +268,7 @@ impl<'a> TieringView<'a> {
         checkpoint: impl FnOnce() -> Result<(), LogError>,
     ) -> Result<(), TieringError> {
         let partition = self.partition;
-        let mut log = self.lock_as_tiering_leader(seen)?;
-        let log_start =
-            partition.advance_start_of(&mut log, offset, Deletion::Expired).map_err(|_| TieringError::NotReady)?;
-        let is_tiered = log.config().tiered;
-        drop(log);
-
+        let (log_start, is_tiered) = self.advance_log_start(seen, offset)?;
         if self.tiering.durable_log_start.load(Ordering::Acquire) == log_start {
             return Ok(());
         }

@@ -376,7 +376,11 @@ impl Job<'_> {
         if self.partition.settings().log.compact {
             self.partition.compaction().set_cleaned_to(None);
         }
-        self.context.storage.checkpoint(&self.context.replicas, Checkpoint::Cleaner)
+        self.checkpoint(Checkpoint::Cleaner)
+    }
+
+    fn checkpoint(&self, which: Checkpoint) -> Result<(), LogError> {
+        self.context.storage.checkpoint_partitions(&self.context.replicas, which, [self.partition])
     }
 
     fn reserve(&self, patch: &Patch) -> Result<(), ActionError> {
@@ -414,13 +418,12 @@ impl Job<'_> {
     }
 
     fn apply(&self, patch: Patch) -> Result<(), LogError> {
-        let Context { storage, replicas, .. } = self.context;
         let offsets = patch.offsets();
-        self.partition.log_mut().roll_below(offsets.end, storage.env().now_ms())?;
+        self.partition.log_mut().roll_below(offsets.end, self.context.storage.env().now_ms())?;
 
         // Recovery must not take a remaining gap for a torn tail.
         self.flush()?;
-        storage.checkpoint(replicas, Checkpoint::RecoveryPoint)?;
+        self.checkpoint(Checkpoint::RecoveryPoint)?;
 
         patch.apply(self.partition.log_mutex(), self)?;
         self.partition.repair().check_kept_files();
@@ -430,9 +433,8 @@ impl Job<'_> {
 
     /// Has a move between log directories copy the log again from `offset` on.
     fn rewind_future(&self, offset: Offset) -> Result<(), LogError> {
-        let Context { storage, replicas, .. } = self.context;
         if let Some(which) = self.partition.log_move().rewind_future(offset) {
-            storage.checkpoint(replicas, which)?;
+            self.checkpoint(which)?;
         }
         Ok(())
     }

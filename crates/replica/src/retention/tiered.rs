@@ -14,17 +14,47 @@ use crate::partition::{Deletion, Partition};
 use crate::replicas::Replicas;
 use crate::storage::Storage;
 
-/// Removes the segments that are past `retention.*`, and then the copied ones that are past `local.retention.*`.
-pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage, replicas: &Replicas) {
-    if !may_delete(partition) {
-        return;
+/// Removes the segments that are past `retention.*`, and then the copied ones that are past `local.retention.*`. The
+/// partitions share one checkpoint.
+pub(crate) fn delete_old_segments(partitions: &[&Arc<Partition>], storage: &Storage, replicas: &Replicas) {
+    let mut expiries = Vec::new();
+    for &partition in partitions.iter().filter(|partition| may_delete(partition)) {
+        roll_deleted_mirror(partition, storage);
+        expiries.push((partition, ok_or_log(partition, expire(partition, storage))));
     }
-    roll_deleted_mirror(partition, storage);
 
-    let expired = ok_or_log(partition, delete_expired(partition, storage, replicas));
-    let copied = ok_or_log(partition, delete_copied(partition, storage));
-    if let Some((expired, copied)) = expired.zip(copied) {
-        report_future_timestamp(partition, expired.future_timestamp.or(copied.future_timestamp));
+    let advanced = expiries.iter().filter(|(_, expiry)| expiry.as_ref().is_some_and(|it| it.new_start.is_some()));
+    let is_checkpointed =
+        checkpoint_starts(&Vec::from_iter(advanced.map(|(partition, _)| *partition)), storage, replicas);
+
+    for (partition, expiry) in expiries {
+        if let Some(Expiry { due, new_start: Some(start) }) = expiry.as_ref().filter(|_| is_checkpointed)
+            && ok_or_log(partition, remove_below(partition, storage, *start)).is_some()
+        {
+            log_deletion(partition, due);
+        }
+
+        let copied = ok_or_log(partition, delete_copied(partition, storage));
+        if let Some((expiry, copied)) = expiry.zip(copied) {
+            report_future_timestamp(partition, expiry.due.future_timestamp.or(copied.future_timestamp));
+        }
+    }
+}
+
+/// Checkpoints the new log start offsets, and returns whether the segments below them may be removed. Otherwise their
+/// offsets would count as remote after a crash.
+fn checkpoint_starts(partitions: &[&Arc<Partition>], storage: &Storage, replicas: &Replicas) -> bool {
+    if partitions.is_empty() {
+        return true;
+    }
+
+    match storage.checkpoint_partitions(replicas, Checkpoint::LogStart, partitions.iter().copied()) {
+        Err(error) if !error.is_disk_full() => {
+            tracing::error!(%error, "old segments are kept, because a checkpoint can't be written");
+            false
+        }
+        // On a full disk, only the removal can make space for the checkpoint.
+        _ => true,
     }
 }
 
@@ -76,8 +106,15 @@ fn ok_or_log<T>(partition: &Partition, result: Result<T, LogError>) -> Option<T>
     result.ok()
 }
 
-/// Applies `retention.*`, which advances the log start offset.
-fn delete_expired(partition: &Arc<Partition>, storage: &Storage, replicas: &Replicas) -> Result<DueSegments, LogError> {
+/// What `retention.*` has decided for a log.
+struct Expiry {
+    due: DueSegments,
+    /// The end of the segments to remove, if there are any.
+    new_start: Option<Offset>,
+}
+
+/// Applies `retention.*`, which advances the log start offset. The segments stay until that is checkpointed.
+fn expire(partition: &Arc<Partition>, storage: &Storage) -> Result<Expiry, LogError> {
     let now_ms = storage.env().now_ms();
     let high_watermark = partition.high_watermark();
     let (due, mut log) =
@@ -87,28 +124,14 @@ fn delete_expired(partition: &Arc<Partition>, storage: &Storage, replicas: &Repl
     // The active segment may have grown since.
     let Some(end) = end_of(&log, due.count()).filter(|end| *end <= high_watermark.min(partition.high_watermark()))
     else {
-        return Ok(due);
+        return Ok(Expiry { due, new_start: None });
     };
 
     log.roll_below(end, now_ms)?;
     partition.advance_start_of(&mut log, end, Deletion::Expired).map_err(|_| LogError::Interrupted)?;
     drop(log);
     partition.waiters().wake();
-
-    // Checkpoint the new start first. Otherwise the removed offsets would count as remote after a crash.
-    match storage.checkpoint(replicas, Checkpoint::LogStart) {
-        // Only the removal can make space for it.
-        Err(error) if error.is_disk_full() => {}
-        Err(error) => {
-            tracing::error!(%partition, %error, "old segments are kept, because a checkpoint can't be written");
-            return Ok(due);
-        }
-        Ok(()) => {}
-    }
-
-    remove_below(partition, storage, end)?;
-    log_deletion(partition, &due);
-    Ok(due)
+    Ok(Expiry { due, new_start: Some(end) })
 }
 
 /// Applies `local.retention.*`, which advances only the local log start offset.

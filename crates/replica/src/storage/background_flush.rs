@@ -138,7 +138,8 @@ impl Storage {
             return;
         }
 
-        if let Err(error) = self.update_checkpoint(replicas, Checkpoint::RecoveryPoint) {
+        let partitions = points.iter().map(|(partition, _)| partition);
+        if let Err(error) = self.checkpoint_partitions(replicas, Checkpoint::RecoveryPoint, partitions) {
             tracing::error!(%error, "a checkpoint can't be written");
             return;
         }

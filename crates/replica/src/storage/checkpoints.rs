@@ -1,60 +1,41 @@
-//! Writing the checkpoints of all directories, and keeping deleted topics out of them.
+//! The one writer of the checkpoints. It remembers what each file holds, reads only the partitions that may have changed,
+//! and writes only the files that differ. Callers that wait for a write in progress share the next one.
+//!
+//! Kafka's format has one file for all partitions of a directory, so each write costs time in proportion to their number.
+//! Work on many partitions therefore changes them all first, and asks for one checkpoint.
 
 mod lines;
+mod table;
 mod vote;
 
-use std::collections::HashMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-use milena_log::{Checkpoint, CheckpointOffsets, LogError};
-use milena_protocol::Uuid;
+use milena_log::{Checkpoint, LogError};
 use milena_types::Offset;
+use parking_lot::{Mutex, MutexGuard};
 
-use super::deferred::Deferred;
+use super::Storage;
 use super::open::Job;
-use super::{Directory, Storage};
-use crate::partition::{Partition, TopicIdentity};
-use crate::replicas::{ActivePartitions, Replicas, Visit};
+use crate::partition::Partition;
+use crate::replicas::{Changes, Replicas, Topics, Visit};
 pub(super) use lines::Lines;
+use table::{DirectoryLines, Table};
+
+/// Work that can wait does so for this long for each line of a checkpoint, which bounds the share of time spent on writes.
+const DELAY_PER_LINE: Duration = Duration::from_micros(100);
 
 /// The state of each checkpoint, in the order of [`Checkpoint::ALL`].
 #[derive(Default)]
-pub(super) struct Checkpointed {
-    /// The topics that have lines in its files, by name.
-    topics: [HashMap<String, TopicLines>; Checkpoint::ALL.len()],
-    /// The offsets of each directory, if the last write was a periodic one.
-    cached: [Option<(Visit, Vec<CheckpointOffsets>)>; Checkpoint::ALL.len()],
-}
+pub(super) struct Checkpoints([State; Checkpoint::ALL.len()]);
 
-/// A topic's lines in one checkpoint.
-#[derive(Clone, Copy)]
-struct TopicLines {
-    /// The topic's id; zero when the lines belong to no known topic.
-    id: Uuid,
-    /// Some offset is above 0. Offset 0 is equivalent to no line, so a later topic of the same name may inherit it.
-    has_offset: bool,
-}
-
-/// Records a line of the topic `name`. Lines with different ids under one name count as those of no known topic.
-fn note_line(topics: &mut HashMap<String, TopicLines>, name: &str, id: Uuid, has_offset: bool) {
-    match topics.get_mut(name) {
-        Some(lines) => {
-            lines.has_offset |= has_offset;
-            lines.id = if lines.id == id { id } else { Uuid::ZERO };
-        }
-        None => {
-            topics.insert(name.to_owned(), TopicLines { id, has_offset });
-        }
-    }
-}
-
-/// Writes one checkpoint file, unless its directory is offline.
-fn write_in(directory: &Directory, which: Checkpoint, offsets: &CheckpointOffsets) -> Result<(), LogError> {
-    let _call = directory.calls.begin();
-    if directory.is_offline() {
-        return Ok(());
-    }
-    directory.files.write_checkpoint(which, offsets).inspect_err(|error| directory.note_error(error))
+#[derive(Default)]
+struct State {
+    /// Held from reading the partitions until the files are written, so that older offsets can't overwrite newer ones.
+    table: Mutex<Table>,
+    /// The partitions that the next write must include.
+    requested: Mutex<Vec<Arc<Partition>>>,
 }
 
 impl Storage {
@@ -76,181 +57,193 @@ impl Storage {
         Ok(())
     }
 
-    /// Records which topics have lines in the checkpoints, once the assigned partitions have been located. A
-    /// faulty file counts as having a line of an unknown topic, so that it is rewritten.
-    pub(super) fn learn_checkpointed(&self, lines: &[Lines], jobs: &[Job]) {
-        let mut here: HashMap<(usize, &str, i32), Uuid> = HashMap::new();
-        for Job { replica, found_log, .. } in jobs {
-            if let Some(found_log) = found_log {
-                here.insert((found_log.directory, &replica.topic.name, replica.index), replica.topic.id);
-            }
-        }
-
-        let mut checkpointed = self.checkpointed.lock();
-        for (which, topics) in checkpointed.topics.iter_mut().enumerate() {
-            for (at, lines) in lines.iter().enumerate() {
-                if lines.faults[which].is_some() {
-                    note_line(topics, "", Uuid::ZERO, false);
-                }
-                for (topic, index, offset) in lines.offsets[which].iter() {
-                    let id = here.get(&(at, topic, index)).copied().unwrap_or(Uuid::ZERO);
-                    note_line(topics, topic, id, offset > Offset::ZERO);
-                }
+    /// Takes over the lines that startup has read. A log that waits for space keeps them until it is opened.
+    pub(super) fn learn_checkpoints(&self, lines: Vec<Lines>) {
+        for (at, lines) in lines.into_iter().enumerate() {
+            for (which, offsets) in Checkpoint::ALL.into_iter().zip(lines.offsets) {
+                let mut table = self.table(which);
+                table.directories[at] = DirectoryLines::new(offsets, lines.needs_write[which as usize]);
+                table.visit = Visit::default();
             }
         }
     }
 
-    /// Writes one kind of checkpoint in every directory, from the partitions' current state. A truncated partition
-    /// takes records again once its own directories are written.
+    fn table(&self, which: Checkpoint) -> MutexGuard<'_, Table> {
+        let mut table = self.checkpoints.0[which as usize].table.lock();
+        table.directories.resize_with(self.directories.len(), DirectoryLines::default);
+        table
+    }
+
+    /// Brings a checkpoint up to date with all partitions. A truncated partition takes records again once its own
+    /// directories are written.
     ///
     /// # Errors
     /// The first failure. The other directories are still written.
     pub fn checkpoint(&self, replicas: &Replicas, which: Checkpoint) -> Result<(), LogError> {
-        // Held throughout, so that a writer with older offsets can't overwrite newer ones.
-        let mut checkpointed = self.checkpointed.lock();
-        checkpointed.cached[which as usize] = None;
-        self.write_checkpoint(replicas, which, None, &mut checkpointed.topics[which as usize]).map(drop)
+        let mut table = self.table(which);
+        self.read_changes(&mut table, replicas, which);
+        table.write(&self.directories, which)
     }
 
-    /// As [`checkpoint`](Self::checkpoint), but idle partitions keep their lines from the last call.
-    pub(crate) fn update_checkpoint(&self, replicas: &Replicas, which: Checkpoint) -> Result<(), LogError> {
-        let mut checkpointed = self.checkpointed.lock();
-        let (mut visit, offsets) = checkpointed.cached[which as usize].take().unwrap_or_default();
-        // Nothing reports the removal of a deferred replica, so its lines must not be cached.
-        let may_cache = self.deferred.list().is_empty();
-
-        let update = replicas.changed_since(&mut visit).map(|changed| (changed, offsets));
-        let offsets = self.write_checkpoint(replicas, which, update, &mut checkpointed.topics[which as usize])?;
-        checkpointed.cached[which as usize] = may_cache.then_some((visit, offsets));
-        Ok(())
-    }
-
-    /// Reads all partitions, or only those of the `update` to earlier offsets. Returns the offsets of each directory.
-    fn write_checkpoint(
+    /// As [`checkpoint`](Self::checkpoint), but only the lines of these partitions need be current.
+    pub(crate) fn checkpoint_partitions<'p>(
         &self,
         replicas: &Replicas,
         which: Checkpoint,
-        update: Option<(ActivePartitions, Vec<CheckpointOffsets>)>,
-        listed: &mut HashMap<String, TopicLines>,
-    ) -> Result<Vec<CheckpointOffsets>, LogError> {
-        let (changed, offsets) = update.unzip();
-        let mut offsets = offsets.unwrap_or_else(|| vec![CheckpointOffsets::default(); self.directories.len()]);
-        debug_assert_eq!(offsets.len(), self.directories.len(), "each directory has its offsets of {which:?}");
+        partitions: impl IntoIterator<Item = &'p Arc<Partition>> + Clone,
+    ) -> Result<(), LogError> {
+        self.request_checkpoint(which, partitions.clone());
+        let mut table = self.table(which);
+        self.read_requested(&mut table, replicas, which);
 
-        // A changed partition may have left a directory, or may need no line any more.
-        for partition in changed.iter().flat_map(ActivePartitions::iter) {
-            for lines in &mut offsets {
-                lines.remove(&partition.topic.name, partition.index);
-            }
+        // The writer before may have taken the request, and failed.
+        let topics = replicas.topics();
+        for partition in partitions {
+            table.read(&topics, which, &partition.topic.name, partition.index);
         }
-
-        // A log that waits for space is not open, and keeps the offsets that startup has read.
-        let mut topics = HashMap::new();
-        for (&(id, index), Deferred { topic, found_log }) in &self.deferred.list() {
-            if let Some(log) = found_log
-                && let Some(offset) = log.checkpointed(which)
-            {
-                offsets[log.directory].insert(&topic.name, index, offset);
-                note_line(&mut topics, &topic.name, id, offset > Offset::ZERO);
-            }
-        }
-
-        let mut stale = Vec::new();
-        let mut read = |partition: &Arc<Partition>| {
-            // The flag is read before the offsets, so that they are those after the truncation.
-            if partition.checkpoints().is_stale(which) {
-                stale.push(Arc::clone(partition));
-            }
-            for (directory, offset) in partition.checkpoints().entries(which).into_iter().flatten() {
-                offsets[directory.index()].insert(&partition.topic.name, partition.index, offset);
-                note_line(&mut topics, &partition.topic.name, partition.topic.id, offset > Offset::ZERO);
-            }
-        };
-        if let Some(changed) = &changed {
-            for partition in changed.iter() {
-                read(partition);
-            }
-        } else {
-            for partition in replicas.topics().partitions() {
-                read(partition);
-            }
-        }
-
-        let directories = self.directories.iter().zip(&offsets);
-        let results: Vec<_> = directories.map(|(directory, offsets)| write_in(directory, which, offsets)).collect();
-
-        // A truncated partition stays stale until its own directory and that of its future replica are written.
-        for partition in stale {
-            let future = partition.log_move().future().filter(|future| !future.is_dropped());
-            match &results[partition.directory().index()] {
-                Ok(()) if future.is_some_and(|future| results[future.directory.index()].is_err()) => {}
-                Ok(()) => partition.checkpoints().set_stale(which, false),
-                Err(error) => partition.resign_if_full(error),
-            }
-            partition.mirror().confirm_rejoin();
-        }
-
-        let result: Result<(), LogError> = results.into_iter().collect();
-        if result.is_ok() && changed.is_none() {
-            *listed = topics;
-        } else {
-            // After a failure a file may have the old lines or the new ones, and after an update it has both.
-            for (name, lines) in &topics {
-                note_line(listed, name, lines.id, lines.has_offset);
-            }
-        }
-        result.map(|()| offsets)
+        table.write(&self.directories, which)
     }
 
-    /// Takes the place of a checkpoint that would not change, so that an idle broker still notices a failed or
-    /// hung disk.
+    /// Has the next write include these partitions.
+    pub(super) fn request_checkpoint<'p>(
+        &self,
+        which: Checkpoint,
+        partitions: impl IntoIterator<Item = &'p Arc<Partition>>,
+    ) {
+        self.checkpoints.0[which as usize].requested.lock().extend(partitions.into_iter().cloned());
+    }
+
+    /// As [`checkpoint`](Self::checkpoint), and [probes](Self::probe_checkpoint) the directories that need no write.
+    pub(crate) fn checkpoint_or_probe(&self, replicas: &Replicas, which: Checkpoint) -> Result<(), LogError> {
+        let mut table = self.table(which);
+        self.read_changes(&mut table, replicas, which);
+        for directory in self.online().filter(|it| !table.directories[it.index].needs_write()) {
+            table::probe(directory, which);
+        }
+        table.write(&self.directories, which)
+    }
+
+    /// Takes the place of a write, so that a broker without one still notices a failed or hung disk.
     pub(crate) fn probe_checkpoint(&self, which: Checkpoint) {
-        let _writers = self.checkpointed.lock();
-        for directory in self.online() {
-            let _call = directory.calls.begin();
-            if let Err(error) = directory.files.probe_checkpoint(which) {
-                directory.note_error(&error);
+        let _writers = self.table(which);
+        self.online().for_each(|directory| table::probe(directory, which));
+    }
+
+    /// Reads all partitions, and writes a checkpoint even if it has not changed. Closing a log does not make it active.
+    pub(super) fn rewrite_checkpoint(&self, replicas: &Replicas, which: Checkpoint) -> Result<(), LogError> {
+        let mut table = self.table(which);
+        table.visit = Visit::default();
+        table.directories.iter_mut().for_each(DirectoryLines::force_write);
+        self.read_changes(&mut table, replicas, which);
+        table.write(&self.directories, which)
+    }
+
+    fn read_changes(&self, table: &mut Table, replicas: &Replicas, which: Checkpoint) {
+        self.read_requested(table, replicas, which);
+        if let Some(Changes { removed, changed }) = replicas.changed_since(&mut table.visit) {
+            let topics = replicas.topics();
+            for (topic, index) in removed {
+                table.read(&topics, which, &topic.name, index);
             }
+            for partition in changed.iter() {
+                table.read_hosted(which, partition);
+            }
+            return;
+        }
+
+        // A replica is hosted before it stops being deferred, so this order misses none.
+        let deferred = self.deferred.with_logs();
+        let topics = replicas.topics();
+        for (topic, index) in abandoned_lines(table, &topics, &deferred) {
+            table.read(&topics, which, &topic, index);
+        }
+        for partition in topics.partitions() {
+            table.read_hosted(which, partition);
         }
     }
 
-    /// Treats a topic's lines like those of a deleted topic until the next checkpoint. One of its replicas was removed,
-    /// and must not inherit its offsets if it is added again.
-    pub(super) fn disown_lines(&self, topic: &TopicIdentity) {
-        let mut checkpointed = self.checkpointed.lock();
-        for topics in &mut checkpointed.topics {
-            if let Some(lines) = topics.get_mut(&topic.name) {
-                lines.id = Uuid::ZERO;
-            }
+    fn read_requested(&self, table: &mut Table, replicas: &Replicas, which: Checkpoint) {
+        let requested = std::mem::take(&mut *self.checkpoints.0[which as usize].requested.lock());
+        let topics = replicas.topics();
+        for partition in requested {
+            table.read(&topics, which, &partition.topic.name, partition.index);
         }
     }
 
-    /// Rewrites the checkpoints that have lines of deleted topics. A failure is logged, and retried by the next call.
+    /// The offset that the checkpoint in a partition's directory is known to have.
+    pub(crate) fn checkpointed(&self, which: Checkpoint, partition: &Partition) -> Option<Offset> {
+        self.table(which).directories[partition.directory().index].written(&partition.topic.name, partition.index)
+    }
+
+    /// The lines of a checkpoint, in all directories.
+    pub(crate) fn checkpoint_lines(&self, which: Checkpoint) -> usize {
+        self.table(which).directories.iter().map(|lines| lines.offsets().count()).sum()
+    }
+
+    /// How long work that is not urgent waits after its [request](Self::request_checkpoint), so that more shares the write.
+    pub(super) fn checkpoint_delay(&self, which: Checkpoint) -> Duration {
+        DELAY_PER_LINE.saturating_mul(self.checkpoint_lines(which).try_into().unwrap_or(u32::MAX))
+    }
+
+    /// Call when a replica that was never opened is removed. The next checkpoints drop its lines.
+    pub(super) fn forget_unopened(&self) {
+        for which in Checkpoint::ALL {
+            self.table(which).visit = Visit::default();
+        }
+    }
+
+    /// Rewrites the checkpoints that are faulty, or have lines of deleted partitions. A failure is logged, and the next
+    /// checkpoint retries it.
     pub fn forget_deleted(&self, replicas: &Replicas) {
-        for (at, which) in Checkpoint::ALL.into_iter().enumerate() {
-            let stale = {
-                let checkpointed = self.checkpointed.lock();
-                let topics = replicas.topics();
-                checkpointed.topics[at].values().any(|lines| topics.by_id(lines.id).is_none())
-            };
-            if stale && let Err(error) = self.checkpoint(replicas, which) {
-                tracing::error!(file = which.file_name(), %error, "a checkpoint can't be written");
+        for which in Checkpoint::ALL {
+            let table = self.table(which);
+            let is_due = table.directories.iter().any(DirectoryLines::needs_write)
+                || !abandoned_lines(&table, &replicas.topics(), &self.deferred.with_logs()).is_empty();
+            drop(table);
+
+            if is_due {
+                log_checkpoint_failure(which, &self.checkpoint(replicas, which));
             }
         }
     }
 
-    /// Call before a partition of `topic` is created: rewrites the checkpoints that have offsets of an earlier topic of
-    /// the same name, or of a removed replica.
+    /// Call before a log is created, in any directory or in the one with the index `only_in`. Rewrites the checkpoints
+    /// from which it would inherit the offset of an earlier log.
     ///
     /// # Errors
-    /// When one can't be written. The partition must not be created then.
-    pub fn forget_earlier(&self, replicas: &Replicas, topic: &TopicIdentity) -> Result<(), LogError> {
-        for (at, which) in Checkpoint::ALL.into_iter().enumerate() {
-            let lines = self.checkpointed.lock().topics[at].get(&topic.name).copied();
-            if lines.is_some_and(|lines| lines.id != topic.id && lines.has_offset) {
-                self.checkpoint(replicas, which)?;
+    /// When one can't be written. The log must not be created then.
+    pub(super) fn forget_earlier(
+        &self,
+        replicas: &Replicas,
+        topic: &str,
+        index: i32,
+        only_in: Option<usize>,
+    ) -> Result<(), LogError> {
+        for which in Checkpoint::ALL {
+            let mut table = self.table(which);
+            let mut directories = self.online().filter(|it| only_in.is_none_or(|at| at == it.index));
+            if directories.any(|it| table.directories[it.index].may_have_offset(topic, index)) {
+                // All changes are read, so that the other partitions of an earlier topic need no write of their own.
+                self.read_changes(&mut table, replicas, which);
+                table.read(&replicas.topics(), which, topic, index);
+                table.write(&self.directories, which)?;
             }
         }
         Ok(())
     }
+}
+
+/// For a write that the next one retries.
+pub(crate) fn log_checkpoint_failure(which: Checkpoint, written: &Result<(), LogError>) {
+    if let Err(error) = written {
+        tracing::error!(file = which.file_name(), %error, "a checkpoint can't be written");
+    }
+}
+
+/// The partitions that have a line, but are neither hosted nor among the `deferred` ones.
+fn abandoned_lines(table: &Table, topics: &Topics, deferred: &BTreeSet<(String, i32)>) -> Vec<(String, i32)> {
+    let lines = table.directories.iter().flat_map(|lines| lines.offsets().iter());
+    let unhosted =
+        lines.filter(|(topic, index, _)| topics.by_name(topic).and_then(|it| it.partition(*index)).is_none());
+    unhosted.map(|(topic, index, _)| (topic.to_owned(), index)).filter(|it| !deferred.contains(it)).collect()
 }

@@ -1,12 +1,13 @@
 //! The replicas that can't be created or opened for lack of space. They have the condition `DiskFull`, and the thread
 //! that applies metadata retries them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_io::{FileExt, OpenMode};
 use milena_log::LogError;
 use milena_metadata::{Image, PartitionId};
+use milena_ordered::CollectOrdered;
 use milena_types::Condition;
 use parking_lot::Mutex;
 
@@ -21,11 +22,10 @@ const PROBE_BYTES: usize = 256 << 10;
 const PROBE_FILE: &str = ".milena-space-probe";
 
 /// A replica that waits for space.
-#[derive(Clone)]
-pub(super) struct Deferred {
-    pub topic: Arc<TopicIdentity>,
+struct Deferred {
+    topic: Arc<TopicIdentity>,
     /// The replica's log, if startup has found one.
-    pub found_log: Option<FoundLog>,
+    found_log: Option<FoundLog>,
 }
 
 /// All replicas that wait for space.
@@ -33,8 +33,11 @@ pub(super) struct Deferred {
 pub(super) struct DeferredReplicas(Mutex<BTreeMap<PartitionId, Deferred>>);
 
 impl DeferredReplicas {
-    pub(super) fn list(&self) -> BTreeMap<PartitionId, Deferred> {
-        self.0.lock().clone()
+    /// The topic and the index of each that has a log.
+    pub(super) fn with_logs(&self) -> BTreeSet<(String, i32)> {
+        let deferred = self.0.lock();
+        let with_logs = deferred.iter().filter(|(_, it)| it.found_log.is_some());
+        with_logs.map(|((_, index), it)| (it.topic.name.clone(), *index)).collect_set()
     }
 }
 
@@ -48,7 +51,10 @@ impl Storage {
         let found_log = self.deferred.0.lock().get(&id).and_then(|deferred| deferred.found_log.clone());
         let hosted = match &found_log {
             Some(found_log) => self.open_deferred(replicas, replica, found_log),
-            None => self.forget_earlier(replicas, &replica.topic).and_then(|()| self.create(replica)).map(Arc::new),
+            None => self
+                .forget_earlier(replicas, &replica.topic.name, replica.index, None)
+                .and_then(|()| self.create(replica))
+                .map(Arc::new),
         };
 
         match &hosted {
@@ -113,7 +119,7 @@ impl Storage {
         for (id, Deferred { topic, found_log }) in removed {
             self.conditions().forget(id);
             let Some(log) = found_log.filter(|log| !self.directories[log.directory].is_offline()) else { continue };
-            self.disown_lines(&topic);
+            self.forget_unopened();
 
             // A reassignment leaves the `*.cut` files. The deletion of the topic does not.
             let removed = match image.topics().get_by_id(topic.id) {

@@ -69,7 +69,6 @@ impl Storage {
 
         for partition in removed {
             tracing::info!(%partition, "a replica is removed from this broker");
-            self.disown_lines(&partition.topic);
             self.rename_and_queue(partition, true);
         }
     }

@@ -48,7 +48,7 @@ impl Storage {
             stray_sizes: StraySizes::default(),
             topic_ids: TopicIds::default(),
             growth: Mutex::default(),
-            checkpointed: Mutex::default(),
+            checkpoints: super::Checkpoints::default(),
             has_stale_checkpoints: false.into(),
             flushes_in_background: false.into(),
             metadata: None,

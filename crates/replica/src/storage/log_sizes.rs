@@ -7,7 +7,7 @@ use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 
 use crate::partition::Partition;
-use crate::replicas::{Replicas, Visit};
+use crate::replicas::{Changes, Replicas, Visit};
 use crate::topic::TopicIdentity;
 
 /// The bytes of each topic.
@@ -23,7 +23,13 @@ pub(super) struct LogSizes {
 impl LogSizes {
     /// The topics that have a log in the directory.
     pub(super) fn measure(&mut self, directory: usize, replicas: &Replicas) -> Sizes {
-        if let Some(changed) = replicas.changed_since(&mut self.visit) {
+        if let Some(Changes { removed, changed }) = replicas.changed_since(&mut self.visit) {
+            for (topic, index) in removed {
+                if let Some(bytes) = self.topics.get_mut(&topic.id).and_then(|(_, logs)| logs.get_mut(index as usize)) {
+                    *bytes = None;
+                }
+            }
+            self.topics.retain(|_, (_, logs)| logs.iter().any(Option::is_some));
             for partition in changed.iter() {
                 self.read(directory, partition);
             }

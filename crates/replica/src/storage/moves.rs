@@ -38,18 +38,12 @@ impl Storage {
     /// Starts moves, or cancels them where the destination is the current directory. Returns Kafka's error code for
     /// each, in order.
     pub fn alter_directories(&self, replicas: &Replicas, moves: &[MoveRequest]) -> Vec<ErrorCode> {
-        let mut has_checkpointed = false;
-        let results = moves.iter().map(|request| self.alter_directory(replicas, request, &mut has_checkpointed));
+        let results = moves.iter().map(|request| self.alter_directory(replicas, request));
         results.map(|result| result.err().unwrap_or(ErrorCode::NONE)).collect()
     }
 
-    /// Starts or cancels one move. The moves of a request share one write of the checkpoints, by `has_checkpointed`.
-    fn alter_directory(
-        &self,
-        replicas: &Replicas,
-        request: &MoveRequest,
-        has_checkpointed: &mut bool,
-    ) -> Result<(), ErrorCode> {
+    /// Starts or cancels one move.
+    fn alter_directory(&self, replicas: &Replicas, request: &MoveRequest) -> Result<(), ErrorCode> {
         if !PartitionDirName::fits(&request.topic, request.index, DirKind::Future) {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }
@@ -88,23 +82,12 @@ impl Storage {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
 
-        if !*has_checkpointed {
-            // The future replica would otherwise inherit checkpoint lines of an earlier log of this partition in the
-            // destination.
-            self.checkpoint_all(replicas).map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
-            *has_checkpointed = true;
-        }
+        let forgotten = self.forget_earlier(replicas, &request.topic, request.index, Some(directory.index));
+        forgotten.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
 
         self.create_future(partition, directory).map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
         if let Some(replica_move) = ReplicaMove::of(partition) {
             self.mover.queue(replica_move);
-        }
-        Ok(())
-    }
-
-    fn checkpoint_all(&self, replicas: &Replicas) -> Result<(), LogError> {
-        for which in Checkpoint::ALL {
-            self.checkpoint(replicas, which)?;
         }
         Ok(())
     }
@@ -273,7 +256,9 @@ impl Storage {
     pub fn finish_moves(&self, replicas: &Replicas, caught_up: Vec<ReplicaMove>) {
         // Without current checkpoints in the destination, a crash could bring deleted records back, and recovery
         // would take any damage for a torn tail.
-        if self.checkpoint_all(replicas).is_err() {
+        let partitions = caught_up.iter().map(|replica_move| &replica_move.partition);
+        let checkpoint = |which| self.checkpoint_partitions(replicas, which, partitions.clone());
+        if Checkpoint::ALL.into_iter().try_for_each(checkpoint).is_err() {
             self.mover.stall(caught_up);
             return;
         }

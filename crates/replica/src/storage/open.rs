@@ -44,16 +44,6 @@ pub(super) struct FoundLog {
 }
 
 impl FoundLog {
-    /// The offset that startup has read from a checkpoint.
-    pub(super) fn checkpointed(&self, which: Checkpoint) -> Option<Offset> {
-        match which {
-            Checkpoint::RecoveryPoint => Some(self.params.recovery_point),
-            Checkpoint::HighWatermark => Some(self.high_watermark),
-            Checkpoint::LogStart => Some(self.params.log_start_offset),
-            Checkpoint::Cleaner => self.cleaned_to,
-        }
-    }
-
     /// Leaves out the offsets that a rejoin has truncated, just now or before a crash. They are no loss.
     fn after_rejoin(&self, partition: &Partition) -> Self {
         let mut found = self.clone();
@@ -143,7 +133,7 @@ impl Storage {
             }
             forgotten => forgotten?,
         }
-        self.learn_checkpointed(&lines, &jobs);
+        self.learn_checkpoints(lines);
 
         self.log_recovery_plan(&jobs);
         let begun = self.env.monotonic();

@@ -1,16 +1,32 @@
 //! The changes to a tiered log that a checkpoint must follow. All block on disk I/O.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use milena_log::{Checkpoint, RemoteState};
+use milena_log::Checkpoint;
 use milena_types::Offset;
 
 use super::Storage;
-use crate::partition::follower::{FetchPosition, FollowerError};
 use crate::partition::{Partition, RemoteCheck, TieredLog, TieringError};
 use crate::replicas::Replicas;
 
 impl Storage {
+    /// The first half of [`raise_log_start`](Self::raise_log_start), in memory. Returns how long to wait before that
+    /// call, so that the partitions that expire meanwhile share its checkpoint.
+    ///
+    /// # Errors
+    /// If the partition has changed since `seen`, or the offset is not committed.
+    pub fn prepare_log_start(
+        &self,
+        partition: &Arc<Partition>,
+        seen: &TieredLog,
+        offset: Offset,
+    ) -> Result<Duration, TieringError> {
+        partition.tiering().advance_log_start(seen, offset)?;
+        self.request_checkpoint(Checkpoint::LogStart, [partition]);
+        Ok(self.checkpoint_delay(Checkpoint::LogStart))
+    }
+
     /// Raises a leader's log start offset to at least `offset`, and makes it durable. Remote segments below it may be
     /// deleted afterwards.
     ///
@@ -23,7 +39,8 @@ impl Storage {
         seen: &TieredLog,
         offset: Offset,
     ) -> Result<(), TieringError> {
-        partition.tiering().raise_log_start(seen, offset, || self.checkpoint(replicas, Checkpoint::LogStart))
+        let checkpoint = || self.checkpoint_partitions(replicas, Checkpoint::LogStart, [partition]);
+        partition.tiering().raise_log_start(seen, offset, checkpoint)
     }
 
     /// Lets a partition lead that [awaits a remote check](crate::partition::TieringView::awaits_remote_check).
@@ -38,22 +55,10 @@ impl Storage {
         seen: &TieredLog,
         check: RemoteCheck,
     ) -> Result<(), TieringError> {
-        partition.tiering().finish_remote_check(partition, seen, check, || self.write_stale_checkpoints(replicas))?;
+        let checkpoint = || self.write_stale_checkpoints(replicas, [partition].into_iter());
+        partition.tiering().finish_remote_check(partition, seen, check, checkpoint)?;
         self.request_review();
         self.health.failed.notify_one();
         Ok(())
-    }
-
-    /// See [`FollowerView::restart`](crate::partition::follower::FollowerView::restart).
-    pub(crate) fn restart_follower(
-        &self,
-        replicas: &Replicas,
-        partition: &Partition,
-        from: &FetchPosition,
-        state: &RemoteState,
-        log_start: Offset,
-    ) -> Result<(), FollowerError> {
-        partition.follower().restart(from, state, log_start)?;
-        Ok(self.write_stale_checkpoints(replicas)?)
     }
 }

@@ -45,7 +45,7 @@ fn handle(request: OwnedRequest, (replicas, Checkpoints(maintenance), metadata, 
 
         // Without the checkpoint, a restart could bring the deleted records back.
         let has_success = responses(&mut response).any(|result| succeeded(result));
-        if has_success && !maintenance.checkpoint_log_start_offsets().await {
+        if has_success && !maintenance.checkpoint_log_start_offsets(purged(&response, &topics)).await {
             for result in responses(&mut response).filter(|result| succeeded(result)) {
                 *result = failed(result.partition_index, ErrorCode::KAFKA_STORAGE_ERROR);
             }
@@ -60,6 +60,17 @@ fn handle(request: OwnedRequest, (replicas, Checkpoints(maintenance), metadata, 
         await_followers(&mut response, &topics, is_alive, deadline).await;
         frame(|out| call.respond(out, &response))
     })
+}
+
+/// The partitions whose results are successes.
+fn purged(response: &DeleteRecordsResponse<'_>, topics: &GuardedTopics<'_>) -> Vec<Arc<Partition>> {
+    let mut purged = Vec::new();
+    for topic in response.topics.iter().filter(|topic| topic.partitions.iter().any(succeeded)) {
+        let Ok(hosted) = topics.by_name(&topic.name) else { continue };
+        let results = topic.partitions.iter().filter(|result| succeeded(result));
+        purged.extend(results.filter_map(|result| hosted.partition(result.partition_index)).cloned());
+    }
+    purged
 }
 
 /// A deletion that the followers have not all taken over yet.

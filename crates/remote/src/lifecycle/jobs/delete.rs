@@ -30,6 +30,10 @@ impl Context<'_> {
         if let Ok(Err(error @ JobError::Ownership(OwnershipError::Restoring))) = ownership {
             return Err(error);
         }
+
+        let storage = Arc::clone(&self.parts.storage);
+        let pool = &self.resources.checkpointers;
+        sleep(self.on_pool(pool, move |replica, log| storage.prepare_log_start(replica, log, offset)).await?).await;
         self.raise_log_start(offset).await?;
         tracing::info!(partition = %self.id, log_start_offset = offset.0, "earlier remote segments have expired or are deleted");
         Ok(())

@@ -10,8 +10,10 @@ use crate::directory::Directory;
 #[derive(Default)]
 pub(in crate::storage) struct Lines {
     pub(super) offsets: [CheckpointOffsets; Checkpoint::ALL.len()],
-    /// Why a file must be rewritten.
-    pub(super) faults: [Option<String>; Checkpoint::ALL.len()],
+    /// Whether a file or its copy differs from the offsets.
+    pub(super) needs_write: [bool; Checkpoint::ALL.len()],
+    /// Why a file is wrong.
+    faults: [Option<String>; Checkpoint::ALL.len()],
     doubtful_log_starts: CheckpointOffsets,
 }
 
@@ -52,6 +54,10 @@ impl Lines {
         // A vote needs the other checkpoints too, so all are read first.
         for which in Checkpoint::ALL {
             lines.vote(directory, which, &stored);
+
+            let Stored { checkpoint, copy } = &stored[which as usize];
+            let is_copied = copy.as_ref().map_or(checkpoint.count() == 0, |copy| copy == checkpoint);
+            lines.needs_write[which as usize] = lines.faults[which as usize].is_some() || !is_copied;
         }
         lines
     }
@@ -61,6 +67,9 @@ impl Lines {
         let stored = &files[which as usize];
         let is_clean = directory.clean().is_some();
         self.offsets[which as usize].clone_from(&stored.checkpoint);
+        if stored.copy.as_ref() == Some(&stored.checkpoint) {
+            return;
+        }
 
         for (topic, index) in stored.partitions() {
             let (checkpoint, copy) = stored.offsets(topic, index);

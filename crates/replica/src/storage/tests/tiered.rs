@@ -116,7 +116,7 @@ impl Tiered {
     /// Runs retention with this highest remote offset, and returns the [`offsets`](Self::offsets).
     fn retain(&self, highest: Option<i64>) -> [i64; 3] {
         self.partition.tiering().set_highest_remote_offset(&self.partition.tiering().tiered_log(), highest.map(Offset));
-        crate::retention::tiered::delete_old_segments(&self.partition, &self.storage, &self.replicas);
+        crate::retention::tiered::delete_old_segments(&[&self.partition], &self.storage, &self.replicas);
         self.offsets()
     }
 
