@@ -1,8 +1,8 @@
 //! Replica fetchers, which copy the logs of followed partitions from their leaders. This file assigns partitions to
 //! fetchers. Each fetcher has a thread and a connection to one leader, and exists only while it has partitions.
 //!
-//! `task` has a fetcher's loop, and `followed` the states of its partitions. Relayed partitions get a second fetcher on
-//! the same thread; `relay` pairs the two.
+//! `task` has a fetcher's loop, and `followed` the states of its partitions. Partitions that wait for fsyncs or for the
+//! relay get further fetchers on the same thread, which `roles` runs.
 
 mod continuity;
 mod followed;
@@ -11,6 +11,7 @@ mod inbox;
 mod offsets;
 mod relay;
 mod remote;
+mod roles;
 mod session;
 mod settings;
 mod space;
@@ -30,9 +31,9 @@ use crate::replicas::Replicas;
 use crate::settings::LiveConfig;
 use crate::storage::Storage;
 use inbox::{Assignment, Inboxes};
-use relay::FetcherRole;
 pub use relay::{RelayMode, RelayStore, RelayedRecords};
 pub use remote::{RemoteStateFuture, RemoteTier};
+use roles::FetcherRole;
 pub use session::FetchSession;
 use session::PartitionId;
 use task::Context;
@@ -248,7 +249,7 @@ impl Fetchers {
 
         let name = format!("fetcher-{}-{}", id.1, id.0);
         let task = self.context.storage.env().spawn_networked(&name, move |shutdown| async move {
-            shutdown.unless_requested(relay::run_pair(context, id, task_endpoint, &task_inboxes)).await;
+            shutdown.unless_requested(roles::run_all(context, id, task_endpoint, &task_inboxes)).await;
             drop(alive);
         })?;
         Ok(FetcherHandle { endpoint, inboxes, partitions: 0, _task: task })

@@ -43,7 +43,7 @@ pub struct PartitionSettings {
     pub leader_throttled: ThrottledReplicas,
     /// `follower.replication.throttled.replicas`.
     pub follower_throttled: ThrottledReplicas,
-    /// Whether a follower waits for the fsyncs of `flush.messages`, which holds up its fetcher's other partitions.
+    /// Whether a follower waits for the fsyncs of `flush.messages`. Such partitions have a fetcher of their own.
     pub follower_awaits_flush: bool,
     /// `milena.relay.enable`.
     pub has_relay: bool,

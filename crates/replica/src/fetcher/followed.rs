@@ -201,8 +201,8 @@ impl FollowedPartitions {
         self.delayed.first().map(|(until, _)| *until)
     }
 
-    /// Returns the partitions whose delay has ended to the session. Some may need a truncation first.
-    pub(super) fn resume_due(&mut self, truncations: &mut Vec<TruncationRequest>) {
+    /// Returns the partitions whose delay has ended to the session. Some may need a truncation or an fsync first.
+    pub(super) fn resume_due(&mut self, round: &mut Round) {
         while let Some(&(_, id)) = self.delayed.first().filter(|(until, _)| *until <= Instant::now())
             && !self.session.postpones(id)
         {
@@ -214,7 +214,10 @@ impl FollowedPartitions {
             let may_diverge = !*is_matched && from.last_epoch.is_none() && partition.high_watermark() < from.offset;
             if may_diverge {
                 let truncation = Truncation::HighWatermark;
-                truncations.push(TruncationRequest { partition: Arc::clone(partition), from, truncation });
+                round.truncations.push(TruncationRequest { partition: Arc::clone(partition), from, truncation });
+            }
+            if partition.settings().follower_awaits_flush {
+                round.flushing.push((Arc::clone(partition), from.leader_epoch));
             }
         }
     }

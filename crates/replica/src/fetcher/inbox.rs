@@ -7,7 +7,7 @@ use std::sync::Arc;
 use milena_types::LeaderEpoch;
 use parking_lot::Mutex;
 
-use super::relay::FetcherRole;
+use super::roles::FetcherRole;
 use super::session::PartitionId;
 use crate::partition::{Partition, Signal};
 
@@ -23,24 +23,17 @@ pub(super) struct Assignment {
 /// The last change of each partition; `None` removes it.
 type Changes = BTreeMap<PartitionId, Option<Assignment>>;
 
-/// The inboxes of a thread's two fetchers.
+/// The inboxes of a thread's fetchers, by role.
 #[derive(Default)]
-pub(super) struct Inboxes {
-    direct: Inbox,
-    relay: Inbox,
-}
+pub(super) struct Inboxes([Inbox; FetcherRole::COUNT]);
 
 impl Inboxes {
     pub(super) fn of(&self, role: FetcherRole) -> &Inbox {
-        match role {
-            FetcherRole::Direct => &self.direct,
-            FetcherRole::Relay => &self.relay,
-        }
+        &self.0[role as usize]
     }
 
     pub(super) fn notify(&self) {
-        self.direct.notify();
-        self.relay.notify();
+        self.0.iter().for_each(Inbox::notify);
     }
 }
 

@@ -19,8 +19,9 @@ use super::FetcherId;
 use super::followed::{FollowedPartitions, PartitionError, Round};
 use super::inbox::Inbox;
 use super::offsets::{EARLIEST, LATEST, LeaderOffsets, TieredStart};
-use super::relay::{FetcherRole, Pair, RelayMode, RelayStore, RelayedRecords};
+use super::relay::{RelayMode, RelayStore, RelayedRecords};
 use super::remote::{Downloads, RemoteTier, Restart};
+use super::roles::{FetcherRole, Siblings};
 use super::settings::{Failures, FetchSettings, fetch_version};
 use crate::partition::Partition;
 use crate::partition::follower::{FetchPosition, Truncation};
@@ -97,7 +98,7 @@ pub(super) struct Fetcher<'t> {
     peer: Peer,
     inbox: &'t Inbox,
     role: FetcherRole,
-    pair: &'t Pair,
+    siblings: &'t Siblings,
     followed: FollowedPartitions,
     downloads: Downloads,
 }
@@ -109,19 +110,16 @@ impl<'t> Fetcher<'t> {
         endpoint: Endpoint,
         inbox: &'t Inbox,
         role: FetcherRole,
-        pair: &'t Pair,
+        siblings: &'t Siblings,
     ) -> Self {
         let settings = FetchSettings::new(&context.config.load());
         let connector = context.storage.env().broker_connector(settings.socket);
-        let kind = match role {
-            FetcherRole::Direct => "fetcher",
-            FetcherRole::Relay => "relay",
-        };
+        let kind = role.name();
         let peer = Peer::new(connector, format!("broker-{}-{kind}-{number}", context.node_id), settings.timeout);
 
         let followed = FollowedPartitions::new(context.node_id, leader, settings.max_backoff);
         let downloads = Downloads::default();
-        Self { context, settings, leader, endpoint, peer, inbox, role, pair, followed, downloads }
+        Self { context, settings, leader, endpoint, peer, inbox, role, siblings, followed, downloads }
     }
 
     /// Runs until it is dropped.
@@ -132,12 +130,15 @@ impl<'t> Fetcher<'t> {
         loop {
             self.update_session(&mut round);
             if self.role == FetcherRole::Relay {
-                self.pair.set_relaying(!self.followed.session.is_empty());
+                self.siblings.set_relaying(!self.followed.session.is_empty());
             }
 
-            // No request is sent while the other fetcher waits for fsyncs.
-            if self.pair.is_flushing() {
-                drop(self.pair.flush_permit().await);
+            // A partition that joins the session may have records that its previous fetcher has not seen fsynced.
+            if !round.flushing.is_empty() {
+                self.wait_for_flushes(&mut round).await;
+            }
+            while self.siblings.has_slow_flush() {
+                self.siblings.until_flushed().await;
             }
             if self.followed.session.is_empty() {
                 Box::pin(self.idle()).await;
@@ -170,7 +171,7 @@ impl<'t> Fetcher<'t> {
         }
 
         self.restart_downloaded();
-        self.followed.resume_due(&mut round.truncations);
+        self.followed.resume_due(round);
         self.truncate(round);
         self.followed.throttle(|| self.context.quota.is_exceeded(self.context.storage.env().monotonic()));
     }
@@ -178,14 +179,14 @@ impl<'t> Fetcher<'t> {
     /// Waits for a partition to fetch. The leader judges a broker by its direct fetcher, so that one keeps polling while
     /// the relay fetcher works.
     async fn idle(&mut self) {
-        let pair = self.pair;
+        let siblings = self.siblings;
         match self.role {
-            FetcherRole::Relay => self.pause(self.followed.next_due()).await,
-            FetcherRole::Direct if pair.is_relaying() => self.poll_leader().await,
+            FetcherRole::Relay | FetcherRole::Synced => self.pause(self.followed.next_due()).await,
+            FetcherRole::Direct if siblings.is_relaying() => self.poll_leader().await,
             FetcherRole::Direct => tokio::select! {
                 biased;
                 () = self.pause(self.followed.next_due()) => {}
-                () = pair.until_relaying() => {}
+                () = siblings.until_relaying() => {}
             },
         }
     }
@@ -203,10 +204,10 @@ impl<'t> Fetcher<'t> {
         self.pause(Some(sent_at + interval)).await;
     }
 
-    /// The store of a relay fetcher; `None` in a direct fetcher.
+    /// The store of a relay fetcher; `None` in any other.
     fn store(&self) -> Option<&Arc<dyn RelayStore>> {
         match self.role {
-            FetcherRole::Direct => None,
+            FetcherRole::Direct | FetcherRole::Synced => None,
             FetcherRole::Relay => self.context.relay_store.get(),
         }
     }
@@ -251,12 +252,7 @@ impl<'t> Fetcher<'t> {
 
         // The next request acknowledges the appended records, so it must wait for their fsyncs.
         if !round.flushing.is_empty() {
-            let _permit = self.pair.flush_permit().await;
-            for (partition, leader_epoch) in round.flushing.drain(..) {
-                if let Err(error) = partition.follower().wait_for_flush(leader_epoch).await {
-                    self.followed.fail((partition.topic.id, partition.index), &error.into());
-                }
-            }
+            self.wait_for_flushes(round).await;
         }
 
         if round.out_of_range.is_empty() && round.moved.is_empty() && round.compacted.is_empty() {
@@ -266,10 +262,21 @@ impl<'t> Fetcher<'t> {
         }
     }
 
+    async fn wait_for_flushes(&mut self, round: &mut Round) {
+        let fsyncs = async {
+            for (partition, leader_epoch) in round.flushing.drain(..) {
+                if let Err(error) = partition.follower().wait_for_flush(leader_epoch).await {
+                    self.followed.fail(partition.id(), &error.into());
+                }
+            }
+        };
+        self.siblings.flush(self.role, fsyncs).await;
+    }
+
     /// How long the leader may hold a request. The wait ends when a delayed partition is due.
     fn max_wait(&self) -> Duration {
         let until_due = self.followed.next_due().map(|due| due.saturating_duration_since(Instant::now()));
-        self.settings.max_wait.min(until_due.unwrap_or(Duration::MAX))
+        self.settings.max_wait.min(until_due.unwrap_or(Duration::MAX)).min(self.siblings.max_wait())
     }
 
     /// Returns `None` if the request was abandoned for a new partition. One that does not wait never is.

@@ -197,3 +197,59 @@ fn a_follower_whose_fsync_hangs_leaves_the_isr_of_a_relayed_topic() {
         assert!((SECOND..5 * SECOND / 2).contains(&pause), "{pause:?}");
     });
 }
+
+/// Two topics on the same brokers, of which `synced` has `flush.messages=1`. `test` gets the leader and a follower.
+fn with_synced_topic(test: impl Fn(&mut Machines<'_>, Node, Node) + Sync) {
+    on_three(LONG_SESSION, |cluster| {
+        let nodes = cluster.brokers::<3>();
+        let (assignments, configs) = (vec![nodes.map(id).to_vec()], vec![("flush.messages".into(), "1".into())]);
+        let topics = vec![NewTopic { assignments, configs, ..NewTopic::named("synced") }];
+        cluster.sim.block_on(async |clients| {
+            clients.build(Client::builder()).admin().create_topics(topics, false).await.unwrap();
+        });
+        cluster.create("plain", &nodes);
+        test(cluster, nodes[0], nodes[1]);
+    });
+}
+
+#[test]
+fn a_topic_does_not_wait_for_the_fsyncs_of_another() {
+    with_synced_topic(|cluster, _, follower| {
+        let [synced, plain] = ["synced", "plain"].map(|topic| cluster.write(topic, Acks::All));
+        // The next write to each topic is due within one interval, so the second one begins during the fsync.
+        cluster.sim.hang_fsyncs(follower, Some("synced-0"));
+        let disk = cluster.sim.disk(follower).clone();
+        let size = move || disk.metadata(Path::new("/data/synced-0/00000000000000000000.log")).unwrap().unwrap().len;
+        let before = size();
+        cluster.sim.run_until("the follower has a record", |_| size() > before);
+
+        let before = [synced.count(), plain.count()];
+        cluster.sim.run_for(Duration::from_millis(95));
+        assert_eq!(synced.count(), before[0]);
+        assert!(plain.count() > before[1]);
+    });
+}
+
+#[test]
+fn a_follower_whose_fsync_hangs_leaves_the_isr_although_another_topic_needs_none() {
+    with_synced_topic(|cluster, _, follower| {
+        let [synced, _plain] = ["synced", "plain"].map(|topic| cluster.write(topic, Acks::All));
+        cluster.sim.hang_fsyncs(follower, Some("synced-0"));
+        let pause = synced.longest_pause(cluster.sim, 5 * SECOND);
+        assert!((SECOND..5 * SECOND / 2).contains(&pause), "{pause:?}");
+    });
+}
+
+#[test]
+fn a_follower_whose_fsyncs_are_slow_leaves_the_isr_although_it_polls_for_a_quiet_topic() {
+    with_synced_topic(|cluster, leader, follower| {
+        let _writes = cluster.write("synced", Acks::All);
+        for _ in 0..15 {
+            cluster.sim.hang_fsyncs(follower, Some("synced-0"));
+            cluster.sim.run_for(Duration::from_millis(900));
+            cluster.sim.hang_fsyncs(follower, None);
+            cluster.sim.run_for(Duration::from_millis(20));
+        }
+        assert_eq!(cluster.watcher.partition(leader, "synced").isr.len(), 2);
+    });
+}
