@@ -213,7 +213,7 @@ impl SimDisk {
         self.state.lock().faults.push(fault);
     }
 
-    /// Blocks file syncs or reads until they are [released](Self::release). A blocked sync covers only the writes made
+    /// Blocks syncs or reads until they are [released](Self::release). A blocked sync covers only the writes made
     /// before it began.
     pub fn hold(&self, kind: StepKind) {
         self.hold_where(kind, "");
@@ -221,7 +221,7 @@ impl SimDisk {
 
     /// As [`hold`](Self::hold), but only for files whose path contains `path_contains`.
     pub fn hold_where(&self, kind: StepKind, path_contains: &str) {
-        assert!(matches!(kind, StepKind::Sync | StepKind::Read), "{kind:?} can't be held");
+        assert!(matches!(kind, StepKind::Sync | StepKind::SyncFileSystem | StepKind::Read), "{kind:?} can't be held");
         self.state.lock().holds.push((kind, path_contains.to_owned()));
     }
 
@@ -456,6 +456,7 @@ impl Disk for SimDisk {
         if !state.ignores_syncfs {
             state.tree.sync_all();
         }
+        self.wait_while_held(&mut state, StepKind::SyncFileSystem, &path.to_string_lossy());
         Ok(())
     }
 

@@ -73,11 +73,11 @@ pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, Preparation,
     Recovery, Removal, Slice, TailBudget, TimestampOffset, TxnMarker, read_optimistically,
 };
+pub use log::{EarlyClose, JointFlush, PendingResumePoint};
 pub use log::{
     ExportCheck, LocalSegment, ProducerReplay, RemoteState, SegmentBuilder, SegmentExport, export_segment,
     repair_snapshot,
 };
-pub use log::{JointFlush, PendingResumePoint};
 pub use missing::first_missing_offset;
 pub use names::{DirKind, PartitionDirName};
 pub use partition_metadata::{

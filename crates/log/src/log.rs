@@ -65,6 +65,8 @@ use crate::segment::Segment;
 pub use append::Appended;
 pub use clean::{Cleanable, CleaningLimits};
 pub(crate) use clean::{LastWritten, LogVersion, SegmentSizes, Source, Target};
+pub use close::EarlyClose;
+use close::FilesState;
 pub(crate) use close::remove_partition_dir;
 pub(crate) use compacted::record_cleaning;
 pub use flush::{Flush, JointFlush};
@@ -122,7 +124,7 @@ pub use view::{LogView, read_optimistically};
 ///   from here on startup completes the swap), *replace* (rename the old files to `.deleted` and the new ones to their
 ///   final names), *names*.
 /// - close: *finish*, *spare*, *snapshot* (producer snapshot at the log end), then a flush that includes the active
-///   segment's indexes.
+///   segment's indexes. An early close of an idle log has the same stages, and leaves it open.
 /// - a transaction index file is created when its first entry is written out. Startup rebuilds it for recovered
 ///   segments, and replaces an invalid one: *contents* (to a temporary file), *rename*, *names*.
 /// - deletion: *rename* (the directory), later *remove*.
@@ -163,8 +165,9 @@ pub struct Log {
     requested: Requested,
     /// When the active segment was created or opened, ms since 1970.
     active_since_ms: i64,
-    /// The files are as after [`Log::close`].
-    closed_cleanly: bool,
+    files_state: FilesState,
+    /// The earliest time of the next [early close](Self::begin_early_close), ms since 1970.
+    early_close_due_ms: i64,
     closed: bool,
     had_kept_files: bool,
 }
@@ -283,7 +286,7 @@ impl Log {
         if offset > self.log_start_offset {
             self.log_start_offset = offset;
             self.epochs.truncate_from_start(offset);
-            self.closed_cleanly = false;
+            self.files_state = FilesState::Changed;
         }
     }
 
@@ -338,7 +341,7 @@ impl Log {
             self.only_empty_epoch = self.epochs.version();
         }
         if self.epochs.version() != before && !is_without_records {
-            self.closed_cleanly = false;
+            self.files_state = FilesState::Changed;
         }
 
         self.assert_invariants();

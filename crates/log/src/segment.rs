@@ -523,6 +523,21 @@ impl Segment {
         Ok(shortened)
     }
 
+    /// Whether the `.log` file is longer than its batches.
+    pub(crate) fn is_preallocated(&self) -> bool {
+        self.tail.is_some_and(|tail| tail.length > self.size)
+    }
+
+    /// As [`finish`](Self::finish), and frees the spare space. The `.log` file keeps its modification time, with which a
+    /// resume point stays valid. It must not be preallocated.
+    pub(crate) fn finish_unmodified(&mut self, files: &PartitionFiles) -> Result<()> {
+        self.free_ahead(files)?;
+        if let Some(tail) = &mut self.tail {
+            tail.reserved = self.size;
+        }
+        self.finish(files).map(drop)
+    }
+
     /// Records that the index files are durable and the spare space is freed.
     pub(crate) fn flushed(&mut self) {
         self.indexes_synced = true;

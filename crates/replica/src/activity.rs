@@ -138,6 +138,11 @@ impl TrackedLog {
         self.mutex.lock()
     }
 
+    /// Locks the log if the partition is idle, and leaves it so.
+    pub(crate) fn lock_if_idle(&self) -> Option<MutexGuard<'_, Log>> {
+        self.mutex.try_lock().filter(|_| ![ACTIVE, EXAMINED].contains(&self.idle_until.load(Ordering::Relaxed)))
+    }
+
     /// The mutex itself, which leaves an idle partition idle.
     #[inline]
     pub(crate) fn untracked(&self) -> &Mutex<Log> {
@@ -161,19 +166,22 @@ impl TrackedLog {
         lists.activate(*id);
     }
 
-    /// Makes the partition idle until the time that `examine` returns, unless the log is locked again meanwhile.
-    pub(crate) fn rest(&self, examine: impl FnOnce(MutexGuard<'_, Log>) -> Option<i64>) {
+    /// Makes the partition idle until the time that `examine` returns, unless the log is locked again meanwhile. Returns
+    /// whether it has.
+    pub(crate) fn rest(&self, examine: impl FnOnce(MutexGuard<'_, Log>) -> Option<i64>) -> bool {
         let log = self.lock();
         self.idle_until.store(EXAMINED, Ordering::Relaxed);
         let Some((until, (activity, id))) = examine(log).zip(self.listing.get()) else {
             self.idle_until.store(ACTIVE, Ordering::Relaxed);
-            return;
+            return false;
         };
 
         // `examine` has released the lock. Any use of the log since then has replaced `EXAMINED` with `ACTIVE`.
         let mut lists = activity.0.lock();
-        if self.idle_until.compare_exchange(EXAMINED, until, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+        let is_idle = self.idle_until.compare_exchange(EXAMINED, until, Ordering::Relaxed, Ordering::Relaxed).is_ok();
+        if is_idle {
             lists.rest(*id, until);
         }
+        is_idle
     }
 }

@@ -276,8 +276,11 @@ impl Scheduler {
         for partition in self.replicas.active().iter().filter(|it| !it.directory().is_offline()) {
             milena_io::background::yield_if_due();
             partition.age_recent();
-            partition.rest(now_ms, flushes_in_background);
+            if partition.rest(now_ms, flushes_in_background) && flushes_in_background {
+                self.storage.note_idle(partition);
+            }
         }
+        self.storage.close_idle_logs();
     }
 
     fn flush_if_due(&mut self, now: Duration) {

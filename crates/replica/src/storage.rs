@@ -13,6 +13,7 @@ mod checkpoints;
 mod created;
 mod deferred;
 mod deletions;
+mod early_close;
 mod growth;
 mod incomplete;
 mod lock;
@@ -49,6 +50,7 @@ pub(crate) use checkpoints::log_checkpoint_failure;
 use created::Created;
 use deferred::DeferredReplicas;
 use deletions::Deletions;
+use early_close::UnclosedLogs;
 use growth::Growth;
 use marks::MarkStore;
 pub use moves::MoveRequest;
@@ -78,6 +80,7 @@ pub struct Storage {
     created: Created,
     deferred: DeferredReplicas,
     deletions: Deletions,
+    unclosed: UnclosedLogs,
     stray_sizes: StraySizes,
     topic_ids: TopicIds,
     /// The growth of the logs, by the index of their directory.

@@ -115,7 +115,9 @@ pub(super) fn run(args: &Args) -> Result<()> {
             let dir = temp.path().join(name);
             bench.sides.push(match name {
                 "floor" => Box::new(Floor::start(&bench.kbench, &dir, 3)?),
-                _ => Box::new(start_with(args, name, &dir, |node| node.production(1024, &[JVM, &[warm_up::COMPILERS]].concat()))?),
+                _ => Box::new(start_with(args, name, &dir, |node| {
+                    node.production(1024, &[JVM, &[warm_up::COMPILERS]].concat())
+                })?),
             });
         }
         note("warm-up", warm_up::run(&bench, &cells));
@@ -140,7 +142,8 @@ impl Bench<'_> {
         match cell.load {
             Load::Paced { is_beside_idle, .. } => {
                 if is_beside_idle && !has_create {
-                    self.sides().try_for_each(|side| self.measure(&cells::CREATE, None, side, self.window()).map(drop))?;
+                    self.sides()
+                        .try_for_each(|side| self.measure(&cells::CREATE, None, side, self.window()).map(drop))?;
                 }
                 self.rounds(cell, warm_up::sustained_rate(self, cell)?)
             }

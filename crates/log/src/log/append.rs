@@ -22,9 +22,9 @@ use milena_records::{AnyBatch, Batch, BatchError, BatchMut};
 use milena_types::{LeaderEpoch, Offset};
 use smallvec::SmallVec;
 
-use super::Log;
 use super::recent::Start;
 use super::roll::{MAX_SEGMENT_BYTES, Run};
+use super::{FilesState, Log};
 use crate::error::{IoContext, LogError, Result};
 use crate::producers::{ProducerAppendError, ProducerBatch, VerificationGuard};
 
@@ -234,7 +234,7 @@ impl Log {
             }
         }
 
-        self.closed_cleanly = false;
+        self.files_state = FilesState::Changed;
         self.log_end_offset = end;
         self.assert_invariants();
         Ok(())

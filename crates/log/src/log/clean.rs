@@ -14,7 +14,7 @@ pub(crate) use source::Source;
 pub(crate) use target::Target;
 
 use super::flush::Shared;
-use super::{Log, LogView, Segment, segment_at};
+use super::{FilesState, Log, LogView, Segment, segment_at};
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, LogError, Result};
 use crate::index::Index;
@@ -297,7 +297,7 @@ impl Log {
         self.recent.clear();
         self.flushes.names_changed();
         self.swaps += 1;
-        self.closed_cleanly = false;
+        self.files_state = FilesState::Changed;
         self.assert_invariants();
         loaded.map(|()| true)
     }

@@ -1,5 +1,7 @@
 //! Closing and deleting a log.
 
+mod early;
+
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -15,6 +17,18 @@ use crate::names::{
 };
 use crate::producers::snapshot;
 use crate::text::{Replacement, bad};
+pub use early::EarlyClose;
+
+/// How a log's files compare with those that [`Log::close`] leaves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FilesState {
+    /// Every modification sets this.
+    Changed,
+    /// An early close has completed them, but they may not be durable.
+    Completed,
+    /// They are the same, and durable.
+    AsClosed,
+}
 
 /// The files that a close has written but not yet fsynced.
 #[derive(Debug)]
@@ -44,8 +58,8 @@ impl Closing {
 
 impl Log {
     /// Leaves the files durable and as after Kafka's clean shutdown: trimmed indexes, the final time index entry and a
-    /// producer snapshot at the log end. The log becomes read-only. Does no I/O if the log was opened clean, is
-    /// unchanged and is not tiered.
+    /// producer snapshot at the log end. The log becomes read-only. Does no I/O if the log was opened clean or
+    /// [closed early](Self::begin_early_close), is unchanged and is not tiered.
     ///
     /// # Errors
     /// The [`LogError`](crate::LogError) of the failed stage. The caller must then not write the clean-shutdown marker.
@@ -99,7 +113,8 @@ impl Log {
             let path = self.files.segment_file(self.segments[0].base_offset, FIRST_SEGMENT);
             _ = self.files.disk.open(&path, OpenMode::Create);
         }
-        if self.closed_cleanly {
+        if self.is_as_closed() {
+            self.flushes.closed(self.log_end_offset, self.epochs.version());
             self.closed = true;
             return Ok(None);
         }
@@ -117,8 +132,7 @@ impl Log {
             let text = self.epochs.format();
             closing.small.push(Replacement::write(&*files.disk, &files.dir.join(EPOCHS), text.as_bytes())?);
         }
-        // The time at which a follower was last caught up changes only in memory.
-        if self.config.compact && self.compaction.caught_up.log_end > Offset::ZERO {
+        if self.saves_compaction_at_close() {
             let text = self.compaction.format();
             closing.small.push(Replacement::write(&*files.disk, &files.dir.join(COMPACTION), text.as_bytes())?);
         }
@@ -126,19 +140,35 @@ impl Log {
         Ok(Some(closing))
     }
 
-    /// Keeps the snapshots at segment base offsets and drops the others, and the blanks. A log that never held a record
-    /// needs no snapshot at its end.
+    pub(super) fn is_as_closed(&self) -> bool {
+        self.files_state == FilesState::AsClosed
+    }
+
+    /// The time at which a follower was last caught up changes only in memory.
+    fn saves_compaction_at_close(&self) -> bool {
+        self.config.compact && self.compaction.caught_up.log_end > Offset::ZERO
+    }
+
+    /// The files that a closed log does not need: the blanks, and the snapshots that are not at a segment's base offset.
+    fn strays(&self) -> Result<Vec<PathBuf>> {
+        let PartitionFiles { disk, dir } = &self.files;
+        let is_stray = |name: &str| {
+            segment_offset(name, SNAPSHOT).is_some_and(|offset| self.is_stray_snapshot(offset))
+                || BLANKS.iter().any(|(blank, _)| *blank == name)
+        };
+        let entries = disk.list(dir).context("listing", dir)?;
+        Ok(entries.iter().filter(|entry| is_stray(&entry.name)).map(|entry| dir.join(&entry.name)).collect())
+    }
+
+    /// Whether no durable snapshot is at the log end. A log that never held a record needs none.
+    fn lacks_end_snapshot(&self) -> bool {
+        (self.size() > 0 || !self.producers.is_empty()) && self.synced_snapshot != Some(self.log_end_offset)
+    }
+
     fn plan_snapshots(&self, closing: &mut Closing) -> Result<()> {
         let PartitionFiles { disk, dir } = &self.files;
-        for entry in disk.list(dir).context("listing", dir)? {
-            let is_stray = segment_offset(&entry.name, SNAPSHOT).is_some_and(|offset| self.is_stray_snapshot(offset));
-            if is_stray || BLANKS.iter().any(|(name, _)| *name == entry.name) {
-                closing.strays.push(dir.join(&entry.name));
-            }
-        }
-
-        let has_state = self.size() > 0 || !self.producers.is_empty();
-        if !has_state || self.synced_snapshot == Some(self.log_end_offset) {
+        closing.strays = self.strays()?;
+        if !self.lacks_end_snapshot() {
             return Ok(());
         }
 
@@ -230,7 +260,7 @@ impl Log {
 
     /// Whether one sync of the log directory's file system covers what a close writes.
     pub(crate) fn syncs_with(&self, root: &Path) -> bool {
-        self.closed_cleanly || self.is_on_file_system_of(root)
+        self.is_as_closed() || self.is_on_file_system_of(root)
     }
 
     pub(super) fn is_on_file_system_of(&self, root: &Path) -> bool {

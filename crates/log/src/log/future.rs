@@ -3,7 +3,7 @@
 
 use milena_types::Offset;
 
-use super::Log;
+use super::{FilesState, Log};
 use crate::error::{IoContext, Result};
 use crate::names::{DirKind, PartitionDirName};
 use crate::producers::write_snapshot;
@@ -77,7 +77,7 @@ impl Log {
         }
 
         std::mem::swap(&mut self.producers, &mut source.producers);
-        self.closed_cleanly = false;
+        self.files_state = FilesState::Changed;
         self.flushes.names_changed();
         self.flushes.parent_changed();
         self.assert_invariants();

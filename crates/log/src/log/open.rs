@@ -19,10 +19,10 @@ use milena_types::Offset;
 use listing::DirContents;
 pub use replica::ReplicaParams;
 
-use super::Log;
 use super::flush::{FlushState, Shared};
 use super::prepare::Requested;
 use super::tiered::{RemoteProgress, create_remote_check};
+use super::{FilesState, Log};
 use crate::compacted::CompactionRecord;
 use crate::config::{LogConfig, OpenParams};
 use crate::damage::{DAMAGE, DamageList};
@@ -545,7 +545,8 @@ impl Loader {
             shared: Arc::new(Shared { resume_point: resume_point.into(), ..Shared::default() }),
             requested: Requested::default(),
             active_since_ms: params.now_ms,
-            closed_cleanly: untouched,
+            files_state: if untouched { FilesState::AsClosed } else { FilesState::Changed },
+            early_close_due_ms: i64::MIN,
             closed: false,
             had_kept_files: false,
             segments,

@@ -224,6 +224,12 @@ impl Log {
         (2 * appended).clamp(MIN_RESERVE, max_bytes).min(self.config.segment_bytes)
     }
 
+    /// Call before the blanks are removed.
+    pub(super) fn forget_blanks(&mut self) {
+        self.requested.next_segment = false;
+        *self.shared.blanks.lock() = None;
+    }
+
     /// Gives the blanks, if there are any, the names of the segment at `base_offset`. Returns the bytes that may be
     /// reserved in its `.log` file.
     pub(super) fn use_blanks(&mut self, base_offset: Offset) -> u64 {

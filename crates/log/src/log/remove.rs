@@ -6,7 +6,7 @@ use std::sync::Arc;
 use milena_io::{Disk, OpenMode};
 use milena_types::Offset;
 
-use super::{Flush, Log, Shared};
+use super::{FilesState, Flush, Log, Shared};
 use crate::error::{IoContext, Result};
 use crate::kept::keep_segment;
 use crate::names::SNAPSHOT;
@@ -61,7 +61,7 @@ impl Log {
             self.segments.remove(0);
             self.recent.clear();
             self.flushes.segments_removed();
-            self.closed_cleanly = false;
+            self.files_state = FilesState::Changed;
         }
         self.files.disk.sync_dir(&self.files.dir).context("syncing", &self.files.dir)
     }
@@ -120,7 +120,7 @@ impl Log {
             self.set_log_start_offset(below)?;
         }
         self.recent.clear();
-        self.closed_cleanly = false;
+        self.files_state = FilesState::Changed;
         self.flushes.segments_removed();
         let renamed = self.rename_oldest(count, deleted);
 

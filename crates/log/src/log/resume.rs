@@ -110,7 +110,7 @@ impl Log {
     pub fn begin_resume_point(&self, min_bytes: u64) -> Result<Option<PendingResumePoint>> {
         // A close trims the file, which the old point would take for a foreign write.
         let is_due =
-            if self.closed { !self.closed_cleanly && self.can_resume() } else { self.bytes_since_resume_point() > 0 };
+            if self.closed { !self.is_as_closed() && self.can_resume() } else { self.bytes_since_resume_point() > 0 };
         if !is_due || self.active().size < min_bytes {
             return Ok(None);
         }

@@ -3,7 +3,7 @@
 use milena_records::AnyBatch;
 use milena_types::Offset;
 
-use super::{Log, Segment};
+use super::{FilesState, Log, Segment};
 use crate::config::LogConfig;
 use crate::error::{LogError, Result};
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
@@ -195,7 +195,7 @@ impl Log {
         }
 
         self.active_since_ms = now_ms;
-        self.closed_cleanly = false;
+        self.files_state = FilesState::Changed;
         self.flushes.set_rolled(true);
         Ok(())
     }

@@ -12,7 +12,7 @@ pub use build::SegmentBuilder;
 pub use export::{ExportCheck, SegmentExport, export_segment, repair_snapshot};
 pub use restart::{ProducerReplay, RemoteState};
 
-use super::{Log, TxnMarker};
+use super::{FilesState, Log, TxnMarker};
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, Result};
 use crate::names::{PartitionFiles, REMOTE_CHECK};
@@ -149,7 +149,7 @@ impl Log {
         let start = self.leader_epochs().first().map_or(local_start, |first| first.start_offset.min(local_start));
         self.raise_log_start(start);
         self.remote.lineage_version += 1;
-        self.closed_cleanly = false;
+        self.files_state = FilesState::Changed;
         self.assert_invariants();
     }
 

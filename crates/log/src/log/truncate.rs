@@ -5,7 +5,7 @@
 
 use milena_types::Offset;
 
-use super::Log;
+use super::{FilesState, Log};
 use crate::error::{IoContext, LogError, Result};
 use crate::names::{EPOCHS, SNAPSHOT, segment_offset};
 use crate::producers::{Producers, RestoreSource, remove_snapshots, restore};
@@ -30,7 +30,9 @@ impl Log {
         if offset >= self.log_end_offset {
             let before = self.epochs.version();
             self.epochs.truncate_from_end(self.log_end_offset);
-            self.closed_cleanly &= self.epochs.version() == before;
+            if self.epochs.version() != before {
+                self.files_state = FilesState::Changed;
+            }
             return Ok(false);
         }
 
@@ -89,7 +91,7 @@ impl Log {
         self.flushes.truncated_to(self.log_end_offset);
         self.epochs.truncate_from_end(self.log_end_offset);
         self.remote.invalidate_from(self.log_end_offset);
-        self.closed_cleanly = false;
+        self.files_state = FilesState::Changed;
         self.damage.truncate_from_end(self.log_end_offset);
 
         self.restore_producers()
@@ -168,7 +170,7 @@ impl Log {
         dropped?;
 
         self.segments[0] = Segment::create(&self.files, offset, self.config.new_length())?;
-        self.closed_cleanly = false;
+        self.files_state = FilesState::Changed;
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 
 use milena_log::{DueSegments, Log, LogView};
 use milena_types::Condition;
+use parking_lot::MutexGuard;
 
 use super::Partition;
 
@@ -9,8 +10,9 @@ use super::Partition;
 const IDLE_MINUTES: [i64; 4] = [2, 15, 2 * 60, 16 * 60];
 
 impl Partition {
-    /// Makes the partition [idle](crate::activity) if it has no work now or soon. May block on disk I/O.
-    pub(crate) fn rest(&self, now_ms: i64, flushes_in_background: bool) {
+    /// Makes the partition [idle](crate::activity) if it has no work now or soon, and returns whether it has. May block on
+    /// disk I/O.
+    pub(crate) fn rest(&self, now_ms: i64, flushes_in_background: bool) -> bool {
         self.log.rest(|log| {
             if !self.is_settled(&log) || (flushes_in_background && self.needs_background_flush(&log)) {
                 return None;
@@ -24,7 +26,12 @@ impl Partition {
             // The partition is idle until the last of these times at which no producer has expired and no
             // segment is due.
             times[..unexpired].iter().copied().take_while(|time| self.keeps_segments(&view, *time)).last()
-        });
+        })
+    }
+
+    /// Locks the log if nothing uses it or is in progress. The partition stays idle.
+    pub(crate) fn idle_log(&self) -> Option<MutexGuard<'_, Log>> {
+        self.log.lock_if_idle().filter(|_| !self.is_retired())
     }
 
     /// Whether the log has anything for a background flush.

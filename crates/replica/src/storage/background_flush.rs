@@ -54,7 +54,7 @@ impl Storage {
     }
 
     /// `syncfs` reports a failure once, so its success means nothing afterwards.
-    fn can_flush_jointly(&self, directory: &Directory) -> bool {
+    pub(super) fn can_flush_jointly(&self, directory: &Directory) -> bool {
         !directory.unsynced.load(Ordering::Relaxed) && self.disk.syncs_together(directory.path(), &[])
     }
 
@@ -65,7 +65,7 @@ impl Storage {
         }
 
         let members = self.begin_joint_flush(directory, due);
-        if self.sync_members(directory, &members).is_err() || !self.can_flush_jointly(directory) {
+        if !self.sync_jointly(directory, members.iter().map(|member| &member.flush)) {
             // Separate fsyncs show which logs are affected.
             for member in &members {
                 if !directory.is_offline() {
@@ -112,21 +112,34 @@ impl Storage {
         members
     }
 
+    /// Returns whether the flushes are durable.
+    pub(super) fn sync_jointly<'f>(
+        &self,
+        directory: &Directory,
+        flushes: impl Iterator<Item = &'f JointFlush> + Clone,
+    ) -> bool {
+        self.sync_members(directory, flushes).is_ok() && self.can_flush_jointly(directory)
+    }
+
     /// The watchdog does not time these calls, because other programs' writes can prolong them. A hung disk also
     /// blocks the next checkpoint, which it does time.
-    fn sync_members(&self, directory: &Directory, members: &[Member]) -> Result<(), LogError> {
+    fn sync_members<'f>(
+        &self,
+        directory: &Directory,
+        flushes: impl Iterator<Item = &'f JointFlush> + Clone,
+    ) -> Result<(), LogError> {
         let sync = || directory.files.sync_file_system().inspect_err(|error| self.sync_failed(directory.path(), error));
-        for member in members {
+        for flush in flushes.clone() {
             yield_if_due();
-            member.flush.write_epochs()?;
+            flush.write_epochs()?;
         }
         sync()?;
 
         // New leader epochs replace the old ones only once they are durable. The renames need a second sync.
         let mut has_renamed = false;
-        for member in members {
+        for flush in flushes {
             yield_if_due();
-            has_renamed |= member.flush.rename_epochs()?;
+            has_renamed |= flush.rename_epochs()?;
         }
         if has_renamed { sync() } else { Ok(()) }
     }

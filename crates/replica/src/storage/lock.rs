@@ -47,6 +47,7 @@ impl Storage {
             deletions: Deletions::default(),
             stray_sizes: StraySizes::default(),
             topic_ids: TopicIds::default(),
+            unclosed: super::UnclosedLogs::default(),
             growth: Mutex::default(),
             checkpoints: super::Checkpoints::default(),
             has_stale_checkpoints: false.into(),

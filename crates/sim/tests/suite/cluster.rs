@@ -213,6 +213,25 @@ fn a_cluster_loses_nothing_under_faults_and_its_replicas_are_identical() {
     }
 }
 
+/// The history has the acknowledged records, the transactions, and the offsets that a copying group has committed.
+#[test]
+#[ignore = "long; `cargo xtask test` runs it"]
+fn with_an_fsync_for_each_write_a_power_loss_of_all_nodes_loses_nothing() {
+    each_seed(8, |seed| {
+        run(seed, |sim| {
+            let mut cluster = Cluster::start(sim, seed, &[], "log.flush.interval.messages=1\n");
+            for _ in 0..4 {
+                cluster.load.burst(cluster.sim);
+                pause(cluster.sim, 1500);
+                cluster.topology.nodes.iter().for_each(|node| cluster.sim.crash_node_now(node, Crash::PowerLoss));
+                cluster.topology.nodes.iter().for_each(|node| cluster.sim.start_node(node));
+                cluster.await_full_isr();
+            }
+            cluster.finish();
+        });
+    });
+}
+
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
 fn a_cluster_loses_nothing_under_faults_of_its_nodes_and_its_object_store() {

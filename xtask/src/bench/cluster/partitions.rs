@@ -20,8 +20,8 @@ pub(super) const COMPARISONS: [(&str, Comparison); 1] = [("partitions", run)];
 const PARTITIONS: f64 = 100_000.0;
 const HEAP_MIB: u32 = 4096;
 const TIMEOUT_S: f64 = 1800.0;
-/// The time in which the first records are flushed and stop being recent.
-const SETTLE_S: f64 = 70.0;
+/// The time in which the first records are flushed, and their logs become idle and are closed early.
+const SETTLE_S: f64 = 180.0;
 /// The window of an idle node covers the longest interval of a periodic task but retention.
 const IDLE_S: f64 = 60.0;
 

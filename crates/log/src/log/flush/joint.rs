@@ -84,16 +84,15 @@ impl Log {
         Ok(Some(JointFlush { flush, skips_epochs }))
     }
 
-    /// Records a completed joint flush, unless the log has been truncated, replaced or poisoned meanwhile.
-    pub fn flushed_jointly(&mut self, joint: JointFlush) {
+    /// Records a completed joint flush, unless the log has been truncated, replaced or poisoned meanwhile. Returns
+    /// whether it has.
+    pub fn flushed_jointly(&mut self, joint: JointFlush) -> bool {
         if !self.is_current(&joint.flush) || self.is_poisoned() {
-            return;
+            return false;
         }
 
         self.flushes.complete_batches(&joint.flush.scope);
-        if !joint.skips_epochs {
-            self.flushed(joint.flush);
-        }
+        joint.skips_epochs || self.flushed(joint.flush)
     }
 
     /// Whether a power loss could take records that a flush can still save.

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::damage::{Damage, DamageKind};
 use crate::epochs::{EpochCache, EpochRun, Reconciled, reconcile, settle};
 use crate::error::{IoContext, LogError, Result};
-use crate::log::{Log, LogView, segment_at};
+use crate::log::{FilesState, Log, LogView, segment_at};
 use crate::names::EPOCHS;
 use crate::scan::{Header, Step, Walk, Window, check_batch};
 use crate::text::replace_file;
@@ -101,7 +101,9 @@ impl Log {
 
         epochs.truncate_from_start(self.log_start_offset);
         let has_changed = self.epochs.replace(epochs);
-        self.closed_cleanly &= !has_changed;
+        if has_changed {
+            self.files_state = FilesState::Changed;
+        }
         has_changed
     }
 
@@ -179,7 +181,7 @@ impl Log {
 
         self.epochs.overwrite(offsets, epoch);
         self.epochs.truncate_from_start(self.log_start_offset);
-        self.closed_cleanly = false;
+        self.files_state = FilesState::Changed;
         Ok(Some(epoch))
     }
 

@@ -10,7 +10,7 @@ use super::{RepairHost, SegmentView};
 use crate::damage::{Damage, DamageKind};
 use crate::error::{IoContext, LogError, Result};
 use crate::index::{Index, IndexFiles};
-use crate::log::Log;
+use crate::log::{FilesState, Log};
 use crate::names::{INDEX, TIME_INDEX, TXN_INDEX};
 use crate::scan::{Header, Step};
 use crate::segment::Indexes;
@@ -88,7 +88,7 @@ pub fn rebuild_segment_indexes(log: &Mutex<Log>, damage: &Damage, host: &dyn Rep
     let mut log = log.lock();
     let at = log.index_of(&view).filter(|at| *at < log.finished_segments().len()).ok_or(LogError::Interrupted)?;
     log.invalidate_from(Offset::ZERO)?;
-    log.closed_cleanly = false;
+    log.files_state = FilesState::Changed;
 
     replace_file(&*files.disk, &files.segment_file(offsets.start, INDEX), &rebuilt.offsets)?;
     replace_file(&*files.disk, &files.segment_file(offsets.start, TIME_INDEX), &rebuilt.times)?;

@@ -11,7 +11,7 @@ use crate::aborted::AbortedTxn;
 use crate::damage::{Damage, DamageKind, overlap};
 use crate::error::{IoContext, LogError, Result};
 use crate::index::{Index, IndexEntry};
-use crate::log::{Log, segment_at};
+use crate::log::{FilesState, Log, segment_at};
 use crate::names::{PartitionFiles, SNAPSHOT, TXN_INDEX, segment_offset};
 use crate::producers::{ProducerBatch, ProducerState, Producers, RestoreSource, snapshot, state_at};
 use crate::scan::Step;
@@ -142,7 +142,7 @@ impl Log {
 
         let base_offset = view.offsets.start;
         self.flushes.names_changed();
-        self.closed_cleanly = false;
+        self.files_state = FilesState::Changed;
         if aborted.is_empty() {
             return self.segments[at].reset_aborted(&self.files);
         }
@@ -162,7 +162,7 @@ impl Log {
         }
         self.synced_snapshot = None;
         self.written_snapshot = None;
-        self.closed_cleanly = false;
+        self.files_state = FilesState::Changed;
 
         // A snapshot inside the active segment may have been derived from the damaged log.
         for offset in snapshots(&self.files)? {

@@ -7,7 +7,7 @@ use milena_types::Offset;
 
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, Result};
-use crate::log::Log;
+use crate::log::{FilesState, Log};
 use crate::names::{EPOCHS, SNAPSHOT, segment_name};
 use crate::producers::{ProducerBatch, ProducerState, Producers, remove_snapshots, snapshot};
 use crate::segment::Segment;
@@ -157,7 +157,7 @@ impl Log {
         self.damage.clear();
         self.remote.lineage_version += 1;
         self.set_highest_remote_offset(Some(offset - 1));
-        self.closed_cleanly = false;
+        self.files_state = FilesState::Changed;
 
         dropped.and_then(|()| self.write_restarted()).inspect_err(|_| self.poison())?;
         self.assert_invariants();

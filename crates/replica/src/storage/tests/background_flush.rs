@@ -38,14 +38,62 @@ impl Broker {
     fn flush(&self) -> Vec<String> {
         let before = self.disk.trace().len();
         self.storage.flush_in_background(&self.replicas);
+        self.await_background();
+        self.storage.write_resume_points(&self.replicas);
+        self.disk.trace().split_off(before)
+    }
+
+    fn await_background(&self) {
         // Twice, because a joint flush can queue separate ones.
         for _ in 0..2 {
             let (done, finished) = std::sync::mpsc::channel();
             self.storage.flusher.run_in_background(id(102), move || done.send(()).unwrap());
             finished.recv().unwrap();
         }
-        self.storage.write_resume_points(&self.replicas);
+    }
+
+    /// Flushes all logs, and lets them become idle.
+    fn rest(&self) {
+        self.storage.flushes_in_background.store(true, Ordering::Relaxed);
+        self.flush();
+        for partition in self.replicas.topics().partitions() {
+            (0..2).for_each(|_| partition.age_recent());
+            assert!(partition.rest(0, true));
+            self.storage.note_idle(partition);
+        }
+    }
+
+    /// Closes the idle logs early, and returns the steps.
+    fn close_idle_logs(&self) -> Vec<String> {
+        let before = self.disk.trace().len();
+        self.storage.close_idle_logs();
+        self.await_background();
         self.disk.trace().split_off(before)
+    }
+
+    /// Shuts down, and returns the steps.
+    fn stop(&self) -> Vec<String> {
+        let before = self.disk.trace().len();
+        self.storage.close(&self.replicas, BrokerEpoch(5)).unwrap();
+        self.disk.trace().split_off(before)
+    }
+
+    fn append(&self, index: i32) {
+        crate::testing::partitions::append(
+            self.replicas.topics().by_name("t").unwrap().partition(index).unwrap(),
+            &[0],
+        );
+    }
+
+    /// The names and the durable contents of Kafka's files for a partition, and its line in each checkpoint.
+    fn durable_files(&self, index: i32) -> Vec<(String, Option<Vec<u8>>)> {
+        let dir = PathBuf::from(format!("/b/t-{index}"));
+        let names = self.disk.list_durable(&dir).into_iter().filter(|name| !POINT.ends_with(name));
+        let lines = Checkpoint::ALL.map(|which| {
+            let offsets = self.storage.directories()[1].files.read_checkpoint(which).unwrap();
+            (format!("{which:?} {:?}", offsets.get("t", index)), None)
+        });
+        names.map(|name| (name.clone(), self.disk.read_durable(&dir.join(name)))).chain(lines).collect()
     }
 
     /// Starts again after a crash. Returns the number of records, and whether the large one was read.
@@ -169,4 +217,119 @@ fn after_a_power_loss_at_any_step_the_checkpoint_covers_only_durable_records_and
             }
         }
     }
+}
+
+#[test]
+fn a_shutdown_has_no_work_for_logs_that_were_closed_early_and_leaves_the_same_files() {
+    let [early, late] = [(); 2].map(|()| Broker::new(MANY, 0));
+    early.rest();
+    early.close_idle_logs();
+    assert_eq!(early.replicas.active().iter().count(), 0);
+    assert_eq!(count(&early.stop(), "/b/t-"), 0);
+
+    assert!(count(&late.stop(), "/b/t-") > MANY as usize);
+    for index in [0, 1] {
+        assert_eq!(early.durable_files(index), late.durable_files(index));
+    }
+}
+
+#[test]
+fn a_few_idle_logs_are_left_to_the_shutdown_and_so_are_those_that_were_just_closed_early() {
+    let broker = Broker::new(FEW, 0);
+    broker.rest();
+    assert_eq!(broker.close_idle_logs(), [""; 0]);
+
+    let broker = Broker::new(MANY, 0);
+    broker.rest();
+    assert_ne!(broker.close_idle_logs(), [""; 0]);
+    (0..MANY).for_each(|index| broker.append(index));
+    broker.rest();
+    assert_eq!(broker.close_idle_logs(), [""; 0]);
+}
+
+#[test]
+fn a_log_that_was_closed_early_before_its_first_record_is_closed_early_again() {
+    let broker = Broker::new(MANY, 0);
+    let topic = Arc::new(TopicIdentity { name: "new".into(), id: id(3) });
+    let empty = Vec::from_iter((0..MANY).map(|index| {
+        let (topic, leadership) = (Arc::clone(&topic), led_by(1, 0, &[1]));
+        let replica = AssignedReplica { topic, index, leadership, settings: settings(&[]), directory: id(102) };
+        Arc::new(broker.storage.create(&replica).unwrap())
+    }));
+    broker.replicas.add(empty.clone());
+    broker.rest();
+    broker.close_idle_logs();
+
+    empty.iter().for_each(|partition| _ = crate::testing::partitions::append(partition, &[0]));
+    broker.rest();
+    broker.close_idle_logs();
+    assert_eq!(count(&broker.stop(), "/b/new-"), 0);
+}
+
+#[test]
+fn an_early_close_does_not_rewrite_the_snapshot_of_a_roll() {
+    let broker = Broker::new(MANY, 0);
+    let partition = Arc::clone(broker.replicas.topics().by_name("t").unwrap().partition(1).unwrap());
+    partition.log_mut().roll(0).unwrap();
+    partition.flush(true).unwrap();
+    broker.rest();
+
+    let steps = broker.close_idle_logs();
+    let snapshot = |index| format!("/b/t-{index}/{:020}.snapshot", 1);
+    assert_ne!(count(&steps, &snapshot(2)), 0);
+    assert_eq!(count(&steps, &snapshot(1)), 0);
+}
+
+#[test]
+fn a_record_during_or_after_an_early_close_is_closed_by_the_shutdown() {
+    let [early, late] = [(); 2].map(|()| Broker::new(MANY, 0));
+    early.rest();
+    early.disk.hold(StepKind::SyncFileSystem);
+    early.storage.close_idle_logs();
+    milena_testkit::wait::wait_until("the sync", || early.disk.held(StepKind::SyncFileSystem) > 0);
+    early.append(1);
+    early.disk.release(StepKind::SyncFileSystem);
+    early.await_background();
+    early.append(2);
+    early.stop();
+
+    [1, 2].into_iter().for_each(|index| late.append(index));
+    late.stop();
+    for index in [1, 2] {
+        assert_eq!(early.durable_files(index), late.durable_files(index));
+    }
+}
+
+#[test]
+fn a_leader_epoch_that_had_no_record_at_an_early_close_is_checkpointed_with_its_first() {
+    let broker = Broker::new(MANY, 0);
+    let partition = Arc::clone(broker.replicas.topics().by_name("t").unwrap().partition(1).unwrap());
+    partition.flush(true).unwrap();
+    partition.apply_leadership(&led_by(1, 1, &[1])).unwrap();
+    broker.rest();
+    broker.close_idle_logs();
+
+    broker.append(1);
+    partition.flush(true).unwrap();
+    let epochs = broker.disk.read_durable(Path::new("/b/t-1/leader-epoch-checkpoint"));
+    assert_eq!(epochs.unwrap(), b"0\n2\n0 0\n1 1\n");
+}
+
+#[test]
+fn a_power_loss_during_or_after_an_early_close_loses_no_record_and_no_resume_point() {
+    let steps = |crash_at: Option<u64>| {
+        let broker = Broker::new(MANY, crash_at.unwrap_or(0));
+        broker.rest();
+        broker.disk.sync_file_system(Path::new("/")).unwrap();
+        broker.disk.set_now_ms(60_000);
+        broker.disk.crash_at(crash_at.map(|step| broker.disk.steps() + step));
+        let steps = broker.close_idle_logs().len() as u64;
+
+        broker.disk.restart();
+        assert_eq!(broker.start(), (i64::from(MANY) + 1, false), "step {crash_at:?}");
+        steps
+    };
+    // The logs have the same steps, so a few of each stage are enough.
+    let all = steps(None);
+    (1..=4).chain((5..all).step_by(61)).chain([all]).for_each(|step| _ = steps(Some(step)));
 }
