@@ -60,6 +60,11 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     /// Opens or creates a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
 
+    /// The content of a file. Fails as [`FileExt::read_all`] does.
+    fn read(&self, path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+        self.open(path, OpenMode::Read)?.read_all(limit)
+    }
+
     /// Creates one directory; `AlreadyExists` if the name is taken.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
 

@@ -7,7 +7,7 @@
 mod linux;
 mod portable;
 
-use std::fs::File;
+use std::fs::{File, OpenOptions};
 use std::io;
 use std::net::TcpStream;
 use std::os::fd::BorrowedFd;
@@ -57,8 +57,8 @@ dispatch! {
     /// Removes the clean pages between two positions from the page cache, where that is possible.
     pub fn evict(file: &File, start: u64, end: u64);
 
-    /// Keeps reads from updating the file's access time, where that is possible.
-    pub(crate) fn disable_atime(file: &File);
+    /// Opens a file so that reads do not update its access time, where that is possible.
+    pub(crate) fn open_without_atime(options: &OpenOptions, path: &Path) -> io::Result<File>;
 
     /// See [`crate::File::allocate`].
     pub(crate) fn allocate(file: &File, position: u64, len: u64) -> io::Result<()>;

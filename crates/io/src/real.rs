@@ -47,6 +47,12 @@ impl Disk for RealDisk {
         Ok(CachedFile::open(path, mode)?)
     }
 
+    /// The descriptor is closed at once, so it needs no place in the cache.
+    fn read(&self, path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+        let file = evicting(|| platform::open_without_atime(OpenOptions::new().read(true), path))?;
+        crate::FileExt::read_all(&file, limit)
+    }
+
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         fs::create_dir(path)
     }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use milena_io::Disk;
+use milena_io::{Disk, Entry};
 use milena_ordered::CollectOrdered;
 use milena_types::Offset;
 
@@ -36,7 +36,8 @@ pub fn first_missing_offset(
     params: OpenParams,
 ) -> Result<Option<Offset>> {
     let files = PartitionFiles { disk, dir: dir.to_owned() };
-    let survey = Survey::of(&files, config, params)?;
+    let entries = files.disk.list(dir).context("listing", dir)?;
+    let survey = Survey::of(&files, &entries, config, params)?;
 
     let gaps = survey.gaps.iter().filter(|gap| gap.kind == DamageKind::Missing).map(|gap| gap.offsets.start);
     let tail = survey.unexpected_end.filter(|end| *end < survey.durable_end);
@@ -61,9 +62,13 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    pub(crate) fn of(files: &PartitionFiles, config: &LogConfig, params: OpenParams) -> Result<Self> {
+    pub(crate) fn of(
+        files: &PartitionFiles,
+        entries: &[Entry],
+        config: &LogConfig,
+        params: OpenParams,
+    ) -> Result<Self> {
         let mut survey = Self::default();
-        let entries = files.disk.list(&files.dir).context("listing", &files.dir)?;
         if entries.iter().any(|entry| entry.name.ends_with(SWAP)) {
             // The segments do not join until opening the log has completed the compaction.
             return Ok(Self { is_skipped: true, ..survey });
@@ -96,7 +101,7 @@ impl Survey {
 
         // Compaction leaves gaps between segments too. The list of the segments that it has left tells those from a
         // loss, and is read only if there is a gap.
-        let compaction = CompactionRecord::read(files, &entries)?.unwrap_or_default();
+        let compaction = CompactionRecord::read(files, entries)?.unwrap_or_default();
         let cleaned = LazyCell::new(|| {
             // Kafka changes the segments without changing the record.
             let rewritten = compaction.is_complete.then_some(ListEnd::Rewritten(compaction.compacted.rewritten_to));

@@ -65,7 +65,7 @@ impl Replacement {
 /// # Errors
 /// [`LogError::Io`], also if the file exceeds the size limit.
 pub fn read_file(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>> {
-    match disk.open(path, OpenMode::Read).and_then(|file| file.read_all(LIMIT)) {
+    match disk.read(path, LIMIT) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).context("reading", path),

@@ -17,6 +17,9 @@ use tokio::sync::mpsc;
 use crate::lifecycle::{BrokerState, LifecycleHandle};
 use crate::publisher::{dynamic_config, with_dynamic};
 
+const LOGS_PER_THREAD: usize = 1000;
+const MAX_THREADS_PER_DIRECTORY: usize = 8;
+
 /// Finds the replicas that have lost records, before the broker registers.
 pub(super) fn find_incomplete(config: &BrokerConfig, image: &Image, storage: &Storage) -> Result<(), LogError> {
     if image.topics().iter().flat_map(|topic| &topic.partitions).all(|partition| partition.replicas.len() == 1) {
@@ -24,7 +27,9 @@ pub(super) fn find_incomplete(config: &BrokerConfig, image: &Image, storage: &St
     }
     // Opening the logs reports the invalid settings.
     let (config, _) = config.with_dynamic(dynamic_config(image, config.node_id()));
-    storage.find_incomplete(partitions(&config, image).0, recovery_threads(&config, storage))
+    let (assigned, _) = partitions(&config, image);
+    let threads = recovery_threads(&config, storage, assigned.len());
+    storage.find_incomplete(assigned, threads)
 }
 
 /// Follows the metadata until the controller confirms that it is current. Logs opened any earlier would be judged by a
@@ -67,8 +72,9 @@ pub(super) fn open_logs(
              until the node is started with --remote-storage URL or its other store settings"
         );
     }
+    let threads = recovery_threads(&config, storage, assigned.len());
     let found = storage.open_and_mark(replicas, &image, || {
-        let opened = storage.open_all(assigned, recovery_threads(&config, storage))?;
+        let opened = storage.open_all(assigned, threads)?;
         replicas.add(opened.partitions);
         replicas.add_offline(opened.offline);
         Ok(opened.found)
@@ -103,6 +109,12 @@ fn partitions(config: &BrokerConfig, image: &Image) -> (Vec<AssignedReplica>, Ve
     (assigned, remote)
 }
 
-fn recovery_threads(config: &BrokerConfig, storage: &Storage) -> usize {
-    usize::try_from(config.num_recovery_threads_per_data_dir()).unwrap_or(1) * storage.directories().len()
+/// Opening many logs mostly waits for small reads, so they get more threads unless the operator has set a number.
+fn recovery_threads(config: &BrokerConfig, storage: &Storage, logs: usize) -> usize {
+    let directories = storage.directories().len();
+    let mut threads = usize::try_from(config.num_recovery_threads_per_data_dir()).unwrap_or(1);
+    if config.explicit_num_recovery_threads_per_data_dir().is_none() {
+        threads = threads.max((logs / (directories * LOGS_PER_THREAD)).min(MAX_THREADS_PER_DIRECTORY));
+    }
+    threads * directories
 }

@@ -257,6 +257,7 @@ lookups! {
     explicit_default_replication_factor: Option<i32> = "default.replication.factor";
     explicit_num_network_threads: Option<i32> = "num.network.threads";
     explicit_num_partitions: Option<i32> = "num.partitions";
+    explicit_num_recovery_threads_per_data_dir: Option<i32> = "num.recovery.threads.per.data.dir";
     explicit_num_replica_alter_log_dirs_threads: Option<i32> = "num.replica.alter.log.dirs.threads";
     explicit_replica_socket_receive_buffer_bytes: Option<i32> = "replica.socket.receive.buffer.bytes";
     explicit_socket_receive_buffer_bytes: Option<i32> = "socket.receive.buffer.bytes";

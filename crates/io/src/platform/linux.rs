@@ -1,9 +1,10 @@
 //! The Linux implementation.
 
-use std::fs::File;
+use std::fs::{File, OpenOptions};
 use std::io::{self, IoSliceMut};
 use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use rustix::fs::{Advice, FallocateFlags, OFlags, SeekFrom};
@@ -60,9 +61,12 @@ pub(super) fn evict(file: &File, start: u64, end: u64) {
     let _ = rustix::fs::fadvise(file, start, std::num::NonZeroU64::new(end - start), Advice::DontNeed);
 }
 
-pub(super) fn disable_atime(file: &File) {
-    // Only the file's owner may set this flag.
-    let _ = rustix::fs::fcntl_setfl(file, OFlags::NOATIME);
+pub(super) fn open_without_atime(options: &OpenOptions, path: &Path) -> io::Result<File> {
+    match options.clone().custom_flags(OFlags::NOATIME.bits().cast_signed()).open(path) {
+        // Only the file's owner may set this flag.
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::PERM) => options.open(path),
+        opened => opened,
+    }
 }
 
 pub(super) fn allocate(file: &File, position: u64, len: u64) -> io::Result<()> {

@@ -1,6 +1,6 @@
 //! The POSIX implementation, with the two additions that macOS needs: `F_FULLFSYNC` and `SO_NOSIGPIPE`.
 
-use std::fs::File;
+use std::fs::{File, OpenOptions};
 use std::io;
 use std::net::TcpStream;
 use std::os::fd::BorrowedFd;
@@ -44,7 +44,9 @@ pub(super) fn disable_readahead(_file: &File) {}
 
 pub(super) fn evict(_file: &File, _start: u64, _end: u64) {}
 
-pub(super) fn disable_atime(_file: &File) {}
+pub(super) fn open_without_atime(options: &OpenOptions, path: &Path) -> io::Result<File> {
+    options.open(path)
+}
 
 /// `posix_fallocate` would change the file's length.
 pub(super) fn allocate(_file: &File, _position: u64, _len: u64) -> io::Result<()> {

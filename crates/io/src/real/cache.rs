@@ -9,7 +9,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Condvar, Mutex};
@@ -221,9 +221,21 @@ impl CachedFile {
     }
 }
 
-/// Opens a file, after evicting so that files hold at most half of the limit: the other half is for connections.
+/// How many descriptors files may hold: half of the limit, because the other half is for connections. The limit can change
+/// while the process runs, so it is read again now and then.
+fn capacity() -> usize {
+    static CALLS: AtomicU64 = AtomicU64::new(0);
+    static CAPACITY: AtomicUsize = AtomicUsize::new(MAX_OPEN_FILES);
+
+    if CALLS.fetch_add(1, Ordering::Relaxed).is_multiple_of(16) {
+        CAPACITY.store((open_files_limit() / 2).min(MAX_OPEN_FILES), Ordering::Relaxed);
+    }
+    CAPACITY.load(Ordering::Relaxed)
+}
+
+/// Opens a file, after evicting down to the [`capacity`].
 fn open_descriptor(path: &Path, mode: OpenMode) -> io::Result<Arc<fs::File>> {
-    let capacity = (open_files_limit() / 2).min(MAX_OPEN_FILES);
+    let capacity = capacity();
     let is_full = || REGISTRY.lock().open.len() >= capacity;
     while is_full() && close_idle_file() {}
     let mut options = OpenOptions::new();
@@ -234,10 +246,8 @@ fn open_descriptor(path: &Path, mode: OpenMode) -> io::Result<Arc<fs::File>> {
         OpenMode::Create => options.write(true).create(true).truncate(false),
         OpenMode::CreateNew => options.write(true).create_new(true),
     };
-    let file = evicting(|| options.open(path))?;
-    // Otherwise each read after a write changes the inode.
-    platform::disable_atime(&file);
-    Ok(Arc::new(file))
+    // With access times, each read after a write would change the inode.
+    evicting(|| platform::open_without_atime(&options, path)).map(Arc::new)
 }
 
 impl Drop for CachedFile {

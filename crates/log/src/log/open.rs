@@ -13,7 +13,7 @@ mod resume;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use milena_io::Disk;
+use milena_io::{Disk, Entry};
 use milena_types::Offset;
 
 use listing::DirContents;
@@ -29,12 +29,11 @@ use crate::damage::{DAMAGE, DamageList};
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, LogError, Result};
 use crate::kept::{keep_segment, keep_tail};
-use crate::names::{EPOCHS, PartitionFiles, REMOTE_CHECK, RESUME_POINT};
+use crate::names::{PartitionFiles, REMOTE_CHECK, RESUME_POINT};
 use crate::producers::{Producers, state_at};
 use crate::recover::{RecoveredSegment, Tolerance, has_batches, has_gaps, rebuild};
 use crate::resume::{Prefix, ResumePoint};
 use crate::segment::Segment;
-use crate::text::read_text;
 
 /// The recovery work done while opening a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -72,7 +71,15 @@ impl Log {
         config: Arc<LogConfig>,
         params: OpenParams,
     ) -> Result<(Log, Recovery)> {
-        Self::load(PartitionFiles { disk, dir: dir.to_owned() }, config, params, None)
+        let files = PartitionFiles { disk, dir: dir.to_owned() };
+        let is_fresh = files.disk.metadata(dir).context("checking", dir)?.is_none();
+        let found = if is_fresh {
+            files.disk.create_dir(dir).context("creating", dir)?;
+            Found { entries: Vec::new(), epochs: None, is_fresh }
+        } else {
+            Found { entries: files.disk.list(dir).context("listing", dir)?, epochs: EpochCache::read(&files), is_fresh }
+        };
+        Self::load(files, config, params, None, found)
     }
 
     fn load(
@@ -80,13 +87,8 @@ impl Log {
         config: Arc<LogConfig>,
         params: OpenParams,
         replica: Option<ReplicaParams>,
+        Found { entries, epochs, is_fresh }: Found,
     ) -> Result<(Log, Recovery)> {
-        let dir = &files.dir;
-        let fresh = files.disk.metadata(dir).context("checking", dir)?.is_none();
-        if fresh {
-            files.disk.create_dir(dir).context("creating", dir)?;
-        }
-
         let mut loader = Loader {
             files,
             config,
@@ -102,7 +104,7 @@ impl Log {
             resume_point: None,
         };
 
-        let entries = loader.remove_temporary_files()?;
+        let entries = loader.remove_temporary_files(entries)?;
         let compaction = CompactionRecord::read(&loader.files, &entries)?;
         loader.compaction = compaction.unwrap_or_default();
         let mut found = loader.load_segments(&entries)?;
@@ -118,9 +120,9 @@ impl Log {
             is_marked = true;
         }
 
-        let (segments, end) = loader.find_log_end(&mut found)?;
+        let (segments, end) = loader.find_log_end(&mut found, epochs)?;
         let needs_check = is_tiered && (is_marked || loader.may_be_short(end, &found));
-        let initial = InitialState { created: entries.is_empty(), fresh };
+        let initial = InitialState { created: entries.is_empty(), fresh: is_fresh };
         let (mut log, recovery) = loader.finish(segments, end, &found, &initial)?;
         log.had_kept_files = !recovery.kept.is_empty() || entries.iter().any(|entry| entry.name.ends_with(".cut"));
 
@@ -141,6 +143,15 @@ impl Log {
         log.set_needs_remote_check(needs_check)?;
         Ok((log, recovery))
     }
+}
+
+/// What has been read of a directory before its log is loaded.
+struct Found {
+    entries: Vec<Entry>,
+    /// The epoch checkpoint; `None` if it is missing or corrupt.
+    epochs: Option<EpochCache>,
+    /// The directory did not exist.
+    is_fresh: bool,
 }
 
 /// State shared by the steps of opening a log.
@@ -176,9 +187,9 @@ struct InitialState {
 
 impl Loader {
     /// Loads the epochs, recovers if needed and finds the log end offset. Returns at least one segment.
-    fn find_log_end(&mut self, found: &mut DirContents) -> Result<(Vec<Segment>, Offset)> {
+    fn find_log_end(&mut self, found: &mut DirContents, epochs: Option<EpochCache>) -> Result<(Vec<Segment>, Offset)> {
         let mut segments = std::mem::take(&mut found.segments);
-        self.load_epochs(&segments)?;
+        self.load_epochs(&segments, epochs)?;
 
         let mut end = None;
         if self.params.clean {
@@ -198,6 +209,9 @@ impl Loader {
             let segment = self.reset_to_log_start(segments)?;
             return Ok((vec![segment], self.params.log_start_offset.max(Offset::ZERO)));
         }
+
+        // Most logs of a broker with very many have one segment.
+        segments.shrink_to_fit();
         Ok((segments, end))
     }
 
@@ -209,10 +223,7 @@ impl Loader {
 
     /// Loads the epoch checkpoint. If it is missing or corrupt, rebuilds it from batch headers. Recovery adds the
     /// epochs of the segments it scans.
-    fn load_epochs(&mut self, segments: &[Segment]) -> Result<()> {
-        let path = self.files.dir.join(EPOCHS);
-        let text = read_text(&*self.files.disk, &path).ok().flatten();
-        let epochs = text.and_then(|text| EpochCache::parse(&path, &text).ok());
+    fn load_epochs(&mut self, segments: &[Segment], epochs: Option<EpochCache>) -> Result<()> {
         // A segment without epochs could not be tiered.
         if let Some(epochs) = epochs.filter(|epochs| epochs.latest().is_some() || !self.config.tiered) {
             self.epochs_in_file = Some(epochs.entries().to_vec());

@@ -45,6 +45,10 @@ impl Disk for ReserveDisk {
         Ok(Arc::new(ReserveFile { file, reserve: Arc::clone(&self.0) }))
     }
 
+    fn read(&self, path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+        self.0.disk.read(path, limit)
+    }
+
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.0.retry(|| self.0.disk.create_dir(path))
     }

@@ -37,8 +37,8 @@ impl Loader {
 
     /// Removes leftovers of an interrupted deletion or compaction, and completes a pending swap. Returns the remaining
     /// entries.
-    pub(super) fn remove_temporary_files(&self) -> Result<Vec<Entry>> {
-        let entries = self.list()?;
+    pub(super) fn remove_temporary_files(&self, mut entries: Vec<Entry>) -> Result<Vec<Entry>> {
+        entries.retain(|entry| !entry.is_dir);
         if !entries.iter().any(is_temporary) {
             return Ok(entries);
         }

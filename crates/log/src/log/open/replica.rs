@@ -7,11 +7,11 @@ use std::sync::Arc;
 use milena_io::Disk;
 use milena_types::{LeaderEpoch, Offset};
 
-use super::{Loader, OpenParams, Recovery};
+use super::{Found, Loader, OpenParams, Recovery};
 use crate::config::LogConfig;
-use crate::damage::{DamageKind, DamageList, overlap};
+use crate::damage::{DAMAGE, DamageKind, DamageList, overlap};
 use crate::epochs::EpochCache;
-use crate::error::Result;
+use crate::error::{IoContext, Result};
 use crate::log::Log;
 use crate::missing::Survey;
 use crate::names::{EPOCHS, PartitionFiles, RESUME_POINT};
@@ -40,10 +40,12 @@ impl Log {
         mut replica: ReplicaParams,
     ) -> Result<(Log, Recovery)> {
         let files = PartitionFiles { disk, dir: dir.to_owned() };
-        let survey = Survey::of(&files, &config, params)?;
+        let mut entries = files.disk.list(dir).context("listing", dir)?;
+        let survey = Survey::of(&files, &entries, &config, params)?;
 
         // Save the gaps first, because opening removes the index files and the epochs that show a loss.
-        let mut damage = DamageList::read(&files)?;
+        let has_damage = entries.iter().any(|entry| entry.name == DAMAGE);
+        let mut damage = if has_damage { DamageList::read(&files)? } else { DamageList::default() };
         let mut has_new_damage = false;
         for gap in &survey.gaps {
             has_new_damage |= damage.add(gap.offsets.clone(), gap.kind);
@@ -66,9 +68,14 @@ impl Log {
             remove_if_exists(&files, &dir.join(RESUME_POINT))?;
         }
 
-        // Recovery changes the epochs, so read the checkpoint separately for the comparison with the batches.
+        if has_new_damage || survey.lost_head.is_some() || survey.unexpected_end.is_some() {
+            entries = files.disk.list(dir).context("listing", dir)?;
+        }
+
+        // Recovery changes the epochs, so the checkpoint is kept for the comparison with the batches.
         let checkpoint = EpochCache::read(&files);
-        let (mut log, mut recovery) = Self::load(files, config, params, Some(replica))?;
+        let found = Found { entries, epochs: checkpoint.clone(), is_fresh: false };
+        let (mut log, mut recovery) = Self::load(files, config, params, Some(replica), found)?;
         let found_by_recovery = std::mem::replace(&mut log.damage, damage);
         for found in found_by_recovery.iter() {
             log.damage.add(found.offsets.clone(), found.kind);
