@@ -122,9 +122,10 @@ impl FetchSession {
         if self.epoch == FULL {
             self.forgotten.clear();
             self.changed.clear();
-            self.changed.extend(self.positions.keys());
             // The leader fills a response in this order, so the partitions that were served last come last.
-            self.changed.sort_unstable_by_key(|id| (self.positions[id].1, *id));
+            let mut order = Vec::from_iter(self.positions.iter().map(|(id, (_, served))| (*served, *id)));
+            order.sort_unstable();
+            self.changed.extend(order.into_iter().map(|(_, id)| id));
         } else {
             self.changed.sort_unstable();
             self.changed.dedup();
