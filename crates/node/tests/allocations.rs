@@ -4,6 +4,7 @@
 #![allow(unreachable_pub, reason = "a test has no public surface; `pub` says what a module offers to the others")]
 
 mod allocations {
+    pub mod admin;
     pub mod growth;
     pub mod replicated;
     pub mod waiting;

@@ -128,6 +128,8 @@ impl TrackedLog {
     /// Locks the log to read it. An idle partition stays idle, unless the lock is taken.
     #[inline]
     pub(crate) fn observe(&self) -> MutexGuard<'_, Log> {
+        #[cfg(test)]
+        crate::testing::visits::note();
         self.mutex.try_lock().unwrap_or_else(|| self.wait_for_lock())
     }
 

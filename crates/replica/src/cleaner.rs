@@ -79,6 +79,15 @@ impl LogCleaner {
         Ok(Self(shared))
     }
 
+    /// Does the work of the first thread on the caller's, until no log is due.
+    #[cfg(test)]
+    pub(crate) fn clean_all(&self) {
+        self.0.threads.lock().alive.insert(0);
+        while self.0.clean_dirtiest(0) {
+            self.0.delete_old_segments();
+        }
+    }
+
     /// Stops the threads. Cleanings in progress are aborted and redone after the next start.
     pub async fn stop(self) {
         let tasks = {

@@ -2,6 +2,9 @@
 //! which records are in the page cache. One thread wakes once a second and runs the tasks that are due, on the
 //! [active](Replicas::active) partitions.
 
+#[cfg(test)]
+mod costs;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

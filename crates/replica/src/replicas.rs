@@ -74,9 +74,10 @@ impl HostedTopic {
 
     /// All hosted partitions that are online.
     pub fn partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
-        self.partitions.iter().filter_map(|hosted| match hosted {
-            HostedPartition::Online(partition) => Some(partition),
-            _ => None,
+        self.partitions.iter().filter_map(|hosted| {
+            #[cfg(test)]
+            crate::testing::visits::note();
+            if let HostedPartition::Online(partition) = hosted { Some(partition) } else { None }
         })
     }
 }

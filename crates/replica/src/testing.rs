@@ -2,3 +2,5 @@
 
 pub mod image;
 pub mod partitions;
+#[cfg(test)]
+pub(crate) mod visits;

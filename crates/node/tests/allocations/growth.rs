@@ -123,31 +123,3 @@ fn applications_that_come_and_go_leave_nothing_in_memory() {
     println!("{grown} bytes in {objects} objects after {LIVES} lives");
     assert!(grown < MAX_BYTES * LIVES as isize, "{grown} bytes in {objects} objects after {LIVES} lives");
 }
-
-/// Bytes allocated to create a topic and delete a checkpointed one. The minimum of ten runs, because other threads
-/// allocate occasionally.
-fn bytes_per_change(client: &mut RawClient, round: usize) -> usize {
-    let cost = |number| {
-        let region = Region::new(MEMORY);
-        create_topic(client, &format!("new_{round}.{number}"), 1, &[("retention.ms", "1000")]);
-        delete_topic(client, &format!("old_{round}.{number}"));
-        region.change().bytes_allocated
-    };
-    (0..10).map(cost).min().unwrap()
-}
-
-#[test]
-fn a_metadata_change_costs_the_same_among_many_topics() {
-    let _alone = alone();
-    let mut node = Node::start();
-    let [few, many] = [(0, 10), (1, 1000)].map(|(round, count)| {
-        let topic =
-            |number| json!({"name": format!("old_{round}.{number}"), "numPartitions": 1, "replicationFactor": 1});
-        let topics: Vec<_> = (0..count).map(topic).collect();
-        node.client().call("CreateTopics", 7, &json!({"topics": topics, "timeoutMs": 60000})).unwrap();
-        node.stop();
-        node.start_again();
-        bytes_per_change(&mut node.client(), round)
-    });
-    assert!(many < few + few / 2, "{few} bytes among 10 topics, {many} among 1,000");
-}
