@@ -13,6 +13,7 @@ mod error;
 mod error_response;
 mod features;
 mod image;
+mod inline_list;
 mod loader;
 mod mirroring;
 mod partition;
@@ -38,6 +39,7 @@ pub use features::{
     POLICY_VERSION, bootstrap_features, feature, features, registered_features,
 };
 pub use image::{Image, PRODUCER_ID_STEP, Provenance};
+pub use inline_list::InlineList;
 pub use loader::{Loaded, Loader};
 pub use milena_acl::{Acl, Acls};
 pub use mirroring::{mirror_level, nodes_without_mirroring};

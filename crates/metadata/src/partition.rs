@@ -1,10 +1,13 @@
 //! One partition's state in the metadata log, and how a change record is merged into it.
 
+use std::iter::{repeat, repeat_n};
+
 use milena_protocol::Uuid;
 use milena_protocol::messages::{PartitionChangeRecord, PartitionRecord};
 use milena_types::{BrokerId, LeaderEpoch, PartitionEpoch};
 
 use crate::error::ReplayError;
+use crate::inline_list::InlineList;
 
 /// The leader id of a leaderless partition in records and responses.
 pub const NO_LEADER: i32 = -1;
@@ -62,11 +65,11 @@ impl LeaderRecoveryState {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partition {
     /// Assigned brokers; the first one is the preferred leader.
-    pub replicas: Vec<BrokerId>,
+    pub replicas: InlineList<[BrokerId; 5]>,
     /// The log directory of each replica, in the order of `replicas`.
-    pub directories: Vec<Uuid>,
+    pub directories: InlineList<[Uuid; 3]>,
     /// In-sync replicas.
-    pub isr: Vec<BrokerId>,
+    pub isr: InlineList<[BrokerId; 5]>,
     /// Replicas that a reassignment is removing.
     pub removing_replicas: Vec<BrokerId>,
     /// Replicas a reassignment is adding.
@@ -95,9 +98,9 @@ impl Partition {
     /// [`ReplayError::DirectoryCount`], or [`ReplayError::Value`] for an unknown recovery state.
     pub(crate) fn from_record(record: &PartitionRecord<'_>) -> Result<Self, ReplayError> {
         let partition = Self {
-            replicas: BrokerId::list_from_wire(&record.replicas).to_vec(),
+            replicas: BrokerId::list_from_wire(&record.replicas).into(),
             directories: or_migrating(&record.directories, record.replicas.len()),
-            isr: BrokerId::list_from_wire(&record.isr).to_vec(),
+            isr: BrokerId::list_from_wire(&record.isr).into(),
             removing_replicas: BrokerId::list_from_wire(&record.removing_replicas).to_vec(),
             adding_replicas: BrokerId::list_from_wire(&record.adding_replicas).to_vec(),
             eligible_leader_replicas: BrokerId::list_from_wire(
@@ -148,9 +151,9 @@ impl Partition {
     /// # Errors
     /// [`ReplayError::DirectoryCount`], or [`ReplayError::Value`] for an unknown recovery state.
     pub fn merge(&mut self, change: &PartitionChangeRecord<'_>) -> Result<(), ReplayError> {
-        fn set(list: &mut Vec<BrokerId>, new: Option<&[i32]>) {
+        fn set<List: for<'a> From<&'a [BrokerId]>>(list: &mut List, new: Option<&[i32]>) {
             if let Some(new) = new {
-                BrokerId::list_from_wire(new).clone_into(list);
+                *list = BrokerId::list_from_wire(new).into();
             }
         }
         self.track_former_elr(change);
@@ -162,9 +165,10 @@ impl Partition {
         set(&mut self.last_known_elr, change.last_known_elr.as_deref());
         if let Some(directories) = change.directories.as_deref() {
             self.directories = or_migrating(directories, self.replicas.len());
-        } else {
+        } else if self.directories.len() != self.replicas.len() {
             // Before metadata version 3.7-IV2, a reassignment changes the replicas and has no directories.
-            self.directories.resize(self.replicas.len(), directory_migrating());
+            let known = self.directories.iter().copied();
+            self.directories = known.chain(repeat(directory_migrating())).take(self.replicas.len()).collect();
         }
         if change.leader != NO_LEADER_CHANGE {
             self.leader = BrokerId::from_wire(change.leader);
@@ -208,6 +212,6 @@ impl Partition {
     }
 }
 
-fn or_migrating(directories: &[Uuid], replicas: usize) -> Vec<Uuid> {
-    if directories.is_empty() { vec![directory_migrating(); replicas] } else { directories.to_vec() }
+fn or_migrating(directories: &[Uuid], replicas: usize) -> InlineList<[Uuid; 3]> {
+    if directories.is_empty() { repeat_n(directory_migrating(), replicas).collect() } else { directories.into() }
 }

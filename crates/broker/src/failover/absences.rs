@@ -135,7 +135,7 @@ mod tests {
             let mut old = Partition::clone(image.topics().get("t").unwrap().partition(0).unwrap());
             for &(leader, isr) in steps {
                 let isr = BrokerId::list_from_wire(isr).to_vec();
-                let new = Partition { leader: BrokerId::from_wire(leader), isr, ..old.clone() };
+                let new = Partition { leader: BrokerId::from_wire(leader), isr: isr[..].into(), ..old.clone() };
                 absence.update(image.cluster(), &old, &new, Duration::ZERO);
                 old = new;
             }
@@ -150,7 +150,7 @@ mod tests {
         let created = image.topics().get("t").unwrap().partition(0).unwrap();
         for (isr, owed_to) in [(&[1, 2, 3][..], -1), (&[1, 2], -1), (&[2, 3], 1)] {
             let isr = BrokerId::list_from_wire(isr).to_vec();
-            let new = Partition { leader: Some(isr[0]), isr, ..Partition::clone(created) };
+            let new = Partition { leader: Some(isr[0]), isr: isr[..].into(), ..Partition::clone(created) };
             let absence = Absence::of_new(image.cluster(), &new);
             assert_eq!(BrokerId::to_wire(absence.leader.map(|(id, _)| id)), owed_to, "{new:?}");
         }

@@ -40,7 +40,7 @@ impl Evacuation {
     /// The records of the next step; `None` at the end.
     pub(crate) fn step(&mut self, view: View<'_>, sessions: &BrokerSessions) -> Option<Records> {
         let count = self.replicas.len();
-        let mut records = Records::new();
+        let mut records = Records::with_capacity(STEP_RECORDS);
         while self.visited < 2 * count && records.len() < STEP_RECORDS {
             let ((topic_id, index), id) = self.replicas[self.visited % count];
             let is_first_pass = self.visited < count;

@@ -160,7 +160,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             partition,
             election: None,
             broker_change: None,
-            isr: partition.isr.clone(),
+            isr: partition.isr.to_vec(),
             assignment: Assignment::of(partition),
             directory: None,
             recovery_state: partition.leader_recovery_state,
@@ -219,7 +219,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         let leader = self.elect(&mut elr);
 
         // Without ELR, the last member of the ISR is never removed.
-        if self.isr != partition.isr && (features.elr_enabled() || !self.isr.is_empty()) {
+        if partition.isr != self.isr && (features.elr_enabled() || !self.isr.is_empty()) {
             record.isr = Some(id_list(&self.isr));
         }
 
@@ -449,7 +449,7 @@ impl<'a> PartitionChangeBuilder<'a> {
                 _ => partition.directory_of(*id).unwrap_or_else(|| initial_directory(image.cluster(), *id)),
             };
             let directories: Vec<Uuid> = self.target_replicas().iter().map(directory_of).collect();
-            record.directories = (directories != partition.directories).then(|| directories.into());
+            record.directories = (partition.directories != directories).then(|| directories.into());
         }
     }
 

@@ -273,7 +273,7 @@ fn a_change_replaces_only_the_lists_it_names() {
     let (image, delta) = apply(&image, &[record.into()]);
     let p = image.topics().get_by_id(id(1)).unwrap().partition(0).unwrap();
     assert_eq!(
-        [&p.replicas, &p.isr, &p.eligible_leader_replicas].map(|ids| BrokerId::list_to_wire(ids)),
+        [&p.replicas[..], &p.isr, &p.eligible_leader_replicas].map(BrokerId::list_to_wire),
         [&[1, 2][..], &[], &[1]]
     );
     assert_eq!(

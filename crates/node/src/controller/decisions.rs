@@ -38,7 +38,7 @@ impl PartitionChange<'_> {
     /// The new leader, if another replica may have committed records that it lacks.
     pub(crate) fn unclean_leader(&self) -> Option<BrokerId> {
         let Partition { replicas, isr, adding_replicas, eligible_leader_replicas, .. } = self.old;
-        let complete = [isr, adding_replicas, eligible_leader_replicas];
+        let complete = [&isr[..], adding_replicas, eligible_leader_replicas];
         self.new.leader.filter(|leader| replicas.len() > 1 && !complete.iter().any(|ids| ids.contains(leader)))
     }
 }

@@ -50,7 +50,7 @@ impl SchemasTopic {
     async fn confirm_leader(&self, topic: &Topic) -> Result<bool, RpcError> {
         let partition = topic.partition(0).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
         let needed = partition.replicas.len().saturating_sub(self.min_isr().unwrap_or(1));
-        let mut followers = partition.isr.clone();
+        let mut followers = partition.isr.to_vec();
         followers.retain(|id| Some(*id) != partition.leader);
         followers.sort_by_key(|id| *id != self.metadata.node.id);
         let confirmations = followers.into_iter().enumerate().map(async |(rank, id)| {

@@ -20,8 +20,8 @@ pub fn leadership(metadata: &milena_metadata::Partition) -> Leadership {
         leader: metadata.leader,
         leader_epoch: metadata.leader_epoch,
         partition_epoch: metadata.partition_epoch,
-        replicas: metadata.replicas.clone(),
-        isr: metadata.isr.clone(),
+        replicas: metadata.replicas.to_vec(),
+        isr: metadata.isr.to_vec(),
         lost: metadata
             .replicas
             .iter()

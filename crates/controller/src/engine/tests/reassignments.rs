@@ -26,7 +26,7 @@ pub(super) fn reassign(cluster: &mut Cluster, targets: &[Option<&[i32]>]) -> Err
 /// The replicas, those being added, those being removed, and the ISR.
 fn lists(cluster: &Cluster) -> [&[i32]; 4] {
     let Partition { replicas, adding_replicas, removing_replicas, isr, .. } = cluster.partition();
-    [replicas, adding_replicas, removing_replicas, isr].map(|list| BrokerId::list_to_wire(list))
+    [&replicas[..], adding_replicas, removing_replicas, isr].map(BrokerId::list_to_wire)
 }
 
 #[test]

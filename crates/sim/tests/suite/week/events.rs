@@ -197,7 +197,7 @@ fn moves(week: &mut Week<'_>) {
         }
 
         let partition = TopicPartition::new(topic, index);
-        let mut replicas = state.replicas.clone();
+        let mut replicas = state.replicas.to_vec();
         let removed = week.sim.pick(&replicas);
         replicas.retain(|replica| *replica != removed);
         let spare = week.topology.brokers.iter().map(|node| id(node)).find(|id| !state.replicas.contains(id));
