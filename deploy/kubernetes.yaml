@@ -1,5 +1,5 @@
 # Three nodes, each a broker and a controller. Clients in the namespace use milena:9092.
-# It needs Kubernetes 1.28 or later. Set both images, the cluster id and the volume size first; see docs/deployment.md.
+# It needs Kubernetes 1.28 or later. Set both images, the cluster id and the volume size first; see docs/reference/kubernetes.md.
 apiVersion: v1
 kind: Service
 metadata:

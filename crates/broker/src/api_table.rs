@@ -1,4 +1,4 @@
-//! Renders the registry as the API table of `docs/compatibility.md`.
+//! Renders the registry as the API table of `docs/reference/compatibility.md`.
 
 use milena_protocol::{ApiKey, apis};
 

@@ -1,5 +1,5 @@
 //! The one-line description of each key (from `data/documentation.tsv`, or derived from its definition), and
-//! the page `docs/configuration.md`, which a test compares with the committed one.
+//! the page `docs/reference/configuration.md`, which a test compares with the committed one.
 
 use std::collections::HashMap;
 use std::fmt::Write;
@@ -78,7 +78,7 @@ pub fn page() -> String {
     let metrics = definition::client_metrics().iter().filter(|d| d.effective);
     section("Client metrics keys that Milena acts on", metrics.collect());
     page.push_str("\n## Keys that prevent startup\n\n");
-    page.push_str("[Topic policies](policies.md) replace these classes. ");
+    page.push_str("[Topic policies](../operate/policies.md) replace these classes. ");
     page.push_str("Milena refuses to start unless the value is unset, empty or `false`.\n\n");
     page.extend(UNSUPPORTED_KEYS.map(|name| format!("- `{name}`\n")));
     page.push_str(
@@ -173,7 +173,8 @@ mod tests {
     #[test]
     fn the_committed_page_is_current() {
         let committed =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md")).unwrap();
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md"))
+                .unwrap();
         assert!(committed == page(), "run: cargo run -p milena-config --example configuration_md");
     }
 }

@@ -16,7 +16,7 @@
 //! | [`policy`] | topic policies: their keys, and the changes that they refuse |
 //! | [`alter`] | SET, DELETE, APPEND, SUBTRACT as pure functions, for the controller |
 //! | [`describe`] | DescribeConfigs entries, independent of the wire format |
-//! | [`documentation`] | one line per key, and the page `docs/configuration.md` |
+//! | [`documentation`] | one line per key, and the page `docs/reference/configuration.md` |
 
 pub mod alter;
 pub mod broker;

@@ -11,5 +11,9 @@ pub mod services;
 pub mod testing;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/client.md")]
+#[doc = include_str!("../../../docs/use/client.md")]
 struct ClientManual;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/reference/client.md")]
+struct ClientReference;

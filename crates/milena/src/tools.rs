@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn the_cli_page_lists_every_tool() {
-        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/cli.md")).unwrap();
+        let page =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md")).unwrap();
         for Tool { name, .. } in all() {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }

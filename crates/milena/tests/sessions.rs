@@ -1,4 +1,4 @@
-//! The terminal sessions of `docs/cli.md`, run from top to bottom against a broker: what the page shows is what a person
+//! The terminal sessions of `docs/use/cli.md`, run from top to bottom against a broker: what the page shows is what a person
 //! sees. `UPDATE_SESSIONS=1 cargo test -p milena --test sessions` writes the page's output anew; look at the difference.
 
 use std::fs::File;
@@ -21,7 +21,7 @@ const INPUTS: [(&str, &str); 6] = [
 ];
 
 fn page() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cli.md")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/use/cli.md")
 }
 
 /// A word as a shell hands it on.
@@ -135,7 +135,7 @@ fn the_cli_page_shows_the_real_console_output() {
     // The page's records have a fixed time, which retention finds too old.
     let server = options.set("log.initial.task.delay.ms", "3600000").start().expect("a broker");
     prepare(&server);
-    let documented = std::fs::read_to_string(page()).expect("docs/cli.md");
+    let documented = std::fs::read_to_string(page()).expect("docs/use/cli.md");
     let mut actual = String::new();
     let mut lines = documented.lines().peekable();
     let mut in_session = false;
@@ -164,5 +164,5 @@ fn the_cli_page_shows_the_real_console_output() {
     if std::env::var_os("UPDATE_SESSIONS").is_some() {
         std::fs::write(page(), &actual).expect("the page can be written");
     }
-    assert!(actual == documented, "docs/cli.md is out of date; regenerate it with UPDATE_SESSIONS=1:\n{differences}");
+    assert!(actual == documented, "docs/use/cli.md is out of date; regenerate it with UPDATE_SESSIONS=1:\n{differences}");
 }

@@ -23,7 +23,7 @@ pub enum NodeError {
     NoControllerListener,
     /// A setting enables an unsupported feature that must not be silently ignored.
     #[error(
-        "{name} is set, and Milena does not support it; replace the class with milena.policy.* keys (docs/policies.md)"
+        "{name} is set, and Milena does not support it; replace the class with milena.policy.* keys (docs/operate/policies.md)"
     )]
     Unsupported {
         /// The setting's name.

@@ -1,4 +1,4 @@
-//! The name and the options of a bucket. docs/object-stores.md describes the options.
+//! The name and the options of a bucket. docs/reference/object-stores.md describes the options.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -76,7 +76,7 @@ fn archive(arch: Arch, packages: &Path) -> Result<()> {
         ("LICENSE", "Apache License"),
         ("THIRD-PARTY-LICENSES", "Zstandard"),
         ("README.md", "# Milena"),
-        ("docs/install.md", VERSION),
+        ("docs/start/install.md", VERSION),
         ("completions/_milena", "#compdef milena"),
         ("man/man1/milena-topic-create.1", "partitions"),
     ] {

@@ -1,4 +1,4 @@
-# docs/deployment.md explains these values. Those marked "fixed" cannot change in an upgrade.
+# docs/reference/kubernetes.md explains these values. Those marked "fixed" cannot change in an upgrade.
 
 # The objects are named after the release, which RELEASE stands for below. In a parent chart, set one of these. Fixed.
 nameOverride: ""          # is appended to the release's name, unless that contains it
@@ -115,7 +115,7 @@ tieredStorage:
   credentialsSecret: ""   # its keys become variables, such as AWS_ACCESS_KEY_ID
 
 # Replication between zones through the store, as the default of all topics. It needs rack and tieredStorage.
-# Acknowledgements then take about 0.3 s: read docs/relay.md first.
+# Acknowledgements then take about 0.3 s: read docs/operate/relay.md first.
 relay:
   enabled: false
 

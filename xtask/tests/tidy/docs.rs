@@ -68,13 +68,18 @@ fn used_dependencies() -> BTreeSet<String> {
 
 #[test]
 fn each_dependency_is_used_and_has_one_reason() {
-    let page = fs::read_to_string(root().join("docs/dependencies.md")).expect("docs/dependencies.md");
+    let page =
+        fs::read_to_string(root().join("docs/internals/dependencies.md")).expect("docs/internals/dependencies.md");
     let rows = page.lines().skip_while(|line| !line.starts_with("|---")).skip(1);
     let reasons = rows.filter_map(|line| line.strip_prefix("| ")?.split_once(" |"));
     let mut reasons: Vec<String> =
         reasons.flat_map(|(names, _)| names.split(", ").map(str::to_owned).collect::<Vec<_>>()).collect();
     reasons.sort();
-    assert_eq!(reasons, Vec::from_iter(used_dependencies()), "docs/dependencies.md differs from the manifests");
+    assert_eq!(
+        reasons,
+        Vec::from_iter(used_dependencies()),
+        "docs/internals/dependencies.md differs from the manifests"
+    );
     let workspace = table("Cargo.toml");
     let declared = workspace["workspace"]["dependencies"].as_table().expect("the workspace has dependencies");
     let used = used_dependencies();
@@ -85,8 +90,8 @@ fn each_dependency_is_used_and_has_one_reason() {
 #[test]
 fn the_architecture_pages_name_files_that_exist() {
     let is_file = |text: &&str| text.contains('/') && text.ends_with(".rs") && !text.contains(['<', '*']);
-    let handlers = root().join("crates/broker/src/handlers");
-    let missing = |text: &&str| !root().join("crates").join(text).exists() && !handlers.join(text).exists();
+    let folders = [".", "crates", "crates/broker/src/handlers"].map(|folder| root().join(folder));
+    let missing = |text: &&str| !folders.iter().any(|folder| folder.join(text).exists());
 
     let internals = ["authorization", "code-map", "threads"].map(|name| format!("docs/internals/{name}.md"));
     for file in internals.iter().map(String::as_str).chain(["ARCHITECTURE.md"]) {

@@ -43,7 +43,7 @@ pub fn check(Node { config, data_dir, remote_storage }: Node, findings: &mut Fin
     let arguments = settings::Arguments { config, overrides, data_dir, ..Default::default() };
     let settings = arguments.settings()?;
     for warning in settings.warnings().into_iter().chain(settings.without_effect()) {
-        let advice = "The node still starts. `docs/configuration.md` lists the settings that have an effect.";
+        let advice = "The node still starts. `docs/reference/configuration.md` lists the settings that have an effect.";
         findings.add(Level::Warning, "settings", warning.message, advice);
     }
     match BrokerConfig::load(&settings) {

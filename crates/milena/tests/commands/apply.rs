@@ -68,7 +68,7 @@ fn assert_rejected(server: &Server, contents: &str) {
 }
 
 fn documented_file() -> String {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/apply.md")).unwrap();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operate/apply.md")).unwrap();
     page.split("```").find_map(|block| block.strip_prefix("yaml\n")).unwrap().to_owned()
 }
 

@@ -364,9 +364,9 @@ fn common_mistakes_get_a_helpful_message() {
 }
 
 #[test]
-fn the_readmes_config_can_be_formatted_and_passes_doctor() {
-    let readme = std::fs::read_to_string(milena_testkit::cache::repository().join("README.md")).expect("the README");
-    let (_, rest) = readme.split_once("```properties\n").expect("a file");
+fn the_manuals_config_can_be_formatted_and_passes_doctor() {
+    let page = std::fs::read_to_string(milena_testkit::cache::repository().join("docs/start/install.md")).unwrap();
+    let (_, rest) = page.split_once("```properties\n").expect("a file");
     let dir = tempfile::tempdir().expect("a directory");
     std::fs::write(dir.path().join("f"), rest.split_once("```").expect("a closing fence").0)
         .expect("the file is written");

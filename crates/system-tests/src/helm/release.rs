@@ -114,7 +114,7 @@ impl Release<'_> {
         data(self.api, "secrets", name)?.remove(key).with_context(|| format!("{name} has no {key}"))
     }
 
-    /// Writes the client settings of docs/deployment.md.
+    /// Writes the client settings of docs/operate/kubernetes.md.
     pub(super) fn log_in(&self, servers: &str, authority: &str, user: &str, password: &str) -> Result<()> {
         let settings = format!(
             "bootstrap.servers={servers}\nsecurity.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512

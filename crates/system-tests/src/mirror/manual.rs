@@ -1,4 +1,4 @@
-//! Runs the numbered steps of a walk-through in `docs/mirroring.md`.
+//! Runs the numbered steps of a walk-through in the pages on mirrors.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -56,8 +56,10 @@ impl<'a> Manual<'a> {
     }
 }
 
+/// Both pages. An empty heading ends the last section of the first.
 fn page() -> Result<String> {
-    Ok(fs::read_to_string(cache::repository().join("docs/mirroring.md"))?)
+    let read = |name| fs::read_to_string(cache::repository().join("docs/operate").join(name));
+    Ok(read("standby.md")? + "\n## \n" + &read("mirroring.md")?)
 }
 
 /// The arguments of the manual's command that prints the stranded records, without its address.

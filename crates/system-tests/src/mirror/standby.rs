@@ -53,7 +53,7 @@ pub(super) fn follow_manual(lab: &Lab) -> Result<()> {
     east_node.start()?;
     let stranded: Value = east.run(&print_stranded(3)?)?.parse()?;
     ensure!(stranded["value"] == "stranded", "{stranded}");
-    manual.step("Rejoin")?;
+    manual.step("Resync")?;
     expect_saved(east, &east_node)?;
     east.expect_offset("billing", "orders", 2)?;
     west.log("orders").write("e")?;

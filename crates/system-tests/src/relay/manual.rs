@@ -1,4 +1,4 @@
-//! The commands and the clients' settings of docs/relay.md, with a store that works and one that stops.
+//! The commands and the clients' settings of docs/operate/relay.md, with a store that works and one that stops.
 
 use std::fs::{self, File};
 use std::process::Command;
@@ -20,7 +20,7 @@ use crate::tools::java::class_path;
 const TOPIC: &str = "clicks";
 
 fn manual() -> Result<String> {
-    Ok(fs::read_to_string(cache::repository().join("docs/relay.md"))?)
+    Ok(fs::read_to_string(cache::repository().join("docs/operate/relay.md"))?)
 }
 
 /// The settings below a comment in a block of the manual.

@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn the_docs_give_the_reason_for_each_difference() {
         let read = |path| fs::read_to_string(cache::repository().join(path)).unwrap();
-        let page = read("docs/differences.md");
+        let page = read("docs/reference/differences.md");
         for row in rows::all(&read(TABLE)).unwrap().iter().filter(|row| row.kafka != row.milena) {
             assert!(!row.reason.is_empty() && page.contains(&row.reason), "{}", row.line());
         }

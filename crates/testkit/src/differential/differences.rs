@@ -1,4 +1,4 @@
-//! The table of known differences from Apache Kafka, with reasons. A test checks that `docs/differences.md`
+//! The table of known differences from Apache Kafka, with reasons. A test checks that `docs/reference/differences.md`
 //! documents every difference.
 
 use serde_json::Value;
@@ -47,9 +47,14 @@ mod tests {
 
     #[test]
     fn every_known_difference_is_documented() {
-        let documentation = std::fs::read_to_string(crate::cache::repository().join("docs/differences.md")).unwrap();
+        let documentation =
+            std::fs::read_to_string(crate::cache::repository().join("docs/reference/differences.md")).unwrap();
         for difference in all() {
-            assert!(documentation.contains(difference.reason), "docs/differences.md lacks: {}", difference.reason);
+            assert!(
+                documentation.contains(difference.reason),
+                "docs/reference/differences.md lacks: {}",
+                difference.reason
+            );
         }
     }
 

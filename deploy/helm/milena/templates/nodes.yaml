@@ -11,7 +11,7 @@
 {{- $claims = join ", " $claims }}
 {{- $installed := lookup "apps/v1" "StatefulSet" $.Release.Namespace $name | dig "metadata" "annotations" "milena/volumes" $claims }}
 {{- if ne $installed $claims }}
-{{- fail (printf "the StatefulSet %s cannot change its volumes (%s). To add or enlarge one, first run `kubectl delete statefulset %s --cascade=orphan`, which keeps the pods; see docs/deployment.md" $name $installed $name) }}
+{{- fail (printf "the StatefulSet %s cannot change its volumes (%s). To add or enlarge one, first run `kubectl delete statefulset %s --cascade=orphan`, which keeps the pods; see docs/reference/kubernetes.md" $name $installed $name) }}
 {{- end }}
 ---
 apiVersion: policy/v1

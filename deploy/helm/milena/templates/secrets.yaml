@@ -15,7 +15,7 @@ A Secret is generated once. As a hook it is not part of the release, so no upgra
 {{- $name := print (include "milena.name" $) . }}
 {{- if not $isConnected }}
 ---
-# Only `helm install` generates the Secret {{ $name }}. Create it as in docs/deployment.md, under "With helm template or Argo CD".
+# Only `helm install` generates the Secret {{ $name }}. Create it as in docs/operate/kubernetes.md, under "With helm template or Argo CD".
 {{- else if not (lookup "v1" "Secret" $.Release.Namespace $name) }}
 {{- if include "milena.installed" $ | fromJson }}
 {{- fail (printf "the Secret %s is missing, and a new one would lock out nodes or clients: restore or create it" $name) }}

@@ -31,18 +31,18 @@ pub(super) fn check(config: &BrokerConfig, security: &NodeSecurity, findings: &m
             }
         };
         if is_open(config, listener) {
-            let advice = "Use SASL or ssl.client.auth=required, unless the network is trusted. See `docs/security.md`.";
+            let advice = "Use SASL or ssl.client.auth=required, unless the network is trusted. See `docs/reference/security.md`.";
             warn("it accepts connections from the network without authentication".to_owned(), advice);
         }
         if secured.as_ref().and_then(|secured| secured.sasl()).is_some_and(|sasl| sasl.accepts_unsigned_tokens()) {
-            let advice = "Set a JWKS URL and the validating callback handler. See `docs/security.md`.";
+            let advice = "Set a JWKS URL and the validating callback handler. See `docs/reference/security.md`.";
             warn("it accepts unsigned OAuth tokens, so any client can log in as any user".to_owned(), advice);
         }
         if secured.as_ref().and_then(|secured| secured.sasl()).is_some_and(|sasl| sasl.has_empty_jwks()) {
             warn("its JWKS has no usable signing key".to_owned(), "Check sasl.oauthbearer.jwks.endpoint.url.");
         }
         if let Some(problem) = secured.as_ref().and_then(|secured| secured.take_problem()) {
-            warn(problem.error.to_string(), "A node of a cluster may fail to start. See `docs/security.md`.");
+            warn(problem.error.to_string(), "A node of a cluster may fail to start. See `docs/reference/security.md`.");
         }
         let tls = secured.and_then(|secured| secured.tls());
         let Some(certificate) = tls.as_ref().map(|tls| &tls.certificate) else { continue };
@@ -55,7 +55,7 @@ pub(super) fn check(config: &BrokerConfig, security: &NodeSecurity, findings: &m
         };
         let ends_in_number = host.rsplit_once('.').is_some_and(|(_, label)| label.parse::<u64>().is_ok());
         if ends_in_number && host.parse::<IpAddr>().is_err() {
-            let advice = "Advertise a name with a letter in its last label. See `docs/security.md`.";
+            let advice = "Advertise a name with a letter in its last label. See `docs/reference/security.md`.";
             warn(format!("clients that send the host {host} as server name indication cannot connect"), advice);
         }
         if !certificate.is_for_host(host) {

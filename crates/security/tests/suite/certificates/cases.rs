@@ -23,7 +23,7 @@ pub(super) const GARBLED_BY_JAVA_17: [&str; 2] = ["CN=Jürgen", "CN=aü"];
 pub(super) enum Verdict {
     Accepted,
     Rejected,
-    /// A row of docs/differences.md, with a part of Milena's error.
+    /// A row of docs/reference/differences.md, with a part of Milena's error.
     OnlyJava(&'static str),
 }
 

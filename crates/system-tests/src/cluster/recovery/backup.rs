@@ -11,7 +11,7 @@ use super::site::{ALL, Site, TOPIC};
 
 /// A cluster is backed up, loses a topic and a user to a mistake, and is restored.
 pub(super) fn follow_manual(site: &mut Site) -> Result<()> {
-    let manual = fs::read_to_string(cache::repository().join("docs/deployment.md"))?;
+    let manual = fs::read_to_string(cache::repository().join("docs/operate/disaster-recovery.md"))?;
     let section = manual.split("\n## ").find(|it| it.starts_with("Backup\n")).context("no section on backups")?;
     let blocks: Vec<_> = section.split("\n\n").filter(|it| it.starts_with("    ")).collect();
     let [backup, restore] = blocks[..] else { bail!("expected the commands of a backup and of a restore: {blocks:?}") };

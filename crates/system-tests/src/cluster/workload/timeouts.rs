@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use milena_testkit::cache;
 
-const MANUAL: &str = "docs/compatibility.md";
+const MANUAL: &str = "docs/reference/compatibility.md";
 
 /// For Java and for librdkafka, as are the following arrays.
 const SHORT: [&str; 2] = [
