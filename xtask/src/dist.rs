@@ -4,29 +4,16 @@ mod deb;
 pub(crate) mod licenses;
 
 use std::fs;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
 use milena_system_tests::cargo::in_repository;
-use milena_system_tests::packages::{Arch, out_dir};
+use milena_system_tests::packages::{Arch, copy_contents, out_dir};
 use milena_testkit::tool::Tool;
 use milena_testkit::{cache, system};
 
 use crate::setup;
 
-/// The files and directories of the repository that go into the archive.
-const CONTENTS: [&str; 9] = [
-    "LICENSE",
-    "README.md",
-    "ARCHITECTURE.md",
-    "CHANGELOG.md",
-    "CONTRIBUTING.md",
-    "SECURITY.md",
-    "deploy",
-    "docs",
-    "examples",
-];
 /// Each shell, its file, and Debian's directory for that in `/usr/share`.
 const COMPLETIONS: [(&str, &str, &str); 3] = [
     ("bash", "milena", "bash-completion/completions"),
@@ -100,13 +87,4 @@ fn build_wheel(arch: Arch, profile: &str) -> Result<()> {
             .stderr(Stdio::inherit())
             .env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").context("PATH")?)),
     )
-}
-
-/// Leaves out what the examples have built.
-fn copy_contents(root: &Path) -> Result<()> {
-    let files = tempfile::NamedTempFile::new()?;
-    let mut tar = Command::new("tar");
-    tar.args(["target", "node_modules", "__pycache__", ".*_cache"].map(|name| format!("--exclude={name}")));
-    system::run(tar.arg("-cf").arg(files.path()).args(CONTENTS).current_dir(cache::repository()))?;
-    system::run(Command::new("tar").arg("-xf").arg(files.path()).current_dir(root))
 }

@@ -1,6 +1,7 @@
 //! Installs the packages of `cargo xtask dist` outside the checkout, and runs them.
 
 mod arch;
+mod contents;
 mod sources;
 
 use std::fs;
@@ -19,6 +20,7 @@ use crate::cargo::target_dir;
 use crate::test_frameworks::run_python_tests;
 use crate::{Build, Test, protocol, system};
 pub use arch::{Arch, VERSION};
+pub use contents::{CONTENTS, copy_contents};
 
 pub(crate) fn tests() -> Vec<Test> {
     let mut tests = Vec::new();

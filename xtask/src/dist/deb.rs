@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::Result;
-use milena_system_tests::packages::{Arch, VERSION};
+use milena_system_tests::packages::{Arch, CONTENTS, VERSION};
 use milena_testkit::system;
 
-use super::{COMPLETIONS, CONTENTS, licenses};
+use super::{COMPLETIONS, licenses};
 
 /// Each directory of the package, and its entries from the archive.
 const LAYOUT: [(&str, &[&str]); 8] = [

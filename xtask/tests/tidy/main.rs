@@ -5,6 +5,7 @@ mod docs;
 mod graph;
 mod layers;
 mod lengths;
+mod links;
 mod modules;
 
 use std::collections::BTreeMap;
