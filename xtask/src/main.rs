@@ -15,7 +15,8 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
-use milena_system_tests::{cargo, cluster, compat, security};
+use milena_system_tests::{book, cargo, cluster, compat, security};
+use milena_testkit::tool::Tool;
 
 use target::{Binary, Target};
 
@@ -31,6 +32,8 @@ struct Cli {
 enum Command {
     /// Compares CPU time, latency and memory of Milena, Apache Kafka and the baseline server (floor)
     Bench(Box<bench::Args>),
+    /// Builds the manual as a book with a search, in target/book
+    Book,
     /// Runs a cluster of Kafka and Milena nodes, or test scenarios on it
     Cluster {
         #[command(flatten)]
@@ -87,6 +90,7 @@ fn main() -> ExitCode {
 fn run() -> Result<()> {
     match Cli::parse().command {
         Command::Bench(args) => bench::run(*args),
+        Command::Book => build_book(),
         Command::Cluster { args, binary } => cluster::run(&args, binary.path()?),
         Command::Compat { args, server } => compat::run(&args, &server.options()?),
         Command::Differential(args) => differential::run(&args),
@@ -101,4 +105,12 @@ fn run() -> Result<()> {
         Command::Soak(args) => soak::run(&args),
         Command::Test(args) => test::run(&args),
     }
+}
+
+fn build_book() -> Result<()> {
+    setup::install(&[Tool::MdBook])?;
+    let out = cargo::target_dir().join("book");
+    book::build(&out)?;
+    println!("Open {}", out.join("index.html").display());
+    Ok(())
 }

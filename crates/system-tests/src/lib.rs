@@ -1,6 +1,7 @@
 //! Black-box tests of Milena's binary, alone and with Apache Kafka and real clients. [`tests`] lists them, and
 //! `crates/milena/tests/system.rs` runs them.
 
+pub mod book;
 pub mod cargo;
 mod churn;
 pub mod cluster;
@@ -35,6 +36,7 @@ pub use test::{Build, Part, Test};
 /// All tests. The long subjects come first, so that a run does not end with one of them.
 pub fn tests() -> Vec<Test> {
     let subjects = [
+        book::tests,
         churn::tests,
         cluster::tests,
         security::tests,

@@ -48,6 +48,7 @@ pub enum Tool {
     Librdkafka,
     Maturin,
     Maven,
+    MdBook,
     Minio,
     MirrorMaker,
     Nextest,
@@ -156,6 +157,7 @@ impl Tool {
             // Zig compiles the C libraries for any architecture, and links against the symbols of an old glibc.
             Self::Maturin => ("maturin and Zig", Cache("maturin", Pip("maturin==1.17.3 ziglang==0.15.2"))),
             Self::Maven => ("Maven", System("maven", "command -v mvn")),
+            Self::MdBook => ("mdBook", Cache("mdbook", Conda("mdbook=0.5.2"))),
             Self::Minio => ("MinIO", Cache("minio-2025.01.20", Conda("minio-server=2025.01.20"))),
             Self::MirrorMaker => ("MirrorMaker 2", Cache("kafka-4.4.0/mirror-maker", Jars("compat/mirror-maker"))),
             Self::Nextest => ("cargo-nextest", Cache("nextest", Conda("cargo-nextest=0.9.132"))),
