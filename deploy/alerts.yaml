@@ -104,7 +104,7 @@ groups:
         for: 15m
         labels: {severity: info}
         annotations:
-          summary: '{{ $value }} replicas on {{ $labels.instance }} keep records in *.cut files. Run milena doctor.'
+          summary: '{{ $value }} replicas on {{ $labels.instance }} have quarantined records in *.cut files. Run milena doctor.'
           runbook: docs/troubleshoot/alerts.md#milenacutrecordskept
       - alert: MilenaUnderMinIsr
         expr: kafka_server_replicamanager_underminisrpartitioncount > 0
@@ -158,7 +158,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.logDirectory }} on {{ $labels.instance }} has reached its floor of free space, and rejects producers.{{ range printf "sort_desc(milena_log_directory_growth_bytes{instance=%q,logDirectory=%q})" $labels.instance $labels.logDirectory | query }} {{ .Labels.topic }} grows by {{ .Value | humanize1024 }}B/h.{{ end }}'
+          summary: '{{ $labels.logDirectory }} on {{ $labels.instance }} has reached its minimum free space, and rejects producers.{{ range printf "sort_desc(milena_log_directory_growth_bytes{instance=%q,logDirectory=%q})" $labels.instance $labels.logDirectory | query }} {{ .Labels.topic }} grows by {{ .Value | humanize1024 }}B/h.{{ end }}'
           runbook: docs/troubleshoot/alerts.md#milenadiskfull
       - alert: MilenaUncleanablePartitions
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0
@@ -232,7 +232,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'The reactors of {{ $labels.instance }} are more than 90% busy.'
+          summary: 'The network threads of {{ $labels.instance }} are more than 90% busy.'
           runbook: docs/troubleshoot/alerts.md#milenareactorssaturated
       - alert: MilenaAuthenticationFailures
         expr: rate(kafka_server_socket_server_metrics_failed_authentication_total[5m]) > 1

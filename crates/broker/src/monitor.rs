@@ -126,8 +126,10 @@ impl BrokerMonitor {
 
     fn collect_sick_followers(&self, out: &mut Exposition) {
         let excluded = self.failover.followers.lock().excluded();
-        let mut family =
-            out.gauge("milena_follower_sick", "1 while this leader keeps a silent or slow follower out of ISRs.");
+        let mut family = out.gauge(
+            "milena_follower_sick",
+            "1 while this leader keeps an unresponsive or degraded follower out of ISRs.",
+        );
         for (id, exclusion) in excluded {
             family.sample(&Labels::new("follower", id).with("symptom", exclusion.symptom.name()), 1_u8);
         }

@@ -241,7 +241,7 @@ impl Withdrawal {
         let Some(cause) = cause else {
             return tracing::info!(topic = %topic.name, index, "this broker returns to a partition");
         };
-        tracing::warn!(topic = %topic.name, index, ?cause, "this broker gives up a partition");
+        tracing::warn!(topic = %topic.name, index, ?cause, "this broker resigns leadership or leaves the ISR");
         if replica.leads() {
             history.withdrew(cause, state.watchdog.now);
         }

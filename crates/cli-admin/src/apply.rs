@@ -207,7 +207,7 @@ fn show(output: Output, plan: &Plan) {
     }
     plan.notes.iter().for_each(|note| output.note(note));
     if !plan.spared.is_empty() {
-        output.note(&format!("--prune spares {}", abbreviate(&plan.spared)));
+        output.note(&format!("--prune excludes {}", abbreviate(&plan.spared)));
     }
     if plan.unlisted > 0 {
         let count = counted(plan.unlisted, "item is", "items are");

@@ -151,7 +151,7 @@ fn advice(error: &Error) -> Option<&'static str> {
     let code = match error {
         _ if error.is_tls_failure() => {
             return Some(
-                "Check that the listener has TLS, that ssl.truststore.location has its current authority, and that its \
+                "Check that the listener has TLS, that ssl.truststore.location has its current CA, and that its \
                  certificate names this host and has not expired. It may also require ssl.keystore.location.",
             );
         }

@@ -61,7 +61,7 @@ fn send(method: &str, path: &str, body: Option<&Value>, right: &str) -> Result<V
     let trust = Properties::from_iter([("ssl.truststore.type", "PEM"), ("ssl.truststore.location", &authority)]);
     let limits = Limits { max_body_bytes: MAX_RESPONSE_BYTES, ..Limits::default() };
     let client = http::client(&url, &trust, Options { limits, uses_proxy: false, ..Options::default() })
-        .context("reading the API server's authority (KUBERNETES_CERTS_CA_FILE)")?;
+        .context("reading the API server's CA (KUBERNETES_CERTS_CA_FILE)")?;
     let authorization = format!("Bearer {token}");
     let format = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
     let mut headers = vec![("Authorization", &*authorization), ("Accept", "application/json")];

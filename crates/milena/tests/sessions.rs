@@ -65,7 +65,7 @@ fn run(server: &Server, line: &str) -> String {
 /// Removes the disk forecast of `doctor` and `cluster health`. The broker has one only after a second sample of its
 /// logs' sizes, which it takes sooner if other programs write to the disk.
 fn without_forecast(text: &str) -> String {
-    let start = r"; |\n +warning: \S+ on broker 1 has .+ of free space, and a floor of .+: ";
+    let start = r"; |\n +warning: \S+ on broker 1 has .+ of free space, and a minimum of .+: ";
     let forecast = format!(r"({start})(under )?\d+\.\d hours left at the current rate; growing: .+");
     regex_lite::Regex::new(&forecast).expect("a valid regex").replace(text, "").into_owned()
 }
@@ -164,5 +164,8 @@ fn the_cli_page_shows_the_real_console_output() {
     if std::env::var_os("UPDATE_SESSIONS").is_some() {
         std::fs::write(page(), &actual).expect("the page can be written");
     }
-    assert!(actual == documented, "docs/use/cli.md is out of date; regenerate it with UPDATE_SESSIONS=1:\n{differences}");
+    assert!(
+        actual == documented,
+        "docs/use/cli.md is out of date; regenerate it with UPDATE_SESSIONS=1:\n{differences}"
+    );
 }

@@ -115,7 +115,8 @@ impl ReactorLoad {
 
     pub(crate) fn collect(&mut self, out: &mut Exposition) {
         let (mut busy, mut total) = (Duration::ZERO, Duration::ZERO);
-        let mut family = out.counter("milena_reactor_busy_seconds_total", "Time that a reactor did not wait for work.");
+        let mut family =
+            out.counter("milena_reactor_busy_seconds_total", "Time that a network thread did not wait for work.");
         for (index, (started, runtime)) in self.reactors.iter().enumerate() {
             let own = runtime.worker_total_busy_duration(0);
             family.sample(&Labels::new("reactor", index), own.as_secs_f64());
@@ -124,7 +125,7 @@ impl ReactorLoad {
         // A runtime reports its work late, and a counter must not fall.
         self.idle = self.idle.max(total.saturating_sub(busy) / self.reactors.len().max(1) as u32);
         let name = "kafka_server_kafkarequesthandlerpool_requesthandleravgidlepercent_total";
-        out.counter(name, "Average idle time of the reactors, in ns.").value(self.idle.as_nanos());
+        out.counter(name, "Average idle time of the network threads, in ns.").value(self.idle.as_nanos());
         let before = self.window.advance(out.now, &(busy, total));
         let idle = (1.0 - (busy - before.0).div_duration_f64(total - before.1)).clamp(0.0, 1.0);
         // A reactor is both of Kafka's kinds of thread.
@@ -132,7 +133,7 @@ impl ReactorLoad {
             "kafka_network_socketserver_networkprocessoravgidlepercent",
             "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
         ] {
-            out.gauge(name, "Recent idle share of the reactors, from 0 to 1.").value(idle);
+            out.gauge(name, "Recent idle share of the network threads, from 0 to 1.").value(idle);
         }
     }
 }

@@ -73,7 +73,7 @@ impl Balancer {
         if self.first_reactor.advance(busy, now) >= self.spread_load {
             self.loaded_at = now;
             if !placement.is_spread.swap(true, Relaxed) {
-                tracing::debug!("spreading the connections over {} reactors", placement.reactors);
+                tracing::debug!("spreading the connections over {} network threads", placement.reactors);
             }
         }
     }
@@ -83,7 +83,7 @@ impl Balancer {
         if self.all_reactors.advance(busy, now) >= self.spread_load * LOW_LOAD_SHARE {
             self.loaded_at = now;
         } else if now - self.loaded_at >= GATHER_DELAY && placement.is_spread.swap(false, Relaxed) {
-            tracing::debug!("gathering the connections on one reactor");
+            tracing::debug!("gathering the connections on one network thread");
         }
     }
 }

@@ -204,7 +204,7 @@ impl Reports {
             let kind = &all[0].kind;
             let label = match all[0].condition() {
                 Some(Condition::Lost) => "COMMITTED RECORDS WERE LOST".to_owned(),
-                Some(Condition::Kept) => "replicas with *.cut files".to_owned(),
+                Some(Condition::Kept) => "replicas with quarantined records".to_owned(),
                 Some(Condition::DiskFull) => "replicas on a full disk".to_owned(),
                 Some(Condition::AwaitsSpace) => "replicas that wait for disk space".to_owned(),
                 Some(Condition::FutureTimestamp) => "replicas whose retention waits for a future timestamp".to_owned(),

@@ -79,7 +79,7 @@ impl DirectorySpace {
 impl fmt::Display for DirectorySpace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [free, floor] = [self.free, self.floor].map(HumanBytes);
-        write!(f, "{} on broker {} has {free} of free space, and a floor of {floor}", self.path, self.broker)?;
+        write!(f, "{} on broker {} has {free} of free space, and a minimum of {floor}", self.path, self.broker)?;
         self.forecast().map_or(Ok(()), |forecast| write!(f, ": {forecast}"))
     }
 }
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn the_line_names_the_directory_the_hours_and_the_topics() {
-        let line = "/d on broker 2 has 9 B of free space, and a floor of 5 B: 1.5 hours left at the current rate; growing: t (2.00 KiB/h)";
+        let line = "/d on broker 2 has 9 B of free space, and a minimum of 5 B: 1.5 hours left at the current rate; growing: t (2.00 KiB/h)";
         assert_eq!(space(9, 90).to_string(), line);
         assert!(space(9, 1).forecast().unwrap().starts_with("under 0.1 hours"));
         assert_eq!(space(9, 1 << 30).forecast(), None);

@@ -236,7 +236,7 @@ impl BackupWriter {
         let flaws = [
             damaged.first().map(|error| format!("backups cannot be read back: {error}")),
             schemas.err().map(|error| format!("backups may lack records of {SCHEMAS_TOPIC}: {error}")),
-            claims.err().map(|error| format!("a claim cannot be checked or written again: {error}")),
+            claims.err().map(|error| format!("an ownership marker cannot be checked or written again: {error}")),
             offsets.err().map(|error| format!("backups keep earlier offsets of some groups or partitions: {error}")),
         ];
         self.tolerate(flaws.into_iter().flatten().next())
@@ -276,7 +276,7 @@ impl BackupWriter {
             self.checked_claims += 1;
             let repaired = self.ownership.repair(topic_id, claim).await;
             if matches!(repaired, Ok(true)) {
-                tracing::warn!(%topic_id, "a claim was missing or damaged, and is written again");
+                tracing::warn!(%topic_id, "an ownership marker was missing or damaged, and is written again");
             } else {
                 intact += 1;
             }

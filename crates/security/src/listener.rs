@@ -168,7 +168,7 @@ impl SecuredListener {
         let connects = |client: &Tls, server| client.connect(server) == Some(Ok(()));
         let needs_old_peers = self.spec.target == Some(Target::Broker) && connects(&old, &old);
         if needs_old_peers && !(connects(&old, &new) && connects(&new, &old)) {
-            let reason = "brokers with the previous stores could not connect; first let all trust both authorities";
+            let reason = "brokers with the previous stores could not connect; first let all trust both CAs";
             return Err(properties.error(key_setting(&properties), reason));
         }
         Ok(())

@@ -63,7 +63,7 @@ enum StoreError {
     Unsupported(String),
     #[error("it has no {0}")]
     Missing(&'static str),
-    #[error("it has no certificate; import the authority's, and convert PKCS#7 to PEM first")]
+    #[error("it has no certificate; import that of the CA, and convert PKCS#7 to PEM first")]
     NoAuthority,
     #[error("the key is damaged or not supported; use RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519")]
     UnusableKey,

@@ -43,14 +43,14 @@ controllers:
 # Settings of all nodes, such as `num.partitions: 6`. They are visible in the pods' arguments, so put secrets in extraEnv.
 config: {}
 
-# Without caSecret, secret and certManager, the chart creates an authority in the Secret RELEASE-ca.
+# Without caSecret, secret and certManager, the chart creates a CA in the Secret RELEASE-ca.
 tls:
   enabled: true           # fixed
-  caSecret: ""            # an authority (tls.crt, tls.key) with which each pod issues its certificate
+  caSecret: ""            # a CA (tls.crt, tls.key) with which each pod issues its certificate
   secret: ""              # the certificate of all nodes (tls.crt, tls.key, ca.crt)
   certManager:
     issuerRef: {}         # name, kind and group of an issuer that fills ca.crt
-  extraAuthorities: ""    # PEM certificates that are also trusted, while you replace the authority
+  extraAuthorities: ""    # PEM certificates that are also trusted, while you replace the CA
   signerResources: {}     # of the container that renews a pod's certificate; by default 20m and 32Mi, also as limits
 
 # SCRAM for clients, certificates between nodes, and ACLs.
@@ -93,7 +93,7 @@ listeners: {}
 #    external: true              # on the services of `external` instead of the one inside Kubernetes
 #    firstNodePort: 31095        # only with NodePort. The bootstrap service has the one before
 #    clientCertificates:
-#      caSecret: apps-ca         # the clients' authority (ca.crt)
+#      caSecret: apps-ca         # the clients' CA (ca.crt)
 #      principalMappingRules: "" # by default the user is the whole subject
 #  sso:
 #    port: 9096
@@ -102,7 +102,7 @@ listeners: {}
 #      jwksUrl: https://login.example.com/keys
 #      audience: kafka
 #      userClaim: sub
-#      caSecret: ""              # the provider's authority (ca.crt), unless it is a public one
+#      caSecret: ""              # the provider's CA (ca.crt), unless it is a public one
 #      allowPasswords: false     # also accepts the SCRAM users
 
 # Sets broker.rack from a label of the Kubernetes node. It needs a ClusterRole.

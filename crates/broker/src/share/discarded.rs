@@ -13,7 +13,7 @@ pub(crate) struct DiscardedRecords(pub(super) Counter);
 
 impl Collector for DiscardedRecords {
     fn collect(&self, out: &mut Exposition) {
-        let help = "Records that share groups have given up, and that no dead-letter queue has.";
+        let help = "Records that share groups have discarded, and that no dead-letter queue has.";
         out.counter("milena_share_discarded_records_total", help).value(self.0.get());
     }
 }

@@ -167,7 +167,7 @@ fn check_factors(state: &ClusterState, moving: &[Reassignment], leaving: &[i32])
         if needed > remaining {
             bail!(
                 "topic {} has {needed} replicas, but the number of brokers would be {remaining}: keep more brokers, or \
-                 give up replicas with `milena cluster decommission ID --reduce-replicas`",
+                 remove replicas with `milena cluster decommission ID --reduce-replicas`",
                 topic.name
             );
         }

@@ -183,11 +183,11 @@ pub(super) fn setting(name: &str, value: &str) -> Value {
     }
 }
 
-/// The line with "complete as of".
+/// The line with the RPO, and the time up to which the copy is complete.
 pub(super) fn completeness(mirror: &MirrorReport, complete_as_of_ms: Option<i64>) -> String {
     let sync = SyncReport { complete_as_of_ms, ..mirror.sync.clone().unwrap_or_default() };
     let time = match sync.complete_as_of_ms.zip(sync.age_ms()) {
-        Some((ms, age_ms)) => format!("{}, {} s ago", time::format(ms), age_ms / 1000),
+        Some((ms, age_ms)) => format!("{}, an RPO of {} s", time::format(ms), age_ms / 1000),
         None => "an unknown time".to_owned(),
     };
     format!(

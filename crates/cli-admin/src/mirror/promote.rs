@@ -19,7 +19,7 @@ pub(super) struct Promote {
     /// Promotes only these topics; `*` stands for any text [default: the whole mirror]
     #[arg(long, value_name = "PATTERN", value_delimiter = ',', value_parser = topic_pattern)]
     topic: Vec<String>,
-    /// Fails over without the source: gives up the lag, and aborts the open transactions.
+    /// Fails over without the source: loses the records that are not copied yet, and aborts the open transactions.
     #[arg(long)]
     force: bool,
     /// Leaves this many offsets of each partition unused, for consumers that store their own and are ahead of the copy.

@@ -66,7 +66,7 @@ impl Rejoin {
             output.note(&format!("mirror {name} copies these topics already"));
         }
         if plan.partitions.iter().any(|partition| partition.given_up() > 0) {
-            output.note("the offsets that are given up move to *.cut files, which `milena doctor` lists");
+            output.note("the truncated records are quarantined in *.cut files, which `milena doctor` lists");
             output.note("read them with `milena log dump --print-data-log FILE`");
         }
         warn_of_effects(&plan, name, history);
@@ -97,7 +97,7 @@ fn warn_of_effects(plan: &Plan, mirror: &str, history: History) {
     let shared = listed(|partition| partition.shared.clone());
     if !shared.is_empty() {
         warn(&format!(
-            "a transaction spans the failover, so the offsets {shared} are given up too; the source also has any other \
+            "a transaction spans the failover, so the offsets {shared} are truncated too; the source also has any other \
              producers' records among them"
         ));
     }
@@ -105,7 +105,7 @@ fn warn_of_effects(plan: &Plan, mirror: &str, history: History) {
     if !doubted.is_empty() {
         warn(&format!(
             "the source has deleted its records from before the failover, so nothing shows which of the offsets {doubted} \
-             are stranded; they all stay here, and the export from COMMON-END has them all"
+             are unreplicated; they all stay here, and the export from COMMON-END has them all"
         ));
     }
     if plan.resumes_mirror {

@@ -111,7 +111,7 @@ fn protocol(properties: &Overrides) -> Protocol {
 pub(super) fn advice(error: &Error) -> Option<&'static str> {
     Some(match error {
         _ if error.is_tls_failure() => {
-            "Check that the listener has TLS, that ssl.truststore.location in --from-config has its authority, and that \
+            "Check that the listener has TLS, that ssl.truststore.location in --from-config has its CA, and that \
              its certificate names this host and has not expired. It may also require ssl.keystore.location."
         }
         Error::Connect { .. } => "Check the address in --from, and that the source is running.",

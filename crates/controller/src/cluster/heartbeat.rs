@@ -195,7 +195,7 @@ fn hand_over(view: View<'_>, broker: &Broker) -> Records {
     if !records.is_empty() {
         tracing::warn!(
             partitions = records.len(),
-            "Broker {} gives up its leaderships: all its peers find it slow",
+            "Broker {} resigns its leaderships: all its peers find it slow",
             broker.id
         );
     }

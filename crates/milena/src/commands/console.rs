@@ -32,7 +32,7 @@ pub struct Arguments {
     /// The path under which a proxy serves the console, such as /kafka; the proxy may keep it or strip it
     #[arg(long, value_name = "PATH", default_value = "/")]
     path_prefix: PathPrefix,
-    /// Let visitors switch between the clusters of these profiles, with the profiles' credentials
+    /// Let users switch between the clusters of these profiles, with the profiles' credentials
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with_all = ONE_CLUSTER_FLAGS)]
     profiles: Vec<String>,
     /// As --profiles, for every saved profile
@@ -41,7 +41,7 @@ pub struct Arguments {
     /// Reject every change to the cluster
     #[arg(long)]
     read_only: bool,
-    /// Make visitors log in with SASL, even if the client configs have credentials
+    /// Make users log in with SASL, even if the client configs have credentials
     #[arg(long)]
     login: bool,
     /// A host name under which browsers reach the console; localhost and IP addresses always work

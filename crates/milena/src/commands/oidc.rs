@@ -16,7 +16,7 @@ const SECRET_VARIABLE: &str = "MILENA_OIDC_CLIENT_SECRET";
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Single sign-on")]
 pub struct OidcArguments {
-    /// Let visitors log in at this OpenID Connect provider; the cluster gets their tokens with OAUTHBEARER
+    /// Let users log in at this OpenID Connect provider; the cluster gets their tokens with OAUTHBEARER
     #[arg(long = "oidc-issuer", value_name = "URL", requires = "oidc_client_id")]
     issuer: Option<String>,
     /// The console's client id at the provider
@@ -34,7 +34,7 @@ pub struct OidcArguments {
     /// The console's public URL, followed by /login/callback; by default the one that the browser uses
     #[arg(long, value_name = "URL", requires = "issuer", conflicts_with_all = ["profiles", "all_profiles"])]
     oidc_redirect_url: Option<String>,
-    /// A PEM file with the provider's authorities, in place of the system's
+    /// A PEM file with the provider's CAs, in place of the system's
     #[arg(long, value_name = "FILE", requires = "issuer")]
     oidc_ca_file: Option<String>,
 }

@@ -103,7 +103,7 @@ fn apply_prunes_no_policy_and_plans_no_protected_deletion() {
     apply("brokers: {default: {milena.policy.p.protect: true}}\ntopics: {new: {}}", 1, refusal);
     apply("brokers: {default: {milena.policy.p.protect: true, milena.policy.p.topics: [t, u*]}}", 0, "topics: t,u*");
     apply(&run(&server, "export"), 0, "no changes");
-    apply("brokers: {}", 0, "--prune spares milena.policy.p.protect");
+    apply("brokers: {}", 0, "--prune excludes milena.policy.p.protect");
     apply("brokers: {}\ntopics: {new: {}}", 1, refusal);
     apply("brokers: {default: {milena.policy.p.protect: false}}\ntopics: {new: {}}", 1, refusal);
     apply("brokers: {default: {milena.policy.p.topics: typo}}", 0, "these topics lose their protection: t");

@@ -40,7 +40,11 @@ impl Collector for Mirrors {
             ("milena_mirror_source_down", "1 while this broker cannot read the source.", all.down),
             ("milena_mirror_paused", "1 while the mirror is paused.", all.paused),
             ("milena_mirror_complete_age_seconds", "Since the records and group offsets were complete.", all.age),
-            ("milena_mirror_stranded_offsets", "Offsets that the source has taken after a promotion.", all.stranded),
+            (
+                "milena_mirror_stranded_offsets",
+                "Unreplicated offsets that the source has beyond a promotion.",
+                all.stranded,
+            ),
         ] {
             let mut family = if name.ends_with("_total") { out.counter(name, help) } else { out.gauge(name, help) };
             family.integers(samples.iter().map(|(labels, value)| (labels, *value)));

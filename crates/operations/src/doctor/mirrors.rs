@@ -106,7 +106,7 @@ impl<'a> MirrorCheck<'a> {
         if let Some(halted) = self.affected(|_, it| it.halt.clone()) {
             let advice = "A halted partition stays readable, and may be the last copy. `milena mirror promote MIRROR \
                           --topic TOPIC --force` keeps its records. `milena mirror rejoin MIRROR --topic TOPIC` follows \
-                          the source again, and first shows what that gives up.";
+                          the source again, and first shows what that truncates.";
             self.add(Level::Error, &format!("has halted in {halted}"), advice);
         }
         let skipped = |count: i64| (count > 0).then(|| format!("{count} in all"));
@@ -144,18 +144,17 @@ impl<'a> MirrorCheck<'a> {
     fn copying(&mut self, report: &Report) {
         let mirror = self.mirror;
         let age_ms = mirror.sync.as_ref().and_then(SyncReport::age_ms);
-        let age = age_ms.map_or_else(|| "an unknown time".to_owned(), |ms| format!("{} s ago", ms / 1000));
-        let complete = format!("complete as of {age}");
+        let rpo = age_ms.map_or_else(|| "an unknown RPO".to_owned(), |ms| format!("an RPO of {} s", ms / 1000));
         if mirror.settings.is_paused {
             let advice = "The source may delete records before they are copied. Run `milena mirror resume MIRROR \
                           --execute`.";
-            return self.add(Level::Warning, &format!("is paused, and {complete}"), advice);
+            return self.add(Level::Warning, &format!("is paused, and has {rpo}"), advice);
         }
         if let Some(problem) = mirror.source_problems.values().next() {
             let from = brokers(mirror.source_problems.keys());
             let advice = "The brokers retry. `milena mirror alter MIRROR` corrects the address or the login. If the source \
                           is lost, `milena mirror promote MIRROR --force` shows the cost of a failover.";
-            let message = format!("is {complete}, and {from} cannot read {}: {problem}", mirror.address());
+            let message = format!("has {rpo}, and {from} cannot read {}: {problem}", mirror.address());
             return self.add(Level::Error, &message, advice);
         }
         let failing =
@@ -166,7 +165,7 @@ impl<'a> MirrorCheck<'a> {
         }
         self.notices();
         let lag = report.lag_of(mirror).map_or_else(|| "unknown".to_owned(), |lag| lag.to_string());
-        let progress = format!("is {complete}; lag in offsets: {lag}");
+        let progress = format!("has {rpo}; lag in offsets: {lag}");
         if age_ms.is_none_or(|age| age > MAX_AGE_MS) {
             let cause = mirror.sync.as_ref().and_then(|sync| sync.held_back_by.as_ref());
             let cause = cause.map(|cause| format!("; held back: {cause}")).unwrap_or_default();

@@ -66,7 +66,7 @@ fn check_backups(reports: &RemoteReports, findings: &mut Findings) {
 
     if let Some(problem) = reports.backup_problem() {
         let advice = "A restore would lack the latest topics, offsets or schemas. The brokers retry; check the store, and \
-                      their rights below +milena/.";
+                      their permissions below +milena/.";
         findings.add(Level::Error, BACKUP_CHECK, problem, advice);
     } else if let Some(newest) = reports.newest_backup() {
         findings.ok(BACKUP_CHECK, format!("the newest is {} s old", newest.age_ms / 1000));

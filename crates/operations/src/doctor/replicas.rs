@@ -59,7 +59,7 @@ fn advice(condition: Option<Condition>) -> &'static str {
             "Their followers do not fetch. Check that the other brokers can connect to this broker's inter-broker listener."
         }
         Some(Condition::Lost) => {
-            "The log lacks these records, but a replica may keep them in *.cut files, which `milena log dump --print-data-log` \
+            "The log lacks these records, but a replica may have quarantined them in *.cut files, which `milena log dump --print-data-log` \
              prints. Produce them again from there, or from their source if it shows `isvalid: false`. In a compacted topic, \
              skip the keys that have a newer value. The report ends when the log start passes the offsets or, if they were \
              cut, when the files are deleted. A loss that has left neither damage nor a file is reported until the broker restarts."
@@ -73,7 +73,7 @@ fn advice(condition: Option<Condition>) -> &'static str {
         }
         Some(Condition::UncleanElection) => {
             "Records acknowledged before that epoch may be lost. Start any other replica that is down: one that has such \
-             records keeps them in *.cut files. Unless an operator requested the election or all replicas had crashed, \
+             records quarantines them in *.cut files. Unless an operator requested the election or all replicas had crashed, \
              review unclean.leader.election.enable. The report ends when that broker restarts."
         }
         None => "Run the `milena doctor` of that broker's release.",

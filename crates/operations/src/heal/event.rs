@@ -216,7 +216,7 @@ impl Unfit {
             Self::Cordoned => "has only cordoned or failed log directories",
             Self::FailedDirectory => "has a failed log directory",
             Self::UnknownSpace => "does not report its free space",
-            Self::Full => "would be over 80 % full or below twice its floor",
+            Self::Full => "would be over 80 % full or below twice its minimum free space",
         }
     }
 }

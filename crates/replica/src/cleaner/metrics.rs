@@ -47,7 +47,7 @@ impl Collector for Shared {
         for directory in self.storage.directories() {
             let count = uncleanable.iter().filter(|partition| partition.directory().id == directory.id).count();
             let labels = Labels::new("logDirectory", directory.absolute_path().display());
-            out.gauge(name, "Logs that compaction has given up on.").sample(&labels, count);
+            out.gauge(name, "Logs that cannot be compacted.").sample(&labels, count);
         }
 
         let last = self.metrics.lock();

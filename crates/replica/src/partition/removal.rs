@@ -207,12 +207,12 @@ impl Partition {
         let from = diverged.end.0;
         let to = if is_remote { offset } else { log.log_end_offset() };
         if diverged.fate() == Fate::ReportLost {
-            tracing::warn!(partition = %self, from, to = to.0, high_watermark = diverged.high_watermark.0, "the log is truncated below its high watermark: the records are kept in *.cut files");
+            tracing::warn!(partition = %self, from, to = to.0, high_watermark = diverged.high_watermark.0, "the log is truncated below its high watermark: the records are quarantined in *.cut files");
             self.repair().report_loss(to..diverged.high_watermark);
         } else if diverged.reason == Reason::Rejoin {
-            tracing::warn!(partition = %self, from, to = to.0, "the log is truncated to rejoin a mirror: the records are kept in *.cut files");
+            tracing::warn!(partition = %self, from, to = to.0, "the log is truncated to resync a mirror: the records are quarantined in *.cut files");
         } else {
-            tracing::warn!(partition = %self, from, to = to.0, "truncated records that may have been acknowledged: they are kept in *.cut files");
+            tracing::warn!(partition = %self, from, to = to.0, "truncated records that may have been acknowledged: they are quarantined in *.cut files");
         }
         Ok(())
     }

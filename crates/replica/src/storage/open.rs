@@ -394,7 +394,7 @@ impl Storage {
 
         if found_log.has_doubtful_start {
             log.keep_segments_below_start()?;
-            tracing::warn!(log = %found_log.path.display(), offset = log.log_start_offset().0, "the log starts at an offset that no other file confirms; any earlier segments are kept in *.cut files");
+            tracing::warn!(log = %found_log.path.display(), offset = log.log_start_offset().0, "the log starts at an offset that no other file confirms; any earlier segments are quarantined in *.cut files");
         }
         for damage in log.damage().filter(|damage| damage.kind.needs_records()) {
             tracing::error!(log = %found_log.path.display(), "{damage} are damaged; they will be repaired");

@@ -118,7 +118,10 @@ impl Collector for Storage {
             out.gauge("milena_log_directory_full", "1 while it rejects producers.")
                 .sample(&labels(), u64::from(report.is_full));
 
-            let mut left = out.gauge("milena_log_directory_time_left_seconds", "Until the floor, while its logs grow.");
+            let mut left = out.gauge(
+                "milena_log_directory_time_left_seconds",
+                "Time until the minimum free space is reached, while its logs grow.",
+            );
             if let Some(time) = report.time_left {
                 left.sample(&labels(), time.as_secs());
             }

@@ -110,5 +110,5 @@ fn one_config_change_cannot_replace_the_authority_between_brokers() {
         |name, authority| properties(&format!("{}|ssl.truststore.location=@{authority}.crt", identity(name)));
     let node = node("SSL", Some(Target::Broker), &settings("ec", "ca"));
     let error = node.validate(&settings("stranger", "other-ca"), &["listener.name.l.ssl.keystore.key"]).unwrap_err();
-    assert!(error.reason.contains("trust both authorities"), "{error}");
+    assert!(error.reason.contains("trust both CAs"), "{error}");
 }

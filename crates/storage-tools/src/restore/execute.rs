@@ -149,7 +149,7 @@ pub(crate) async fn claim(plan: &mut TopicPlan, bucket: &Bucket, is_complete: bo
         ..plan.claim.clone()
     };
     match retry(bucket.patience, async |_| bucket.ownership.add(plan.topic.id, &claim).await).await {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => bail!("another restore has just claimed it"),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => bail!("another restore has just taken it over"),
         result => result.context("recording its owner"),
     }
 }

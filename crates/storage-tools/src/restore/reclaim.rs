@@ -34,7 +34,7 @@ pub(crate) async fn plan(arguments: &Arguments, bucket: &Bucket, target: &Target
         examine(topic, bucket, target).await.unwrap_or_else(|error| topic.fail(&error));
     }
     if !arguments.force {
-        let refusal = "another cluster has claimed these topics; stop it, and pass --force to take them back";
+        let refusal = "another cluster owns these topics; stop it, and pass --force to take them back";
         plan.refusals.insert(refusal.to_owned());
     }
     Ok(Some(plan))
@@ -83,7 +83,7 @@ async fn examine(plan: &mut TopicPlan, bucket: &Bucket, target: &Target<'_>) -> 
     }
     if let count @ 1.. = abandoned.difference(&plan.claim.abandoned).count() {
         let segments = counted(count as u64, "segment", "segments");
-        plan.warnings.push(format!("the other cluster has added {segments}, whose records are given up"));
+        plan.warnings.push(format!("the other cluster has added {segments}, whose records are discarded"));
     }
     plan.claim.abandoned = abandoned;
     Ok(())

@@ -147,7 +147,7 @@ fn action(topic: &TopicPlan) -> &'static str {
 fn not_restored(plan: &Plan, output: Output) -> Vec<String> {
     if plan.reclaims() {
         return vec![
-            "what clients wrote to the other cluster; a run that takes topics back changes only their claims"
+            "what clients wrote to the other cluster; a run that takes topics back changes only their ownership markers"
                 .to_owned(),
         ];
     }

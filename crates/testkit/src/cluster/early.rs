@@ -24,7 +24,7 @@ impl EarlyStep {
             Self::Silent => format!("Broker {broker} is silent"),
             Self::Slow => format!("Broker {broker} is slow"),
             Self::Fenced => format!("Fencing broker {broker} early"),
-            Self::Demoted => format!("Broker {broker} gives up its leaderships"),
+            Self::Demoted => format!("Broker {broker} resigns its leaderships"),
         }
     }
 }

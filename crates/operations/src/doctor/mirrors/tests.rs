@@ -3,7 +3,7 @@ use milena_protocol::Uuid;
 use super::*;
 use crate::mirror::Mirror;
 
-const HEALTHY: &str = "ok: m is complete as of 2 s ago; lag in offsets: 6";
+const HEALTHY: &str = "ok: m has an RPO of 2 s; lag in offsets: 6";
 
 /// The findings for the mirror `m` of the topic `t`, which is healthy before `change`.
 fn found(state: &str, change: impl FnOnce(&mut MirrorReport, &mut TopicReport)) -> Vec<String> {
@@ -41,13 +41,13 @@ fn an_old_or_unknown_complete_time_is_a_warning_and_an_unknown_lag_is_not_zero()
             sync.held_back_by = Some("t-1".into());
         })
     };
-    assert_eq!(at(300_000), ["ok: m is complete as of 300 s ago; lag in offsets: 6"]);
-    assert_eq!(at(300_001), ["warning: m is complete as of 300 s ago; lag in offsets: 6; held back: t-1"]);
+    assert_eq!(at(300_000), ["ok: m has an RPO of 300 s; lag in offsets: 6"]);
+    assert_eq!(at(300_001), ["warning: m has an RPO of 300 s; lag in offsets: 6; held back: t-1"]);
     let unknown = found("copying", |mirror, topic| {
         mirror.sync = None;
         topic.partitions[1].is_current = false;
     });
-    assert_eq!(unknown, ["warning: m is complete as of an unknown time; lag in offsets: unknown"]);
+    assert_eq!(unknown, ["warning: m has an unknown RPO; lag in offsets: unknown"]);
 }
 
 #[test]
@@ -74,10 +74,10 @@ fn a_lost_source_is_an_error_unless_the_mirror_is_paused_or_promoted() {
             mirror.settings.is_paused = is_paused;
         })
     };
-    let error = ["error: m is complete as of 2 s ago, and broker 2 cannot read old:1: refused"];
+    let error = ["error: m has an RPO of 2 s, and broker 2 cannot read old:1: refused"];
     assert_eq!(lines(&lost("following", false)), error);
     assert_eq!(lines(&Report { topics: BTreeMap::new(), ..lost("following", false) }), error);
-    assert_eq!(lines(&lost("following", true)), ["warning: m is paused, and complete as of 2 s ago"]);
+    assert_eq!(lines(&lost("following", true)), ["warning: m is paused, and has an RPO of 2 s"]);
     assert_eq!(lines(&lost("promoted", false)), ["note: m is promoted"]);
 }
 

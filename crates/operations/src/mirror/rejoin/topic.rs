@@ -312,7 +312,7 @@ impl Rejoined<'_> {
         let affected = abbreviate(plans.iter().filter(is_affected).map(|plan| &plan.partition));
         let remedy = "save its records with `milena consume`, and delete it here, so that it is copied anew";
         Ok((!affected.is_empty())
-            .then(|| format!("topic {} would give up remote segments in {affected}; {remedy}", self.name())))
+            .then(|| format!("topic {} would truncate remote segments in {affected}; {remedy}", self.name())))
     }
 
     /// `None` if the topic follows the source already as the operator wants it.

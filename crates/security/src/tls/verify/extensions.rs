@@ -13,7 +13,7 @@ use crate::certificate::{Certificate, host};
 use crate::tls::errors::rejection;
 
 const OUTSIDE_CONSTRAINTS: &str =
-    "is outside the name constraints of its authority; issue it again with a permitted alternative name";
+    "is outside the name constraints of its CA; issue it again with a permitted alternative name";
 
 /// `problem` continues a sentence that starts with the subject.
 pub(super) fn require(holds: bool, certificate: &Certificate, problem: &str) -> Result<(), Error> {
@@ -61,7 +61,7 @@ pub(super) fn check_path(path: &[&Certificate], root: &Certificate) -> Result<()
 /// other identities.
 fn check_authority(issuer: &Certificate, x509: &X509Certificate<'_>) -> Result<(), Error> {
     let can_sign = x509.key_usage().is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()));
-    let problem = "is not an authority (UnknownIssuer); an issuer needs CA:TRUE, and keyCertSign in any key usage";
+    let problem = "is not a CA (UnknownIssuer); an issuer needs CA:TRUE, and keyCertSign in any key usage";
     let is_old_root = x509.version.0 < X509Version::V3.0 && issuer.names_issuer(issuer);
     require(is_old_root || (x509.is_ca() && can_sign), issuer, problem)
 }

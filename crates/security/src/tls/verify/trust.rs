@@ -168,7 +168,7 @@ fn chain_error(error: webpki::Error, peer: &Certificate, sent: &[Certificate]) -
     };
     let Certificate { subject, issuer, .. } = peer;
     rejection(format!(
-        "the chain of {subject:?} cannot be validated through an intermediate authority: {cause}; issue the \
-         certificates again, or add {issuer:?} to the trust store if it is your authority"
+        "the chain of {subject:?} cannot be validated through an intermediate CA: {cause}; issue the \
+         certificates again, or add {issuer:?} to the trust store if it is your CA"
     ))
 }

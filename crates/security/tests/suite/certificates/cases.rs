@@ -186,7 +186,7 @@ fn authorities() -> Vec<Case> {
     for (name, issuer, if_trusted, if_sent) in [
         ("no basic constraints", bare(), Rejected, Rejected),
         ("no CA flag", bare().with(BASIC_CONSTRAINTS, true, &sequence(&[])), Rejected, Rejected),
-        ("version 1", Template { version: 1, ..bare() }, OnlyJava("is not an authority"), Rejected),
+        ("version 1", Template { version: 1, ..bare() }, OnlyJava("is not a CA"), Rejected),
         ("an expired period", Template { years: [2020, 2021], ..intermediate() }, Accepted, Rejected),
         ("keyCertSign", with(KEY_USAGE, true, &bits(&[0x04])), Accepted, Accepted),
         ("no keyCertSign", with(KEY_USAGE, false, &bits(&[0x82])), Rejected, Rejected),

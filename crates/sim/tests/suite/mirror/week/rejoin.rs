@@ -11,7 +11,7 @@ use crate::mirror::operator::TIMEOUT;
 
 /// The source's retention may remove further records between a plan and its execution.
 const MAX_PLANS: usize = 3;
-const REMOTE_CUT: &str = "would give up remote segments";
+const REMOTE_CUT: &str = "would truncate remote segments";
 const KEEP_FLAG: &str = "--keep-history";
 const DELETE_FLAG: &str = "--delete-history";
 
