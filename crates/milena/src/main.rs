@@ -14,6 +14,8 @@ mod commands {
 }
 mod kubernetes;
 mod node_failure;
+#[cfg(test)]
+mod reference;
 mod tools;
 
 use std::process::ExitCode;

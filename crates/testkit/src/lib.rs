@@ -9,6 +9,7 @@ pub mod cache;
 pub mod client;
 pub mod cluster;
 pub mod differential;
+pub mod generated;
 pub mod history;
 pub mod hostile;
 pub mod objects;

@@ -193,6 +193,18 @@ async fn a_stopped_container_restarts_on_its_data_directory() {
     assert!(image.path("data/meta.properties").exists());
 }
 
+#[test]
+fn the_variables_of_the_manual_start_a_container() {
+    let page = fs::read_to_string(milena_testkit::cache::repository().join("docs/start/docker.md")).unwrap();
+    let page = on_free_ports(&page);
+    let variables = page.split("-e ").skip(1).filter_map(|rest| rest.split_whitespace().next()?.split_once('='));
+
+    let image = Image::new();
+    let running = Running::start(image.run().envs(variables.filter(|(name, _)| *name != "KAFKA_LOG_DIRS")));
+    assert!(running.is_ready(), "{:?}", running.lines);
+    running.stop();
+}
+
 #[tokio::test]
 async fn a_mounted_file_supplies_the_settings_that_the_environment_omits() {
     let image = Image::new();

@@ -19,6 +19,7 @@ mod joining;
 mod kafka_storage;
 mod lag;
 mod local_cluster;
+mod manual;
 mod membership;
 mod metadata_shell;
 mod mirroring;
@@ -361,20 +362,6 @@ fn common_mistakes_get_a_helpful_message() {
         let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
         assert!(output.status.code() == Some(code) && text.contains(hint), "{line}: {}: {text}", output.status);
     }
-}
-
-#[test]
-fn the_manuals_config_can_be_formatted_and_passes_doctor() {
-    let page = std::fs::read_to_string(milena_testkit::cache::repository().join("docs/start/install.md")).unwrap();
-    let (_, rest) = page.split_once("```properties\n").expect("a file");
-    let dir = tempfile::tempdir().expect("a directory");
-    std::fs::write(dir.path().join("f"), rest.split_once("```").expect("a closing fence").0)
-        .expect("the file is written");
-    let run = |line: &str| isolated(binary()).args(line.split(' ')).current_dir(&dir).output().expect("milena runs");
-    assert!(run("storage format --config f --standalone").status.success());
-    let text = String::from_utf8(run("doctor --config f").stdout).expect("UTF-8");
-    let settings: Vec<_> = text.lines().filter(|line| line.contains(" settings ")).collect();
-    assert!(matches!(settings[..], [only] if only.starts_with("ok")), "{text}");
 }
 
 #[test]
