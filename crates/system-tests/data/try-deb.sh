@@ -20,6 +20,7 @@ stop() {
 has_the_record() { [ "$(milena consume greetings --group "$1" --from beginning --exit)" = hello ]; }
 
 dpkg --install /milena.deb
+dpkg-deb --info /milena.deb md5sums | (cd / && md5sum --check --quiet)
 test -f /usr/share/man/man1/milena.1.gz
 bash /usr/share/bash-completion/completions/milena
 test -f /usr/share/doc/milena/deploy/alerts.yaml

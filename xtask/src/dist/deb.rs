@@ -40,6 +40,7 @@ pub(super) fn build(arch: Arch, archive: &Path, out: &Path) -> Result<()> {
             unit[unit.find("[Unit]").unwrap_or(0)..].replace("/usr/local/bin/milena", "/usr/bin/milena")
         })?;
     }
+    write_md5sums(root)?;
     let usage = system::output(Command::new("du").args(["-sk", "--apparent-size"]).current_dir(root))?;
     let kib = usage.trim_end_matches(['\t', '.']);
     edit(&root.join("DEBIAN/control"), |fields| {
@@ -48,6 +49,17 @@ pub(super) fn build(arch: Arch, archive: &Path, out: &Path) -> Result<()> {
     system::run(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(root))?;
     // Debian 10 cannot read zstd, which is Ubuntu's default.
     system::run(Command::new("dpkg-deb").args(["--root-owner-group", "-Zxz", "--build"]).arg(root).arg(out))
+}
+
+/// For `dpkg --verify`. It has the checksums of the configuration files elsewhere.
+fn write_md5sums(root: &Path) -> Result<()> {
+    let mut find = Command::new("find");
+    find.args(["lib", "usr", "-type", "f", "-exec", "md5sum", "{}", "+"]).current_dir(root);
+    let sums = system::output(&mut find)?;
+
+    let mut lines: Vec<_> = sums.lines().collect();
+    lines.sort_by_key(|line| line.split_once(' ').map(|(_, path)| path));
+    Ok(fs::write(root.join("DEBIAN/md5sums"), lines.join("\n") + "\n")?)
 }
 
 fn edit(path: &Path, change: impl FnOnce(&str) -> String) -> Result<()> {

@@ -22,6 +22,15 @@ pub fn run(Arguments { dir }: &Arguments, definition: clap::Command) -> Result<E
 }
 
 fn write_pages(command: &clap::Command, dir: &Path) -> std::io::Result<()> {
-    clap_mangen::Man::new(command.clone()).source(concat!("milena ", env!("CARGO_PKG_VERSION"))).generate_to(dir)?;
+    let page = clap_mangen::Man::new(command.clone().override_usage(synopsis(command)));
+    page.source(concat!("milena ", env!("CARGO_PKG_VERSION"))).generate_to(dir)?;
     command.get_subcommands().filter(|it| !it.is_hide_set()).try_for_each(|it| write_pages(it, dir))
+}
+
+/// The usage of `--help` with its options spelled out. The library's own synopsis leaves out their values.
+fn synopsis(command: &clap::Command) -> String {
+    let usage = command.clone().render_usage().to_string().replace("Usage: ", "");
+    let options = command.get_arguments().filter(|it| !it.is_positional() && !it.is_hide_set());
+    let optional: Vec<_> = options.filter(|it| !usage.contains(&it.to_string())).map(|it| format!("[{it}]")).collect();
+    usage.replace("[OPTIONS]", &optional.join(" "))
 }
