@@ -155,6 +155,12 @@ fn advice(error: &Error) -> Option<&'static str> {
                  certificate names this host and has not expired. It may also require ssl.keystore.location.",
             );
         }
+        _ if error.to_string().contains("the listener uses TLS") => {
+            return Some(
+                "Pass --command-config a file with security.protocol=SSL or SASL_SSL, such as the admin.properties of \
+                 `milena start --secure`.",
+            );
+        }
         Error::Connect { .. } => {
             return Some(
                 "Is a broker running there? Start one with `milena start`, or set another address with \

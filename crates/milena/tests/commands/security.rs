@@ -138,7 +138,8 @@ fn scram_users_are_created_changed_and_deleted() {
     logs_in("SCRAM-SHA-512", "e-secret", 1);
     assert_output(&server, &format!("user delete eve {admin}"), 4, "does not exist");
     assert_output(&server, &format!("user list {}", files.login("PLAIN", "other", "o-secret")), 1, "Invalid username");
-    assert_output(&server, "user list", 3, "the listener uses TLS");
+    assert_output(&server, "user list", 3, "was lost: the listener uses TLS");
+    assert_output(&server, "user list", 3, "\n  Pass --command-config");
     assert!(!node.log().contains("-secret") && !node.log().contains("without effect"));
 }
 

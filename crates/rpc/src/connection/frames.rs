@@ -4,9 +4,9 @@
 //! allocating fresh memory for each response would cost more than the copy from the socket.
 
 use std::collections::VecDeque;
-use std::io;
 use std::pin::pin;
 use std::task::{Context, Poll};
+use std::{fmt, io};
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::AsyncReadExt;
@@ -42,16 +42,19 @@ pub(crate) struct FrameReader {
 
 /// A response size that is negative or exceeds the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("invalid response size of {size} bytes; the limit is {max} (receive.message.max.bytes){}", self.hint())]
 pub(crate) struct InvalidFrameSize {
     size: i32,
     max: usize,
 }
 
-impl InvalidFrameSize {
-    fn hint(&self) -> &'static str {
-        let is_tls_alert = matches!(self.size.to_be_bytes(), [0x15, 3, ..]);
-        if is_tls_alert { "; the listener uses TLS, so check security.protocol" } else { "" }
+impl fmt::Display for InvalidFrameSize {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { size, max } = self;
+        match size.to_be_bytes() {
+            // These are the first bytes of a TLS alert, and no size.
+            [0x15, 3, ..] => f.write_str("the listener uses TLS, and this client does not; check security.protocol"),
+            _ => write!(f, "invalid response size of {size} bytes; the limit is {max} (receive.message.max.bytes)"),
+        }
     }
 }
 
