@@ -519,6 +519,7 @@ impl Components {
 
     /// Stops everything that reads or writes logs. Queued fsyncs finish first.
     async fn stop_log_work(&mut self) {
+        self.storage.stop_retention();
         self.mirrors.stop().await;
         self.fetchers.stop().await;
         // No marker may follow the relay's last uploads.

@@ -4,6 +4,7 @@
 pub(crate) mod tiered;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use milena_config::mirror::Retention;
 use milena_io::background;
@@ -12,6 +13,18 @@ use milena_types::Condition;
 
 use crate::partition::Partition;
 use crate::storage::Storage;
+
+impl Storage {
+    /// Lets retention skip the remaining logs, so that a shutdown does not wait for its pass over all of them. The next
+    /// start takes them up.
+    pub fn stop_retention(&self) {
+        self.is_retention_stopped.store(true, Ordering::Relaxed);
+    }
+
+    fn applies_retention(&self) -> bool {
+        !self.is_retention_stopped.load(Ordering::Relaxed)
+    }
+}
 
 /// Removes the oldest segments that are due from a partition's log. Their files are deleted after
 /// `file.delete.delay.ms`.
@@ -24,7 +37,7 @@ use crate::storage::Storage;
 pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage) -> Result<DueSegments, LogError> {
     background::yield_if_due();
     let now_ms = storage.env().now_ms();
-    if partition.is_retired() || partition.log().is_poisoned() {
+    if !storage.applies_retention() || partition.is_retired() || partition.log().is_poisoned() {
         return Ok(DueSegments::default());
     }
     roll_deleted_mirror(partition, storage);

@@ -90,6 +90,8 @@ pub struct Storage {
     has_stale_checkpoints: AtomicBool,
     /// `milena.log.flush.lag.ms` is above 0.
     pub(crate) flushes_in_background: AtomicBool,
+    /// See [`Storage::stop_retention`].
+    pub(crate) is_retention_stopped: AtomicBool,
     /// The lock on the metadata directory, if that is not one of the log directories.
     metadata: Option<LogDirectory>,
 }

@@ -238,3 +238,22 @@ fn work_on_ten_times_the_partitions_costs_at_most_twelve_times_as_much() {
 fn work_on_one_partition_visits_no_idle_one() {
     compare(|size| (1, size), |few, many| (many.visits, many.disk_calls) == (few.visits, few.disk_calls));
 }
+
+#[test]
+fn a_shutdown_waits_for_the_retention_of_no_further_log() {
+    for settings in [settings, tiered_settings].map(|settings| settings(&[("retention.bytes", "1")])) {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        tokio::task::LocalSet::new().block_on(&runtime, async {
+            let node = Node::new();
+            let partitions = node.add("t", 2, &settings);
+            let pass = partitions.iter().inspect(|partition| {
+                if partition.index == 1 {
+                    node.work.storage.stop_retention();
+                }
+            });
+
+            node.work.delete_old_segments(pass);
+            assert_eq!(partitions[1].log_start_offset(), Offset::ZERO);
+        });
+    }
+}

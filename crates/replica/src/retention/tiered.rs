@@ -18,7 +18,7 @@ use crate::storage::Storage;
 /// partitions share one checkpoint.
 pub(crate) fn delete_old_segments(partitions: &[&Arc<Partition>], storage: &Storage, replicas: &Replicas) {
     let mut expiries = Vec::new();
-    for &partition in partitions.iter().filter(|partition| may_delete(partition)) {
+    for &partition in partitions.iter().filter(|partition| storage.applies_retention() && may_delete(partition)) {
         roll_deleted_mirror(partition, storage);
         expiries.push((partition, ok_or_log(partition, expire(partition, storage))));
     }
@@ -27,7 +27,7 @@ pub(crate) fn delete_old_segments(partitions: &[&Arc<Partition>], storage: &Stor
     let is_checkpointed =
         checkpoint_starts(&Vec::from_iter(advanced.map(|(partition, _)| *partition)), storage, replicas);
 
-    for (partition, expiry) in expiries {
+    for (partition, expiry) in expiries.into_iter().take_while(|_| storage.applies_retention()) {
         if let Some(Expiry { due, new_start: Some(start) }) = expiry.as_ref().filter(|_| is_checkpointed)
             && ok_or_log(partition, remove_below(partition, storage, *start)).is_some()
         {

@@ -52,6 +52,7 @@ impl Storage {
             checkpoints: super::Checkpoints::default(),
             has_stale_checkpoints: false.into(),
             flushes_in_background: false.into(),
+            is_retention_stopped: false.into(),
             metadata: None,
         };
 
