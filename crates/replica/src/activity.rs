@@ -129,7 +129,7 @@ impl TrackedLog {
     #[inline]
     pub(crate) fn observe(&self) -> MutexGuard<'_, Log> {
         #[cfg(test)]
-        crate::testing::visits::note();
+        crate::visits::note();
         self.mutex.try_lock().unwrap_or_else(|| self.wait_for_lock())
     }
 

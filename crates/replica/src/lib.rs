@@ -26,3 +26,5 @@ pub mod storage;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod topic;
+#[cfg(test)]
+mod visits;

@@ -76,7 +76,7 @@ impl HostedTopic {
     pub fn partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
         self.partitions.iter().filter_map(|hosted| {
             #[cfg(test)]
-            crate::testing::visits::note();
+            crate::visits::note();
             if let HostedPartition::Online(partition) = hosted { Some(partition) } else { None }
         })
     }

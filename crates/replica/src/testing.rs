@@ -2,5 +2,3 @@
 
 pub mod image;
 pub mod partitions;
-#[cfg(test)]
-pub(crate) mod visits;

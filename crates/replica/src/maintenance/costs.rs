@@ -20,7 +20,7 @@ use crate::settings::PartitionSettings;
 use crate::storage::{AssignedReplica, MoveRequest, TruncationRequest};
 use crate::testing::image::id;
 use crate::testing::partitions::{NODE, led_by, settings, tiered_settings};
-use crate::testing::visits;
+use crate::visits;
 
 const SIZES: [i32; 2] = [10, 100];
 
