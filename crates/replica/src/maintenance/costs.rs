@@ -43,7 +43,8 @@ type Action = fn(&mut Node, &[Arc<Partition>]);
 
 impl Node {
     fn new() -> Self {
-        let (disk, clock) = (SimDisk::new(0), Arc::new(SimClock::new(0)));
+        let disk = SimDisk::new(0);
+        let clock = Arc::new(SimClock::new(0));
         let env = Env::simulated(clock.clone(), Arc::new(disk.clone()), 0);
         let directories = vec![("/a".into(), Ok(id(101))), ("/b".into(), Ok(id(102)))];
         let storage = Storage::lock(&env, NODE, directories, Path::new("/a")).unwrap();
@@ -63,7 +64,9 @@ impl Node {
     fn add(&self, name: &str, count: i32, settings: &Arc<PartitionSettings>) -> Vec<Arc<Partition>> {
         let topic = Arc::new(TopicIdentity { name: name.into(), id: id(name.len() as u8) });
         let partitions = Vec::from_iter((0..count).map(|index| {
-            let (topic, settings, leadership) = (Arc::clone(&topic), Arc::clone(settings), led_by(1, 0, &[1]));
+            let topic = Arc::clone(&topic);
+            let settings = Arc::clone(settings);
+            let leadership = led_by(1, 0, &[1]);
             let replica = AssignedReplica { topic, index, leadership, settings, directory: id(101) };
             self.work.storage.create_or_open(&self.work.replicas, &replica).unwrap()
         }));
@@ -92,7 +95,9 @@ impl Node {
     /// The cost of an action on idle partitions, and of the periodic tasks after it.
     fn cost(&mut self, action: Action, partitions: &[Arc<Partition>]) -> Cost {
         self.pass_time();
-        let (visits, disk_calls, bytes_written) = (visits::count(), self.disk.steps(), self.disk.bytes_written());
+        let visits = visits::count();
+        let disk_calls = self.disk.steps();
+        let bytes_written = self.disk.bytes_written();
         action(self, partitions);
         self.pass_time();
         Cost {

@@ -252,7 +252,8 @@ fn a_log_that_was_closed_early_before_its_first_record_is_closed_early_again() {
     let broker = Broker::new(MANY, 0);
     let topic = Arc::new(TopicIdentity { name: "new".into(), id: id(3) });
     let empty = Vec::from_iter((0..MANY).map(|index| {
-        let (topic, leadership) = (Arc::clone(&topic), led_by(1, 0, &[1]));
+        let topic = Arc::clone(&topic);
+        let leadership = led_by(1, 0, &[1]);
         let replica = AssignedReplica { topic, index, leadership, settings: settings(&[]), directory: id(102) };
         Arc::new(broker.storage.create(&replica).unwrap())
     }));
