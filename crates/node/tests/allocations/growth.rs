@@ -1,10 +1,11 @@
 //! Clients that have left must leak no memory. Live bytes are counted exactly, so a short run is enough.
 
+use anyhow::ensure;
 use milena_testkit::batch::{Batch, Codec};
 use milena_testkit::client::RawClient;
 use milena_testkit::ready;
 use milena_testkit::requests::{Fetch, Produce};
-use milena_testkit::wait::wait_until;
+use milena_testkit::wait::{wait_for, wait_until};
 use serde_json::{Value, json};
 use stats_alloc::Region;
 
@@ -17,6 +18,7 @@ use crate::{MEMORY, TIME, alone};
 const WARM_UP: usize = 130;
 const LIVES: usize = 60;
 /// Maximum average growth per lifecycle, in bytes. Each adds records to internal topics, which have index entries.
+/// Its partitions also stay listed as active until a periodic task, which does not run here, forgets them.
 const MAX_BYTES: isize = 256;
 
 /// Sends a request that must succeed.
@@ -117,9 +119,14 @@ fn applications_that_come_and_go_leave_nothing_in_memory() {
     lives(WARM_UP);
     let region = Region::new(MEMORY);
     lives(LIVES);
-    let change = region.change();
-    let grown = change.bytes_allocated as isize - change.bytes_deallocated as isize;
-    let objects = change.allocations as isize - change.deallocations as isize;
-    println!("{grown} bytes in {objects} objects after {LIVES} lives");
-    assert!(grown < MAX_BYTES * LIVES as isize, "{grown} bytes in {objects} objects after {LIVES} lives");
+
+    // A background task holds up to 12 KB while it runs. A leak would stay.
+    wait_for("the release of the memory", || {
+        let change = region.change();
+        let grown = change.bytes_allocated as isize - change.bytes_deallocated as isize;
+        let objects = change.allocations as isize - change.deallocations as isize;
+        ensure!(grown < MAX_BYTES * LIVES as isize, "{grown} bytes in {objects} objects after {LIVES} lives");
+        Ok(())
+    })
+    .unwrap();
 }
