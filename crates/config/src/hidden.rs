@@ -8,7 +8,7 @@ use crate::broker_key::{definition_of, is_security, listener_base, overlay, syno
 use crate::definition::ConfigType;
 use crate::value::Value;
 
-/// A static setting, and the dynamic config that hides it. It holds no secret.
+/// A static setting, and the dynamic config that overrides it. It holds no secret.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HiddenSetting {
     /// The name of the static setting.
@@ -27,9 +27,9 @@ impl fmt::Display for HiddenSetting {
         let scope = if *is_per_broker { "the broker's dynamic config" } else { "the cluster's dynamic default" };
         match values {
             Some((hidden, value)) => {
-                write!(f, "the static {name}={hidden} is hidden by {scope} {dynamic_name}={value}")
+                write!(f, "the static {name}={hidden} is overridden by {scope} {dynamic_name}={value}")
             }
-            None => write!(f, "the static {name} is hidden by {scope} {dynamic_name}"),
+            None => write!(f, "the static {name} is overridden by {scope} {dynamic_name}"),
         }
     }
 }
@@ -114,10 +114,10 @@ mod tests {
     fn a_hidden_value_is_reported_without_secrets() {
         for (statics, default, broker, expected) in [
             ("min.insync.replicas=2", "min.insync.replicas=1", "", "set broker default min.insync.replicas=2`"),
-            ("log.retention.hours=1", "log.retention.ms=1", "", "hours=1 is hidden by the cluster's"),
+            ("log.retention.hours=1", "log.retention.ms=1", "", "hours=1 is overridden by the cluster's"),
             ("num.io.threads=4", "num.io.threads=4", "num.io.threads=8", "unset broker 7 num.io.threads`"),
-            ("ssl.key.password=secret1", "", "listener.name.a.ssl.key.password=secret2", "password is hidden"),
-            ("plugin.key=secret1", "plugin.key=secret2", "", "plugin.key is hidden"),
+            ("ssl.key.password=secret1", "", "listener.name.a.ssl.key.password=secret2", "password is overridden"),
+            ("plugin.key=secret1", "plugin.key=secret2", "", "plugin.key is overridden"),
         ] {
             let text = found(statics, default, broker);
             assert!(text.contains(expected) && !text.contains("secret"), "{text}");

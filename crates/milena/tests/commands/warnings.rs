@@ -36,7 +36,7 @@ fn an_acl_that_cannot_match_gets_a_warning_from_each_command_the_node_and_doctor
 
 #[test]
 fn a_hidden_static_setting_gets_a_warning_at_the_start_and_in_doctor() {
-    const WARNING: &str = "min.insync.replicas=2 is hidden by the cluster's dynamic default min.insync.replicas=1";
+    const WARNING: &str = "min.insync.replicas=2 is overridden by the cluster's dynamic default min.insync.replicas=1";
     let dir = tempfile::tempdir().unwrap();
     let address = format!("127.0.0.1:{}", ports::free());
     let server = at(&address);
@@ -44,7 +44,7 @@ fn a_hidden_static_setting_gets_a_warning_at_the_start_and_in_doctor() {
         Process::spawn(dir.path(), &format!("--listen {address} --override min.insync.replicas={count}")).ready()
     };
     let node = start(1);
-    assert!(!(node.log() + &outcome(&server, "doctor").1).contains("is hidden"));
+    assert!(!(node.log() + &outcome(&server, "doctor").1).contains("is overridden"));
     node.stop();
 
     let mut local = command(&server, "doctor --data-dir milena-data");
@@ -56,7 +56,7 @@ fn a_hidden_static_setting_gets_a_warning_at_the_start_and_in_doctor() {
     let remedy = report.split_once(WARNING).expect(&report).1.split('`').nth(1).unwrap();
     run(&server, remedy.strip_prefix("milena ").unwrap());
     await_output(&server, "export --only configs", 0, "min.insync.replicas: 2");
-    wait_until("the warning to end", || !outcome(&server, "doctor").1.contains("is hidden"));
+    wait_until("the warning to end", || !outcome(&server, "doctor").1.contains("is overridden"));
 }
 
 #[test]
