@@ -169,12 +169,4 @@ mod tests {
             assert!(before.contains(&format!("- `{key}`")) && !without_effect.contains(key), "{key}");
         }
     }
-
-    #[test]
-    fn the_committed_page_is_current() {
-        let committed =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md"))
-                .unwrap();
-        assert!(committed == page(), "run: cargo run -p milena-config --example configuration_md");
-    }
 }

@@ -1,4 +1,4 @@
-//! Generates `docs/reference/commands.md` from the definitions of the commands.
+//! Generates the references of the settings and the commands from their definitions.
 
 use std::fmt::Write;
 
@@ -16,6 +16,11 @@ This page has the text of `--help` for each command. [The command line](../use/c
 
 /// The heading of the options that all client commands share.
 const SHARED: &str = "Connection options";
+
+#[test]
+fn the_reference_has_every_setting() {
+    assert_current("docs/reference/configuration.md", &milena_config::documentation::page());
+}
 
 #[test]
 fn the_reference_has_every_command_and_option() {

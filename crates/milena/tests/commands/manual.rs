@@ -94,6 +94,15 @@ fn the_commands_of_the_start_pages_work() {
     assert!(matches!(settings[..], [only] if only.starts_with("ok")), "{output}");
 }
 
+/// The system test of the frameworks runs that file.
+#[test]
+fn the_pytest_example_of_the_start_pages_is_the_tested_one() {
+    let read = |file| fs::read_to_string(cache::repository().join(file)).unwrap();
+    assert!(
+        read("docs/start/testing.md").contains(&format!("```python\n{}```", read("examples/pytest/test_orders.py")))
+    );
+}
+
 #[test]
 fn the_synopsis_of_a_man_page_has_the_values_of_its_options() {
     let dir = TempDir::new().unwrap();
