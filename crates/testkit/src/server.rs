@@ -369,9 +369,18 @@ impl Server {
                 command
             }
         };
-        let [runner, args @ ..] = &self.options.under[..] else { return program };
-        let mut command = Command::new(runner);
-        command.args(args).arg(program.get_program()).args(program.get_args());
+
+        let mut command = match &self.options.under[..] {
+            [] => program,
+            [runner, args @ ..] => {
+                let mut command = Command::new(runner);
+                command.args(args).arg(program.get_program()).args(program.get_args());
+                command
+            }
+        };
+        if let Some(levels) = &self.options.log_levels {
+            command.env("MILENA_LOG", levels);
+        }
         command
     }
 

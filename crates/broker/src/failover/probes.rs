@@ -105,6 +105,10 @@ impl Prober {
         let mut peer = Peer::new(self.env.broker_connector(Default::default()), client_id, TIMEOUT);
         // A broker that was never reached gives no evidence.
         self.reach(&mut peer, broker).await;
+        if self.is_active(broker) {
+            tracing::debug!("Reached broker {}, and probing it from now on", broker.0);
+        }
+
         let mut is_calm = true;
         while self.is_active(broker) {
             is_calm &= self.tick(broker, 0);

@@ -15,7 +15,7 @@ use crate::binary;
 /// Starts a broker that has the topic `t` and allows short timeouts.
 fn broker(levels: &str) -> Server {
     let options = Options::new(Kind::Milena(binary().into()))
-        .under(&["env", &format!("MILENA_LOG={levels}")])
+        .log_levels(levels)
         .set("offsets.topic.num.partitions", "1")
         .set("transaction.state.log.num.partitions", "1")
         .set("transaction.abort.timed.out.transaction.cleanup.interval.ms", "50")

@@ -262,6 +262,9 @@ fn start_cluster(plan: &Plan<'_>, first: &Scenario) -> Result<Cluster> {
             options = options.default_timeouts();
         }
         options = timeouts.iter().fold(options, |options, (key, value)| options.set(key, value));
+        if family(first.name) == Some(MACHINES) {
+            options = options.log_levels(machines::LOG_LEVELS);
+        }
         // The controller, too, checks group configs against its bounds.
         options = options.set("group.streams.min.session.timeout.ms", "10000");
         options = options.set("group.streams.max.session.timeout.ms", "3600000");

@@ -13,7 +13,7 @@ const TOPICS: i32 = 50;
 const PARTITIONS: i32 = 200;
 
 pub(crate) fn starts(options: &Options) -> Result<()> {
-    let options = options.clone().under(&["/usr/bin/env", "MILENA_LOG=info,milena_replica::storage::open=debug"]);
+    let options = options.clone().log_levels("info,milena_replica::storage::open=debug");
     let mut server = options.set("num.recovery.threads.per.data.dir", "4").start()?;
     let mut client = server.client()?;
     for name in (1..TOPICS).map(|number| format!("empty-{number}")).chain([TOPIC.to_owned()]) {

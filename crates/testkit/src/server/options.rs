@@ -21,6 +21,7 @@ pub struct Options {
     pub(super) dir: Option<PathBuf>,
     pub(super) log_dirs: usize,
     pub(super) under: Vec<String>,
+    pub(super) log_levels: Option<String>,
     pub(super) java_args: Vec<String>,
     pub(super) heap_mib: u32,
     pub(super) quick: bool,
@@ -41,6 +42,7 @@ impl Options {
             dir: None,
             log_dirs: 1,
             under: Vec::new(),
+            log_levels: None,
             java_args: Vec::new(),
             heap_mib: 512,
             quick: true,
@@ -130,6 +132,13 @@ impl Options {
     #[must_use]
     pub fn under(mut self, program: &[&str]) -> Self {
         self.under = program.iter().map(|a| (*a).to_owned()).collect();
+        self
+    }
+
+    /// Sets `MILENA_LOG`.
+    #[must_use]
+    pub fn log_levels(mut self, levels: &str) -> Self {
+        self.log_levels = Some(levels.to_owned());
         self
     }
 

@@ -26,6 +26,9 @@ use crate::cluster::workload::{INTERNAL_TOPICS, Timeouts, Workload};
 /// The name that selects all of these scenarios that fit the cluster.
 pub(crate) const MACHINES: &str = "machines";
 
+/// For [`wait_for_probes`].
+pub(super) const LOG_LEVELS: &str = "info,milena_broker::failover::probes=debug";
+
 /// Kafka's defaults, in place of the test kit's timeouts. The scenarios of a follower have a longer session, so that no early
 /// fencing can overtake the leader's step.
 pub(super) fn settings(scenario: &str) -> [(&'static str, &'static str); 5] {
@@ -133,10 +136,29 @@ fn choose(cluster: &Cluster, victim: Victim) -> Result<[i32; 3]> {
     Ok(ids)
 }
 
+/// Waits until the Milena brokers have reached each other, which can take a heartbeat after their start. A broker that
+/// was never reached gives no evidence, and is not replaced early.
+fn wait_for_probes(stage: &Stage<'_>) -> Result<()> {
+    // Kafka's controller names no peers.
+    if matches!(stage.plan.layout.controllers, [Implementation::Kafka]) {
+        return Ok(());
+    }
+
+    let brokers = ALL.iter().filter(|id| matches!(stage.cluster.node(**id).kind(), Kind::Milena(_)));
+    for prober in brokers.clone() {
+        for peer in brokers.clone().filter(|peer| *peer != prober) {
+            let has_reached = || Ok(stage.cluster.node(*prober).log().contains(&format!("Reached broker {peer},")));
+            poll(&format!("broker {prober} to reach broker {peer}"), has_reached, |has| *has)?;
+        }
+    }
+    Ok(())
+}
+
 /// Creates a partition with these replicas, writes to it and pauses the victim.
 fn write_and_pause(stage: &mut Stage<'_>, replicas: [i32; 3], victim: i32) -> Result<()> {
     stage.create_topic(&stage.topic, &[&replicas], &[("min.insync.replicas", "2")])?;
     Replica { broker: replicas[0], topic: &stage.topic, partition: 0 }.write(&stage.cluster, "before")?;
+    wait_for_probes(stage)?;
     stage.cluster.node_mut(victim).pause()
 }
 
@@ -236,6 +258,8 @@ fn run(stage: &mut Stage<'_>, fault: Fault, kind: Victim, role: Role, timeouts: 
 }
 
 fn during<T>(stage: &mut Stage<'_>, fault: Fault, victim: i32, work: impl FnOnce(&Cluster) -> Result<T>) -> Result<T> {
+    wait_for_probes(stage)?;
+
     match fault {
         Pause => {
             stage.cluster.node_mut(victim).pause()?;
