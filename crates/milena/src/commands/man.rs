@@ -1,9 +1,11 @@
 //! `milena man`: writes the man pages.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use clap_mangen::roff::{Roff, roman};
 
 /// Arguments of `milena man`.
 #[derive(clap::Args)]
@@ -22,9 +24,25 @@ pub fn run(Arguments { dir }: &Arguments, definition: clap::Command) -> Result<E
 }
 
 fn write_pages(command: &clap::Command, dir: &Path) -> std::io::Result<()> {
-    let page = clap_mangen::Man::new(command.clone().override_usage(synopsis(command)));
-    page.source(concat!("milena ", env!("CARGO_PKG_VERSION"))).generate_to(dir)?;
+    let page = clap_mangen::Man::new(command.clone().override_usage(synopsis(command)).after_help(None));
+    let mut file = File::create(dir.join(page.get_filename()))?;
+    page.source(concat!("milena ", env!("CARGO_PKG_VERSION"))).render(&mut file)?;
+    if let Some(text) = command.get_after_help() {
+        notes(&text.to_string()).to_writer(&mut file)?;
+    }
+
     command.get_subcommands().filter(|it| !it.is_hide_set()).try_for_each(|it| write_pages(it, dir))
+}
+
+/// The end of `--help`, line by line. The library would join its examples into one paragraph.
+fn notes(text: &str) -> Roff {
+    let mut roff = Roff::new();
+    roff.control("SH", ["NOTES"]).control("nf", []);
+    for line in text.lines() {
+        roff.text([roman(line)]);
+    }
+    roff.control("fi", []);
+    roff
 }
 
 /// The usage of `--help` with its options spelled out. The library's own synopsis leaves out their values.

@@ -104,13 +104,16 @@ fn the_pytest_example_of_the_start_pages_is_the_tested_one() {
 }
 
 #[test]
-fn the_synopsis_of_a_man_page_has_the_values_of_its_options() {
+fn a_man_page_has_the_values_of_its_options_and_the_lines_of_its_examples() {
     let dir = TempDir::new().unwrap();
     assert!(isolated(binary()).arg("man").arg(dir.path()).status().unwrap().success());
 
     let page = fs::read_to_string(dir.path().join("milena-topic-create.1")).unwrap().replace("\\-", "-");
     let synopsis = page.split(".SH ").find(|section| section.starts_with("SYNOPSIS")).unwrap();
     assert!(synopsis.contains("[--partitions <PARTITIONS>]") && synopsis.contains("<TOPICS>"), "{synopsis}");
+
+    let page = fs::read_to_string(dir.path().join("milena-produce.1")).unwrap();
+    assert!(page.contains(".nf\nExamples:\n  milena produce") && page.matches("Examples:").count() == 1, "{page}");
 }
 
 const METRICS_HEAD: &str = "\
