@@ -448,7 +448,10 @@ fn internal_topics(
                 findings.add(Level::Error, "internal topics", message, advice);
                 continue;
             }
-            findings.ok("internal topics", format!("{name} does not exist yet; it is created when {purpose}"));
+            // A broker leaves out the topics that the user may not describe.
+            let message =
+                format!("{name} does not exist yet, or this user may not see it; it is created when {purpose}");
+            findings.ok("internal topics", message);
             continue;
         };
         let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(0);
