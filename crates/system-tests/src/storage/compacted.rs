@@ -229,6 +229,8 @@ impl Content {
             let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
             match file.extension().and_then(|suffix| suffix.to_str()) {
                 Some("deleted") => continue,
+                // Only Milena writes it, and Kafka ignores it.
+                None if name == "compaction-checkpoint" => continue,
                 Some("log") => {
                     let bytes = fs::read(&file)?;
                     let batches = Stored::split(&bytes)?;
