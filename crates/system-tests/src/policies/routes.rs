@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Result, bail, ensure};
 use milena_testkit::cluster::{CONTROLLER_ID, Cluster};
 use milena_testkit::server::{Kind, Options};
-use milena_testkit::wait::poll;
+use milena_testkit::wait::{poll, wait_for};
 use milena_testkit::{cache, oracle, system};
 use serde_json::{Value, json};
 
@@ -59,8 +59,11 @@ pub(super) fn run(controller: &Options, broker: &Options) -> Result<()> {
     system::run(Command::new(python()?).arg(program).arg(cluster.bootstrap()).arg(broker.kind().name()))?;
 
     system::run(&mut milena("cluster rebalance --execute"))?;
-    let partitions = || Ok([cluster.partitions("orders")?, cluster.partitions("table")?].concat());
-    poll("a replica on broker 3", partitions, |all| all.iter().any(|it| it.isr.contains(&3)))?;
+    wait_for("a replica on broker 3", || {
+        let all = [cluster.partitions("orders")?, cluster.partitions("table")?].concat();
+        ensure!(all.iter().any(|it| it.isr.contains(&3)), "{all:?}");
+        Ok(())
+    })?;
     let read = system::output(&mut milena("consume orders --from beginning -e"))?;
     ensure!(read.trim() == RECORDS.trim(), "the topic has {read:?}");
 
