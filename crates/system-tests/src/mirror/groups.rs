@@ -136,7 +136,9 @@ pub(super) fn move_by_name(lab: &Lab) -> Result<()> {
 
     // The clients have this file mounted, so it cannot be replaced.
     File::options().write(true).open(hosts)?.write_all_at(b"127.0.0.3", 0)?;
-    kafka.stop()?;
+    // librdkafka bootstraps again only at the moment that it loses its last broker, and a Metadata response that it
+    // handles just then cancels that. A clean stop causes such responses.
+    kafka.kill()?;
     // A member can fetch before it has joined again, but cannot commit those records.
     for name in MEMBERS.map(group) {
         poll("the member", || target.run(&format!("group describe {name}")), |text| text.contains("Stable, 1 member"))?;
