@@ -4,6 +4,7 @@
 
 mod format_3;
 mod format_4;
+mod format_5;
 mod secured;
 
 use std::path::Path;
@@ -13,6 +14,19 @@ use super::*;
 pub(super) fn copy_fixture(name: &str, to: &Path) {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(name);
     assert!(Command::new("cp").arg("-R").arg(source).arg(to).status().unwrap().success());
+}
+
+fn free_address() -> String {
+    format!("127.0.0.1:{}", milena_testkit::ports::free())
+}
+
+/// The committed values up to the end of the log, without their padding.
+fn read(server: &Server, arguments: &str) -> String {
+    let output =
+        finish(command(server, &format!("consume {arguments} --from beginning --committed -e")).spawn().unwrap());
+    assert!(output.status.success(), "{arguments}: {output:?}");
+
+    Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace()).join(" ")
 }
 
 fn server_on_copy_of(name: &str, dir: &Path) -> Server {

@@ -9,7 +9,6 @@ use milena_client::protocol::messages::offset_for_leader_epoch_request::{
 };
 use milena_client::{Client, Target, check};
 use milena_records::BatchMut;
-use milena_testkit::ports;
 use tempfile::TempDir;
 
 use super::*;
@@ -57,10 +56,6 @@ impl Fixture {
         let arguments = format!("--config server.properties --override {}", overrides.join(" --override "));
         (at(&client), Process::spawn(&self.dir, &arguments).ready())
     }
-}
-
-fn free_address() -> String {
-    format!("127.0.0.1:{}", ports::free())
 }
 
 /// Edits the metadata log, because `mirror alter --from` would also replace the released credentials.
@@ -225,15 +220,6 @@ fn a_restore_continues_the_segments_with_the_objects_of_the_relay() {
     assert_eq!(restore["relayed_offsets"], 10);
     assert_eq!(column(&run_json(&server, "group describe readers")[0]["offsets"], "committed"), json!([7, 2, 1]));
     assert_output(&server, "topic describe clicks", 0, "milena.relay.enable=true");
-}
-
-/// The committed values up to the end of the log, without their padding.
-fn read(server: &Server, arguments: &str) -> String {
-    let output =
-        finish(command(server, &format!("consume {arguments} --from beginning --committed -e")).spawn().unwrap());
-    assert!(output.status.success(), "{arguments}: {output:?}");
-
-    Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace()).join(" ")
 }
 
 /// One field of each item.
