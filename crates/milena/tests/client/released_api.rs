@@ -3,7 +3,7 @@
 //!
 //! `client`, `records`, `protocol` and `testing` list every documented item of that release, with its signature and
 //! traits. `protocol` has only a sample of the generated messages, and leaves out the `catalog` feature. `program` runs.
-//! `second`, `third` and `fourth` do the same for commits 7897e2d3, 5100c318 and 40413cad.
+//! `second` to `fifth` do the same for commits 7897e2d3, 5100c318, 40413cad and 365c4c78.
 
 // The declarations only need to compile, and they copy the released signatures.
 #![allow(
@@ -16,6 +16,7 @@
 )]
 
 mod client;
+mod fifth;
 mod fourth;
 mod pin;
 mod program;
