@@ -11,13 +11,14 @@ use milena_testkit::cache;
 
 const TEMPLATE: &str = "template shop . --namespace default";
 
-/// Commits 5100c318 and 40413cad.
-const RELEASES: [Release; 2] = [
+/// Commits 5100c318, 40413cad and 365c4c78.
+const RELEASES: [Release; 3] = [
     Release {
         dir: "crates/system-tests/data/chart",
         files: &["pods", "features", "cert-manager", "own-certificate", "plaintext"],
     },
     Release { dir: "crates/system-tests/data/chart/40413cad", files: &["listeners", "features", "maintenance"] },
+    Release { dir: "crates/system-tests/data/chart/365c4c78", files: &["healing"] },
 ];
 
 struct Release {
