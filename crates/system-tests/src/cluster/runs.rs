@@ -12,10 +12,11 @@ use crate::Part::{self, Clusters, Compatibility, Default};
 use crate::{Build, Test};
 
 /// The released commits that have clusters. The first neither compares nor repairs logs.
-const RELEASES: [&str; 3] = [
+const RELEASES: [&str; 4] = [
     "7897e2d338d9cfa1088dd19fe54cc14eeb54ee10",
     "5100c318da6b4e57b8502433096eceba47544384",
     "40413cadb0a698ea5b9d56decb44ac3ae33c2b40",
+    "365c4c78d6667d99da05d771775d042ba407be4e",
 ];
 
 pub(crate) fn tests() -> Vec<Test> {
