@@ -14,7 +14,7 @@ use crate::frames::{FrameState, Frames, Gate};
 use crate::outgoing::{FileRange, Piece};
 use crate::prefetch::Prefetcher;
 use crate::queue::{ReplyLimits, ReplyQueue};
-use crate::replies::Replies;
+use crate::replies::{MAX_TURN_COST, Replies};
 use crate::reserve::{Allowance, Grant, HEAD_BYTES, Reservation};
 use crate::round::{BRIEF_BYTES, Schedule, Turn, yield_turn};
 use crate::state::{ConnectionEntry, Eviction, ReactorState, Registration};
@@ -152,13 +152,14 @@ impl<S: Service> Connection<S> {
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         self.queue.poll(cx);
         let mut sent = 0;
+        let mut cost = 0;
         let mut buffer_was_full = false;
         // The buffer exceeds this length only after a read.
         let mut unserved = self.client.received.len();
         loop {
             let received = self.client.received.len();
             if received > 0 {
-                self.serve();
+                self.serve(&mut cost);
                 self.queue.poll_fresh(cx);
             }
             if self.queue.closing().is_some_and(|closing| closing.now) {
@@ -173,6 +174,10 @@ impl<S: Service> Connection<S> {
                 Poll::Ready(Err(e)) => return Poll::Ready(CloseReason::Failed(e)),
                 Poll::Pending => false,
             };
+            if cost > MAX_TURN_COST {
+                yield_turn(cx);
+                return Poll::Pending;
+            }
             if self.has_servable_frame() {
                 continue;
             }
@@ -227,10 +232,10 @@ impl<S: Service> Connection<S> {
             && matches!(self.client.received.head(self.max_frame_bytes), FrameState::Complete(_))
     }
 
-    /// Passes complete frames to the service, as far as the reply limits allow.
-    fn serve(&mut self) {
+    /// Passes complete frames to the service, as far as the reply limits and the turn's `cost` allow.
+    fn serve(&mut self, cost: &mut usize) {
         let limits = self.limits();
-        while self.client.received.len() > 0 && self.queue.may_serve(limits) {
+        while self.client.received.len() > 0 && self.queue.may_serve(limits) && *cost <= MAX_TURN_COST {
             let max_frame_bytes = self.max_frame_bytes;
             match self.client.received.head(max_frame_bytes) {
                 FrameState::Complete(_) => {}
@@ -248,6 +253,7 @@ impl<S: Service> Connection<S> {
             let mut frames = Frames::new(self.client.received.bytes_mut(), max_frame_bytes, &gate);
             let mut replies = Replies::new(&mut self.queue, &gate, &self.reactor.shared.memory, limits);
             self.client.session.service.serve(session, &mut frames, &mut replies);
+            *cost = cost.saturating_add(replies.cost());
             let taken = frames.taken();
             let bytes = frames.taken_bytes();
             if !replies.is_complete(taken) || taken == 0 {

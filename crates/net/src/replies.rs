@@ -9,6 +9,9 @@ use crate::outgoing::TooLong;
 use crate::queue::{ReplyLimits, ReplyQueue};
 use crate::{Outgoing, Pipelining, Reply, ReplyTimer, later};
 
+/// The cost at which a connection's turn ends, in items such as partitions. It is about a millisecond of work.
+pub const MAX_TURN_COST: usize = 1024;
+
 /// Collects the replies to the frames of one [`Service::serve`](crate::Service::serve) call, in frame order.
 pub struct Replies<'a> {
     queue: &'a mut ReplyQueue,
@@ -16,6 +19,7 @@ pub struct Replies<'a> {
     memory: &'a Arc<ReceiveMemory>,
     limits: ReplyLimits,
     count: usize,
+    charged: usize,
 }
 
 impl<'a> Replies<'a> {
@@ -25,7 +29,20 @@ impl<'a> Replies<'a> {
         memory: &'a Arc<ReceiveMemory>,
         limits: ReplyLimits,
     ) -> Self {
-        Self { queue, gate, memory, limits, count: 0 }
+        Self { queue, gate, memory, limits, count: 0, charged: 0 }
+    }
+
+    /// Adds `items` to the cost of this call of the service, which is at least one for each frame. Once a turn's calls
+    /// have cost more than [`MAX_TURN_COST`], the connection's next call waits for the other connections.
+    #[inline]
+    pub fn charge(&mut self, items: usize) {
+        self.charged = self.charged.saturating_add(items);
+    }
+
+    /// The cost of the call so far.
+    #[inline]
+    pub(crate) fn cost(&self) -> usize {
+        self.charged.max(self.count)
     }
 
     /// Counts `bytes` against the receive memory limit. A handler that copies a frame to reply later keeps the claim

@@ -48,7 +48,8 @@ pub trait Service: Send + Sync + 'static {
     }
 
     /// Takes one or more of the complete frames from a wake-up, and gives each exactly one reply, in frame order:
-    /// immediate, deferred or none. It is called again while frames remain. It must not block.
+    /// immediate, deferred or none. It is called again while frames remain. It must not block, and it
+    /// [charges](Replies::charge) its work. A turn ends only between calls, so a call takes a bounded number of frames.
     fn serve(&self, session: &mut Self::Session, frames: &mut Frames<'_>, replies: &mut Replies<'_>);
 
     /// Whether a frame that begins with `head`, at most two bytes, is read even at the memory limit, from a reserve.

@@ -213,10 +213,20 @@ impl Service for TestService {
                 }
             }
             Some(b'0') => {}
+            // One frame for each call. The argument is its charge.
+            Some(b'o') => {
+                let frame = frames.take().unwrap();
+                self.record(Event::Served(frame.to_vec()));
+                replies.charge(frame[1].into());
+                self.reply(frame, replies);
+            }
             _ => {
                 while let Some(frame) = frames.take() {
                     self.record(Event::Served(frame.to_vec()));
                     self.reply(frame, replies);
+                    if frames.peek().is_some_and(|next| next.starts_with(b"o")) {
+                        break;
+                    }
                 }
             }
         }

@@ -10,3 +10,4 @@ mod placement;
 mod replication;
 mod stop;
 mod tls;
+mod turns;
