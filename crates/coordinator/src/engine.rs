@@ -101,6 +101,22 @@ pub trait Engine: Sized {
     /// Called when a write has committed or failed. The error is one that a coordinator's clients understand.
     fn settle(&mut self, after: Self::After, outcome: Result<(), ErrorCode>, cx: &mut Cx<'_, '_, Self>);
 
+    /// Whether [`handle`](Self::handle) is certain to do a small, bounded amount of work for a request, so that a
+    /// network thread may run it. The check itself is bounded.
+    fn is_cheap(&self, _request: &Self::Request<'_>, _settings: &Self::Settings, _now: Now) -> bool {
+        false
+    }
+
+    /// Like [`is_cheap`](Self::is_cheap), for [`settle`](Self::settle) after a commit.
+    fn is_cheap_to_settle(&self, _after: &Self::After) -> bool {
+        false
+    }
+
+    /// Like [`is_cheap`](Self::is_cheap), for the marker of a producer's transaction.
+    fn is_cheap_to_end(&self, _producer_id: i64) -> bool {
+        false
+    }
+
     /// Checks the whole state, in builds with debug assertions.
     fn assert_invariants(&self) {}
 }

@@ -18,6 +18,7 @@
 //! | `membership`, `record`, `balance` | rules, records and load counts common to consumer, share and Streams groups |
 //! | `map` | the groups by id |
 //! | `metadata` | the groups' view of the cluster metadata |
+//! | `cost` | the events that are cheap enough for a network thread |
 //! | `events` | log lines |
 //! | `admin` | ListGroups, DescribeGroups, DeleteGroups, OffsetDelete |
 
@@ -27,6 +28,7 @@ mod balance;
 pub mod classic;
 mod commit;
 pub mod consumer;
+mod cost;
 mod events;
 mod expire;
 mod fetch;
@@ -380,6 +382,18 @@ impl Engine for Groups {
             (After::Replaced(replaced), outcome) => self.replaced(replaced, outcome, cx),
             (After::Left(ticket, response), outcome) => cx.reply(ticket, Reply::Leave(response.or_failed(outcome))),
         }
+    }
+
+    fn is_cheap(&self, request: &Request<'_>, settings: &GroupSettings, _: Now) -> bool {
+        self.is_cheap_request(request, settings)
+    }
+
+    fn is_cheap_to_settle(&self, after: &After) -> bool {
+        self.is_cheap_continuation(after)
+    }
+
+    fn is_cheap_to_end(&self, producer_id: i64) -> bool {
+        self.offsets.has_few_pending(producer_id)
     }
 
     fn assert_invariants(&self) {

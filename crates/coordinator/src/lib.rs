@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `engine` | the state machine trait and its event context |
 //! | `runtime` | runs an engine: ordered writes, replies after commit, timers |
+//! | `cost` | the limits on the work of one event |
 //! | `load` | builds the state from the partition's log |
 //! | `replay` | replays one batch into an engine |
 //! | `records` | encodes the records of a write into batches |
@@ -15,6 +16,7 @@
 //! | `share` | the state machine of `__share_group_state`, and share partitions |
 //! | `transaction` | the state machine of `__transaction_state`: transactional ids and their transactions |
 
+mod cost;
 mod engine;
 mod expression;
 pub mod group;

@@ -17,6 +17,7 @@ use milena_protocol::ErrorCode;
 use milena_records::{Batch, Decompressor};
 use milena_types::Offset;
 
+use crate::cost::MAX_CHEAP_ITEMS;
 use crate::engine::{Cx, Engine, Input, Outbox, Then, Ticket, Write};
 use crate::replay::replay_batch;
 use crate::timers::Timers;
@@ -142,6 +143,14 @@ impl<E: Engine> Runtime<E> {
     /// The high watermark that completes the next write or reply.
     pub fn next_commit(&self) -> Option<Offset> {
         self.uncommitted.front().map(|(offset, _)| *offset)
+    }
+
+    /// Whether [`committed`](Self::committed) would complete few writes and replies, and each of them cheaply.
+    pub fn is_cheap_to_commit(&self, high_watermark: Offset) -> bool {
+        let due = self.uncommitted.iter().take_while(|(offset, _)| *offset <= high_watermark);
+        due.enumerate().all(|(earlier, (_, then))| {
+            earlier < MAX_CHEAP_ITEMS && !matches!(then, Then::Settle(after) if !self.engine.is_cheap_to_settle(after))
+        })
     }
 
     /// Advances the high watermark and completes the writes below it.

@@ -109,6 +109,15 @@ impl<E: Engine + Default> Harness<E> {
         ticket
     }
 
+    pub(crate) fn is_cheap(&self, request: &E::Request<'_>) -> bool {
+        self.runtime.engine().is_cheap(request, &self.settings, self.log.now)
+    }
+
+    /// Whether it is cheap to commit the whole log.
+    pub(crate) fn is_cheap_to_commit(&self) -> bool {
+        self.runtime.is_cheap_to_commit(self.log.end_offset())
+    }
+
     /// Sends a request and expects an immediate reply.
     pub(crate) fn call(&mut self, request: E::Request<'_>) -> E::Reply {
         let ticket = self.send(request);

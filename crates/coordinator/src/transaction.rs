@@ -7,6 +7,7 @@
 //! | `init`, `add`, `end` | InitProducerId; AddPartitionsToTxn and AddOffsetsToTxn; EndTxn and abort on timeout |
 //! | `markers` | writes a decided transaction's markers to its partitions, then completes it |
 //! | `admin` | ListTransactions, DescribeTransactions |
+//! | `cost` | the events that are cheap enough for a network thread |
 //! | `expire` | expiry of idle transactional ids |
 //!
 //! One record, PrepareCommit or PrepareAbort, decides a transaction. Its markers are then retried until all are
@@ -40,6 +41,7 @@
 mod add;
 mod admin;
 mod api;
+mod cost;
 mod end;
 mod expire;
 mod init;
@@ -52,7 +54,7 @@ use std::sync::Arc;
 use milena_protocol::messages::{TransactionLogKey, TransactionLogValue};
 use milena_protocol::{DecodeError, ErrorCode};
 
-use crate::engine::{Cx, Engine, Replayed, Ticket};
+use crate::engine::{Cx, Engine, Now, Replayed, Ticket};
 use crate::records::{decode, versioned};
 
 pub use api::{Effect, End, Ended, Init, ListFilter, Producer, Reply, Request, TopicPartitions, TransactionSettings};
@@ -258,6 +260,14 @@ impl Engine for Transactions {
             After::Completed(tickets, id) => self.completed(&tickets, &id, outcome, cx),
             After::Expired => {}
         }
+    }
+
+    fn is_cheap(&self, request: &Request<'_>, _: &TransactionSettings, _: Now) -> bool {
+        self.is_cheap_request(request)
+    }
+
+    fn is_cheap_to_settle(&self, after: &After) -> bool {
+        self.is_cheap_continuation(after)
     }
 }
 

@@ -43,6 +43,7 @@ use milena_protocol::messages::join_group_response::JoinGroupResponseMember;
 use milena_protocol::{ErrorCode, Message, Reader};
 
 use super::{GroupCx, Timer};
+use crate::cost::are_few;
 use crate::partition::java_bucket;
 pub(super) use member::{Member, Protocols};
 pub(super) use rebalance::{join_error, sync_error};
@@ -209,6 +210,11 @@ impl ClassicGroup {
     /// Number of members.
     pub(super) fn len(&self) -> usize {
         self.members.len()
+    }
+
+    /// Whether it is cheap to copy all members.
+    pub(super) fn is_small(&self) -> bool {
+        are_few(self.members.values().flat_map(Member::sizes))
     }
 
     /// Number of members with a pending JoinGroup.

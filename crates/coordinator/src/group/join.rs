@@ -29,7 +29,7 @@ pub struct Created {
 /// A static member's previous state, kept to roll back the replacement if the write fails.
 #[derive(Debug)]
 pub struct Replaced {
-    group: Arc<str>,
+    pub(super) group: Arc<str>,
     instance: String,
     old: Arc<str>,
     new: Arc<str>,

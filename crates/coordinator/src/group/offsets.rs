@@ -31,6 +31,7 @@ use milena_protocol::extended::OffsetCommitValue;
 use milena_types::Offset;
 
 use super::Metadata;
+use crate::cost::are_few;
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -262,6 +263,12 @@ impl Offsets {
     /// Whether an open transaction has offsets of a group.
     pub(super) fn has_open_transaction(&self, group: &str) -> bool {
         self.open.contains_key(group)
+    }
+
+    /// Whether a producer's open transaction has few offsets.
+    pub(super) fn has_few_pending(&self, producer: i64) -> bool {
+        let topics = self.pending.get(&producer).into_iter().flat_map(|groups| groups.0.values()).flatten();
+        are_few(topics.map(|(_, partitions)| partitions.len()))
     }
 
     /// Whether an open transaction has a pending offset for this partition.

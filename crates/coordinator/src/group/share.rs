@@ -38,6 +38,7 @@ use milena_protocol::messages::share_group_describe_response::{
 use super::membership::{Epochs, Partitions, Protocol, owned_str};
 use super::record::listed;
 use super::{GroupCx, Metadata};
+use crate::cost::are_few;
 pub use heartbeat::ShareHeartbeat;
 use state::StatePartitions;
 pub use state::{PartitionChange, StateChange};
@@ -73,6 +74,13 @@ impl ShareGroup {
 
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()
+    }
+
+    /// Whether it is cheap to list the members and the partitions.
+    pub(super) fn is_small(&self) -> bool {
+        let members = self.members.values();
+        let sizes = members.flat_map(|it| it.assigned.values().map(BTreeSet::len).chain([it.names.len()]));
+        are_few(sizes) && are_few(self.initialized().values().map(BTreeSet::len))
     }
 
     pub(super) fn state(&self) -> &'static str {

@@ -46,6 +46,7 @@ use milena_protocol::messages::{OffsetCommitRequest, StreamsGroupMetadataValue};
 
 use super::membership::{Epochs, MemberState, Protocol, check_commit_epoch, check_instance, unknown_member};
 use super::{GroupCx, GroupError, Timer};
+use crate::cost::are_few;
 use description::Description;
 pub use description::DescriptionUpdate;
 use layout::Layout;
@@ -65,7 +66,7 @@ pub(super) struct StreamsGroup {
     /// The last record of the group epoch, which holds the inputs of that epoch's assignment.
     recorded: StreamsGroupMetadataValue<'static>,
     topology: Option<Arc<Topology>>,
-    members: BTreeMap<Arc<str>, Member>,
+    members: BTreeMap<Arc<str>, Arc<Member>>,
     targets: BTreeMap<Arc<str>, Tasks>,
 
     // The remaining fields are not in the log.
@@ -87,6 +88,14 @@ impl StreamsGroup {
         self.members.is_empty()
     }
 
+    /// Whether it is cheap to list the members, their tasks and the topology.
+    pub(super) fn is_small(&self) -> bool {
+        let members = self.members.values().map(|it| it.assigned.len() + it.metadata.tags.len());
+        let offsets = self.offsets.values().map(|it| it.restored.len() + it.end.len());
+        let topology = self.topology.iter().flat_map(|it| it.sizes());
+        are_few(members.chain(self.targets.values().map(Tasks::len)).chain(offsets).chain(topology))
+    }
+
     pub(super) fn state(&self) -> &'static str {
         if self.is_empty() {
             "Empty"
@@ -106,12 +115,12 @@ impl StreamsGroup {
         !self.is_empty() && self.reader_of(topic).is_some()
     }
 
-    fn static_member(&self, instance: &str) -> Option<(&Arc<str>, &Member)> {
+    fn static_member(&self, instance: &str) -> Option<(&Arc<str>, &Arc<Member>)> {
         self.members.iter().find(|(_, member)| member.metadata.instance.as_deref() == Some(instance))
     }
 
     /// Looks up the sender of a request. Fails with UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID.
-    fn member(&self, id: &str, member: &str, instance: Option<&str>) -> Result<&Member, GroupError> {
+    fn member(&self, id: &str, member: &str, instance: Option<&str>) -> Result<&Arc<Member>, GroupError> {
         match (self.members.get(member), instance) {
             (Some(known), _) if instance.is_none() || known.metadata.instance.as_deref() == instance => Ok(known),
             (_, Some(instance)) => check_instance(self.static_member(instance), member, instance),

@@ -16,7 +16,7 @@ use crate::engine::Ticket;
 /// The leader's assignment, waiting for its record to commit.
 #[derive(Debug)]
 pub struct Assigned {
-    group: Arc<str>,
+    pub(super) group: Arc<str>,
     generation: i32,
     assignment: BTreeMap<String, Vec<u8>>,
 }

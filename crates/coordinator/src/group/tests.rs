@@ -2,6 +2,7 @@
 
 mod classic;
 mod consumers;
+mod cost;
 mod embedded;
 mod growth;
 mod migration;

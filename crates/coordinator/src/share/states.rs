@@ -28,7 +28,8 @@ use milena_types::Offset;
 use super::batches::merge;
 use super::{ShareError, ShareKey, ShareState, StateBatch, StateOperation, StateResult};
 use crate::convert_state_batches;
-use crate::engine::{Cx, DeletedTopic, Engine, Replayed, Ticket};
+use crate::cost::MAX_CHEAP_ITEMS;
+use crate::engine::{Cx, DeletedTopic, Engine, Now, Replayed, Ticket};
 use crate::records::{Records, decode, versioned};
 
 const SNAPSHOT: i16 = 0;
@@ -395,6 +396,20 @@ impl Engine for ShareStates {
             AfterCommit::Prune(offset) if outcome.is_ok() => cx.effect(offset),
             AfterCommit::Prune(_) | AfterCommit::Nothing => {}
         }
+    }
+
+    fn is_cheap(&self, request: &StateRequest<'_>, _: &StateSettings, _: Now) -> bool {
+        let StateRequest::Apply(key, operation) = request else { return false };
+        let stored = || self.all.get(key).map_or(0, |stored| stored.value.state_batches.len());
+        match operation {
+            StateOperation::Read { .. } => stored() <= MAX_CHEAP_ITEMS,
+            StateOperation::Write(change) => stored() + change.batches.len() <= MAX_CHEAP_ITEMS,
+            StateOperation::Initialize { .. } | StateOperation::Delete | StateOperation::Summary => true,
+        }
+    }
+
+    fn is_cheap_to_settle(&self, after: &AfterCommit) -> bool {
+        !matches!(after, AfterCommit::Prune(_))
     }
 }
 

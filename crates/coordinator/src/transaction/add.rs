@@ -22,7 +22,7 @@ const MAX_DEFERRED_ADDS: usize = 256;
 pub(super) struct DeferredAdd {
     ticket: Ticket,
     producer: Producer,
-    partitions: Vec<(Str<'static>, i32)>,
+    pub(super) partitions: Vec<(Str<'static>, i32)>,
     client_version: i16,
 }
 
@@ -91,7 +91,9 @@ impl Transactions {
                 continue;
             }
 
-            next = Some(next.as_ref().unwrap_or(base).with_added(&partitions, client_version, cx.now().wall_ms));
+            let next = next.get_or_insert_with(|| base.with_added(&[], client_version, cx.now().wall_ms));
+            next.client_version = client_version;
+            next.add(&partitions);
             cx.await_commit(ticket);
             tickets.push(ticket);
         }

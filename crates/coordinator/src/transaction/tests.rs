@@ -1,5 +1,6 @@
 //! Transaction scenarios over an in-memory log and a manually advanced clock.
 
+mod cost;
 mod ends;
 mod producers;
 mod replicated;

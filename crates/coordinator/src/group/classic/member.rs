@@ -6,6 +6,9 @@ use milena_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 
 use crate::engine::Ticket;
 
+/// The metadata or assignment that costs about as much to copy as one item, bytes.
+const ITEM_BYTES: usize = 1024;
+
 /// The coordinator's state for one member.
 #[derive(Debug)]
 pub(in crate::group) struct Member {
@@ -33,6 +36,11 @@ impl Member {
     /// it does not know its id, so a pending request does not prove that it is alive.
     pub(in crate::group) fn is_awaiting_response(&self) -> bool {
         !self.is_new && (self.join.is_some() || self.sync.is_some())
+    }
+
+    /// The size of the member with each of its protocols, in items.
+    pub(super) fn sizes(&self) -> impl Iterator<Item = usize> {
+        self.protocols.iter().map(|(_, metadata)| (metadata.len() + self.assignment.len()) / ITEM_BYTES)
     }
 }
 

@@ -37,6 +37,13 @@ pub struct PendingHeartbeat {
     pub(super) resolve: Option<(Arc<str>, Caller)>,
 }
 
+impl PendingHeartbeat {
+    /// Whether only the response is left to send.
+    pub(in crate::group) fn is_cheap(&self) -> bool {
+        self.resolve.is_none()
+    }
+}
+
 impl Groups {
     /// Handles ConsumerGroupHeartbeat.
     pub(in crate::group) fn consumer_heartbeat(

@@ -17,7 +17,7 @@ use crate::group::membership::{
 };
 use crate::group::metadata::{hash_of, skip_unrelated_changes};
 use crate::group::record::listed;
-use crate::group::{After, GroupCx, GroupError, Groups, Reply};
+use crate::group::{After, GroupCx, GroupError, Groups, Metadata, Reply};
 
 /// Maximum length of a member id, UTF-16 units: that of a UUID with hyphens.
 const MAX_MEMBER_ID_LENGTH: usize = 36;
@@ -55,6 +55,14 @@ impl ShareHeartbeat<'_> {
             LEAVE.. => Ok(()),
             _ => Err(GroupError::invalid("MemberEpoch is invalid.")),
         }
+    }
+
+    /// Whether the heartbeat is certain to leave the member's subscription and other fields as they are.
+    fn keeps(&self, member: &Member) -> bool {
+        self.request.subscribed_topic_names.is_none()
+            && self.request.rack_id.as_deref().is_none_or(|rack| member.rack.as_deref() == Some(rack))
+            && self.client_id == member.client_id
+            && self.client_host == member.client_host
     }
 
     /// Returns the member updated from this heartbeat. A null field keeps the previous value.
@@ -115,6 +123,14 @@ impl Groups {
             return Ok(());
         }
 
+        response.heartbeat_interval_ms = ShareGroup::heartbeat_interval_ms(&id, &*metadata);
+        ShareGroup::start_session(&id, &member_id, cx);
+        if group.is_steady(heartbeat, &*metadata) {
+            response.member_epoch = before.epoch;
+            cx.reply_when_committed(ticket, Reply::ShareHeartbeat(response));
+            return Ok(());
+        }
+
         let mut records = cx.records();
         let mut writer = GroupWriter::new(&id, &mut records);
         let mut member = heartbeat.applied_to(before);
@@ -145,14 +161,12 @@ impl Groups {
         }
 
         response.member_epoch = member.epoch;
-        response.heartbeat_interval_ms = ShareGroup::heartbeat_interval_ms(&id, &*metadata);
         if request.subscribed_topic_names.is_some() || member.assigned != before.assigned {
             let topics =
                 member.assigned.iter().map(|(id, all)| TopicPartitions { topic_id: *id, partitions: listed(all) });
             response.assignment = Some(Assignment { topic_partitions: topics.collect() });
         }
 
-        ShareGroup::start_session(&id, &member_id, cx);
         let reply = Reply::ShareHeartbeat(response);
         match refreshed.initialization {
             Some(change) => group.begin(change, Some((ticket, reply)), records, cx),
@@ -170,6 +184,16 @@ impl Groups {
 }
 
 impl ShareGroup {
+    /// Whether a heartbeat only renews its sender's session.
+    pub(in crate::group) fn is_steady(&self, heartbeat: &ShareHeartbeat<'_>, metadata: &dyn Metadata) -> bool {
+        let request = heartbeat.request;
+        let Some(member) = self.members.get(&*request.member_id) else { return false };
+        request.member_epoch == member.epoch
+            && member.epoch == self.epochs.target
+            && self.settled_version == Some(metadata.version())
+            && heartbeat.keeps(member)
+    }
+
     /// Returns the sender of a heartbeat, or `None` for a new member. The previous epoch is accepted, because the last
     /// response may have been lost.
     fn check_member(

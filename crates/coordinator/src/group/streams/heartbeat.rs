@@ -16,7 +16,7 @@ use super::{GroupWriter, Layout, StreamsGroup, StreamsHeartbeat, Topology, updat
 use crate::engine::Ticket;
 use crate::group::expire::group_key;
 use crate::group::map::Group;
-use crate::group::membership::{JOIN, LEAVE_TEMPORARILY, Protocol, check_size, unreleased_instance};
+use crate::group::membership::{JOIN, LEAVE_TEMPORARILY, MemberState, Protocol, check_size, unreleased_instance};
 use crate::group::{After, GroupCx, GroupError, Groups, Metadata, Reply, Timer, events};
 
 /// The state of one heartbeat's processing.
@@ -74,6 +74,7 @@ impl Groups {
         let layout = group.current_layout(&topology, metadata)?;
         heartbeat.check_tasks(&layout)?;
 
+        let is_steady = group.is_steady(heartbeat, metadata);
         let id = Arc::from(id);
         let member_id = Arc::from(&*request.member_id);
         let mut step =
@@ -81,10 +82,13 @@ impl Groups {
         step.store_reports()?;
 
         // Update the member, bump the group epoch if necessary, and move the member one step towards its target.
-        let mut member = before.clone();
-        heartbeat.update(&mut member.metadata);
-        let epoch = step.update_epoch(&before.metadata, &member.metadata);
-        step.reconcile(&mut member, epoch, cx);
+        let mut member = Arc::clone(&before);
+        if !is_steady {
+            let member = Arc::make_mut(&mut member);
+            heartbeat.update(&mut member.metadata);
+            let epoch = step.update_epoch(&before.metadata, &member.metadata);
+            step.reconcile(member, epoch, cx);
+        }
 
         StreamsGroup::start_session(&step.id, &step.member_id, cx);
         let reply = step.reply(&before, &member, cx);
@@ -94,20 +98,61 @@ impl Groups {
 }
 
 impl StreamsGroup {
+    /// Whether a heartbeat changes no record, and its response needs no tasks, endpoints or topics.
+    pub(in crate::group) fn is_steady(&self, heartbeat: &StreamsHeartbeat<'_>, metadata: &dyn Metadata) -> bool {
+        let request = heartbeat.request;
+        let Some(member) = self.members.get(&*request.member_id) else { return false };
+        let (Some(topology), Some(layout)) = (&self.topology, &self.layout) else { return false };
+
+        member.state == MemberState::Stable
+            && [request.member_epoch, self.epochs.target, self.epochs.group] == [member.epoch; 3]
+            && request.endpoint_information_epoch == self.endpoint_epoch
+            && layout.version == metadata.version()
+            && layout.missing_topics.is_empty()
+            && heartbeat.keeps(&member.metadata)
+            && !heartbeat.reports_other_than(&member.assigned)
+            && self.inputs(&request.group_id, topology, layout, metadata) == self.recorded
+    }
+
+    /// The current inputs of the assignment, as the record of the group epoch stores them.
+    fn inputs(
+        &self,
+        id: &str,
+        topology: &Topology,
+        layout: &Layout,
+        metadata: &dyn Metadata,
+    ) -> StreamsGroupMetadataValue<'static> {
+        let standbys = metadata.group_config(id, STREAMS_NUM_STANDBY_REPLICAS).to_string();
+        let tags = metadata.group_config_text(id, STREAMS_RACK_AWARE_ASSIGNMENT_TAGS);
+        let configs = [(STREAMS_NUM_STANDBY_REPLICAS.name, standbys), (STREAMS_RACK_AWARE_ASSIGNMENT_TAGS.name, tags)];
+        let configs = configs.into_iter().map(|(name, value)| LastAssignmentConfig {
+            key: name.trim_start_matches("streams.").into(),
+            value: value.into(),
+        });
+
+        StreamsGroupMetadataValue {
+            epoch: self.epochs.group,
+            metadata_hash: layout.metadata_hash,
+            validated_topology_epoch: if layout.problem.is_none() { topology.epoch() } else { -1 },
+            last_assignment_configs: Some(configs.filter(|config| !config.value.is_empty()).collect()),
+            ..self.recorded
+        }
+    }
+
     /// Validates the sender, and returns its id and its state before the request.
     fn admit(
         &self,
         heartbeat: &StreamsHeartbeat<'_>,
         max_size: usize,
         writer: &mut GroupWriter<'_>,
-    ) -> Result<(Arc<str>, Member), GroupError> {
+    ) -> Result<(Arc<str>, Arc<Member>), GroupError> {
         let request = heartbeat.request;
         let id = &*request.member_id;
         let instance = request.instance_id.as_deref();
         if request.member_epoch != JOIN {
             let member = self.member(&request.group_id, id, instance)?;
             heartbeat.check_epoch(member)?;
-            return Ok((id.into(), member.clone()));
+            return Ok((id.into(), Arc::clone(member)));
         }
 
         let known = self.members.get(id);
@@ -127,12 +172,12 @@ impl StreamsGroup {
         }
 
         // The tasks and the target move to the new member id.
-        let member = Member { epoch: JOIN, previous_epoch: JOIN, ..old.clone() };
+        let member = Member { epoch: JOIN, previous_epoch: JOIN, ..Member::clone(old) };
         writer.remove_member(old_id);
         writer.member(id, &member.metadata);
         writer.target_tasks(id, self.targets.get(old_id).unwrap_or(&Tasks::new()));
         writer.current(id, &member);
-        Ok((Arc::clone(old_id), member))
+        Ok((Arc::clone(old_id), Arc::new(member)))
     }
 
     /// Returns the layout of `topology`, which is derived again only if one of its topics may have changed.
@@ -171,7 +216,7 @@ impl StreamsGroup {
 impl Step<'_> {
     /// All members but the sender.
     pub(super) fn others(&self) -> impl Iterator<Item = (&Arc<str>, &Member)> {
-        self.group.members.iter().filter(|(id, _)| **id != self.known_id)
+        self.group.members.iter().filter(|(id, _)| **id != self.known_id).map(|(id, member)| (id, &**member))
     }
 
     /// Stores the parts of the request that are kept only in memory.
@@ -209,13 +254,7 @@ impl Step<'_> {
             self.writer.topology(&self.topology);
         }
 
-        let mut inputs = StreamsGroupMetadataValue {
-            epoch: self.group.epochs.group,
-            metadata_hash: self.layout.metadata_hash,
-            validated_topology_epoch: if self.layout.problem.is_none() { self.topology.epoch() } else { -1 },
-            last_assignment_configs: Some(self.assignment_configs()),
-            ..self.group.recorded
-        };
+        let mut inputs = self.group.inputs(&self.id, &self.topology, &self.layout, self.metadata);
 
         // A static member can restart on another host without a rebalance.
         let [old, new] = [before, after].map(|it| (it.topology_epoch, &it.rack, &it.tags, &it.process));
@@ -234,19 +273,6 @@ impl Step<'_> {
         self.writer.epoch(&inputs);
         events::rebalance_started::<StreamsGroup>(&self.id, inputs.epoch, reason);
         inputs.epoch
-    }
-
-    /// The group configs that are inputs of the assignment, as the record of the group epoch stores them.
-    fn assignment_configs(&self) -> Vec<LastAssignmentConfig<'static>> {
-        let standbys = self.metadata.group_config(&self.id, STREAMS_NUM_STANDBY_REPLICAS).to_string();
-        let tags = self.metadata.group_config_text(&self.id, STREAMS_RACK_AWARE_ASSIGNMENT_TAGS);
-
-        let configs = [(STREAMS_NUM_STANDBY_REPLICAS.name, standbys), (STREAMS_RACK_AWARE_ASSIGNMENT_TAGS.name, tags)];
-        let configs = configs.into_iter().map(|(name, value)| LastAssignmentConfig {
-            key: name.trim_start_matches("streams.").into(),
-            value: value.into(),
-        });
-        configs.filter(|config| !config.value.is_empty()).collect()
     }
 
     /// Moves the member one step towards its target assignment, which is recomputed first if that is due.
@@ -296,7 +322,8 @@ impl Step<'_> {
     /// Writes a new target assignment, and returns the sender's part.
     fn assign(&mut self, sender: &Member, epoch: i32, now_ms: i64) -> Tasks {
         let group = &*self.group;
-        let members = group.members.iter().filter(|(id, _)| **id != self.known_id).chain([(&self.member_id, sender)]);
+        let members = group.members.iter().filter(|(id, _)| **id != self.known_id);
+        let members = members.map(|(id, member)| (id, &**member)).chain([(&self.member_id, sender)]);
         let members = members.map(|(id, member)| Assignee {
             id,
             process: &member.metadata.process,

@@ -59,7 +59,7 @@ impl StreamsGroup {
         let after = After::Reply(ticket, Reply::StreamsHeartbeat(Box::new(reply)));
 
         if request.member_epoch == LEAVE_TEMPORARILY {
-            let mut left = Member { epoch: LEAVE_TEMPORARILY, revoking: Tasks::new(), ..member.clone() };
+            let mut left = Member { epoch: LEAVE_TEMPORARILY, revoking: Tasks::new(), ..Member::clone(member) };
             for since in left.active_since.values_mut() {
                 *since = JOIN;
             }

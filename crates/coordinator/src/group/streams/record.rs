@@ -129,7 +129,9 @@ impl Protocol for StreamsGroup {
                 self.layout = None;
             }
             MEMBER => match value(record)? {
-                Some(value) => self.members.entry(id.into()).or_default().metadata = member_metadata(value),
+                Some(value) => {
+                    Arc::make_mut(self.members.entry(id.into()).or_default()).metadata = member_metadata(value)
+                }
                 None => self.forget(id),
             },
             TARGET => match value(record)? {
@@ -142,7 +144,7 @@ impl Protocol for StreamsGroup {
             },
             CURRENT => {
                 if let Some(value) = value(record)? {
-                    self.members.entry(id.into()).or_default().replay_current(value);
+                    Arc::make_mut(self.members.entry(id.into()).or_default()).replay_current(value);
                 }
             }
             _ => {}

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::Str;
 use milena_protocol::messages::StreamsGroupHeartbeatRequest;
 use milena_protocol::messages::streams_group_heartbeat_request::{TaskIds, TaskOffset};
 
 use super::member::{Member, MemberMetadata, ROLES, Role, Task, Tasks, tasks_of};
 use super::{Layout, MAX_TASKS, topology};
+use crate::cost::are_few;
 use crate::group::GroupError;
 use crate::group::membership::{JOIN, LEAVE_TEMPORARILY, MemberState, check_ids, fenced_epoch};
 
@@ -80,6 +82,14 @@ impl StreamsHeartbeat<'_> {
         Some(problem)
     }
 
+    /// Whether the request reports few tasks, offsets and tags.
+    pub(in crate::group) fn is_small(&self) -> bool {
+        let request = self.request;
+        let tasks = self.task_lists().into_iter().flatten().flatten().map(|it| it.partitions.len());
+        let offsets = [&request.task_offsets, &request.task_end_offsets].into_iter().flatten().map(Vec::len);
+        are_few(tasks.chain(offsets).chain(request.client_tags.as_ref().map(Vec::len)))
+    }
+
     fn task_lists(&self) -> [Option<&[TaskIds<'_>]>; 3] {
         [&self.request.active_tasks, &self.request.standby_tasks, &self.request.warmup_tasks].map(Option::as_deref)
     }
@@ -139,6 +149,24 @@ impl StreamsHeartbeat<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether [`update`](Self::update) would change nothing, in a heartbeat that does not join.
+    pub(super) fn keeps(&self, member: &MemberMetadata) -> bool {
+        let request = self.request;
+        let keeps = |sent: &Option<Str<'_>>, known: Option<&str>| sent.is_none() || sent.as_deref() == known;
+        let endpoint = member.endpoint.as_ref().map(|(host, port)| (&**host, *port));
+        let tags = member.tags.iter().map(|(key, value)| (&**key, &**value));
+
+        keeps(&request.instance_id, member.instance.as_deref())
+            && keeps(&request.rack_id, member.rack.as_deref())
+            && keeps(&request.process_id, Some(&member.process))
+            && self.client_id == member.client_id
+            && self.client_host == member.client_host
+            && [-1, member.rebalance_timeout_ms].contains(&request.rebalance_timeout_ms)
+            && request.user_endpoint.as_ref().is_none_or(|sent| endpoint == Some((&*sent.host, sent.port)))
+            && (request.client_tags.as_ref())
+                .is_none_or(|sent| sent.iter().map(|tag| (&*tag.key, &*tag.value)).collect_map().into_iter().eq(tags))
     }
 
     /// Applies the fields that the request has to the member's metadata.

@@ -72,7 +72,7 @@ impl Step<'_> {
     /// Builds the response, given the member's state before and after the heartbeat.
     pub(super) fn reply(self, before: &Member, member: &Member, cx: &mut GroupCx<'_, '_>) -> StreamsReply {
         let request = self.heartbeat.request;
-        let has_new_tasks = member.assigned != before.assigned;
+        let has_new_tasks = !std::ptr::eq(member, before) && member.assigned != before.assigned;
 
         let stored_epoch = self.group.endpoint_epoch;
         if member.metadata.endpoint != before.metadata.endpoint || (has_new_tasks && member.metadata.endpoint.is_some())

@@ -91,6 +91,15 @@ impl Topology {
         self.subtopologies().map(|subtopology| (&*subtopology.subtopology_id, subtopology)).collect_map()
     }
 
+    /// The lengths of all lists in the topology.
+    pub(super) fn sizes(&self) -> impl Iterator<Item = usize> {
+        self.subtopologies().flat_map(|it| {
+            let internal = it.repartition_source_topics.iter().chain(&it.state_changelog_topics);
+            let external = it.source_topics.len() + it.repartition_sink_topics.len();
+            [external].into_iter().chain(internal.map(|topic| topic.topic_configs.len()))
+        })
+    }
+
     /// The repartition and changelog topics, which the broker creates.
     pub(super) fn internal_topics(&self) -> impl Iterator<Item = &TopicInfo<'static>> {
         self.subtopologies().flat_map(|it| it.repartition_source_topics.iter().chain(&it.state_changelog_topics))

@@ -40,7 +40,7 @@ pub(super) fn perform(harness: &mut Group, error: ErrorCode) -> Vec<(Option<i32>
     calls
 }
 
-fn with_topic() -> Group {
+pub(super) fn with_topic() -> Group {
     Harness::load(TestLog::new(), GroupSettings { metadata: Cluster::of(1, &[("t", 1, 1)]), ..settings() })
 }
 

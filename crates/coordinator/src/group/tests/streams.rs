@@ -34,7 +34,7 @@ impl Thread {
         Self { id: id.to_owned(), ..Self::default() }
     }
 
-    fn request(&self) -> StreamsGroupHeartbeatRequest<'static> {
+    pub(super) fn request(&self) -> StreamsGroupHeartbeatRequest<'static> {
         let subtopology = Subtopology {
             subtopology_id: "0".into(),
             source_topics: vec!["t".into()],
@@ -88,7 +88,7 @@ pub(super) fn heartbeat(harness: &mut Group, member: &str, epoch: i32) -> Outcom
     send(harness, &Thread { epoch, ..Thread::new(member) }.request())
 }
 
-fn with_topics() -> Group {
+pub(super) fn with_topics() -> Group {
     let metadata = Cluster::of(1, &[("t", 1, TASKS), ("log", 2, TASKS)]);
     Harness::load(TestLog::new(), GroupSettings { metadata, ..settings() })
 }
@@ -100,7 +100,7 @@ fn described(harness: &mut Group) -> DescribedGroup<'static> {
     }
 }
 
-fn settle(harness: &mut Group, threads: &mut [Thread]) {
+pub(super) fn settle(harness: &mut Group, threads: &mut [Thread]) {
     for _ in 0..10 {
         threads.iter_mut().for_each(|thread| thread.heartbeat(harness));
         harness.advance(1_000);

@@ -115,3 +115,17 @@ fn a_deletion_visits_only_the_states_of_its_topic() {
     harness.call(StateRequest::TopicsDeleted(&[DeletedTopic { name: "t".into(), id: Uuid::ONE }])).unwrap();
     assert_eq!(harness.runtime.engine().count(), 5);
 }
+
+#[test]
+fn only_a_state_of_few_batches_is_cheap_to_read_and_write() {
+    let mut harness = coordinator();
+    let key = ShareKey { group: "g".into(), topic: Uuid::ZERO, partition: 0 };
+    let operations = [accept(0), StateOperation::Read { leader_epoch: 0 }, StateOperation::Summary];
+    let cheap = |harness: &Harness<_>| operations.each_ref().map(|it| harness.is_cheap(&StateRequest::Apply(&key, it)));
+    assert_eq!(cheap(&harness), [true; 3]);
+
+    for offset in 0..300 {
+        call(&mut harness, 0, &accept(offset * 2)).unwrap().unwrap();
+    }
+    assert_eq!(cheap(&harness), [false, false, true]);
+}
