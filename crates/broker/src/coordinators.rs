@@ -7,6 +7,7 @@
 //! | `coordinator` | all engines of one topic: routing by key, loading, unloading |
 //! | `shard` | one engine with its partition: requests, writes, responses |
 //! | `response` | a response that may come later |
+//! | `listing` | listings and scrapes, in pages |
 //! | `load` | replaying a partition into an engine |
 //! | `alarm` | waking the timer thread |
 //! | `groups` | the group coordinator's settings and metadata |
@@ -21,6 +22,7 @@
 mod alarm;
 mod coordinator;
 mod groups;
+mod listing;
 mod load;
 mod markers;
 mod metrics;

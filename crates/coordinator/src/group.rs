@@ -11,6 +11,8 @@
 //! | `api` | requests, replies, settings |
 //! | `offsets` | committed offsets, and pending offsets of open transactions |
 //! | `commit`, `fetch`, `expire` | OffsetCommit; OffsetFetch; expiry of offsets and groups |
+//! | `deleted` | removal of the offsets of deleted topics |
+//! | `scan`, `summary` | all groups and offsets in pages; their view for metrics and backups |
 //! | `classic` | classic groups (client-side assignment) |
 //! | `consumer` | consumer groups (server-side assignment) |
 //! | `join`, `sync`, `leave`, `timeouts` | requests and timeouts of classic group members |
@@ -29,6 +31,7 @@ pub mod classic;
 mod commit;
 pub mod consumer;
 mod cost;
+mod deleted;
 mod events;
 mod expire;
 mod fetch;
@@ -39,6 +42,7 @@ mod membership;
 mod metadata;
 mod offsets;
 mod record;
+mod scan;
 mod share;
 mod streams;
 mod summary;
@@ -50,6 +54,7 @@ use std::sync::Arc;
 use milena_protocol::extended::OffsetCommitValue;
 use milena_protocol::messages::{GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, OffsetCommitKey};
 use milena_protocol::{DecodeError, ErrorCode, Uuid};
+use milena_types::Offset;
 
 use crate::engine::{Cx, Engine, Now, Replayed, Ticket};
 use crate::records::{decode, versioned};
@@ -68,11 +73,12 @@ use membership::Protocol;
 pub use membership::{FIRST_EPOCH, Partitions};
 pub use metadata::{Metadata, TopicInfo};
 use offsets::{CommittedOffset, Offsets};
+pub use scan::Cursor;
 use share::ShareGroup;
 pub use share::{PartitionChange, ShareHeartbeat, StateChange};
 use streams::StreamsGroup;
 pub use streams::{DescriptionUpdate, StreamsHeartbeat, StreamsReply};
-pub use summary::{GroupSummary, TopicOffsets};
+pub use summary::{GroupSummary, Progress, TopicOffsets};
 
 pub(crate) type GroupCx<'c, 'i> = Cx<'c, 'i, Groups>;
 
@@ -87,6 +93,11 @@ pub struct Groups {
     groups: GroupMap,
     offsets: Offsets,
     replayed_commits: u64,
+    /// The log offset of the last offset commit record.
+    last_commit: Offset,
+    /// The scan for expired offsets, while it is in progress.
+    sweep: Option<expire::Sweep>,
+    deletions: deleted::Deletions,
 }
 
 /// Keys of the group timers.
@@ -142,8 +153,10 @@ pub enum Timer {
     InitialDelay(Arc<str>),
     /// Set while a Streams group waits for the topology description that it has asked for.
     TopologyDescription(Arc<str>),
-    /// Periodic scan for expired offsets.
+    /// Periodic scan for expired offsets, or its next page.
     Expiry,
+    /// The next page of the offsets of deleted topics.
+    Deletions,
 }
 
 /// The continuation of a write of group or offset records.
@@ -248,7 +261,7 @@ impl Groups {
                 self.fetch(ticket, &group, require_stable, max_bytes, cx);
             }
             Request::DeleteOffsets(request) => self.delete_offsets(ticket, &request, cx),
-            Request::List(filter) => self.list(ticket, &filter, cx),
+            Request::List { filter, from } => self.list(ticket, &filter, &from, cx),
             Request::Describe(id) => self.describe(ticket, id, cx),
             Request::Delete(id) => self.delete(ticket, id, cx),
             Request::TopicsDeleted(topics) => self.topics_deleted(ticket, topics, cx),
@@ -278,6 +291,7 @@ impl Groups {
             (key.group, key.topic, key.partition)
         };
         self.replayed_commits += 1;
+        self.last_commit = record.offset;
 
         let Some((version, value)) = versioned(record.value)? else {
             self.offsets.remove(&group, &topic, partition);
@@ -334,7 +348,6 @@ impl Engine for Groups {
         }
 
         self.remove_orphans(cx);
-        self.schedule_expiry(cx);
     }
 
     fn handle(&mut self, ticket: Ticket, request: Request<'_>, cx: &mut GroupCx<'_, '_>) {
@@ -355,6 +368,7 @@ impl Engine for Groups {
             // The next heartbeat acts on the end of these waits.
             Timer::ShareState { .. } | Timer::InitialDelay(_) | Timer::TopologyDescription(_) => {}
             Timer::Expiry => self.expire(cx),
+            Timer::Deletions => self.continue_deletions(After::Nothing, cx),
         }
     }
 

@@ -31,6 +31,7 @@ mod test_log;
 mod timers;
 pub mod transaction;
 
+pub use cost::Page;
 pub use engine::{Cx, DeletedTopic, Engine, Input, Now, Replayed, Ticket};
 pub use expression::whole_match;
 pub use load::Loader;

@@ -39,6 +39,11 @@ impl TestLog {
         self.batches.last().map_or(Offset(0), |batch| Offset(Batch::parse(batch).unwrap().next_offset()))
     }
 
+    /// The highest number of records in a batch.
+    pub(crate) fn largest_batch(&self) -> i64 {
+        self.batches.iter().map(|batch| Batch::parse(batch).unwrap().count().into()).max().unwrap_or(0)
+    }
+
     fn append(&mut self, batch: &mut [u8]) -> Result<(), ErrorCode> {
         if let Some(error) = self.failure {
             return Err(error);
@@ -144,7 +149,8 @@ impl<E: Engine + Default> Harness<E> {
         self.log.now.ticks_ms = end;
     }
 
-    fn fire(&mut self) -> bool {
+    /// Fires one timer that is due, if there is one.
+    pub(crate) fn fire(&mut self) -> bool {
         let mut rng = self.log.rng.fork();
         let mut random = |bytes: &mut [u8]| rng.fill(bytes);
         self.runtime.fire(&mut input!(self.settings, self.log, random))

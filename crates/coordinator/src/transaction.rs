@@ -54,6 +54,7 @@ use std::sync::Arc;
 use milena_protocol::messages::{TransactionLogKey, TransactionLogValue};
 use milena_protocol::{DecodeError, ErrorCode};
 
+use crate::cost::{Page, starting_at};
 use crate::engine::{Cx, Engine, Now, Replayed, Ticket};
 use crate::records::{decode, versioned};
 
@@ -75,14 +76,19 @@ pub struct Transactions {
     /// The decided transactions of which a marker has failed.
     retries: BTreeMap<Arc<str>, markers::MarkerRetries>,
     replayed: u64,
+    /// The number of transactional ids in each state, by its discriminant.
+    counts: [usize; State::ALL.len()],
+    /// The ids at which the next pages of the two periodic scans start.
+    timeouts_from: Arc<str>,
+    expiry_from: Arc<str>,
 }
 
 /// Keys of the transaction timers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// Periodic scan for timed-out transactions.
+    /// Periodic scan for timed-out transactions, or its next page.
     Timeouts,
-    /// Periodic scan for expired transactional ids.
+    /// Periodic scan for expired transactional ids, or its next page.
     Expiry,
     /// Retry of markers that could not be written.
     Markers(Arc<str>),
@@ -142,7 +148,10 @@ impl Transactions {
     /// Writes the next states of a transactional id in one batch. The id accepts no other change until that commits.
     fn write(&mut self, id: &Arc<str>, states: &[Transaction], after: After, cx: &mut TransactionCx<'_, '_>) {
         let last = states.last().expect("a write has a state");
-        let known = self.all.entry(Arc::clone(id)).or_insert_with(|| Transaction::placeholder(last.producer.id));
+        let known = self.all.entry(Arc::clone(id)).or_insert_with(|| {
+            self.counts[State::Empty as usize] += 1;
+            Transaction::placeholder(last.producer.id)
+        });
         debug_assert!(known.pending.is_none(), "{id} gets a second write in flight: {known:?}");
         known.pending = Some(last.last_epoch);
 
@@ -161,8 +170,19 @@ impl Transactions {
 
         // The first write of this id has failed, and has left only the placeholder.
         if transaction.producer.epoch == NO_EPOCH {
-            self.all.remove(id);
+            self.remove(id);
         }
+    }
+
+    fn remove(&mut self, id: &str) {
+        if let Some(removed) = self.all.remove(id) {
+            self.counts[removed.state as usize] -= 1;
+        }
+    }
+
+    /// The page of transactional ids that starts at `from`.
+    fn page(&self, from: &str) -> Page<(&Arc<str>, &Transaction)> {
+        Page::take(starting_at(&self.all, from), |_| 1, |(id, _)| Arc::clone(id))
     }
 }
 
@@ -182,7 +202,7 @@ impl Engine for Transactions {
 
         let key: TransactionLogKey<'_> = decode(record.key, 0)?;
         let Some((version, value)) = versioned(record.value)? else {
-            self.all.remove(&*key.transactional_id);
+            self.remove(&key.transactional_id);
             return Ok(());
         };
 
@@ -193,7 +213,9 @@ impl Engine for Transactions {
             transaction.pending = before.pending;
             transaction.deadline_ticks_ms = before.deadline_ticks_ms.filter(|_| transaction.state == State::Ongoing);
             transaction.last_epoch = before.pending.unwrap_or(NO_EPOCH);
+            self.counts[before.state as usize] -= 1;
         }
+        self.counts[transaction.state as usize] += 1;
         self.all.insert(key.transactional_id.as_ref().into(), transaction);
         Ok(())
     }
@@ -233,7 +255,7 @@ impl Engine for Transactions {
                 cx.reply(ticket, Reply::Done(Ok(())));
                 self.markers_failed(id, producer, partitions, error, cx);
             }
-            Request::List(filter) => self.list(ticket, &filter, cx),
+            Request::List { filter, from } => self.list(ticket, &filter, &from, cx),
             Request::Describe(id) => self.describe(ticket, id, cx),
         }
     }
@@ -268,6 +290,13 @@ impl Engine for Transactions {
 
     fn is_cheap_to_settle(&self, after: &After) -> bool {
         self.is_cheap_continuation(after)
+    }
+
+    fn assert_invariants(&self) {
+        if cfg!(debug_assertions) {
+            let counts = State::ALL.map(|state| self.all.values().filter(|known| known.state == state).count());
+            assert_eq!(self.counts, counts, "the number of ids in each state");
+        }
     }
 }
 

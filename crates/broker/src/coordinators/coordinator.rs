@@ -145,22 +145,14 @@ impl<E: CoordinatorEngine> Coordinator<E> {
         self.shard_at(self.partition_of(key)?).map(|shard| Arc::clone(&shard.partition))
     }
 
-    /// Shows each active engine to `read`, under its lock. Returns the number of engines in each state. For metrics: it
-    /// checks no ACLs, and includes uncommitted changes.
-    pub(super) fn inspect(&self, deadline: std::time::Instant, read: &mut dyn FnMut(&E)) -> [(&'static str, usize); 3] {
-        let states: Vec<_> =
-            self.shards.load().by_partition.iter().flatten().map(|it| it.inspect(deadline, read)).collect();
-        ["active", "failed", "loading"].map(|name| (name, states.iter().filter(|state| **state == name).count()))
-    }
-
     /// The engine on a partition.
     pub(super) fn shard_at(&self, partition: i32) -> Option<Arc<Shard<E>>> {
         self.shards.load().by_partition.get(usize::try_from(partition).ok()?).cloned().flatten()
     }
 
-    /// Sends a request to every hosted engine.
-    pub(crate) fn broadcast<'r>(&self, request: impl Fn() -> E::Request<'r>) -> Vec<CoordinatorResponse<E::Reply>> {
-        self.shards.load().by_partition.iter().flatten().map(|shard| shard.request(request())).collect()
+    /// The hosted engines.
+    pub(super) fn hosted(&self) -> Vec<Arc<Shard<E>>> {
+        self.shards.load().by_partition.iter().flatten().cloned().collect()
     }
 
     /// Returns the engines for the partitions that this broker leads, and a list of the new ones. An engine is reused

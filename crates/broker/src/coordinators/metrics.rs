@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use milena_coordinator::Page;
+use milena_coordinator::group::{Groups, Progress};
 use milena_coordinator::share::ShareKey;
+use milena_coordinator::transaction::Transactions;
 use milena_metrics::{Collector, Exposition, Labels};
 use milena_ordered::CollectOrdered;
 use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, Route, TopicClient};
@@ -38,7 +41,7 @@ const STATES: [(&str, &[&str]); 4] = [
 impl Collector for Coordinators {
     fn collect(&self, out: &mut Exposition) {
         self.collect_groups(out);
-        let shards = self.persister.local.inspect(lock_deadline(out), &mut |_| {});
+        let shards = self.persister.local.inspect(lock_deadline(out), |_, ()| Page::whole([]), |()| {});
         by_state(
             out,
             "kafka_server_share_coordinator_metrics_num_partitions",
@@ -46,9 +49,10 @@ impl Collector for Coordinators {
             shards,
         );
         let mut states = BTreeMap::from([("Ongoing", 0)]);
+        let counts = |all: &Transactions, (): &()| Page::whole(all.states());
         let shards = self
             .transactions
-            .inspect(lock_deadline(out), &mut |all| all.states().for_each(|it| *states.entry(it).or_default() += 1));
+            .inspect(lock_deadline(out), counts, |(state, count)| *states.entry(state).or_default() += count);
         by_state(out, "milena_transaction_coordinator_partitions", "Led partitions of the transaction log.", shards);
         by_state(out, "milena_transactional_ids", "Transactional ids that this broker coordinates.", states);
     }
@@ -78,11 +82,20 @@ impl Coordinators {
         const LEGACY: &str = "kafka_coordinator_group_groupmetadatamanager";
         let zeros = STATES.map(|(protocol, states)| (protocol, states.iter().map(|state| (*state, 0)).collect_map()));
         let mut counts = BTreeMap::<_, BTreeMap<_, usize>>::from(zeros);
+        let deadline = lock_deadline(out);
+        self.groups.inspect(
+            deadline,
+            |groups, from: &Arc<str>| groups.summaries(from),
+            |group| {
+                *counts.entry(group.protocol).or_default().entry(group.state).or_default() += 1;
+            },
+        );
         let mut offsets = 0;
-        let shards = self.groups.inspect(lock_deadline(out), &mut |groups| {
-            offsets += groups.committed_keys();
-            groups.summaries().for_each(|it| *counts.entry(it.protocol).or_default().entry(it.state).or_default() += 1);
-        });
+        let shards = self.groups.inspect(
+            deadline,
+            |groups, ()| Page::whole([groups.committed_keys()]),
+            |count| offsets += count,
+        );
         by_state(out, &format!("{PREFIX}_num_partitions"), "Led partitions of the offsets topic.", shards);
         for name in [format!("{PREFIX}_offset_count"), format!("{LEGACY}_numoffsets")] {
             out.gauge(&name, "Committed offsets.").value(offsets);
@@ -139,32 +152,38 @@ impl Coordinators {
         let deadline = lock_deadline(out);
         let image = self.shared.metadata.image().clone();
         let mut members = out.gauge("kafka_consumergroup_members", "Members of a group.");
-        self.groups.inspect(deadline, &mut |groups| {
-            for group in groups.summaries() {
-                let own = Labels::new("consumergroup", group.id);
-                let mut topics: Vec<_> =
-                    groups.committed_offsets(group.id).map(|(topic, it)| (topic, it, None)).collect();
-                for (id, partitions) in groups.share_partitions(group.id) {
-                    let offsets = partitions.into_iter().map(|index| (index, -1)).collect();
-                    topics.extend(image.topics().get_by_id(id).map(|topic| (&*topic.name, offsets, Some(id))));
-                }
-                let sizes =
-                    topics.iter().map(|(topic, it, _)| it.len() * (own.size() + topic.len() + PARTITION_LABEL_BYTES));
-                let Some(left) = budget.checked_sub(own.size() + sizes.sum::<usize>()) else {
-                    omitted += 1;
-                    continue;
-                };
-                budget = left;
-                members.sample(&own, group.members);
-                for (topic, offsets, id) in topics {
-                    let share = id.map(|id| (group.id.into(), id));
-                    committed.push(Committed {
-                        labels: own.with("topic", topic),
-                        topic: topic.to_owned(),
-                        offsets,
-                        share,
-                    });
-                }
+        // The offsets that have come since the last group. A group can be removed between two pages.
+        let mut earlier = Vec::new();
+        self.groups.inspect(deadline, Groups::progress, |progress| {
+            let (group, count, share_partitions) = match progress {
+                Progress::Offsets { id, topic, offsets } => return earlier.push((id, topic, offsets)),
+                Progress::Group { id, members, share_partitions } => (id, members, share_partitions),
+            };
+            let own = earlier.drain(..).filter(|(id, ..)| *id == group);
+            let mut topics: Vec<_> = own.map(|(_, topic, offsets)| (topic, offsets, None)).collect();
+            for (id, partitions) in share_partitions {
+                let offsets = partitions.into_iter().map(|index| (index, -1)).collect();
+                topics.extend(image.topics().get_by_id(id).map(|topic| (Arc::clone(&topic.name), offsets, Some(id))));
+            }
+
+            let own = Labels::new("consumergroup", &*group);
+            let sizes =
+                topics.iter().map(|(topic, it, _)| it.len() * (own.size() + topic.len() + PARTITION_LABEL_BYTES));
+            let Some(left) = budget.checked_sub(own.size() + sizes.sum::<usize>()) else {
+                omitted += 1;
+                return;
+            };
+            budget = left;
+
+            members.sample(&own, count);
+            for (topic, offsets, id) in topics {
+                let share = id.map(|id| (Arc::clone(&group), id));
+                committed.push(Committed {
+                    labels: own.with("topic", &*topic),
+                    topic: topic.to_string(),
+                    offsets,
+                    share,
+                });
             }
         });
         out.gauge("milena_consumergroups_omitted", "Groups that exceed the size limit of a scrape.").value(omitted);

@@ -1,9 +1,9 @@
 //! The coordinators as the target of a mirror's group offsets.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
-use milena_coordinator::group::{ListFilter, Reply, Request};
+use milena_coordinator::group::{Reply, Request};
 use milena_coordinator::share::ShareKey;
 use milena_mirror::LocalGroups;
 use milena_protocol::ErrorCode;
@@ -17,13 +17,12 @@ impl LocalGroups for Coordinators {
     }
 
     fn list(&self) -> LocalBoxFuture<'static, Result<Vec<ListedGroup<'static>>, ErrorCode>> {
-        let all = BTreeSet::new();
-        let responses = self.groups.broadcast(|| Request::List(ListFilter { states: &all, types: &all }));
+        let page = |reply| if let Reply::List(page) = reply { Some(page) } else { None };
+        let shards = self.groups.list(|from| Request::List { filter: Arc::default(), from }, page);
         Box::pin(async {
             let mut groups = Vec::new();
-            for response in responses {
-                let Reply::List(listed) = response.get().await? else { return Err(ErrorCode::UNKNOWN_SERVER_ERROR) };
-                groups.extend(listed);
+            for listed in shards.await {
+                groups.extend(listed?);
             }
             Ok(groups)
         })

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use milena_acl::{Authorized, Caller, kind};
 use milena_api::Guarded;
 use milena_coordinator::group::{DescriptionUpdate, GroupError, Groups, check_join};
-use milena_coordinator::partition_for;
 use milena_coordinator::share::ShareKey;
 use milena_coordinator::transaction::{Producer, Reply, Request, Transactions};
+use milena_coordinator::{Page, partition_for};
 use milena_log::{VerificationGuard, VerificationStart};
 use milena_metadata::Topic;
 use milena_protocol::ErrorCode;
@@ -166,17 +166,26 @@ impl<E: AccessRules> GuardedCoordinator<'_, E> {
         self.coordinator.request_verified(key.name(), request, guard).filtered(caller, E::visible)
     }
 
-    /// Lists the keys of every hosted engine that `caller` may describe.
-    pub(crate) async fn list<'r>(
+    /// Lists the keys of every hosted engine that `caller` may describe. `page` takes a page from a reply.
+    pub(crate) async fn list<T>(
         &self,
         caller: &Caller,
-        filter: impl Fn() -> E::ListFilter<'r>,
-    ) -> Vec<Result<E::Reply, ErrorCode>> {
-        let mut replies = Vec::new();
-        for response in self.coordinator.broadcast(|| E::listing(filter())) {
-            replies.push(response.filtered(caller, E::visible).get().await);
+        filter: E::ListFilter,
+        page: impl Fn(E::Reply) -> Option<Page<T>>,
+    ) -> Result<Vec<T>, ErrorCode> {
+        let filter = Arc::new(filter);
+        let request = |from| E::listing(Arc::clone(&filter), from);
+        let visible = |reply| page(if caller.is_restricted() { E::visible(reply, caller) } else { reply });
+
+        let mut all = Vec::new();
+        for listed in self.coordinator.list(request, visible).await {
+            match listed {
+                // The partition has moved to another broker.
+                Err(ErrorCode::NOT_COORDINATOR) => {}
+                listed => all.extend(listed?),
+            }
         }
-        replies
+        Ok(all)
     }
 }
 

@@ -1,6 +1,8 @@
 //! The resources in the coordinators' requests and replies. A new variant does not compile until it has a rule here.
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
+use std::sync::Arc;
+
 use milena_acl::{Caller, Operation, ResourceType, kind};
 use milena_coordinator::group::{self, GroupError, Groups};
 use milena_coordinator::transaction::{self, Transactions};
@@ -13,9 +15,9 @@ use crate::coordinators::CoordinatorEngine;
 pub(crate) trait AccessRules: CoordinatorEngine {
     /// The resource type of its keys.
     type Key;
-    type ListFilter<'r>;
+    type ListFilter;
 
-    fn listing(filter: Self::ListFilter<'_>) -> Self::Request<'_>;
+    fn listing(filter: Arc<Self::ListFilter>, from: Arc<str>) -> Self::Request<'static>;
 
     /// The key that a request is about; `None` for a listing, and for the broker's own requests.
     fn key<'r>(request: &'r Self::Request<'_>) -> Option<&'r str>;
@@ -37,10 +39,10 @@ fn require(
 
 impl AccessRules for Groups {
     type Key = kind::Group;
-    type ListFilter<'r> = group::ListFilter<'r>;
+    type ListFilter = group::ListFilter;
 
-    fn listing(filter: Self::ListFilter<'_>) -> Self::Request<'_> {
-        group::Request::List(filter)
+    fn listing(filter: Arc<Self::ListFilter>, from: Arc<str>) -> Self::Request<'static> {
+        group::Request::List { filter, from }
     }
 
     fn key<'r>(request: &'r group::Request<'_>) -> Option<&'r str> {
@@ -59,7 +61,7 @@ impl AccessRules for Groups {
             DeleteOffsets(it) => &it.group_id,
             Describe(id) | DescribeConsumers(id) | DescribeShare(id) | DescribeStreams { id, .. } | Delete(id) => id,
             SharePartitions(id) | AlterShareOffsets(id, _) | DeleteShareOffsets(id, _) => id,
-            List(_) | ShareStateChanged(_) | TopicsDeleted(_) => return None,
+            List { .. } | ShareStateChanged(_) | TopicsDeleted(_) => return None,
         })
     }
 
@@ -102,7 +104,7 @@ impl AccessRules for Groups {
             | DescribeStreams { .. }
             | SharePartitions(_)
             | Delete(_)
-            | List(_)
+            | List { .. }
             | ShareStateChanged(_)
             | TopicsDeleted(_) => Ok(()),
         }
@@ -113,7 +115,7 @@ impl AccessRules for Groups {
         let checked = match &mut reply {
             List(_) if caller.may_on_cluster(Operation::Describe) => Ok(()),
             List(groups) => {
-                groups.retain(|group| caller.may(Operation::Describe, ResourceType::Group, &group.group_id));
+                groups.entries.retain(|group| caller.may(Operation::Describe, ResourceType::Group, &group.group_id));
                 Ok(())
             }
             Fetch(fetched) => {
@@ -152,10 +154,10 @@ impl AccessRules for Groups {
 
 impl AccessRules for Transactions {
     type Key = kind::TransactionalId;
-    type ListFilter<'r> = transaction::ListFilter<'r>;
+    type ListFilter = transaction::ListFilter;
 
-    fn listing(filter: Self::ListFilter<'_>) -> Self::Request<'_> {
-        transaction::Request::List(filter)
+    fn listing(filter: Arc<Self::ListFilter>, from: Arc<str>) -> Self::Request<'static> {
+        transaction::Request::List { filter, from }
     }
 
     fn key<'r>(request: &'r transaction::Request<'_>) -> Option<&'r str> {
@@ -164,7 +166,7 @@ impl AccessRules for Transactions {
             Init(it) => Some(it.id),
             End(it) => Some(it.id),
             Add { id, .. } | Verify { id, .. } | Describe(id) => Some(id),
-            List(_) | Abort { .. } | Marked { .. } | MarkersFailed { .. } => None,
+            List { .. } | Abort { .. } | Marked { .. } | MarkersFailed { .. } => None,
         }
     }
 
@@ -174,16 +176,18 @@ impl AccessRules for Transactions {
             Add { partitions, .. } | Verify { partitions, .. } => {
                 require(caller, Operation::Write, partitions.iter().map(|(topic, _)| topic))
             }
-            Init(_) | End(_) | Describe(_) | List(_) | Abort { .. } | Marked { .. } | MarkersFailed { .. } => Ok(()),
+            Init(_) | End(_) | Describe(_) | List { .. } | Abort { .. } | Marked { .. } | MarkersFailed { .. } => {
+                Ok(())
+            }
         }
     }
 
     fn visible(mut reply: transaction::Reply, caller: &Caller) -> transaction::Reply {
         use transaction::Reply::*;
         match &mut reply {
-            Listed(listed) => {
-                listed.retain(|it| caller.may(Operation::Describe, ResourceType::TransactionalId, &it.transactional_id))
-            }
+            Listed(listed) => listed
+                .entries
+                .retain(|it| caller.may(Operation::Describe, ResourceType::TransactionalId, &it.transactional_id)),
             Described(described) => described.topics.retain(|it| caller.may_describe_topic(&it.topic)),
             Producer(_) | ProducerIdRequired | Done(_) | Verified(_) => {}
         }

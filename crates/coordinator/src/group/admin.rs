@@ -18,7 +18,7 @@ use crate::engine::Ticket;
 /// State of a group that does not exist.
 const DEAD: &str = "Dead";
 
-impl ListFilter<'_> {
+impl ListFilter {
     fn matches(&self, group: &Group) -> bool {
         let allows =
             |filter: &BTreeSet<String>, found: &str| filter.is_empty() || filter.contains(&found.to_ascii_lowercase());
@@ -26,7 +26,7 @@ impl ListFilter<'_> {
         let state = group.state();
         // Kafka's filter spells this state differently from its response.
         let is_not_ready = state == "NotReady" && self.states.contains("not_ready");
-        (is_not_ready || allows(self.states, state)) && allows(self.types, group.type_name())
+        (is_not_ready || allows(&self.states, state)) && allows(&self.types, group.type_name())
     }
 }
 
@@ -39,15 +39,16 @@ fn protocol_type(group: &Group) -> &str {
 }
 
 impl Groups {
-    pub(super) fn list(&self, ticket: Ticket, filter: &ListFilter<'_>, cx: &mut GroupCx<'_, '_>) {
-        let groups = self.groups.iter().filter(|(_, group)| filter.matches(group));
-        let listed = groups.map(|(id, group)| ListedGroup {
-            group_id: id.to_string().into(),
-            protocol_type: protocol_type(group).to_owned().into(),
-            group_state: group.state().into(),
-            group_type: group.type_name().into(),
+    pub(super) fn list(&self, ticket: Ticket, filter: &ListFilter, from: &str, cx: &mut GroupCx<'_, '_>) {
+        let page = self.groups.page(from).filter_map(|(id, group)| {
+            filter.matches(group).then(|| ListedGroup {
+                group_id: id.to_string().into(),
+                protocol_type: protocol_type(group).to_owned().into(),
+                group_state: group.state().into(),
+                group_type: group.type_name().into(),
+            })
         });
-        cx.reply_when_committed(ticket, Reply::List(listed.collect()));
+        cx.reply_when_committed(ticket, Reply::List(page));
     }
 
     pub(super) fn describe(&self, ticket: Ticket, id: &str, cx: &mut GroupCx<'_, '_>) {

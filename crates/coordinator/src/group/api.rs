@@ -22,6 +22,7 @@ use super::{
     DescriptionUpdate, Metadata, PartitionChange, Partitions, ShareHeartbeat, StateChange, StreamsHeartbeat,
     StreamsReply,
 };
+use crate::cost::Page;
 use crate::engine::DeletedTopic;
 use crate::transaction::Producer;
 
@@ -131,12 +132,12 @@ pub struct ConsumerHeartbeat<'r> {
 }
 
 /// The ListGroups filter. An empty set matches all groups.
-#[derive(Debug)]
-pub struct ListFilter<'r> {
+#[derive(Debug, Default)]
+pub struct ListFilter {
     /// States, in lower case.
-    pub states: &'r BTreeSet<String>,
+    pub states: BTreeSet<String>,
     /// Types, in lower case.
-    pub types: &'r BTreeSet<String>,
+    pub types: BTreeSet<String>,
 }
 
 /// A request to one partition's groups.
@@ -205,8 +206,13 @@ pub enum Request<'r> {
     },
     /// OffsetDelete. All topics exist.
     DeleteOffsets(OffsetDeleteRequest<'r>),
-    /// ListGroups.
-    List(ListFilter<'r>),
+    /// One page of ListGroups.
+    List {
+        /// The filter.
+        filter: Arc<ListFilter>,
+        /// The [`Page::next`] of the previous page, or empty.
+        from: Arc<str>,
+    },
     /// DescribeGroups of one group.
     Describe(&'r str),
     /// DeleteGroups of one group.
@@ -249,7 +255,7 @@ pub enum Reply {
     /// To [`Request::DeleteOffsets`].
     DeleteOffsets(OffsetDeleteResponse<'static>),
     /// To [`Request::List`].
-    List(Vec<ListedGroup<'static>>),
+    List(Page<ListedGroup<'static>>),
     /// To [`Request::Describe`]; a group that does not exist is Dead.
     Describe(DescribedGroup<'static>),
     /// To [`Request::Delete`].

@@ -29,6 +29,7 @@ impl Groups {
             }
             Request::Fetch { group, .. } => self.is_cheap_to_fetch(group),
 
+            Request::List { from, .. } => are_few(self.groups.starting_at(from).map(|(_, group)| group.len())),
             Request::Describe(id) => self.groups.get(id).is_none_or(ClassicGroup::is_small),
             Request::DescribeConsumers(id) => self.groups.get::<ConsumerGroup>(id).is_none(),
             Request::DescribeShare(id) | Request::SharePartitions(id) => {

@@ -1,133 +1,141 @@
 //! Removal of offsets that have expired or whose topic was deleted. A group without offsets and members is removed too.
+//!
+//! An event scans one page, and sets a timer that is due at once for the next.
 
-use milena_ordered::CollectOrdered;
+use std::collections::BTreeMap;
+
 use milena_protocol::messages::{GroupMetadataKey, OffsetCommitKey};
 
-use super::api::Reply;
 use super::classic::Retention;
 use super::consumer::ConsumerGroup;
 use super::map::Group;
+use super::offsets::CommittedOffset;
 use super::record::GroupWriter;
+use super::scan::{Cursor, Entry};
 use super::share::ShareGroup;
 use super::streams::StreamsGroup;
 use super::{After, GroupCx, Groups, Timer, events};
-use crate::engine::{DeletedTopic, Engine, Ticket};
+use crate::engine::Engine;
 use crate::records::Records;
 
+/// A scan in progress.
+#[derive(Debug)]
+pub(super) struct Sweep {
+    from: Cursor,
+    /// Whether offsets and groups expire. Otherwise only the leftovers of deleted topics are removed.
+    expires: bool,
+}
+
+/// The expired offsets of one group in one page.
+#[derive(Default)]
+struct Expired {
+    partitions: usize,
+    /// The topics that have no offset left.
+    topics: usize,
+}
+
 impl Groups {
-    pub(super) fn schedule_expiry(&self, cx: &mut GroupCx<'_, '_>) {
-        let interval = cx.settings().offsets_retention_check_interval_ms;
-        cx.set_timer(Timer::Expiry, interval);
+    /// Starts to write the tombstones that the deletion of a topic has missed because of a crash.
+    pub(super) fn remove_orphans(&mut self, cx: &mut GroupCx<'_, '_>) {
+        self.sweep = Some(Sweep { from: Cursor::default(), expires: false });
+        self.expire(cx);
     }
 
-    /// Runs the periodic scan, and schedules the next one.
-    pub(super) fn expire(&self, cx: &mut GroupCx<'_, '_>) {
-        self.remove_orphans(cx);
-
-        let now_ms = cx.now().wall_ms;
-        let retention_ms = cx.settings().offsets_retention_ms;
-        let mut records = cx.records().splittable();
-        // A share group has its progress in the share coordinator, and never expires.
-        for (id, group) in self.groups.iter().filter(|(_, group)| !matches!(group, Group::Share(_))) {
-            let has_no_offsets = self.expire_group(id, group, now_ms, retention_ms, &mut records);
-            if has_no_offsets && group.is_empty() {
-                group.remove(id, &mut records);
-                events::group_deleted(id, "it has no members and no offsets");
-            }
-        }
-
-        if !records.is_empty() {
-            cx.write(records, After::Nothing);
-        }
-        self.schedule_expiry(cx);
-    }
-
-    /// Adds tombstones for a group's expired offsets. Returns true if no offset remains.
-    fn expire_group(&self, id: &str, group: &Group, now_ms: i64, retention_ms: i64, records: &mut Records) -> bool {
-        let Some(topics) = self.offsets.of_group(id) else { return !self.offsets.has_open_transaction(id) };
-
-        // In the other types, offsets expire relative to their commit time, unless the group subscribes to their topic.
-        let retention = match group {
-            Group::Classic(group) => group.offset_retention(),
-            _ => Retention::SinceCommit,
-        };
-        let empty_since = match retention {
-            Retention::Unlimited => return false,
-            Retention::SinceCommit => None,
-            Retention::SinceEmpty(since) => Some(since),
-        };
-
-        let mut all_expired = true;
-        let mut expired_count = 0;
-        for (topic, partitions) in topics {
-            let subscribed = group.is_subscribed_to(topic);
-            for (partition, committed) in partitions {
-                let since = empty_since.unwrap_or(committed.commit_timestamp);
-                // A tombstone would also remove the pending offset of an open transaction.
-                let expired = !subscribed
-                    && committed.is_expired(now_ms, since, retention_ms)
-                    && !self.offsets.is_pending(id, topic, *partition);
-                if expired {
-                    records.remove(&offset_key(id, topic, *partition));
-                    expired_count += 1;
-                } else {
-                    all_expired = false;
-                }
-            }
-        }
-
-        if expired_count > 0 {
-            events::offsets_expired(id, expired_count);
-        }
-        all_expired && !self.offsets.has_open_transaction(id)
-    }
-
-    /// Writes the tombstones that [`topics_deleted`](Self::topics_deleted) missed because of a crash or a failed write.
-    pub(super) fn remove_orphans(&self, cx: &mut GroupCx<'_, '_>) {
-        self.assert_invariants();
-
-        let mut records = cx.records().splittable();
+    /// Starts or continues a scan, and schedules its next page or the next scan.
+    pub(super) fn expire(&mut self, cx: &mut GroupCx<'_, '_>) {
+        let Sweep { from, expires } = self.sweep.take().unwrap_or(Sweep { from: Cursor::default(), expires: true });
+        let page = self.scan(&from);
         let metadata = &*cx.settings().metadata;
-        for (id, group) in self.groups.iter() {
-            if let Group::Share(group) = group {
-                group.remove_deleted_topics(id, metadata, &mut records);
-            }
-        }
 
-        for group in self.offsets.groups() {
-            for (topic, partitions) in self.offsets.of_group(group).into_iter().flatten() {
-                for (partition, committed) in partitions {
-                    // A tombstone would also remove a pending transactional offset for a new topic of this name.
-                    if committed.is_orphan(metadata) && !self.offsets.is_pending(group, topic, *partition) {
-                        records.remove(&offset_key(group, topic, *partition));
+        let mut records = cx.records().splittable();
+        let mut expired = BTreeMap::<&str, Expired>::new();
+        for entry in page.entries {
+            match entry {
+                Entry::Offsets { id, topic, partitions } => {
+                    let count = self.expire_offsets(id, topic, partitions, expires, &mut records, cx);
+                    if count > 0 {
+                        let expired = expired.entry(id).or_default();
+                        expired.partitions += count;
+                        expired.topics += usize::from(count == partitions.len());
+                    }
+                }
+                // A share group has its progress in the share coordinator, and never expires.
+                Entry::Group { id, group: Group::Share(group) } => {
+                    group.remove_deleted_topics(id, metadata, &mut records)
+                }
+                Entry::Group { id, group } => {
+                    let topics = self.offsets.of_group(id).map_or(0, BTreeMap::len);
+                    let has_no_offsets = topics == expired.get(&**id).map_or(0, |expired| expired.topics);
+                    if expires && has_no_offsets && group.is_empty() && !self.offsets.has_open_transaction(id) {
+                        group.remove(id, &mut records);
+                        events::group_deleted(id, "it has no members and no offsets");
                     }
                 }
             }
         }
 
+        for (id, expired) in expired {
+            events::offsets_expired(id, expired.partitions);
+        }
         if !records.is_empty() {
             cx.write(records, After::Nothing);
         }
+
+        self.sweep = page.next.map(|from| Sweep { from, expires });
+        if self.sweep.is_some() {
+            return cx.set_timer(Timer::Expiry, 0);
+        }
+        self.assert_invariants();
+        cx.set_timer(Timer::Expiry, cx.settings().offsets_retention_check_interval_ms);
     }
 
-    /// Removes the offsets of deleted topics, and the share groups' references to them.
-    pub(super) fn topics_deleted(&self, ticket: Ticket, topics: &[DeletedTopic], cx: &mut GroupCx<'_, '_>) {
-        let mut records = cx.records().splittable();
-        let keys = topics.iter().flat_map(|topic| self.offsets.keys_of_topic(&topic.name)).collect_set();
-        for (group, topic, partition) in keys {
-            records.remove(&offset_key(group, topic, partition));
-        }
+    /// Adds tombstones for those offsets of a group in a topic that are orphans or have expired. Returns the number of
+    /// expired ones.
+    fn expire_offsets(
+        &self,
+        id: &str,
+        topic: &str,
+        partitions: &BTreeMap<i32, CommittedOffset>,
+        expires: bool,
+        records: &mut Records,
+        cx: &GroupCx<'_, '_>,
+    ) -> usize {
+        let group = self.groups.any(id).filter(|_| expires);
+        let retention = group.map_or(Retention::Unlimited, |group| group.offset_retention(topic));
+        let now_ms = cx.now().wall_ms;
+        let retention_ms = cx.settings().offsets_retention_ms;
 
-        let groups = topics.iter().flat_map(|topic| self.groups.share_groups_of(topic.id)).collect_map();
-        for (id, group) in groups {
-            group.remove_deleted_topics(id, &*cx.settings().metadata, &mut records);
-        }
+        let mut expired = 0;
+        for (partition, committed) in partitions {
+            let is_expired = match retention {
+                Retention::Unlimited => false,
+                Retention::SinceCommit => committed.is_expired(now_ms, committed.commit_timestamp, retention_ms),
+                Retention::SinceEmpty(since) => committed.is_expired(now_ms, since, retention_ms),
+            };
 
-        cx.write(records, After::Reply(ticket, Reply::Done));
+            // A tombstone would also remove the pending offset of an open transaction, even for a new topic of this name.
+            if (is_expired || committed.is_orphan(&*cx.settings().metadata))
+                && !self.offsets.is_pending(id, topic, *partition)
+            {
+                records.remove(&offset_key(id, topic, *partition));
+                expired += usize::from(is_expired);
+            }
+        }
+        expired
     }
 }
 
 impl Group {
+    /// When the retention period of the group's offsets of a topic starts.
+    fn offset_retention(&self, topic: &str) -> Retention {
+        match self {
+            _ if self.is_subscribed_to(topic) => Retention::Unlimited,
+            Self::Classic(group) => group.offset_retention(),
+            Self::Consumer(_) | Self::Streams(_) => Retention::SinceCommit,
+            Self::Share(_) => Retention::Unlimited,
+        }
+    }
+
     /// Adds the tombstones of a group without members.
     pub(super) fn remove(&self, id: &str, records: &mut Records) {
         match self {

@@ -12,6 +12,7 @@ use super::consumer::ConsumerGroup;
 use super::membership::Protocol;
 use super::share::ShareGroup;
 use super::streams::StreamsGroup;
+use crate::cost::{Page, starting_at};
 use crate::engine::Replayed;
 
 /// A group of any type.
@@ -116,6 +117,15 @@ impl GroupMap {
         self.by_id.iter_mut()
     }
 
+    pub(super) fn starting_at(&self, id: &str) -> impl Iterator<Item = (&Arc<str>, &Group)> + use<'_> {
+        starting_at(&self.by_id, id)
+    }
+
+    /// The page that starts at `from`. Members count, because the state of a group can depend on each of them.
+    pub(super) fn page(&self, from: &str) -> Page<(&Arc<str>, &Group)> {
+        Page::take(self.starting_at(from), |(_, group)| group.len(), |(id, _)| Arc::clone(id))
+    }
+
     /// Looks up a group of any type.
     pub(super) fn any(&self, id: &str) -> Option<&Group> {
         self.by_id.get(id)
@@ -189,9 +199,9 @@ impl GroupMap {
     }
 
     /// The share groups that may have state of a topic.
-    pub(super) fn share_groups_of(&self, topic: Uuid) -> impl Iterator<Item = (&Arc<str>, &ShareGroup)> {
+    pub(super) fn share_groups_of(&self, topic: Uuid) -> impl Iterator<Item = &Arc<str>> {
         let entries = self.by_topic.range((topic, Arc::default())..).take_while(move |(found, _)| *found == topic);
-        entries.map(|(_, id)| self.get_key_value(id).expect("a removed group leaves the index"))
+        entries.map(|(_, id)| id)
     }
 
     fn remove_from_index(&mut self, id: &str) {

@@ -31,7 +31,7 @@ use milena_protocol::extended::OffsetCommitValue;
 use milena_types::Offset;
 
 use super::Metadata;
-use crate::cost::are_few;
+use crate::cost::{are_few, starting_at};
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,13 +84,13 @@ impl CommittedOffset {
 /// The offsets of one group, by topic and partition.
 pub(super) type GroupOffsets = BTreeMap<Arc<str>, BTreeMap<i32, CommittedOffset>>;
 
-/// A group that has offsets of a topic.
+/// A group's committed offsets of a topic, or one of its pending offsets.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Holder {
     topic: Arc<str>,
     group: Arc<str>,
-    /// The producer id, if the offsets are pending.
-    producer: Option<i64>,
+    /// The partition and the producer id of a pending offset.
+    pending: Option<(i32, i64)>,
 }
 
 #[derive(Debug, Default)]
@@ -102,15 +102,22 @@ impl ByGroup {
     }
 
     /// The index entry of a group's offsets of a topic, if it has any.
-    fn holder(&self, group: &str, topic: &str, producer: Option<i64>) -> Option<Holder> {
+    fn holder(&self, group: &str, topic: &str, pending: Option<(i32, i64)>) -> Option<Holder> {
         let (group, topics) = self.0.get_key_value(group)?;
         let (topic, _) = topics.get_key_value(topic)?;
-        Some(Holder { topic: Arc::clone(topic), group: Arc::clone(group), producer })
+        Some(Holder { topic: Arc::clone(topic), group: Arc::clone(group), pending })
     }
 
+    /// The index entries of a producer's pending offsets, or with `None` of committed offsets, which repeat.
     fn holders(&self, producer: Option<i64>) -> impl Iterator<Item = Holder> {
         self.0.iter().flat_map(move |(group, topics)| {
-            topics.keys().map(move |topic| Holder { topic: Arc::clone(topic), group: Arc::clone(group), producer })
+            topics.iter().flat_map(move |(topic, partitions)| {
+                partitions.keys().map(move |partition| Holder {
+                    topic: Arc::clone(topic),
+                    group: Arc::clone(group),
+                    pending: producer.map(|producer| (*partition, producer)),
+                })
+            })
         })
     }
 
@@ -120,15 +127,17 @@ impl ByGroup {
         entry(topics, topic).insert(partition, committed).is_none()
     }
 
-    /// Removes an offset, and returns whether there was one. The topic's last offset takes `holder` out of `index`.
+    /// Removes an offset, and returns whether there was one. `holder` leaves `index` with its last offset.
     fn remove(&mut self, holder: &Holder, partition: i32, index: &mut BTreeSet<Holder>) -> bool {
         let Some(topics) = self.0.get_mut(&holder.group) else { return false };
         let Some(partitions) = topics.get_mut(&holder.topic) else { return false };
         let removed = partitions.remove(&partition);
 
+        if partitions.is_empty() || holder.pending.is_some() {
+            index.remove(holder);
+        }
         if partitions.is_empty() {
             topics.remove(&holder.topic);
-            index.remove(holder);
         }
         if topics.is_empty() {
             self.0.remove(&holder.group);
@@ -173,6 +182,11 @@ impl Offsets {
         self.committed.0.get(group)
     }
 
+    /// The committed offsets of each group, starting at `group`.
+    pub(super) fn starting_at(&self, group: &str) -> impl Iterator<Item = (&Arc<str>, &GroupOffsets)> + use<'_> {
+        starting_at(&self.committed.0, group)
+    }
+
     pub(super) fn put(&mut self, group: &str, topic: &str, partition: i32, committed: CommittedOffset) {
         if self.committed.put(group, topic, partition, committed) {
             self.len += 1;
@@ -192,7 +206,7 @@ impl Offsets {
     ) {
         let pending = self.pending.entry(producer).or_default();
         if pending.put(group, topic, partition, committed)
-            && let Some(holder) = pending.holder(group, topic, Some(producer))
+            && let Some(holder) = pending.holder(group, topic, Some((partition, producer)))
         {
             self.by_topic.insert(holder);
         }
@@ -202,19 +216,27 @@ impl Offsets {
 
     /// Applies a tombstone, which also removes pending transactional offsets.
     pub(super) fn remove(&mut self, group: &str, topic: &str, partition: i32) {
-        let mut holder = Holder { topic: topic.into(), group: group.into(), producer: None };
+        let mut holder = Holder { topic: topic.into(), group: group.into(), pending: None };
         if self.committed.remove(&holder, partition, &mut self.by_topic) {
             self.len -= 1;
         }
 
-        // A transaction stays open in the group only while it has other pending offsets there.
-        let Some(producers) = self.open.get_mut(group) else { return };
-        producers.retain(|producer| {
-            let Some(pending) = self.pending.get_mut(producer) else { return false };
-            holder.producer = Some(*producer);
+        for producer in self.pending_producers(group, topic, partition).collect::<Vec<_>>() {
+            let pending = self.pending.get_mut(&producer).expect("the index has only pending offsets");
+            holder.pending = Some((partition, producer));
             pending.remove(&holder, partition, &mut self.by_topic);
-            pending.0.contains_key(group)
-        });
+
+            // A transaction stays open in the group only while it has other pending offsets there.
+            if !pending.0.contains_key(group) {
+                self.close(group, producer);
+            }
+        }
+    }
+
+    /// Notes that a producer has no pending offsets in a group any more.
+    fn close(&mut self, group: &str, producer: i64) {
+        let Some(producers) = self.open.get_mut(group) else { return };
+        producers.remove(&producer);
         if producers.is_empty() {
             self.open.remove(group);
         }
@@ -228,12 +250,7 @@ impl Offsets {
             self.by_topic.remove(&holder);
         }
         for group in pending.0.keys() {
-            if let Some(producers) = self.open.get_mut(group) {
-                producers.remove(&producer);
-                if producers.is_empty() {
-                    self.open.remove(group);
-                }
-            }
+            self.close(group, producer);
         }
 
         if !committed {
@@ -273,9 +290,21 @@ impl Offsets {
 
     /// Whether an open transaction has a pending offset for this partition.
     pub(super) fn is_pending(&self, group: &str, topic: &str, partition: i32) -> bool {
-        let producers = self.open.get(group).into_iter().flatten();
-        let mut pending = producers.filter_map(|producer| self.pending.get(producer));
-        pending.any(|offsets| offsets.get(group, topic, partition).is_some())
+        self.pending_producers(group, topic, partition).next().is_some()
+    }
+
+    /// The producers that have a pending offset for this partition.
+    fn pending_producers(&self, group: &str, topic: &str, partition: i32) -> impl Iterator<Item = i64> {
+        let holders = self.open.get_key_value(group).into_iter().flat_map(move |(group, _)| {
+            let topic = Arc::<str>::from(topic);
+            let holder = |producer| Holder {
+                topic: Arc::clone(&topic),
+                group: Arc::clone(group),
+                pending: Some((partition, producer)),
+            };
+            self.by_topic.range(holder(i64::MIN)..=holder(i64::MAX))
+        });
+        holders.filter_map(|holder| Some(holder.pending?.1))
     }
 
     /// All partitions for which a group has a committed or pending offset.
@@ -288,13 +317,31 @@ impl Offsets {
             .collect_set()
     }
 
-    /// Group, topic and partition of all committed and pending offsets of a topic.
-    pub(super) fn keys_of_topic(&self, topic: &str) -> impl Iterator<Item = (&str, &str, i32)> {
-        let first = Holder { topic: topic.into(), group: Arc::default(), producer: None };
-        let holders = self.by_topic.range(first..).take_while(move |holder| *holder.topic == *topic);
-        holders.flat_map(|Holder { topic, group, producer }| {
-            let offsets = producer.map_or(&self.committed, |producer| &self.pending[&producer]);
-            offsets.0[group][topic].keys().map(|partition| (&**group, &**topic, *partition))
+    /// The groups that have committed or pending offsets of a topic, starting at `from`. Each comes with the log offset
+    /// of its newest record for each partition.
+    pub(super) fn of_topic<'o>(
+        &'o self,
+        topic: &str,
+        from: &Arc<str>,
+    ) -> impl Iterator<Item = (&'o Arc<str>, BTreeMap<i32, Offset>)> + use<'o> {
+        let topic = Arc::<str>::from(topic);
+        let first = Holder { topic: Arc::clone(&topic), group: Arc::clone(from), pending: None };
+        let mut holders = self.by_topic.range(first..).take_while(move |holder| holder.topic == topic).peekable();
+
+        std::iter::from_fn(move || {
+            let group = &holders.peek().copied()?.group;
+            let mut newest = BTreeMap::new();
+            while let Some(Holder { topic, pending, .. }) = holders.next_if(|holder| holder.group == *group) {
+                let offsets = match *pending {
+                    None => self.committed.0[group][topic].range(..),
+                    Some((partition, producer)) => self.pending[&producer].0[group][topic].range(partition..=partition),
+                };
+                for (partition, offset) in offsets {
+                    let newest = newest.entry(*partition).or_insert(offset.record_offset);
+                    *newest = offset.record_offset.max(*newest);
+                }
+            }
+            Some((group, newest))
         })
     }
 
@@ -302,16 +349,16 @@ impl Offsets {
         let pending = self.pending.iter().flat_map(|(producer, offsets)| offsets.holders(Some(*producer)));
         assert_eq!(self.by_topic, self.committed.holders(None).chain(pending).collect_set(), "the index of offsets");
     }
-
-    /// The groups that have committed or pending offsets.
-    pub(super) fn groups(&self) -> BTreeSet<&str> {
-        self.committed.0.keys().chain(self.open.keys()).map(|group| &**group).collect_set()
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn keys_of_topic<'o>(offsets: &'o Offsets, topic: &'o str) -> Vec<(&'o str, &'o str, i32)> {
+        let groups = offsets.of_topic(topic, &Arc::default());
+        groups.flat_map(|(group, newest)| newest.into_keys().map(move |index| (&**group, topic, index))).collect()
+    }
 
     #[test]
     fn the_offsets_of_a_topic_are_found_without_a_scan() {
@@ -321,7 +368,7 @@ mod tests {
         // These bypass the index, so only a scan finds them.
         offsets.committed.put("h", "t", 0, committed.clone());
         offsets.pending.entry(1).or_default().put("i", "t", 0, committed);
-        assert_eq!(Vec::from_iter(offsets.keys_of_topic("t")), [("g", "t", 0)]);
+        assert_eq!(keys_of_topic(&offsets, "t"), [("g", "t", 0)]);
     }
 
     #[test]
@@ -341,9 +388,10 @@ mod tests {
             offsets.assert_invariants();
             let keys =
                 |group| offsets.keys_of_group(group).into_iter().map(move |(topic, index)| (group, topic, index));
-            let scanned: BTreeSet<_> =
-                offsets.groups().into_iter().flat_map(keys).filter(|key| key.1 == topic).collect();
-            assert_eq!(scanned, offsets.keys_of_topic(topic).collect());
+            let scanned: Vec<_> = ["", "g", "h"].into_iter().flat_map(keys).filter(|key| key.1 == topic).collect();
+            assert_eq!(scanned, keys_of_topic(&offsets, topic));
+            let is_pending = offsets.pending.values().any(|pending| pending.get(group, topic, 0).is_some());
+            assert_eq!(offsets.is_pending(group, topic, 0), is_pending);
         }
     }
 

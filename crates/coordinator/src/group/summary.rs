@@ -1,22 +1,44 @@
 //! A read-only view of the groups, for metrics and backups.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 
+use super::map::GroupType;
+use super::scan::{Cursor, Entry};
 use super::{Groups, Metadata, ShareGroup};
+use crate::cost::Page;
 
 /// One group.
-pub struct GroupSummary<'g> {
-    /// The group id.
-    pub id: &'g str,
+pub struct GroupSummary {
     /// The type, as in ListGroups.
     pub protocol: &'static str,
     /// The state, as in ListGroups.
     pub state: &'static str,
-    /// The number of members.
-    pub members: usize,
+}
+
+/// A part of one group's progress. The offsets of a group come before the group.
+pub enum Progress {
+    /// The committed offsets of one topic.
+    Offsets {
+        /// The group id.
+        id: Arc<str>,
+        /// The topic's name.
+        topic: Arc<str>,
+        /// Pairs of partition and offset.
+        offsets: Vec<(i32, i64)>,
+    },
+    /// The group itself.
+    Group {
+        /// The group id.
+        id: Arc<str>,
+        /// The number of members.
+        members: usize,
+        /// The partitions in which a share group has state, by topic id.
+        share_partitions: Vec<(Uuid, Vec<i32>)>,
+    },
 }
 
 /// The offsets of one group in one topic.
@@ -46,25 +68,23 @@ impl Groups {
         })
     }
 
-    /// All groups.
-    pub fn summaries(&self) -> impl Iterator<Item = GroupSummary<'_>> {
-        self.groups.iter().map(|(id, it)| GroupSummary {
-            id,
-            protocol: it.type_name(),
-            state: it.state(),
-            members: it.len(),
+    /// The page of groups that starts at the id `from`.
+    pub fn summaries(&self, from: &str) -> Page<GroupSummary> {
+        self.groups.page(from).filter_map(|(_, it)| Some(GroupSummary { protocol: it.type_name(), state: it.state() }))
+    }
+
+    /// The page of the groups' progress that starts at `from`.
+    pub fn progress(&self, from: &Cursor) -> Page<Progress, Cursor> {
+        self.scan(from).filter_map(|entry| match entry {
+            Entry::Offsets { id, topic, partitions } => {
+                let offsets = partitions.iter().map(|(index, it)| (*index, it.offset)).collect();
+                Some(Progress::Offsets { id: Arc::clone(id), topic: Arc::clone(topic), offsets })
+            }
+            Entry::Group { id, group } => {
+                let topics = ShareGroup::of(group).into_iter().flat_map(ShareGroup::initialized);
+                let share_partitions = topics.map(|(topic, all)| (*topic, all.iter().copied().collect())).collect();
+                Some(Progress::Group { id: Arc::clone(id), members: group.len(), share_partitions })
+            }
         })
-    }
-
-    /// The partitions in which a share group has state, by topic id.
-    pub fn share_partitions(&self, id: &str) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
-        let topics = self.groups.get(id).map(ShareGroup::initialized).into_iter().flatten();
-        topics.map(|(topic, partitions)| (*topic, partitions.iter().copied().collect()))
-    }
-
-    /// A group's committed offsets: each topic with its partitions and their offsets.
-    pub fn committed_offsets(&self, id: &str) -> impl Iterator<Item = (&str, Vec<(i32, i64)>)> {
-        let topics = self.offsets.of_group(id).into_iter().flatten();
-        topics.map(|(topic, offsets)| (&**topic, offsets.iter().map(|(index, it)| (*index, it.offset)).collect()))
     }
 }

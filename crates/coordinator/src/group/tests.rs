@@ -8,6 +8,7 @@ mod growth;
 mod migration;
 mod names;
 mod offsets;
+mod pages;
 mod rebalances;
 mod rejected;
 mod share;

@@ -15,9 +15,10 @@
 //! | 4 | the third change of A, as a snapshot | 1, because B still needs its snapshot |
 //! | 5 | a copy of the snapshot of B, which is idle | 4 |
 
+mod scans;
+
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use milena_protocol::messages::{
     ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue, share_update_value,
@@ -58,13 +59,17 @@ pub enum StateRequest<'r> {
     TopicsDeleted(&'r [DeletedTopic]),
 }
 
-/// A periodic task.
+/// A scan, or its next page.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StateTimer {
     /// Writes snapshots of idle share partitions.
     ColdSnapshots,
     /// Deletes redundant records.
     Prune,
+    /// Removes the state of deleted topics.
+    Deletions,
+    /// Removes the state of topics that were deleted before the load.
+    Orphans,
 }
 
 /// What follows a commit.
@@ -86,6 +91,9 @@ pub struct ShareStates {
     replaced: BTreeMap<ShareKey, i64>,
     /// The offset after the last record.
     end_offset: Offset,
+    /// The number of states whose last snapshot is a cold one.
+    copies: usize,
+    scans: scans::Scans,
 }
 
 #[derive(Default)]
@@ -103,6 +111,11 @@ struct StoredState {
 }
 
 impl StoredState {
+    /// Whether the last snapshot is a cold one. Such a copy keeps the creation time of its original.
+    fn is_copy(&self) -> bool {
+        self.value.create_timestamp != self.value.write_timestamp
+    }
+
     fn summary(&self) -> ShareState {
         let ShareSnapshotValue { state_epoch, leader_epoch, start_offset, delivery_complete_count, .. } = self.value;
         ShareState { state_epoch, leader_epoch, start_offset, delivery_complete_count, batches: Vec::new() }
@@ -263,39 +276,6 @@ impl ShareStates {
         }
     }
 
-    fn keys_of_topic(&self, topic: Uuid) -> impl Iterator<Item = &ShareKey> {
-        let first = ShareKey { topic, group: Arc::default(), partition: i32::MIN };
-        self.all.range(first..).map(|(key, _)| key).take_while(move |key| key.topic == topic)
-    }
-
-    /// Writes a tombstone for each of the `keys` whose partition does not exist.
-    fn remove_deleted<'k>(keys: impl Iterator<Item = &'k ShareKey>, cx: &mut Cx<'_, '_, Self>) {
-        let mut records = cx.records().splittable();
-        for key in keys {
-            if !(cx.settings().exists)(key.topic, key.partition) {
-                records.remove(&snapshot_key(key));
-            }
-        }
-        cx.write(records, AfterCommit::Nothing);
-    }
-
-    /// Rewrites the old snapshots, unless all snapshots are such copies already: then little has been written since.
-    fn snapshot_cold_partitions(&self, cx: &mut Cx<'_, '_, Self>) {
-        // A copy keeps the creation time of its original.
-        if self.all.values().all(|stored| stored.value.create_timestamp != stored.value.write_timestamp) {
-            return;
-        }
-
-        let mut records = cx.records().splittable();
-        let now_ms = cx.now().wall_ms;
-        for (key, stored) in &self.all {
-            if now_ms.saturating_sub(stored.value.write_timestamp) >= cx.settings().cold_snapshot_interval_ms {
-                records.put(&snapshot_key(key), &stored.next_snapshot(now_ms), VALUE_VERSION);
-            }
-        }
-        cx.write(records, AfterCommit::Nothing);
-    }
-
     fn schedule(cx: &mut Cx<'_, '_, Self>) {
         cx.set_timer_if_absent(StateTimer::ColdSnapshots, cx.settings().cold_snapshot_interval_ms);
         cx.set_timer_if_absent(StateTimer::Prune, cx.settings().prune_interval_ms);
@@ -321,14 +301,16 @@ impl Engine for ShareStates {
         let ShareSnapshotKey { group_id, topic_id, partition } = decode(record.key, 0)?;
         let key = ShareKey { group: group_id.into(), topic: topic_id, partition };
         let Some((version, value)) = versioned(record.value)? else {
-            self.all.remove(&key);
+            self.copies -= usize::from(self.all.remove(&key).is_some_and(|stored| stored.is_copy()));
             return Ok(());
         };
 
         // A pruned log may begin with updates, which a later snapshot or tombstone replaces.
         let stored = self.all.entry(key).or_default();
         if record.kind == SNAPSHOT {
+            self.copies -= usize::from(stored.is_copy());
             stored.value = decode(value, version)?;
+            self.copies += usize::from(stored.is_copy());
             stored.snapshot_offset = record.offset;
             stored.updates = 0;
         } else {
@@ -347,7 +329,7 @@ impl Engine for ShareStates {
             stored.has_reader = true;
         }
 
-        Self::remove_deleted(self.all.keys(), cx);
+        self.remove_orphans(cx);
         Self::schedule(cx);
     }
 
@@ -355,7 +337,7 @@ impl Engine for ShareStates {
         let (key, operation) = match request {
             StateRequest::Apply(key, operation) => (key, operation),
             StateRequest::TopicsDeleted(topics) => {
-                Self::remove_deleted(topics.iter().flat_map(|topic| self.keys_of_topic(topic.id)), cx);
+                self.topics_deleted(topics, cx);
                 return cx.reply(ticket, Ok(ShareState::default()));
             }
         };
@@ -376,16 +358,9 @@ impl Engine for ShareStates {
     fn fire(&mut self, timer: StateTimer, cx: &mut Cx<'_, '_, Self>) {
         match timer {
             StateTimer::ColdSnapshots => self.snapshot_cold_partitions(cx),
-            StateTimer::Prune => {
-                self.replaced.retain(|_, replaced_ms| cx.now().ticks_ms - *replaced_ms < FENCE_MS);
-
-                // An earlier write of the tombstones may have failed.
-                Self::remove_deleted(self.all.keys(), cx);
-
-                let oldest = self.all.values().map(|stored| stored.snapshot_offset).min();
-                // The empty write waits until the snapshots that replace the older records are committed.
-                cx.write(cx.records(), AfterCommit::Prune(oldest.unwrap_or(self.end_offset)));
-            }
+            StateTimer::Prune => self.prune(cx),
+            StateTimer::Deletions => self.continue_deletions(cx),
+            StateTimer::Orphans => self.remove_orphans(cx),
         }
         Self::schedule(cx);
     }

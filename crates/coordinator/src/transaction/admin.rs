@@ -5,32 +5,32 @@ use milena_protocol::messages::describe_transactions_response::{TopicData, Trans
 use milena_protocol::messages::list_transactions_response::TransactionState as Listed;
 
 use super::api::{ListFilter, Reply};
-use super::state::Transaction;
+use super::state::{State, Transaction};
 use super::{TransactionCx, Transactions};
 use crate::engine::Ticket;
 
 impl Transactions {
-    /// The name of each transactional id's state.
-    pub fn states(&self) -> impl Iterator<Item = &'static str> {
-        self.all.values().map(|known| known.state.name())
+    /// The name of each state that transactional ids are in, with their number.
+    pub fn states(&self) -> impl Iterator<Item = (&'static str, usize)> {
+        State::ALL.map(State::name).into_iter().zip(self.counts).filter(|(_, count)| *count > 0)
     }
 
-    pub(super) fn list(&self, ticket: Ticket, filter: &ListFilter<'_>, cx: &mut TransactionCx<'_, '_>) {
+    pub(super) fn list(&self, ticket: Ticket, filter: &ListFilter, from: &str, cx: &mut TransactionCx<'_, '_>) {
         let now_ms = cx.now().wall_ms;
-        let matches = |id: &str, known: &Transaction| {
+        let matches = |known: &Transaction| {
             (filter.states.is_empty() || filter.states.contains(known.state.name()))
                 && (filter.producer_ids.is_empty() || filter.producer_ids.contains(&known.producer.id))
                 && (filter.longer_than_ms < 0 || now_ms.saturating_sub(known.started_ms) > filter.longer_than_ms)
-                && (filter.matches_id)(id)
         };
 
-        let listed = self.all.iter().filter(|(id, known)| matches(id, known)).map(|(id, known)| Listed {
-            transactional_id: id.to_string().into(),
-            producer_id: known.producer.id,
-            transaction_state: known.state.name().into(),
+        let page = self.page(from).filter_map(|(id, known)| {
+            matches(known).then(|| Listed {
+                transactional_id: id.to_string().into(),
+                producer_id: known.producer.id,
+                transaction_state: known.state.name().into(),
+            })
         });
-        let listed = listed.collect();
-        cx.reply_when_committed(ticket, Reply::Listed(listed));
+        cx.reply_when_committed(ticket, Reply::Listed(page));
     }
 
     pub(super) fn describe(&self, ticket: Ticket, id: &str, cx: &mut TransactionCx<'_, '_>) {

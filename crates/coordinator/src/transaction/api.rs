@@ -7,6 +7,8 @@ use milena_protocol::messages::describe_transactions_response::TransactionState 
 use milena_protocol::messages::list_transactions_response::TransactionState as Listed;
 use milena_protocol::{ErrorCode, Str};
 
+use crate::cost::Page;
+
 /// Configuration of the transaction coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionSettings {
@@ -64,16 +66,14 @@ pub struct End<'r> {
     pub fresh_id: Option<i64>,
 }
 
-/// The ListTransactions filter.
-pub struct ListFilter<'r> {
+/// The ListTransactions filter, without the pattern of ids: the caller matches that, because it can take long.
+pub struct ListFilter {
     /// State names. An empty set matches all.
-    pub states: &'r BTreeSet<&'r str>,
+    pub states: BTreeSet<String>,
     /// Producer ids. An empty set matches all.
-    pub producer_ids: &'r BTreeSet<i64>,
+    pub producer_ids: BTreeSet<i64>,
     /// Matches transactions that have run longer than this, ms. A negative value matches all.
     pub longer_than_ms: i64,
-    /// Predicate on the transactional id.
-    pub matches_id: &'r dyn Fn(&str) -> bool,
 }
 
 /// A request to one partition's transactions.
@@ -129,8 +129,13 @@ pub enum Request<'r> {
         /// The cause.
         error: ErrorCode,
     },
-    /// ListTransactions.
-    List(ListFilter<'r>),
+    /// One page of ListTransactions.
+    List {
+        /// The filter.
+        filter: Arc<ListFilter>,
+        /// The [`Page::next`] of the previous page, or empty.
+        from: Arc<str>,
+    },
     /// DescribeTransactions of one transactional id.
     Describe(&'r str),
 }
@@ -147,7 +152,7 @@ pub enum Reply {
     /// To [`Request::Verify`]: one error code per partition, in request order.
     Verified(Vec<ErrorCode>),
     /// To [`Request::List`].
-    Listed(Vec<Listed<'static>>),
+    Listed(Page<Listed<'static>>),
     /// To [`Request::Describe`].
     Described(Box<Described<'static>>),
 }

@@ -18,7 +18,7 @@ impl Transactions {
             Request::Verify { partitions, .. } | Request::MarkersFailed { partitions, .. } => {
                 partitions.len() <= MAX_CHEAP_ITEMS
             }
-            Request::List(_) => false,
+            Request::List { .. } => self.all.len() <= MAX_CHEAP_ITEMS,
         }
     }
 

@@ -10,6 +10,7 @@ use milena_protocol::ErrorCode;
 use super::api::{Effect, End, Producer, Reply};
 use super::state::{LAST_EPOCH, NO_EPOCH, NO_PRODUCER_ID, State, Transaction};
 use super::{After, Timer, TransactionCx, Transactions};
+use crate::cost::{Page, starting_at};
 use crate::engine::Ticket;
 
 /// First transaction version in which ending a transaction bumps the epoch.
@@ -102,20 +103,27 @@ impl Transactions {
         cx.set_timer(Timer::Timeouts, interval.into());
     }
 
-    /// The periodic scan for transactions that have timed out.
+    /// Scans one page for transactions that have timed out, and schedules the next page or the next scan.
     pub(super) fn abort_all_overdue(&mut self, cx: &mut TransactionCx<'_, '_>) {
         let now = cx.now();
-        for known in self.all.values_mut() {
+        // The record of an abort lists all partitions.
+        let size = |(_, known): &(_, &Transaction)| if known.is_overdue(now) { known.len() } else { 1 };
+        let page = Page::take(starting_at(&self.all, &self.timeouts_from), size, |(id, _)| Arc::clone(id));
+        let page = page.filter_map(|(id, known)| (known.state == State::Ongoing).then(|| Arc::clone(id)));
+
+        for id in &page.entries {
+            let known = self.all.get_mut(id).expect("an abort removes no id");
             known.set_deadline(now);
+            if known.is_overdue(now) {
+                self.abort(id, None, None, cx);
+            }
         }
 
-        let overdue = self.all.iter().filter(|(_, known)| known.is_overdue(now));
-        let overdue: Vec<_> = overdue.map(|(id, _)| Arc::clone(id)).collect();
-        for id in &overdue {
-            self.abort(id, None, None, cx);
+        match page.next {
+            Some(_) => cx.set_timer(Timer::Timeouts, 0),
+            None => Self::schedule_timeouts(cx),
         }
-
-        Self::schedule_timeouts(cx);
+        self.timeouts_from = page.next.unwrap_or_default();
     }
 
     /// Repeats an abort that needed a new producer id, if the transaction is still overdue.

@@ -9,7 +9,8 @@ impl Transactions {
         cx.set_timer(Timer::Expiry, interval.into());
     }
 
-    pub(super) fn expire(&self, cx: &mut TransactionCx<'_, '_>) {
+    /// Scans one page, and schedules the next page or the next scan.
+    pub(super) fn expire(&mut self, cx: &mut TransactionCx<'_, '_>) {
         let kept_since = cx.now().wall_ms.saturating_sub(cx.settings().id_expiration_ms.into());
         let is_expired = |known: &Transaction| {
             let is_idle = known.pending.is_none() && !known.state.is_decided() && known.state != State::Ongoing;
@@ -17,13 +18,18 @@ impl Transactions {
         };
 
         let mut records = cx.records().without_sequences().splittable();
-        for (id, _) in self.all.iter().filter(|(_, known)| is_expired(known)) {
+        let page = self.page(&self.expiry_from);
+        for (id, _) in page.entries.into_iter().filter(|(_, known)| is_expired(known)) {
             records.remove(&key(id));
         }
         if !records.is_empty() {
             cx.write(records, After::Expired);
         }
 
-        Self::schedule_expiry(cx);
+        match page.next {
+            Some(_) => cx.set_timer(Timer::Expiry, 0),
+            None => Self::schedule_expiry(cx),
+        }
+        self.expiry_from = page.next.unwrap_or_default();
     }
 }

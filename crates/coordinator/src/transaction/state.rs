@@ -40,7 +40,7 @@ pub enum State {
 }
 
 impl State {
-    const ALL: [Self; 6] = [
+    pub(super) const ALL: [Self; 6] = [
         Self::Empty,
         Self::Ongoing,
         Self::PrepareCommit,
@@ -211,6 +211,11 @@ impl Transaction {
     /// Whether the producer has exhausted its epochs.
     pub(super) fn is_exhausted(&self) -> bool {
         self.producer.epoch >= LAST_EPOCH
+    }
+
+    /// The number of partitions.
+    pub(super) fn len(&self) -> usize {
+        self.partitions.values().map(BTreeSet::len).sum()
     }
 
     pub(super) fn has(&self, topic: &str, partition: i32) -> bool {

@@ -113,10 +113,13 @@ fn state(harness: &mut Partition) -> String {
 
 /// The ids that ListTransactions returns.
 fn list(harness: &mut Partition, states: &[&str], producer_ids: &[i64], longer_than_ms: i64) -> Vec<String> {
-    let (states, producer_ids) = (states.iter().copied().collect(), producer_ids.iter().copied().collect());
-    let filter = ListFilter { states: &states, producer_ids: &producer_ids, longer_than_ms, matches_id: &|_| true };
-    let Reply::Listed(listed) = harness.call(Request::List(filter)) else { panic!("another answer") };
-    listed.iter().map(|one| one.transactional_id.to_string()).collect()
+    let (states, producer_ids) =
+        (states.iter().map(ToString::to_string).collect(), producer_ids.iter().copied().collect());
+    let filter = Arc::new(ListFilter { states, producer_ids, longer_than_ms });
+    let Reply::Listed(listed) = harness.call(Request::List { filter, from: "".into() }) else {
+        panic!("another answer")
+    };
+    listed.entries.iter().map(|one| one.transactional_id.to_string()).collect()
 }
 
 fn id() -> Arc<str> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use milena_coordinator::group::{ListFilter, Reply as GroupReply};
 use milena_ordered::CollectOrdered;
 use milena_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
-use milena_protocol::{ApiKey, ErrorCode, Str};
+use milena_protocol::{ApiKey, Str};
 
 use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
@@ -22,22 +22,14 @@ fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> Hand
     Box::pin(async move {
         let call = request.call();
         let requested: ListGroupsRequest<'_> = call.request()?;
-        let (states, types) = (lower_case(&requested.states_filter), lower_case(&requested.types_filter));
-        let filter = || ListFilter { states: &states, types: &types };
-        let responses = coordinators.groups().list(&call.session.caller, filter).await;
-        let mut response = ListGroupsResponse::default();
-        for result in responses {
-            match result {
-                Ok(GroupReply::List(groups)) => response.groups.extend(groups),
-                // The partition has moved to another broker.
-                Err(ErrorCode::NOT_COORDINATOR) => {}
-                other => {
-                    let error = other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
-                    response = ListGroupsResponse { error_code: error.0, ..Default::default() };
-                    break;
-                }
-            }
-        }
+        let filter =
+            ListFilter { states: lower_case(&requested.states_filter), types: lower_case(&requested.types_filter) };
+        let page = |reply| if let GroupReply::List(page) = reply { Some(page) } else { None };
+
+        let response = match coordinators.groups().list(&call.session.caller, filter, page).await {
+            Ok(groups) => ListGroupsResponse { groups, ..Default::default() },
+            Err(error) => ListGroupsResponse { error_code: error.0, ..Default::default() },
+        };
         frame(|out| call.respond(out, &response))
     })
 }

@@ -41,26 +41,24 @@ async fn list<'r>(
     let Ok(pattern) = pattern(requested.transactional_id_pattern.as_deref()) else {
         return failed(ErrorCode::INVALID_REGULAR_EXPRESSION);
     };
-    let matches_id = |id: &str| pattern.as_ref().is_none_or(|matches| matches(id));
-    let states = requested.state_filters.iter().map(|state| &**state).collect_set();
-    let producer_ids = requested.producer_id_filters.iter().copied().collect_set();
-    let filter = || ListFilter {
-        states: &states,
-        producer_ids: &producer_ids,
+
+    let filter = ListFilter {
+        states: requested.state_filters.iter().map(ToString::to_string).collect_set(),
+        producer_ids: requested.producer_id_filters.iter().copied().collect_set(),
         longer_than_ms: requested.duration_filter,
-        matches_id: &matches_id,
     };
-    let responses = coordinators.transactions().list(caller, filter).await;
-    let mut response = ListTransactionsResponse::default();
-    for result in responses {
-        match result {
-            Ok(TransactionReply::Listed(listed)) => response.transaction_states.extend(listed),
-            // The partition has moved to another broker.
-            Err(ErrorCode::NOT_COORDINATOR) => {}
-            other => return failed(other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)),
+    let matching = |reply| {
+        let TransactionReply::Listed(mut page) = reply else { return None };
+        if let Some(matches) = &pattern {
+            page.entries.retain(|listed| matches(&listed.transactional_id));
         }
+        Some(page)
+    };
+
+    match coordinators.transactions().list(caller, filter, matching).await {
+        Ok(transaction_states) => ListTransactionsResponse { transaction_states, ..Default::default() },
+        Err(error) => failed(error),
     }
-    response
 }
 
 /// Compiles the transactional id filter. An empty pattern means no filter.

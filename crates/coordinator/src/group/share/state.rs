@@ -207,6 +207,12 @@ impl ShareGroup {
         self.partitions.topics()
     }
 
+    /// The number of partitions that may have state, and of topics that are being deleted.
+    pub(in crate::group) fn state_len(&self) -> usize {
+        let StatePartitions { initializing, initialized, deleting } = &self.partitions;
+        initializing.values().chain(initialized.values()).map(BTreeSet::len).sum::<usize>() + deleting.len()
+    }
+
     /// Adds a record without the deleted topics, if the group has any.
     pub(in crate::group) fn remove_deleted_topics(&self, id: &str, metadata: &dyn Metadata, records: &mut Records) {
         if !self.partitions.topics().into_iter().all(|topic| metadata.has(topic)) {

@@ -172,9 +172,9 @@ fn groups_are_listed_by_state_and_type() {
     commit(&mut harness, OffsetCommitRequest { group_id: "h".into(), ..commit_request("", -1, "t", &[(0, 1, "")]) }, 8);
     let mut list = |states: &[&'static str], types: &[&'static str]| {
         let lower_case = |names: &[&str]| names.iter().map(|name| name.to_ascii_lowercase()).collect();
-        let filter = ListFilter { states: &lower_case(states), types: &lower_case(types) };
-        match harness.call(Request::List(filter)) {
-            Reply::List(groups) => groups.iter().map(|group| group.group_id.to_string()).collect::<Vec<_>>(),
+        let filter = Arc::new(ListFilter { states: lower_case(states), types: lower_case(types) });
+        match harness.call(Request::List { filter, from: "".into() }) {
+            Reply::List(page) => page.entries.iter().map(|group| group.group_id.to_string()).collect::<Vec<_>>(),
             other => panic!("{other:?}"),
         }
     };

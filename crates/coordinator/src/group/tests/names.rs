@@ -1,12 +1,10 @@
 //! Group ids held by share groups and Streams groups. Record sequences and error codes were observed on Apache Kafka
 //! 4.4.0.
 
-use std::collections::BTreeSet;
-
 use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, OffsetDeleteRequest};
 
 use super::*;
-use crate::group::{ConsumerHeartbeat, ListFilter};
+use crate::group::ConsumerHeartbeat;
 use crate::transaction::Producer;
 
 type Setup = fn(&mut Group);
@@ -30,9 +28,8 @@ fn written(harness: &Group, from: usize) -> Vec<i16> {
 }
 
 fn types(harness: &mut Group) -> Vec<String> {
-    let all = BTreeSet::new();
-    let Reply::List(groups) = harness.call(Request::List(ListFilter { states: &all, types: &all })) else { panic!() };
-    groups.iter().map(|group| format!("{} {}", group.group_type, group.group_state)).collect()
+    let Reply::List(groups) = harness.call(Request::List { filter: Arc::default(), from: "".into() }) else { panic!() };
+    groups.entries.iter().map(|group| format!("{} {}", group.group_type, group.group_state)).collect()
 }
 
 fn request(harness: &mut Group, api: &str) -> i16 {

@@ -129,3 +129,37 @@ fn only_a_state_of_few_batches_is_cheap_to_read_and_write() {
     }
     assert_eq!(cheap(&harness), [false, false, true]);
 }
+
+/// A coordinator with the initialized partitions 0 to 2,499.
+fn large_coordinator() -> Harness<ShareStates> {
+    let mut harness = coordinator();
+    for partition in 2..2_500 {
+        call(&mut harness, partition, &StateOperation::Initialize { state_epoch: 0, start_offset: 0 });
+    }
+    harness
+}
+
+#[test]
+fn cold_snapshots_and_pruning_take_pages() {
+    let mut harness = large_coordinator();
+    harness.advance(1_200);
+    assert_eq!(harness.effects, [Offset(0), Offset(2_500)]);
+    harness.advance(10_000);
+    assert_eq!((harness.log.end_offset(), harness.log.largest_batch()), (Offset(5_000), 1_000));
+}
+
+#[test]
+fn the_states_of_deleted_topics_are_removed_in_pages() {
+    for restarts in [false, true] {
+        let mut harness = large_coordinator();
+        harness.settings.exists = Box::new(|_, _| false);
+        if restarts {
+            harness = harness.restart();
+        } else {
+            harness.call(StateRequest::TopicsDeleted(&[DeletedTopic { name: "t".into(), id: Uuid::ZERO }])).unwrap();
+        }
+        assert_eq!(harness.runtime.engine().count(), 1_500);
+        harness.advance(0);
+        assert_eq!(harness.runtime.engine().count(), 0);
+    }
+}

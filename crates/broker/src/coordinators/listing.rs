@@ -1,0 +1,74 @@
+//! Listings and scrapes of all engines. They take one page at a time, so that other requests get in between.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures_util::future::join_all;
+use milena_coordinator::Page;
+use milena_protocol::ErrorCode;
+
+use super::shard::Shard;
+use super::{Coordinator, CoordinatorEngine};
+
+impl<E: CoordinatorEngine> Coordinator<E> {
+    /// Returns the entries of each hosted engine. `request` asks for the page that starts at a key, and `page` takes it
+    /// from the reply, without holding the engine.
+    pub(crate) fn list<T, R, P>(
+        &self,
+        request: R,
+        page: P,
+    ) -> impl Future<Output = Vec<Result<Vec<T>, ErrorCode>>> + use<E, T, R, P>
+    where
+        R: Fn(Arc<str>) -> E::Request<'static>,
+        P: Fn(E::Reply) -> Option<Page<T>>,
+    {
+        let shards = self.hosted();
+        async move { join_all(shards.iter().map(|shard| list_shard(shard, &request, &page))).await }
+    }
+
+    /// Reads the pages of each active engine with `page`, and shows their entries to `visit` without holding the engine.
+    /// Returns the number of engines in each state. For metrics: it checks no ACLs, and includes uncommitted changes.
+    pub(super) fn inspect<T, K: Default>(
+        &self,
+        deadline: Instant,
+        page: impl Fn(&E, &K) -> Page<T, K>,
+        mut visit: impl FnMut(T),
+    ) -> [(&'static str, usize); 3] {
+        let mut states = Vec::new();
+        for shard in self.hosted() {
+            let mut from = K::default();
+            loop {
+                let mut read = Page::whole([]);
+                let state = shard.inspect(deadline, &mut |engine| read = page(engine, &from));
+                for entry in read.entries {
+                    visit(entry);
+                }
+
+                let Some(next) = read.next else {
+                    states.push(state);
+                    break;
+                };
+                from = next;
+            }
+        }
+        ["active", "failed", "loading"].map(|name| (name, states.iter().filter(|state| **state == name).count()))
+    }
+}
+
+async fn list_shard<E: CoordinatorEngine, T>(
+    shard: &Shard<E>,
+    request: &impl Fn(Arc<str>) -> E::Request<'static>,
+    page: &impl Fn(E::Reply) -> Option<Page<T>>,
+) -> Result<Vec<T>, ErrorCode> {
+    let mut listed = Vec::new();
+    let mut from = Arc::default();
+    loop {
+        let reply = shard.request(request(from)).get().await?;
+        let Page { entries, next } = page(reply).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
+        listed.extend(entries);
+
+        let Some(next) = next else { return Ok(listed) };
+        from = next;
+        tokio::task::yield_now().await;
+    }
+}
