@@ -112,7 +112,7 @@ impl Acl {
     /// The permission type that grants an operation.
     pub const ALLOW: i8 = 3;
 
-    fn codes(&self) -> [i8; 4] {
+    pub(crate) fn codes(&self) -> [i8; 4] {
         [self.resource_type, self.pattern_type, self.operation, self.permission_type]
     }
 

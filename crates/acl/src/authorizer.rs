@@ -192,12 +192,7 @@ impl Caller {
         self.0.as_ref().is_none_or(|client| {
             // The empty name stands for the topics that only `*` matches.
             client.may(operation, resource, "")
-                || client
-                    .authorizer
-                    .acls
-                    .load()
-                    .as_ref()
-                    .is_some_and(|acls| acls.allows_some(&client.identity, operation, resource))
+                || client.authorizer.acls.load().as_ref().is_some_and(|acls| acls.allows_some_write(&client.identity))
         })
     }
 

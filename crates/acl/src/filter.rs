@@ -15,9 +15,9 @@ const MATCH: i8 = 2;
 pub struct AclFilter<'a> {
     /// Resource type, pattern type, operation and permission type.
     pub codes: [i8; 4],
-    name: Option<&'a str>,
-    principal: Option<&'a str>,
-    host: Option<&'a str>,
+    pub(crate) name: Option<&'a str>,
+    pub(crate) principal: Option<&'a str>,
+    pub(crate) host: Option<&'a str>,
 }
 
 macro_rules! from_messages {
@@ -45,18 +45,31 @@ impl AclFilter<'_> {
 
     /// Whether it selects `acl`.
     pub fn matches(&self, acl: &Acl) -> bool {
-        let [resource_type, pattern_type, operation, permission_type] = self.codes;
-        let has_name = |name: &str| match (pattern_type, acl.pattern_type) {
-            (MATCH, Acl::PREFIXED) => name.starts_with(&acl.resource_name),
-            (MATCH, _) => acl.resource_name == name || acl.resource_name == WILDCARD,
-            _ => acl.resource_name == name,
+        let has_name = |name: &str| match (self.matches_patterns(), acl.pattern_type) {
+            (true, Acl::PREFIXED) => name.starts_with(&acl.resource_name),
+            (true, _) => acl.resource_name == name || acl.resource_name == WILDCARD,
+            (false, _) => acl.resource_name == name,
         };
-        [ANY, acl.resource_type].contains(&resource_type)
-            && [ANY, MATCH, acl.pattern_type].contains(&pattern_type)
-            && [ANY, acl.operation].contains(&operation)
-            && [ANY, acl.permission_type].contains(&permission_type)
+        self.has_codes(acl.codes())
             && self.name.is_none_or(has_name)
             && self.principal.is_none_or(|principal| principal == acl.principal)
             && self.host.is_none_or(|host| host == acl.host)
+    }
+
+    /// Whether its name selects all patterns that apply to it, and not only those with that name.
+    pub(crate) fn matches_patterns(&self) -> bool {
+        self.codes[1] == MATCH
+    }
+
+    pub(crate) fn has_resource_type(&self, code: i8) -> bool {
+        [ANY, code].contains(&self.codes[0])
+    }
+
+    /// Whether it can select an ACL with these codes.
+    pub(crate) fn has_codes(&self, [resource_type, pattern_type, operation, permission_type]: [i8; 4]) -> bool {
+        self.has_resource_type(resource_type)
+            && [ANY, MATCH, pattern_type].contains(&self.codes[1])
+            && [ANY, operation].contains(&self.codes[2])
+            && [ANY, permission_type].contains(&self.codes[3])
     }
 }

@@ -6,10 +6,11 @@
 mod acl;
 mod authorizer;
 mod filter;
+mod host;
 mod index;
 mod mismatch;
 
 pub use acl::{Acl, CLUSTER_NAME, Operation, ResourceType};
 pub use authorizer::{Authorized, Authorizer, Caller, DenialObserver, OPERATIONS_OMITTED, OwnedAuthorized, kind};
 pub use filter::AclFilter;
-pub use index::{Acls, Decision, Identity};
+pub use index::{AclSearch, Acls, Decision, Identity, Matches};

@@ -56,7 +56,7 @@ pub fn describe_acls(
             (ErrorCode::SECURITY_DISABLED.0, Some("No Authorizer is configured on the broker".into()));
         return call.respond(out, &DescribeAclsResponse { error_code, error_message, ..Default::default() });
     }
-    let mut found: Vec<&Acl> = image.acls().iter().map(|(_, acl)| &**acl).filter(|acl| filter.matches(acl)).collect();
+    let mut found: Vec<&Acl> = image.acls().matching(filter).map(|(_, acl)| acl).collect();
     found.sort_unstable();
     let resources = found.chunk_by(|one, next| pattern(one) == pattern(next)).map(|acls| {
         let (resource_type, name, pattern_type) = pattern(acls[0]);
