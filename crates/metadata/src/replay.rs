@@ -53,13 +53,21 @@ pub struct ImageBuilder {
     image: Image,
     base: Image,
     topics: BTreeMap<Uuid, WorkingTopic>,
+    /// The ids of the topics that were created since the last image, which `image` does not know yet. Some may be removed.
+    created: BTreeMap<Arc<str>, Uuid>,
     delta: Delta,
 }
 
 impl ImageBuilder {
     /// A builder that starts from `base`.
     pub fn new(base: &Image) -> Self {
-        Self { image: base.clone(), base: base.clone(), topics: BTreeMap::new(), delta: Delta::default() }
+        Self {
+            image: base.clone(),
+            base: base.clone(),
+            topics: BTreeMap::new(),
+            created: BTreeMap::new(),
+            delta: Delta::default(),
+        }
     }
 
     /// Applies one record. Records that begin, end or abort a transaction have no effect, nor do records that are
@@ -229,6 +237,7 @@ impl ImageBuilder {
     fn create_topic(&mut self, r: &TopicRecord<'_>) {
         let topic = Topic::new(&r.name, r.topic_id);
         self.image.topics.remove(r.topic_id);
+        self.created.insert(Arc::clone(&topic.name), r.topic_id);
         self.topics.insert(r.topic_id, WorkingTopic { topic, pending: BTreeMap::new() });
         self.delta.topics.created.insert(r.topic_id);
     }
@@ -306,8 +315,8 @@ impl ImageBuilder {
             let working = self.topics.keys().copied();
             working.chain(self.image.topics.iter().map(|t| t.id).filter(|id| !self.topics.contains_key(id))).collect()
         } else {
-            let working = self.topics.values().find(|w| *w.topic.name == *r.topic_name).map(|w| w.topic.id);
-            let id = working.or_else(|| self.image.topics.get(&r.topic_name).map(|t| t.id));
+            let created = self.created.get(&*r.topic_name).copied().filter(|id| self.topics.contains_key(id));
+            let id = created.or_else(|| self.image.topics.get(&r.topic_name).map(|t| t.id));
             vec![id.ok_or_else(|| ReplayError::UnknownTopic { name: r.topic_name.to_string() })?]
         };
         for id in ids {
