@@ -7,7 +7,7 @@ mod verdicts;
 
 pub(crate) use keys::definition;
 pub use keys::{QUERY_KEY, UNENFORCING_NODES_KEY, check_changes, is_key, key, other_entries, split_key};
-pub use verdicts::Violation;
+pub use verdicts::{TopicClass, Violation};
 
 use std::collections::BTreeMap;
 

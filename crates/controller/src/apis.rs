@@ -12,7 +12,7 @@ use crate::cluster::{features, heartbeat, producer_ids, registration, unregister
 use crate::configs::alter;
 use crate::configs::mirror::change_mirror;
 use crate::guarded::{GuardedRecords, GuardedView};
-use crate::limits::check_response_size;
+use crate::limits::{check_response_size, has_too_many_entries};
 use crate::mirrors;
 use crate::mutations::MutationQuota;
 use crate::partitions::{alter_partition, directories, elect_leaders, reassignments};
@@ -91,6 +91,9 @@ const fn guarded_handler(key: ApiKey) -> Option<GuardedHandler> {
 
 pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision, RequestError> {
     let Context { view, quota, cluster_id, sessions, rng, now, wall_ms } = context;
+    if has_too_many_entries(request)? {
+        return Ok((Records::new(), reject(request, ErrorCode::POLICY_VIOLATION)?));
+    }
 
     // The change of a mirror comes in a tagged field, and must be the request's only change.
     if request.key == ApiKey::INCREMENTAL_ALTER_CONFIGS
@@ -122,7 +125,7 @@ pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision
             encode(request, reassignments::alter_partition_reassignments(view, &body))
         }
         ApiKey::LIST_PARTITION_REASSIGNMENTS => {
-            let response = reassignments::list_partition_reassignments(view.image, &request.decode()?);
+            let response = reassignments::list_partition_reassignments(view, &request.decode()?);
             encode(request, (Records::new(), response))
         }
         ApiKey::CREATE_ACLS => encode_or_reject(request, acls::create_acls(view, &request.decode()?, rng)),

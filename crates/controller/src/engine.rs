@@ -48,6 +48,7 @@ use crate::reports::BrokerReports;
 use crate::request::{Request, RequestError};
 use crate::security::tokens;
 use crate::view::{Records, View};
+use crate::work::{MAX_ITEMS_PER_ROUND, Work};
 
 /// A `kraft.version` upgrade takes two offsets: the KRaftVersion and Voters control records.
 const KRAFT_UPGRADE_RECORDS: i64 = 2;
@@ -136,6 +137,8 @@ pub struct Engine {
     wall_ms: i64,
     /// When to check for expired delegation tokens.
     token_check_at: Duration,
+    /// The requests themselves, which a standby decodes too. [`Pending`] counts the decisions.
+    work: Work,
 }
 
 /// The state that only the leader has.
@@ -157,6 +160,7 @@ struct Pending {
     end_offset: Offset,
     elections: PeriodicElections,
     totals: PartitionTotals,
+    work: Work,
 }
 
 struct DeferredResponse {
@@ -182,6 +186,7 @@ impl Engine {
             mutations: MutationBuckets::default(),
             wall_ms: 0,
             token_check_at: Duration::ZERO,
+            work: Work::default(),
         }
     }
 
@@ -195,6 +200,12 @@ impl Engine {
         let Active { pending, sessions, .. } = self.active.as_ref()?;
         let token_check = (!pending.image.delegation_tokens().is_empty()).then_some(self.token_check_at);
         sessions.next_expiry().into_iter().chain(pending.elections.next_deadline()).chain(token_check).min()
+    }
+
+    /// The items that the steps since the last call have visited, whether or not they have yielded records. A driver should
+    /// serve Raft after [`MAX_ITEMS_PER_ROUND`].
+    pub fn take_work(&mut self) -> usize {
+        self.work.take() + self.active.as_ref().map_or(0, |active| active.pending.work.take())
     }
 
     /// Handles an event at the monotonic time `now`.
@@ -292,6 +303,7 @@ impl Engine {
     }
 
     fn on_request(&mut self, now: Duration, id: RequestId, request: Request, effects: &mut Vec<Effect>) {
+        self.work.add_bytes(request.body.len());
         let reject = |code| Effect::Respond(id, apis::reject(&request, code));
         let Some(Active { pending, sessions, reports, deferred, .. }) = &mut self.active else {
             return effects.push(reject(ErrorCode::NOT_CONTROLLER));
@@ -365,9 +377,17 @@ impl Engine {
 
         // `Pending::view` would borrow `elections` too.
         let Active { pending, reports, .. } = active;
-        let Pending { image, kraft_version, voters, config, end_offset, elections, totals } = pending;
-        let view =
-            View { image, kraft_version: *kraft_version, voters, config, totals, reports, next_offset: *end_offset };
+        let Pending { image, kraft_version, voters, config, end_offset, elections, totals, work } = pending;
+        let view = View {
+            image,
+            kraft_version: *kraft_version,
+            voters,
+            config,
+            totals,
+            reports,
+            next_offset: *end_offset,
+            work,
+        };
 
         let records = if self.token_check_at <= now && !image.delegation_tokens().is_empty() {
             // One step removes a limited number of tokens, so the check stays due until it finds none.
@@ -533,6 +553,7 @@ impl Pending {
             config,
             end_offset: committed.high_watermark,
             elections: PeriodicElections::new(static_config, &committed.image, now),
+            work: Work::default(),
         }
     }
 
@@ -545,6 +566,7 @@ impl Pending {
             totals: &self.totals,
             reports,
             next_offset: self.end_offset,
+            work: &self.work,
         }
     }
 
@@ -554,6 +576,7 @@ impl Pending {
         let kraft_version = take_kraft_version(&mut records);
         let version = self.image.features().metadata_version();
         let (image, delta) = self.image.apply(&records)?;
+        self.work.add(records.len() + delta.topics.deleted.values().map(|topic| topic.partitions.len()).sum::<usize>());
 
         self.totals.update(self.config.policies(), &self.image, &image, &delta);
         self.image = image;
@@ -566,6 +589,8 @@ impl Pending {
                 self.totals = PartitionTotals::count(config.policies(), &self.image);
             }
             self.config = config;
+            // The config was parsed anew, and the totals or the ELRs may have needed a scan of all topics.
+            self.work.add(MAX_ITEMS_PER_ROUND);
         }
 
         let base_offset = self.end_offset;
@@ -582,7 +607,7 @@ impl Pending {
 
 /// Whether, without the broker, some partition would commit records that only one replica has.
 fn leaves_single_copy(view: View<'_>, id: BrokerId) -> bool {
-    view.image.topics().partitions_in(PartitionSet::OnBroker(id)).any(|(topic, index, partition)| {
+    view.partitions_in(PartitionSet::OnBroker(id)).any(|(topic, index, partition)| {
         let is_one_of_two = partition.isr.len() == 2 && partition.isr.contains(&id);
         is_one_of_two && PartitionChangeBuilder::new(view, topic, index, partition).min_isr() <= 1
     })

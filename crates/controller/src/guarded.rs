@@ -22,6 +22,7 @@ use crate::policies::{ConfigChecks, PartitionBudget, PartitionTotals};
 use crate::reports::BrokerReports;
 use crate::request::{Sender, principal_text};
 use crate::view::View;
+use crate::work::Work;
 pub(crate) use records::GuardedRecords;
 
 /// A [`View`] for one client.
@@ -32,14 +33,15 @@ pub(crate) struct GuardedView<'a> {
     pub(crate) config: &'a BrokerConfig,
     totals: &'a PartitionTotals,
     reports: &'a BrokerReports,
+    pub(crate) work: &'a Work,
     sender: &'a Sender,
     quota: Option<&'a MutationQuota<'a>>,
 }
 
 impl<'a> GuardedView<'a> {
     pub(crate) fn new(view: View<'a>, sender: &'a Sender, quota: Option<&'a MutationQuota<'a>>) -> Self {
-        let View { image, voters, config, totals, reports, .. } = view;
-        Self { image, voters, config, totals, reports, sender, quota }
+        let View { image, voters, config, totals, reports, work, .. } = view;
+        Self { image, voters, config, totals, reports, work, sender, quota }
     }
 
     /// The nodes, which every client may see.
@@ -63,7 +65,7 @@ impl<'a> GuardedView<'a> {
 
     /// The state in which policies judge the configs of one request.
     pub(crate) fn config_checks(&self) -> ConfigChecks<'a> {
-        ConfigChecks::new(self.image, self.config, self.reports)
+        ConfigChecks::new(self.image, self.config, self.reports, self.work)
     }
 
     /// The state in which policies judge the new partitions of one request.
@@ -151,8 +153,10 @@ impl<'a> GuardedView<'a> {
         let limit = self.config.milena_delegation_token_max_per_user().unsigned_abs() as usize;
         let mut displaced = Vec::new();
         for user in [&new.0.owner, &new.0.requester] {
-            let held =
-                self.image.delegation_tokens().iter().filter(|(_, it)| it.owner == *user || it.requester == *user);
+            let held = self
+                .work
+                .scan(self.image.delegation_tokens().iter())
+                .filter(|(_, it)| it.owner == *user || it.requester == *user);
             let (expired, valid): (Vec<_>, Vec<_>) = held.partition(|(_, token)| token.expires_at() < now_ms);
 
             if valid.len() >= limit {
@@ -172,7 +176,7 @@ impl<'a> GuardedView<'a> {
 
     /// The token whose HMAC the sender knows. Fails with DELEGATION_TOKEN_NOT_FOUND.
     pub(crate) fn token(&self, secret: &TokenSecret, hmac: &[u8]) -> Result<KnownToken<'a>, ErrorCode> {
-        let found = self.image.delegation_tokens().iter().find(|(id, _)| secret.verifies(id, hmac));
+        let found = self.work.scan(self.image.delegation_tokens().iter()).find(|(id, _)| secret.verifies(id, hmac));
         found.map(|(id, token)| KnownToken { id, token }).ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)
     }
 

@@ -17,7 +17,7 @@
 //! | `policies` | the effective configs and the partition counts that topic policies judge |
 //! | `security` | ACLs, client quotas, SCRAM credentials, delegation tokens |
 //! | `guarded` | the state and the records of the APIs that authorize each resource |
-//! | `view`, `limits`, `error`, `duplicates` | what all handlers share |
+//! | `view`, `limits`, `work`, `error`, `duplicates` | what all handlers share |
 
 mod apis;
 mod cluster;
@@ -40,8 +40,10 @@ mod security;
 mod testing;
 mod topics;
 mod view;
+mod work;
 
 pub use apis::authorizes_resources;
 pub use configs::with_overrides;
 pub use engine::{Append, Committed, Effect, Engine, Event, RequestId};
 pub use request::{Request, RequestError, Sender};
+pub use work::MAX_ITEMS_PER_ROUND;

@@ -1,8 +1,14 @@
-//! Limits on the size of one request's changes and response.
+//! Limits on the size of one request, its changes and its response.
 
-use milena_protocol::{EncodeError, ErrorCode, MetadataRecord};
+use milena_protocol::messages::{
+    AlterClientQuotasRequest, AlterConfigsRequest, AlterPartitionReassignmentsRequest,
+    AlterUserScramCredentialsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
+    ElectLeadersRequest, IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest, UpdateFeaturesRequest,
+};
+use milena_protocol::{ApiKey, EncodeError, ErrorCode, MetadataRecord};
 
 use crate::error::ApiError;
+use crate::request::{Request, RequestError};
 
 /// Maximum number of records per request, since they are committed in one batch.
 pub(crate) const MAX_RECORDS: usize = 10_000;
@@ -11,6 +17,78 @@ pub(crate) const MAX_RECORDS: usize = 10_000;
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// The approximate size of one partition's result without the topic name, bytes.
 const PARTITION_RESULT_BYTES: usize = 128;
+
+/// Limit on the topics or other resources that a request lists. Raft waits while they are checked, even if none of them
+/// yields a record.
+const MAX_RESOURCES: usize = 100_000;
+/// Limit on the entries within those resources: partitions, replicas, configs and quotas.
+const MAX_ENTRIES: usize = 500_000;
+/// The bytes of salted passwords that count as one entry, because they are hashed.
+const HASHED_BYTES_PER_ENTRY: usize = 64;
+
+/// Whether a client's request exceeds [`MAX_RESOURCES`] or [`MAX_ENTRIES`].
+///
+/// # Errors
+/// When the request is malformed, or even its rejection would be too large.
+pub(crate) fn has_too_many_entries(request: &Request) -> Result<bool, RequestError> {
+    /// Takes the number of entries in each resource.
+    fn exceeds(resources: impl ExactSizeIterator<Item = usize>) -> bool {
+        resources.len() > MAX_RESOURCES || resources.sum::<usize>() > MAX_ENTRIES
+    }
+
+    // Each resource takes at least a byte, so an ordinary request is not decoded for this.
+    if request.body.len() <= MAX_RESOURCES {
+        return Ok(false);
+    }
+
+    Ok(match request.key {
+        ApiKey::CREATE_TOPICS => exceeds(request.decode::<CreateTopicsRequest<'_>>()?.topics.iter().map(|topic| {
+            topic.configs.len() + topic.assignments.iter().map(|it| 1 + it.broker_ids.len()).sum::<usize>()
+        })),
+        ApiKey::CREATE_PARTITIONS => {
+            let topics = request.decode::<CreatePartitionsRequest<'_>>()?.topics;
+            exceeds(
+                topics.iter().map(|topic| topic.assignments.iter().flatten().map(|it| 1 + it.broker_ids.len()).sum()),
+            )
+        }
+        ApiKey::DELETE_TOPICS => {
+            let body: DeleteTopicsRequest<'_> = request.decode()?;
+            body.topics.len() + body.topic_names.len() > MAX_RESOURCES
+        }
+        ApiKey::ALTER_CONFIGS => {
+            exceeds(request.decode::<AlterConfigsRequest<'_>>()?.resources.iter().map(|it| it.configs.len()))
+        }
+        ApiKey::INCREMENTAL_ALTER_CONFIGS => {
+            exceeds(request.decode::<IncrementalAlterConfigsRequest<'_>>()?.resources.iter().map(|it| it.configs.len()))
+        }
+        ApiKey::ELECT_LEADERS => {
+            let topics = request.decode::<ElectLeadersRequest<'_>>()?.topic_partitions.unwrap_or_default();
+            check_response_size(topics.iter().map(|topic| (&*topic.topic, topic.partitions.len())))?;
+            exceeds(topics.iter().map(|topic| topic.partitions.len()))
+        }
+        ApiKey::ALTER_PARTITION_REASSIGNMENTS => {
+            let topics = request.decode::<AlterPartitionReassignmentsRequest<'_>>()?.topics;
+            check_response_size(topics.iter().map(|topic| (&*topic.name, topic.partitions.len())))?;
+            exceeds(topics.iter().map(|topic| {
+                topic.partitions.iter().map(|it| 1 + it.replicas.as_ref().map_or(0, |replicas| replicas.len())).sum()
+            }))
+        }
+        ApiKey::LIST_PARTITION_REASSIGNMENTS => {
+            let topics = request.decode::<ListPartitionReassignmentsRequest<'_>>()?.topics.unwrap_or_default();
+            exceeds(topics.iter().map(|topic| topic.partition_indexes.len()))
+        }
+        ApiKey::ALTER_CLIENT_QUOTAS => {
+            let entries = request.decode::<AlterClientQuotasRequest<'_>>()?.entries;
+            exceeds(entries.iter().map(|it| it.entity.len() + it.ops.len()))
+        }
+        ApiKey::ALTER_USER_SCRAM_CREDENTIALS => {
+            let upsertions = request.decode::<AlterUserScramCredentialsRequest<'_>>()?.upsertions;
+            exceeds(upsertions.iter().map(|it| it.salted_password.len() / HASHED_BYTES_PER_ENTRY))
+        }
+        ApiKey::UPDATE_FEATURES => request.decode::<UpdateFeaturesRequest<'_>>()?.feature_updates.len() > MAX_RESOURCES,
+        _ => false,
+    })
+}
 
 /// Takes each topic's name and number of requested partitions. Every partition's result may repeat the name.
 ///

@@ -16,6 +16,7 @@ use crate::policies::PartitionTotals;
 use crate::reports::BrokerReports;
 use crate::request::Sender;
 use crate::view::View;
+use crate::work::Work;
 
 /// An unfenced broker with one directory.
 pub(crate) fn broker(id: i32) -> Broker {
@@ -96,6 +97,7 @@ pub(crate) struct TestNode {
     pub(crate) voters: Vec<BrokerId>,
     pub(crate) totals: PartitionTotals,
     pub(crate) reports: BrokerReports,
+    pub(crate) work: Work,
 }
 
 impl TestNode {
@@ -108,6 +110,7 @@ impl TestNode {
             voters: vec![BrokerId(1)],
             totals: PartitionTotals::default(),
             reports: BrokerReports::default(),
+            work: Work::default(),
         }
     }
 
@@ -120,6 +123,7 @@ impl TestNode {
             totals: &self.totals,
             reports: &self.reports,
             next_offset: Offset(100),
+            work: &self.work,
         }
     }
 

@@ -2,12 +2,13 @@
 //! cluster.
 
 use milena_config::BrokerConfig;
-use milena_metadata::{Broker, Image};
+use milena_metadata::{Broker, Image, Partition, PartitionSet, Topic};
 use milena_protocol::{ErrorCode, MetadataRecord};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use crate::policies::PartitionTotals;
 use crate::reports::BrokerReports;
+use crate::work::Work;
 
 /// Records to append to the metadata log, in this order. Each is written in the record version that the image's
 /// metadata version requires, and sets only fields of that version.
@@ -26,9 +27,16 @@ pub(crate) struct View<'a> {
     pub(crate) reports: &'a BrokerReports,
     /// The offset that the request's first record gets.
     pub(crate) next_offset: Offset,
+    /// Counts what a decision visits beyond the entries of its request and its records.
+    pub(crate) work: &'a Work,
 }
 
 impl<'a> View<'a> {
+    /// The partitions of a set, which count as work.
+    pub(crate) fn partitions_in(self, set: PartitionSet) -> impl Iterator<Item = (&'a Topic, i32, &'a Partition)> {
+        self.work.scan(self.image.topics().partitions_in(set))
+    }
+
     /// The registration of the broker that sent a request.
     ///
     /// # Errors

@@ -22,7 +22,23 @@ pub struct Violation(String);
 
 type Verdict = Result<(), Violation>;
 
+/// Equal for topics whose config changes get the same verdicts, apart from the topic's name in a refusal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TopicClass {
+    /// One bit for the position of each policy that selects the topic.
+    policies: u128,
+    own_topic: Option<usize>,
+}
+
 impl Policies {
+    /// The class of a topic, which need not exist.
+    pub fn class_of(&self, topic: &str) -> TopicClass {
+        TopicClass {
+            policies: self.selection.positions(topic).map(|position| 1 << position).sum(),
+            own_topic: OWN_TOPICS.iter().position(|own| *own == topic),
+        }
+    }
+
     /// Refuses an action that destroys records, if the topic is protected. `refusal` says what cannot be done.
     pub fn check_unprotected(&self, topic: &str, refusal: &str) -> Verdict {
         match self.of(topic).find(|policy| policy.protects) {

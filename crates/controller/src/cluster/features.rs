@@ -207,7 +207,7 @@ fn min_insync_replicas(view: View<'_>) -> Records {
         records.push(record(String::new(), Some(view.config.min_insync_replicas().to_string())));
     }
 
-    for (resource, values) in configs.iter() {
+    for (resource, values) in view.work.scan(configs.iter()) {
         let is_one_broker = resource.kind == ConfigResourceType::BROKER && !resource.name.is_empty();
         if is_one_broker && values.contains_key(MIN_INSYNC_REPLICAS) {
             records.push(record(resource.name.clone(), None));

@@ -142,7 +142,7 @@ fn next_state(
     is_caught_up: bool,
 ) -> BrokerState {
     if request.want_shut_down {
-        let mut partitions = view.image.topics().partitions_in(PartitionSet::OnBroker(broker.id));
+        let mut partitions = view.partitions_in(PartitionSet::OnBroker(broker.id));
         let must_hand_over =
             !broker.fenced && !request.want_fence && partitions.any(|(_, _, p)| p.leader == Some(broker.id));
         return if must_hand_over { BrokerState::ControlledShutdown } else { BrokerState::ShutdownNow };
@@ -176,7 +176,7 @@ fn hand_over(view: View<'_>, broker: &Broker) -> Records {
     let well = well.map(|it| it.id).collect_set();
 
     let mut records = Records::new();
-    for (topic, index, partition) in view.image.topics().partitions_in(PartitionSet::OnBroker(broker.id)) {
+    for (topic, index, partition) in view.partitions_in(PartitionSet::OnBroker(broker.id)) {
         if partition.leader != Some(broker.id) {
             continue;
         }
@@ -231,7 +231,7 @@ fn unfence(view: View<'_>, broker: &Broker) -> Records {
 
 /// Runs an election for each `affected` partition that has a replica on the broker and no leader.
 fn elect_leaderless(view: View<'_>, broker: &Broker, affected: fn(&Partition) -> bool) -> Records {
-    let leaderless = view.image.topics().partitions_in(PartitionSet::Leaderless);
+    let leaderless = view.partitions_in(PartitionSet::Leaderless);
     let own = leaderless.filter(|(.., it)| affected(it) && it.replicas.contains(&broker.id));
     let changes = own.filter_map(|(topic, index, partition)| {
         PartitionChangeBuilder::new(view, topic, index, partition)

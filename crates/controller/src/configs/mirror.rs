@@ -64,7 +64,7 @@ fn decide(view: View<'_>, cluster_id: &str, change: &MirrorChange<'_>, rng: &mut
         records.extend(raise_producer_ids(view, rng)?);
     }
 
-    let checks = ConfigChecks::new(view.image, view.config, view.reports);
+    let checks = ConfigChecks::new(view.image, view.config, view.reports, view.work);
     for topic in &change.topics {
         let changed = topics::change(view, &mirror, topic, &checks, &mut settings);
         records.extend(changed.map_err(|error| about_topic(&topic.name, error))?);
@@ -83,6 +83,7 @@ fn decide(view: View<'_>, cluster_id: &str, change: &MirrorChange<'_>, rng: &mut
     // The same change may promote the last topics, so the check needs the image with its records.
     if change.is_deleted || (mirror.is_promoted && !old.is_promoted) {
         let (image, _) = view.image.apply(&records).expect("the records were built from this image");
+        view.work.add(image.topics().len());
         check_ended(&image, change)?;
     }
 

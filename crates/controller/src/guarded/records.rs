@@ -18,7 +18,11 @@ use crate::view::Records;
 
 /// The only records that a handler with a [`GuardedView`](super::GuardedView) can return.
 #[derive(Debug, Default)]
-pub(crate) struct GuardedRecords(Records);
+pub(crate) struct GuardedRecords {
+    records: Records,
+    /// The next producer id, if one of the records raises it.
+    next_producer_id: Option<i64>,
+}
 
 impl GuardedRecords {
     /// Adds the records of a topic, its configs and its partitions, and returns its id.
@@ -38,13 +42,13 @@ impl GuardedRecords {
             }
             None => ids.find(|id| image.topics().get_by_id(*id).is_none()).expect("the ids never end"),
         };
-        self.0.push(TopicRecord { name: name.to_owned().into(), topic_id }.into());
+        self.records.push(TopicRecord { name: name.to_owned().into(), topic_id }.into());
 
-        let first_config = self.0.len();
+        let first_config = self.records.len();
         let state =
             mirror.as_ref().map(|mirror| Change { name: TOPIC_KEY.to_owned(), value: Some(mirror.to_string()) });
         self.push_configs(ConfigResourceType::TOPIC, name, configs.into_iter().chain(state));
-        self.0.extend(clear_elr_records(image.features(), &self.0[first_config..]));
+        self.records.extend(clear_elr_records(image.features(), &self.records[first_config..]));
 
         let leader_epoch = restored.map_or(first_epoch(mirror.as_ref()).0, |restored| restored.leader_epoch);
         self.push_partitions(topic_id, partitions.into_iter().map(|record| PartitionRecord { leader_epoch, ..record }));
@@ -64,7 +68,7 @@ impl GuardedRecords {
     }
 
     pub(crate) fn delete_topic(&mut self, DeletableTopic(topic): DeletableTopic<'_>) {
-        self.0.push(RemoveTopicRecord { topic_id: topic.id }.into());
+        self.records.push(RemoveTopicRecord { topic_id: topic.id }.into());
     }
 
     /// Call [`clear_elr`](Self::clear_elr) after the last resource.
@@ -74,49 +78,46 @@ impl GuardedRecords {
 
     /// Clears the eligible leader replicas that the config changes so far invalidate.
     pub(crate) fn clear_elr(&mut self, features: &Features) {
-        self.0.extend(clear_elr_records(features, &self.0));
+        self.records.extend(clear_elr_records(features, &self.records));
     }
 
     /// Returns the new token's id.
     pub(crate) fn create_token(&mut self, CreatableToken(token): CreatableToken, rng: &mut dyn Rng) -> String {
         let id = Uuid::random(|bytes| rng.fill(bytes)).to_string();
-        self.0.push(token.into_record(&id));
+        self.records.push(token.into_record(&id));
         id
     }
 
     /// Returns the new expiry, which is `at_ms` or the end of the token's lifetime.
     pub(crate) fn set_token_expiry(&mut self, RenewableToken(known): RenewableToken<'_>, at_ms: i64) -> i64 {
         let expiration_timestamp = at_ms.min(known.token.max_timestamp);
-        self.0.push(DelegationToken { expiration_timestamp, ..known.token.clone() }.into_record(known.id));
+        self.records.push(DelegationToken { expiration_timestamp, ..known.token.clone() }.into_record(known.id));
         expiration_timestamp
     }
 
     pub(crate) fn remove_token(&mut self, RenewableToken(known): RenewableToken<'_>) {
-        self.0.push(RemoveDelegationTokenRecord { token_id: known.id.to_owned().into() }.into());
+        self.records.push(RemoveDelegationTokenRecord { token_id: known.id.to_owned().into() }.into());
     }
 
     pub(crate) fn clear(&mut self) {
-        self.0.clear();
+        *self = Self::default();
     }
 
     /// Raises the next producer id, unless it is that high already. Kafka's controller cannot replay a record
     /// that does not raise it.
     fn skip_producer_ids(&mut self, image: &Image, next_producer_id: i64) {
-        let pending = self.0.iter().rev().find_map(|record| match record {
-            MetadataRecord::ProducerIds(record) => Some(record.next_producer_id),
-            _ => None,
-        });
-        if next_producer_id > pending.unwrap_or(image.next_producer_id()) {
-            self.0.push(ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id }.into());
+        if next_producer_id > self.next_producer_id.unwrap_or(image.next_producer_id()) {
+            self.next_producer_id = Some(next_producer_id);
+            self.records.push(ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id }.into());
         }
     }
 
     fn push_partitions(&mut self, topic_id: Uuid, partitions: impl IntoIterator<Item = PartitionRecord<'static>>) {
-        self.0.extend(partitions.into_iter().map(|partition| PartitionRecord { topic_id, ..partition }.into()));
+        self.records.extend(partitions.into_iter().map(|partition| PartitionRecord { topic_id, ..partition }.into()));
     }
 
     fn push_configs(&mut self, kind: ConfigResourceType, resource: &str, changes: impl IntoIterator<Item = Change>) {
-        self.0.extend(changes.into_iter().map(|Change { name, value }| {
+        self.records.extend(changes.into_iter().map(|Change { name, value }| {
             let resource_name = resource.to_owned().into();
             let value = value.map(Into::into);
             ConfigRecord { resource_type: kind.0, resource_name, name: name.into(), value }.into()
@@ -128,12 +129,12 @@ impl Deref for GuardedRecords {
     type Target = [MetadataRecord<'static>];
 
     fn deref(&self) -> &Self::Target {
-        &self.0
+        &self.records
     }
 }
 
 impl From<GuardedRecords> for Records {
     fn from(records: GuardedRecords) -> Self {
-        records.0
+        records.records
     }
 }

@@ -85,7 +85,7 @@ pub(crate) enum BrokerChange {
 /// Runs an election for every `affected` partition of a broker that has changed.
 pub(crate) fn elect_all(view: View<'_>, change: BrokerChange, affected: impl Fn(&Partition) -> bool) -> Records {
     let (BrokerChange::Unfenced(id) | BrokerChange::Leaving(id) | BrokerChange::UncleanShutdown(id)) = change;
-    let hosted = view.image.topics().partitions_in(PartitionSet::OnBroker(id));
+    let hosted = view.partitions_in(PartitionSet::OnBroker(id));
     let changes = hosted.filter(|(_, _, partition)| affected(partition)).filter_map(|(topic, index, partition)| {
         PartitionChangeBuilder::new(view, topic, index, partition).broker_change(change).build()
     });
@@ -116,7 +116,7 @@ fn replace_lost_last_leader(view: View<'_>, broker: &Broker, directories: &[Uuid
     }
 
     let mut records = Records::new();
-    let hosted = view.image.topics().partitions_in(PartitionSet::OnBroker(broker.id));
+    let hosted = view.partitions_in(PartitionSet::OnBroker(broker.id));
     for (topic, index, partition) in hosted.filter(|(.., it)| it.last_known_elr == [broker.id]) {
         let is_lost =
             partition.directory_of(broker.id).is_some_and(|it| !it.is_reserved() && !directories.contains(&it));
@@ -153,6 +153,7 @@ pub(crate) struct PartitionChangeBuilder<'a> {
 
 impl<'a> PartitionChangeBuilder<'a> {
     pub(crate) fn new(view: View<'a>, topic: &'a Topic, index: i32, partition: &'a Partition) -> Self {
+        view.work.add(1);
         Self {
             view,
             topic,

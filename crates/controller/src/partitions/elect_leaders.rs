@@ -7,7 +7,7 @@ use milena_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
 use super::change::{Election, PartitionChange, PartitionChangeBuilder};
 use crate::error::{ApiError, MessageBudget, truncated};
-use crate::limits::{MAX_RECORDS, check_records};
+use crate::limits::check_records;
 use crate::view::{Records, View};
 
 /// Handles an ElectLeaders request of `version`. A null list means all partitions, and the response then omits those
@@ -56,24 +56,23 @@ fn decide<'a>(
             let mut partition_result = Vec::with_capacity(requested.partitions.len());
             for &index in requested.partitions.iter() {
                 let change = change_in(view, &requested.topic, index, kind);
-                partition_result.push(elections.add(index, change));
+                partition_result.push(elections.add(index, change)?);
             }
             results.push(ReplicaElectionResult { topic: requested.topic.clone(), partition_result });
         }
     } else {
         for topic in view.image.topics().iter() {
             let mut partition_result = Vec::new();
-            for (index, partition) in (0..).zip(&topic.partitions) {
+            for (index, partition) in view.work.scan((0..).zip(&topic.partitions)) {
                 let change = change(view, topic, index, partition, kind);
                 if !is_not_needed(&change) {
-                    partition_result.push(elections.add(index, change));
+                    partition_result.push(elections.add(index, change)?);
                 }
             }
             results.push(ReplicaElectionResult { topic: (&*topic.name).into(), partition_result });
         }
     }
 
-    check_records(&elections.records)?;
     Ok((elections.records, ElectLeadersResponse { replica_election_results: results, ..Default::default() }))
 }
 
@@ -84,17 +83,16 @@ struct Elections {
 }
 
 impl Elections {
-    /// Adds a partition's record, if it has one, and returns its result.
-    fn add(&mut self, index: i32, change: Result<PartitionChange, ApiError>) -> PartitionResult<'static> {
+    /// Adds a partition's record, if it has one, and returns its result. Too many records fail the whole request.
+    fn add(
+        &mut self,
+        index: i32,
+        change: Result<PartitionChange, ApiError>,
+    ) -> Result<PartitionResult<'static>, ApiError> {
         let response = result(index, change.as_ref().map(|_| ()), &mut self.messages);
-
-        // Past the limit the whole request fails, so stop collecting. A partition may be listed many times.
-        if self.records.len() <= MAX_RECORDS
-            && let Ok(change) = change
-        {
-            self.records.push(change.into());
-        }
-        response
+        self.records.extend(change.ok().map(Into::into));
+        check_records(&self.records)?;
+        Ok(response)
     }
 }
 
@@ -150,6 +148,7 @@ fn change(
 
 #[cfg(test)]
 mod tests {
+    use crate::limits::MAX_RECORDS;
     use milena_protocol::MetadataRecord;
     use milena_protocol::Uuid;
     use milena_protocol::messages::elect_leaders_request::TopicPartitions;

@@ -42,13 +42,14 @@ pub(crate) fn alter_partition_reassignments<'a>(
     }
 
     let same_factor = !request.allow_replication_factor_change;
-    let checks = ConfigChecks::new(view.image, view.config, view.reports);
+    let checks = ConfigChecks::new(view.image, view.config, view.reports, view.work);
     // Every change is built from the same image, so only a partition's last one counts.
     let mut changes = BTreeMap::new();
     let responses = respond(request, |topic, partition| {
-        let change = alter(view, &checks, topic, partition, same_factor)?;
-        // Past the limit the whole request fails, so stop collecting.
-        if let Some(change) = change.filter(|_| changes.len() <= MAX_RECORDS) {
+        // Past the limit the whole request fails, so the other partitions need no check.
+        if changes.len() <= MAX_RECORDS
+            && let Some(change) = alter(view, &checks, topic, partition, same_factor)?
+        {
             changes.insert((change.record.topic_id.kafka_order(), change.record.partition_id), change);
         }
         Ok(())
@@ -174,19 +175,19 @@ fn cancel(
 
 /// Handles a ListPartitionReassignments request. A null list means all topics.
 pub(crate) fn list_partition_reassignments<'a>(
-    image: &'a Image,
+    view: View<'a>,
     request: &ListPartitionReassignmentsRequest<'a>,
 ) -> ListPartitionReassignmentsResponse<'a> {
     let topics = match &request.topics {
-        None => all_ongoing(image),
-        Some(requested) => requested.iter().filter_map(|topic| requested_ongoing(image, topic)).collect(),
+        None => all_ongoing(view),
+        Some(requested) => requested.iter().filter_map(|topic| requested_ongoing(view.image, topic)).collect(),
     };
     ListPartitionReassignmentsResponse { error_message: None, topics, ..Default::default() }
 }
 
 /// All ongoing reassignments, in the order of their topics' names.
-fn all_ongoing(image: &Image) -> Vec<OngoingTopicReassignment<'_>> {
-    let mut all: Vec<_> = image.topics().partitions_in(PartitionSet::Reassigning).collect();
+fn all_ongoing(view: View<'_>) -> Vec<OngoingTopicReassignment<'_>> {
+    let mut all: Vec<_> = view.partitions_in(PartitionSet::Reassigning).collect();
     all.sort_indirect_by_key(|(topic, ..)| &topic.name);
 
     let by_topic = all.chunk_by(|(a, ..), (b, ..)| a.id == b.id);
@@ -276,7 +277,7 @@ mod tests {
         topics: Option<Vec<ListPartitionReassignmentsTopics<'static>>>,
     ) -> Vec<(String, Vec<i32>)> {
         let request = ListPartitionReassignmentsRequest { topics, timeout_ms: 1 };
-        let response = list_partition_reassignments(&node.image, &request);
+        let response = list_partition_reassignments(node.view(), &request);
         let indexes =
             |topic: &OngoingTopicReassignment<'_>| topic.partitions.iter().map(|p| p.partition_index).collect();
         response.topics.iter().map(|topic| (topic.name.to_string(), indexes(topic))).collect()

@@ -24,7 +24,7 @@ pub(crate) fn skip_epochs(view: View<'_>, request: &BrokerRegistrationRequest<'_
     }
 
     let mut records = Records::new();
-    let hosted = view.image.topics().partitions_in(PartitionSet::OnBroker(BrokerId(request.broker_id)));
+    let hosted = view.partitions_in(PartitionSet::OnBroker(BrokerId(request.broker_id)));
     for (topic, index, partition) in hosted {
         // The lost metadata may have had steps too, so one step does not always leave its epochs behind.
         let is_near = |epoch| request.is_rolled_back && !is_first && !may_span_step(epoch, partition.leader_epoch);

@@ -1,13 +1,13 @@
 //! Judges the effective configs of topics. A replica can move to any broker, so the defaults of every broker count.
 
 use std::borrow::Cow;
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use milena_config::broker::DynamicConfig;
 use milena_config::definition::{self, Definition};
-use milena_config::policy::{Violation, other_entries};
+use milena_config::policy::{TopicClass, Violation, other_entries};
 use milena_config::providers::is_provider_setting;
 use milena_config::topic::{effective_value, override_value};
 use milena_config::value::Value;
@@ -20,6 +20,7 @@ use milena_types::BrokerId;
 use super::violated;
 use crate::error::ApiError;
 use crate::reports::BrokerReports;
+use crate::work::Work;
 
 static NONE: Overrides = Overrides::new();
 
@@ -29,10 +30,15 @@ pub(crate) struct ConfigChecks<'a> {
     image: &'a Image,
     config: &'a BrokerConfig,
     reports: &'a BrokerReports,
+    work: &'a Work,
     /// The new overrides of the accepted resources.
     accepted: BTreeMap<ConfigResource, Overrides>,
     /// A config for each distinct set of defaults among the brokers.
     brokers: OnceCell<BTreeMap<OwnDefaults, Cow<'a, BrokerConfig>>>,
+    /// All topics, ascending within each class.
+    classes: OnceCell<BTreeMap<TopicClass, Vec<&'a str>>>,
+    /// By config and class, the first topic that does not override the config.
+    inheritors: RefCell<BTreeMap<(&'static str, TopicClass), Option<&'a str>>>,
 }
 
 /// The defaults in which brokers can differ.
@@ -50,8 +56,17 @@ struct ValueChange {
 }
 
 impl<'a> ConfigChecks<'a> {
-    pub(crate) fn new(image: &'a Image, config: &'a BrokerConfig, reports: &'a BrokerReports) -> Self {
-        Self { image, config, reports, accepted: BTreeMap::new(), brokers: OnceCell::new() }
+    pub(crate) fn new(image: &'a Image, config: &'a BrokerConfig, reports: &'a BrokerReports, work: &'a Work) -> Self {
+        Self {
+            image,
+            config,
+            reports,
+            work,
+            accepted: BTreeMap::new(),
+            brokers: OnceCell::new(),
+            classes: OnceCell::new(),
+            inheritors: RefCell::default(),
+        }
     }
 
     pub(crate) fn check_new_topic(&self, topic: &str, overrides: &Overrides) -> Result<(), Violation> {
@@ -88,6 +103,9 @@ impl<'a> ConfigChecks<'a> {
         let present = Vec::from_iter(present.iter().filter_map(broker));
         let overrides = self.overrides(&ConfigResource::topic(topic));
         for new in target.iter().filter_map(broker) {
+            if present.iter().any(|old| std::ptr::eq(*old, new)) {
+                continue;
+            }
             for config in definition::topic().iter().filter(|config| config.broker_key.is_some()) {
                 let after = effective_value(new, overrides, config);
                 let before = present.iter().map(|old| effective_value(old, overrides, config));
@@ -113,6 +131,7 @@ impl<'a> ConfigChecks<'a> {
             for ValueChange { config, before, after } in self.topic_changes(&resource.name, &new) {
                 policies.check_config(&resource.name, config.name, &before, &after).map_err(violated)?;
             }
+            self.forget_inheritors(&resource.name, &new);
         } else if resource.kind == ConfigResourceType::BROKER {
             self.check_defaults(resource, &new)?;
             // The cached configs have the old defaults.
@@ -192,15 +211,47 @@ impl<'a> ConfigChecks<'a> {
     /// Judges the change of a default for every topic that does not override it.
     fn check_inheritors(&self, config: &Definition, before: &Value, after: &Value) -> Result<(), ApiError> {
         let Some(may_refuse) = self.config.policies().may_refuse(config.name, before, after) else { return Ok(()) };
-        for topic in self.image.topics().names().filter(|topic| may_refuse(topic)) {
-            if override_value(self.overrides(&ConfigResource::topic(topic)), config).is_some() {
-                continue;
-            }
+
+        // One topic stands for its class. A request can change many defaults of many brokers.
+        let classes = self.classes().iter().filter(|(_, topics)| may_refuse(topics[0]));
+        let inheritors = classes.filter_map(|(class, topics)| self.first_inheritor(config, *class, topics));
+        for topic in inheritors.collect_set() {
             if let Err(violation) = self.config.policies().check_config(topic, config.name, before, after) {
                 return Err(inherited(&violation, config));
             }
         }
         Ok(())
+    }
+
+    fn classes(&self) -> &BTreeMap<TopicClass, Vec<&'a str>> {
+        self.classes.get_or_init(|| {
+            let mut classes = BTreeMap::<_, Vec<_>>::new();
+            for topic in self.work.scan(self.image.topics().names()) {
+                classes.entry(self.config.policies().class_of(topic)).or_default().push(topic);
+            }
+            classes
+        })
+    }
+
+    fn first_inheritor(&self, config: &Definition, class: TopicClass, topics: &[&'a str]) -> Option<&'a str> {
+        *self.inheritors.borrow_mut().entry((config.name, class)).or_insert_with(|| {
+            self.work
+                .scan(topics.iter().copied())
+                .find(|topic| inherits(self.overrides(&ConfigResource::topic(topic)), config))
+        })
+    }
+
+    /// Drops the cached inheritors that a topic's new overrides may change.
+    fn forget_inheritors(&self, topic: &str, new: &Overrides) {
+        let mut inheritors = self.inheritors.borrow_mut();
+        if inheritors.is_empty() {
+            return;
+        }
+
+        let old = self.overrides(&ConfigResource::topic(topic));
+        for config in definition::topic().iter().filter(|config| inherits(old, config) != inherits(new, config)) {
+            inheritors.remove(&(config.name, self.config.policies().class_of(topic)));
+        }
     }
 
     fn overrides(&self, resource: &ConfigResource) -> &Overrides {
@@ -250,6 +301,10 @@ impl<'a> ConfigChecks<'a> {
         let dynamic = DynamicConfig { broker: own.dynamic.clone(), default: cluster.clone() };
         Cow::Owned(self.config.with_defaults_of(&own.statics, dynamic))
     }
+}
+
+fn inherits(overrides: &Overrides, config: &Definition) -> bool {
+    override_value(overrides, config).is_none()
 }
 
 fn inherited(violation: &Violation, config: &Definition) -> ApiError {

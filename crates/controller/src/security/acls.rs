@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use milena_acl::{Acl, AclFilter};
+use milena_acl::{Acl, AclFilter, AclSearch};
 use milena_io::Rng;
 use milena_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use milena_protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
@@ -44,7 +44,7 @@ pub(crate) fn create_acls(
 
     // A copied ACL becomes a local one, which the source cannot revoke.
     let mut records = Records::new();
-    for (id, acl) in copied_acls::all(view.image).filter(|(_, acl)| new.contains(*acl)) {
+    for (id, acl) in copied_acls::among(view.image, &new) {
         records.push(RemoveAccessControlEntryRecord { id }.into());
         records.push(record(Uuid::random(|bytes| rng.fill(bytes)), acl.clone()));
     }
@@ -100,12 +100,12 @@ pub(super) fn check_acl(view: View<'_>, acl: Acl) -> Result<Acl, ApiError> {
 /// Handles a DeleteAcls request. Each filter deletes all of its ACLs or none.
 pub(crate) fn delete_acls<'v>(
     view: View<'v>,
-    request: &DeleteAclsRequest<'_>,
+    request: &'v DeleteAclsRequest<'_>,
 ) -> Result<(Records, DeleteAclsResponse<'v>), ErrorCode> {
     check_count(view, request.filters.len())?;
 
-    let all = view.image.acls().iter().map(|(id, acl)| (id, &**acl)).collect();
-    let mut deletions = Deletions { all, deleted: BTreeSet::new(), matches: 0 };
+    let search = AclSearch::new(view.image.acls());
+    let mut deletions = Deletions { search, deleted: BTreeSet::new(), matches: 0, rejected_matches: 0 };
     let mut filter_results = Vec::with_capacity(request.filters.len());
     for filter in &request.filters {
         filter_results.push(match deletions.add(view, filter.into()) {
@@ -118,37 +118,57 @@ pub(crate) fn delete_acls<'v>(
         });
     }
 
+    view.work.add(deletions.search.scanned() + deletions.matches + deletions.rejected_matches);
+
     let records = deletions.deleted.into_iter().map(|id| RemoveAccessControlEntryRecord { id }.into()).collect();
     Ok((records, DeleteAclsResponse { filter_results, ..Default::default() }))
 }
 
 /// The deletions of one request. Every filter is matched against the ACLs from before the request.
 struct Deletions<'v> {
-    all: Vec<(Uuid, &'v Acl)>,
+    search: AclSearch<'v>,
     deleted: BTreeSet<Uuid>,
     /// The number of ACLs in the response so far.
     matches: usize,
+    /// The number of ACLs that were listed for filters which then failed.
+    rejected_matches: usize,
 }
 
 impl<'v> Deletions<'v> {
     /// Deletes the ACLs that match a filter, and returns them.
-    fn add(&mut self, view: View<'_>, filter: AclFilter<'_>) -> Result<Vec<DeleteAclsMatchingAcl<'v>>, ApiError> {
+    fn add(&mut self, view: View<'_>, filter: AclFilter<'v>) -> Result<Vec<DeleteAclsMatchingAcl<'v>>, ApiError> {
         check_enabled(view)?;
         if !filter.is_valid() {
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, "The filter has an unknown element."));
         }
 
-        let found: Vec<_> = self.all.iter().filter(|(_, acl)| filter.matches(acl)).collect();
+        let found = self.search.find(filter);
+        let count = found.count();
+        if count > MAX_RECORDS || self.matches + count > MAX_MATCHES {
+            return Err(too_many_deletions());
+        }
+
+        // The filter may still fit if earlier ones have deleted some of its ACLs. Only a limited number of such checks
+        // may fail, because each visits all of the filter's ACLs.
+        if self.deleted.len() + count > MAX_RECORDS && self.rejected_matches > MAX_MATCHES {
+            return Err(too_many_deletions());
+        }
+        let found = found.to_vec();
         let additional = found.iter().filter(|(id, _)| !self.deleted.contains(id));
-        if self.matches + found.len() > MAX_MATCHES || self.deleted.len() + additional.count() > MAX_RECORDS {
-            let message = format!("One request can delete at most {MAX_RECORDS} ACLs. Use narrower filters.");
-            return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+        if self.deleted.len() + additional.count() > MAX_RECORDS {
+            self.rejected_matches += count;
+            return Err(too_many_deletions());
         }
 
         self.matches += found.len();
         self.deleted.extend(found.iter().map(|(id, _)| *id));
-        Ok(found.into_iter().map(|&(_, acl)| matching(acl)).collect())
+        Ok(found.into_iter().map(|(_, acl)| matching(acl)).collect())
     }
+}
+
+fn too_many_deletions() -> ApiError {
+    let message = format!("One request can delete at most {MAX_RECORDS} ACLs. Use narrower filters.");
+    ApiError::new(ErrorCode::INVALID_REQUEST, message)
 }
 
 fn matching(acl: &Acl) -> DeleteAclsMatchingAcl<'_> {

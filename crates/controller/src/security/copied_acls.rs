@@ -1,13 +1,14 @@
 //! The ACLs that a mirror copies. No record has a field for an owner, so the first half of such an ACL's id derives from
 //! the mirror.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use md5::{Digest, Md5};
 use milena_acl::{Acl, ResourceType};
 use milena_config::mirror::Mirror;
 use milena_io::Rng;
 use milena_metadata::Image;
+use milena_ordered::CollectOrdered;
 use milena_protocol::extended::incremental_alter_configs_request::CopiedAcl;
 use milena_protocol::messages::RemoveAccessControlEntryRecord;
 use milena_protocol::{ErrorCode, Uuid};
@@ -31,7 +32,7 @@ pub(crate) fn replace(
 
     // An ACL that exists is not missing. One of this mirror's that is no longer wanted is removed.
     let mut records = Records::new();
-    for (id, acl) in view.image.acls().iter() {
+    for (id, acl) in view.work.scan(view.image.acls().iter()) {
         let is_wanted = missing.remove(&**acl);
         if !is_wanted && id.as_bytes().starts_with(&prefix) {
             records.push(RemoveAccessControlEntryRecord { id }.into());
@@ -80,12 +81,12 @@ fn wanted(view: View<'_>, copied: &[CopiedAcl<'_>]) -> Result<BTreeSet<Acl>, Api
     Ok(wanted)
 }
 
-/// The ACLs of all mirrors.
-pub(super) fn all(image: &Image) -> impl Iterator<Item = (Uuid, &Acl)> {
+/// Those of `acls` that a mirror has copied, ascending by id.
+pub(super) fn among<'a>(image: &Image, acls: &'a BTreeSet<Acl>) -> BTreeMap<Uuid, &'a Acl> {
     let mirrors = image.configs().cluster().map(Mirror::all).unwrap_or_default();
     let prefixes: Vec<_> = mirrors.values().map(id_prefix).collect();
-    let acls = (!prefixes.is_empty()).then(|| image.acls().iter()).into_iter().flatten();
-    acls.filter(move |(id, _)| prefixes.iter().any(|it| id.as_bytes().starts_with(it))).map(|(id, acl)| (id, &**acl))
+    let existing = acls.iter().flat_map(|acl| image.acls().ids_of(acl).map(move |id| (id, acl)));
+    existing.filter(|(id, _)| prefixes.iter().any(|it| id.as_bytes().starts_with(it))).collect_map()
 }
 
 /// A later mirror of the same name takes the ACLs over only if it has the same source.

@@ -315,6 +315,7 @@ fn assigned(view: GuardedView<'_>, topic: &CreatableTopic<'_>, rng: &mut dyn Rng
         return Err(ApiError::new(ErrorCode::INVALID_PARTITIONS, message));
     };
 
+    view.work.add(partitions);
     let placed = place(view.cluster(), partitions, replication_factor, rng).map_err(|reason| {
         let message = format!("Unable to replicate the partition {replication_factor} time(s): {reason}");
         ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message)

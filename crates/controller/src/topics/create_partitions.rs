@@ -217,6 +217,7 @@ fn assigned(
     rng: &mut dyn Rng,
 ) -> Result<Vec<Replicas>, ApiError> {
     let factor = i16::try_from(replication_factor(topic)).unwrap_or(i16::MAX);
+    view.work.add(additional);
     let placed = place(view.cluster(), additional, factor, rng)
         .map_err(|error| ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, error.to_string()))?;
     Ok(placed.into_iter().map(|replicas| Replicas::new(view.cluster(), replicas)).collect())

@@ -16,6 +16,7 @@ use crate::config_records::{MAX_VALUE_LENGTH, MIN_INSYNC_REPLICAS, value_too_lon
 use crate::error::{ApiError, config_error};
 use crate::guarded::{AlterableConfigs, GuardedRecords, GuardedView};
 use crate::policies::ConfigChecks;
+use crate::work::MAX_ITEMS_PER_ROUND;
 
 /// Validates an alteration and adds its records.
 pub(super) fn alter(
@@ -143,6 +144,8 @@ fn check_outcome(
         Resource::ClientMetrics => client_metrics::validate(name, &new).map_err(config_error),
         Resource::Broker => {
             check_node(view, name)?;
+            // The checks of a broker parse whole configs and policies, even if they only validate.
+            view.work.add(MAX_ITEMS_PER_ROUND);
             // A Kafka broker forwards the keys that it does not know unchecked.
             policy::check_changes(view.config.statics(), !name.is_empty(), existing, changes)
                 .map_err(|error| config_error(error.into()))

@@ -44,7 +44,12 @@ pub(super) fn change(
 
     let current = Current {
         value: TopicMirror::of(&stored),
-        epoch: topic.partitions.iter().map(|partition| partition.leader_epoch).max().unwrap_or_default(),
+        epoch: view
+            .work
+            .scan(topic.partitions.iter())
+            .map(|partition| partition.leader_epoch)
+            .max()
+            .unwrap_or_default(),
         is_halted: mirror::halts(&stored).next().is_some(),
     };
     let Next { value, epoch } = transition::next(current, mirror, change)?;

@@ -264,3 +264,27 @@ fn the_controller_validates_the_keys() {
     }
     cluster.set_policies("0.topics 100.protect=true");
 }
+
+#[test]
+fn the_defaults_of_many_brokers_share_one_scan_of_the_topics() {
+    let mut cluster = Cluster::with_brokers(10);
+    let names = Vec::from_iter((0..200).map(|n| format!("t{n}")));
+    let topics = names.iter().map(|name| new_topic(name, 1, 1, "retention.ms=9000")).collect();
+    let _: CreateTopicsResponse<'_> = cluster.call(&CreateTopicsRequest { topics, ..Default::default() });
+    cluster.set_policies("p.topics=t* p.protect=true");
+
+    let brokers = Vec::from_iter((1..=10).map(|id| (id.to_string(), (1000 * id).to_string())));
+    let requests = brokers.iter().map(|(id, ms)| set_config(ConfigResourceType::BROKER, id, "log.retention.ms", ms));
+    let request = IncrementalAlterConfigsRequest {
+        resources: requests.flat_map(|it| it.resources).collect(),
+        validate_only: true,
+    };
+    let (response, work): (IncrementalAlterConfigsResponse<'_>, _) = cluster.measure(&request);
+    assert!(response.responses.iter().all(|it| it.error_code == 0));
+    let scanned = work - brokers.len() * MAX_ITEMS_PER_ROUND;
+    assert!((200..500).contains(&scanned), "{scanned} items");
+
+    // A topic that begins to inherit in the middle of a request counts for the rest of it.
+    let edits = [("@1", "log.retention.ms=10000"), ("t7", "retention.ms"), ("@2", "log.retention.ms=10000")];
+    assert_eq!(cluster.edit_configs(&edits), [OK, OK, REFUSED]);
+}
