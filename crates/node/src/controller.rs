@@ -62,7 +62,8 @@ pub enum ControllerTaskError {
 /// Sends requests to the controller in this process.
 #[derive(Clone)]
 pub(crate) struct ControllerHandle {
-    controller: mpsc::Sender<(Request, Responder)>,
+    clients: mpsc::Sender<(Request, Responder)>,
+    brokers: mpsc::Sender<(Request, Responder)>,
     raft: mpsc::Sender<(Request, Responder)>,
     committed: Arc<Mutex<Committed>>,
     connections: HeartbeatConnections,
@@ -70,18 +71,42 @@ pub(crate) struct ControllerHandle {
 
 /// The receiving end of a [`ControllerHandle`].
 pub(crate) struct RequestQueues {
-    pub(crate) controller: mpsc::Receiver<(Request, Responder)>,
+    pub(crate) controller: ControllerQueue,
     /// These have a queue of their own, because the other requests may wait for a fetch to commit their records.
     pub(crate) raft: mpsc::Receiver<(Request, Responder)>,
 }
 
+/// The requests for the engine. Those of brokers go first, so that no session expires and no change of an ISR waits behind
+/// the requests of clients.
+pub(crate) struct ControllerQueue {
+    brokers: mpsc::Receiver<(Request, Responder)>,
+    clients: mpsc::Receiver<(Request, Responder)>,
+}
+
+impl ControllerQueue {
+    pub(crate) async fn recv(&mut self) -> Option<(Request, Responder)> {
+        tokio::select! {
+            biased;
+            Some(request) = self.brokers.recv() => Some(request),
+            request = self.clients.recv() => request,
+        }
+    }
+
+    pub(crate) fn try_recv(&mut self) -> Option<(Request, Responder)> {
+        self.brokers.try_recv().or_else(|_| self.clients.try_recv()).ok()
+    }
+}
+
 impl ControllerHandle {
     pub(crate) fn new(driver: &Driver) -> (Self, RequestQueues) {
-        let [(controller, controller_queue), (raft, raft_queue)] = [(); 2].map(|()| mpsc::channel(MAX_QUEUED_REQUESTS));
-        let queues = RequestQueues { controller: controller_queue, raft: raft_queue };
+        let [(clients, client_queue), (brokers, broker_queue), (raft, raft_queue)] =
+            [(); 3].map(|()| mpsc::channel(MAX_QUEUED_REQUESTS));
+        let controller = ControllerQueue { brokers: broker_queue, clients: client_queue };
+        let queues = RequestQueues { controller, raft: raft_queue };
         (
             Self {
-                controller,
+                clients,
+                brokers,
                 raft,
                 committed: Arc::clone(&driver.committed),
                 connections: driver.connections.clone(),
@@ -111,7 +136,15 @@ impl ControllerHandle {
         sender: Sender,
     ) -> Result<Vec<u8>, ControllerError> {
         let (responder, response) = oneshot::channel();
-        let queue = if wire::is_raft_api(key) { &self.raft } else { &self.controller };
+        let queue = match key {
+            _ if wire::is_raft_api(key) => &self.raft,
+            ApiKey::BROKER_REGISTRATION
+            | ApiKey::BROKER_HEARTBEAT
+            | ApiKey::ALTER_PARTITION
+            | ApiKey::ASSIGN_REPLICAS_TO_DIRS
+            | ApiKey::ALLOCATE_PRODUCER_IDS => &self.brokers,
+            _ => &self.clients,
+        };
         queue.send((Request { key, version, body, sender }, responder)).await.map_err(|_| ControllerError::Stopped)?;
         response.await.map_err(|_| ControllerError::Stopped)?.map_err(|error| match error {
             RequestError::Decode(error) => ControllerError::Decode(error),

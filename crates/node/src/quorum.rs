@@ -259,7 +259,7 @@ impl QuorumTask {
         await_simulated_fsyncs(&self.env).await;
         self.driver.log_mut().on_blocked(began, self.env.monotonic());
 
-        let requests = first.into_iter().chain(std::iter::from_fn(|| self.queues.controller.try_recv().ok()));
+        let requests = first.into_iter().chain(std::iter::from_fn(|| self.queues.controller.try_recv()));
         let round = self.traffic.begin_round(self.driver.log());
         let output = self.driver.run_round(requests.take(MAX_REQUESTS_PER_ROUND));
         await_simulated_fsyncs(&self.env).await;
@@ -285,7 +285,7 @@ impl QuorumTask {
         }
 
         // The requests are sent by tasks on this thread, which the next round may block again.
-        if self.driver.log().engine().is_disk_slow(self.env.monotonic()) {
+        if output.is_full || self.driver.log().engine().is_disk_slow(self.env.monotonic()) {
             tokio::task::yield_now().await;
         }
     }

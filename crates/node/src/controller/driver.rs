@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
-use milena_controller::{Append, Committed, Effect, Engine, Event, Request, RequestError, RequestId};
+use milena_controller::{
+    Append, Committed, Effect, Engine, Event, MAX_ITEMS_PER_ROUND, Request, RequestError, RequestId,
+};
 use milena_metadata::{Image, Update};
 use milena_protocol::{ApiKey, ErrorCode, Uuid};
 use milena_quorum::{MetadataLog, Now, Outgoing, QuorumError};
@@ -36,6 +38,8 @@ pub(crate) struct RoundOutput {
     pub(crate) requests: Vec<(Address, RaftRequest)>,
     /// Other requests for other controllers. Each outcome must be reported.
     pub(crate) calls: Vec<(Address, Request)>,
+    /// Whether the requests have reached [`MAX_ITEMS_PER_ROUND`].
+    pub(crate) is_full: bool,
 }
 
 pub(crate) struct Driver {
@@ -191,14 +195,22 @@ impl Driver {
         self.attempt(|driver| driver.step(Event::BrokerExited(id, epoch)));
     }
 
-    /// Handles requests until they fill a batch, then expired timers, and writes all their records together.
+    /// Handles requests until they fill a batch or reach [`MAX_ITEMS_PER_ROUND`], then expired timers, and writes all their
+    /// records together.
     pub(crate) fn run_round(&mut self, mut requests: impl Iterator<Item = (Request, Responder)>) -> RoundOutput {
+        // The timers of the previous round do not count, because the first request may have left its queue already.
+        self.engine.take_work();
+        let mut items = 0;
         while self.accepts_requests()
             && !self.log.has_full_batch()
+            && items < MAX_ITEMS_PER_ROUND
             && let Some((request, responder)) = requests.next()
         {
             self.on_request(request, responder);
+            items += self.engine.take_work();
         }
+        self.output.is_full = items >= MAX_ITEMS_PER_ROUND;
+
         if !self.write_failed {
             self.attempt(Self::append_due);
         }

@@ -5,6 +5,7 @@ mod voters;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use milena_config::{BrokerConfig, Settings};
@@ -168,6 +169,36 @@ fn the_requests_of_a_round_share_one_write_and_fsync() {
 }
 
 #[test]
+fn a_round_ends_after_its_items_although_they_yield_no_records() {
+    let (_, mut driver) = running(&formatted(1, None));
+    let topic = create_topics_request::CreatableTopic {
+        name: "a".into(),
+        num_partitions: 4000,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    call::<CreateTopicsResponse<'_>>(&mut driver, &CreateTopicsRequest { topics: vec![topic], ..Default::default() });
+
+    let elect_all = encoded(&ElectLeadersRequest { topic_partitions: None, election_type: 0, timeout_ms: 1 });
+    let mut queue = std::iter::repeat_n(elect_all, 7);
+    let served = [(); 3].map(|()| round::<ElectLeadersResponse<'_>>(&mut driver, &mut queue).0.len());
+    assert_eq!(served, [3, 3, 1]);
+}
+
+#[test]
+fn a_heartbeat_overtakes_the_queued_requests_of_clients() {
+    let (_, driver) = running(&formatted(1, None));
+    let (handle, mut queues) = ControllerHandle::new(&driver);
+    for request in [create_request("a"), encoded(&heartbeat(1, 0))] {
+        let sending = std::pin::pin!(send(&handle, request));
+        assert!(sending.poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    }
+
+    let keys = Vec::from_iter(std::iter::from_fn(|| queues.controller.try_recv()).map(|(request, _)| request.key));
+    assert_eq!(keys, [ApiKey::BROKER_HEARTBEAT, ApiKey::CREATE_TOPICS]);
+}
+
+#[test]
 fn a_full_disk_fails_the_round_but_not_the_controller() {
     let disk = formatted(1, None);
     let (env, mut driver) = running(&disk);
@@ -200,7 +231,9 @@ fn records_too_large_for_a_batch_fail_only_their_request() {
     let requests = [1, 300, 2].map(|count| {
         encoded(&AlterConfigsRequest { resources: (0..count).map(resource).collect(), validate_only: false })
     });
-    let (responses, _) = round::<AlterConfigsResponse<'_>>(&mut driver, requests);
+    // So large a request also ends its round.
+    let mut queue = requests.into_iter();
+    let responses = [(); 2].map(|()| round::<AlterConfigsResponse<'_>>(&mut driver, &mut queue).0).concat();
     let codes: Vec<_> = responses.iter().map(|response| ErrorCode(response.responses[0].error_code)).collect();
     assert_eq!(codes, [ErrorCode::NONE, ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::NONE]);
 }
