@@ -1,5 +1,8 @@
 //! The SASL states of a connection. Until it has authenticated, and from the end of its session, only ApiVersions can
 //! reach a handler.
+//!
+//! A client's message is evaluated on a `login` thread. Its frame stays in the receive buffer meanwhile, and is then
+//! served with the result.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -10,9 +13,9 @@ use milena_protocol::messages::{
     ApiVersionsResponse, MetadataRequest, MetadataResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
     SaslHandshakeRequest, SaslHandshakeResponse,
 };
-use milena_protocol::{ApiKey, ErrorCode};
-use milena_runtime::ThreadPool;
+use milena_protocol::{ApiKey, ErrorCode, Message, Reader};
 use milena_security::sasl::{Mechanism, SaslError, SaslServer, ServerExchange, Step};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::error::RequestError;
@@ -40,12 +43,24 @@ enum State {
         exchange: Box<ServerExchange>,
         /// After SaslHandshake v0, frames are tokens without a header.
         is_bare: bool,
+        /// No message has been evaluated yet.
+        is_first: bool,
+    },
+    Evaluating {
+        evaluation: oneshot::Receiver<Evaluation>,
+        is_bare: bool,
     },
     Authenticated {
         mechanism: Mechanism,
         expires: Option<Instant>,
     },
     Failed,
+}
+
+/// An exchange after a message of the client.
+struct Evaluation {
+    exchange: Box<ServerExchange>,
+    step: Result<Step, SaslError>,
 }
 
 impl Authenticator {
@@ -91,32 +106,41 @@ impl Authenticator {
                 *version_requests += 1;
                 is(ApiKey::API_VERSIONS) && *version_requests <= MAX_VERSION_REQUESTS
             }
-            State::Exchange { .. } | State::Failed => false,
+            State::Exchange { .. } | State::Evaluating { .. } | State::Failed => false,
         }
     }
 
-    /// Serves one frame, and replaces `session` when the client has authenticated.
+    /// Serves one frame or begins its evaluation, and replaces `session` when the client has authenticated.
     #[cold]
     pub(crate) fn serve(
         &mut self,
         frames: &mut Frames<'_>,
         session: &mut Arc<Session>,
-        workers: &ThreadPool,
         replies: &mut Replies<'_>,
     ) -> Result<(), RequestError> {
-        let Some(bytes) = frames.take() else { return Ok(()) };
-        let state = std::mem::replace(&mut self.state, State::Failed);
-        if let State::Exchange { exchange, is_bare: true } = state {
-            match self.step(exchange, true, bytes, session) {
-                Ok((token, _)) => {
-                    let mut out = Outgoing::new();
-                    out.bytes.extend(token);
-                    self.proceed(out, workers, replies);
+        let state = match std::mem::replace(&mut self.state, State::Failed) {
+            State::Exchange { exchange, is_bare, is_first } => {
+                if let Some(message) = frames.peek().and_then(|bytes| message_in(bytes, is_bare)) {
+                    let evaluate = evaluation(Arc::clone(&self.server), exchange, message, replies);
+                    let evaluation = replies.hold_for_login(session.peer.remote.ip(), is_first, evaluate);
+                    self.state = State::Evaluating { evaluation, is_bare };
+                    return Ok(());
                 }
+                State::Exchange { exchange, is_bare, is_first }
+            }
+            state => state,
+        };
+
+        let Some(bytes) = frames.take() else { return Ok(()) };
+        if let State::Evaluating { mut evaluation, is_bare: true } = state {
+            let evaluation = evaluation.try_recv().map_err(|_| RequestError::Abandoned)?;
+            match self.apply(evaluation, true, session) {
+                Ok((token, _)) => replies.ready(|out| out.bytes.extend(token)),
                 Err(error) => self.fail(Reply::close(error.to_string()), replies),
             }
             return Ok(());
         }
+
         let (mut header, body_at) = Header::parse(bytes)?;
         header.logged = request_log::is_enabled().then(|| header.begin_logging(bytes.len(), session));
         let call = Call { header, body: &bytes[body_at..], session: &Arc::clone(session), claim: None };
@@ -126,10 +150,15 @@ impl Authenticator {
                 self.handshake(&call, Some(mechanism), replies)
             }
             (State::Authenticated { .. }, _) => Err(RequestError::SessionExpired),
-            (State::Exchange { exchange, .. }, ApiKey::SASL_AUTHENTICATE) => {
-                self.authenticate(exchange, &call, session, workers, replies)
+            (State::Evaluating { mut evaluation, .. }, _) => {
+                let evaluation = evaluation.try_recv().map_err(|_| RequestError::Abandoned)?;
+                self.authenticate(evaluation, &call, session, replies)
             }
             (State::Exchange { exchange, .. }, key) => {
+                if key == ApiKey::SASL_AUTHENTICATE {
+                    // It has not been evaluated, so it is malformed.
+                    call.request::<SaslAuthenticateRequest<'_>>()?;
+                }
                 audit_failure(session, Some(&exchange), &RequestError::Unauthenticated(key));
                 let response = Reply::frame(frame(|out| illegal_state(&call, out))?);
                 self.fail(response.then_close(RequestError::Unauthenticated(key).to_string()), replies);
@@ -160,25 +189,24 @@ impl Authenticator {
         };
         // As in Kafka, another mechanism passes the handshake, and the next frame closes the connection.
         if previous.is_none_or(|previous| previous == exchange.mechanism) {
-            self.state = State::Exchange { exchange: Box::new(exchange), is_bare: call.header.version == 0 };
+            let is_bare = call.header.version == 0;
+            self.state = State::Exchange { exchange: Box::new(exchange), is_bare, is_first: true };
         }
         replies.try_ready(|out| call.respond(out, &SaslHandshakeResponse { error_code: 0, mechanisms }))
     }
 
     fn authenticate(
         &mut self,
-        exchange: Box<ServerExchange>,
+        evaluation: Evaluation,
         call: &Call<'_>,
         session: &mut Arc<Session>,
-        workers: &ThreadPool,
         replies: &mut Replies<'_>,
     ) -> Result<(), RequestError> {
-        let request = call.request::<SaslAuthenticateRequest<'_>>()?;
         let mut response = SaslAuthenticateResponse::default();
-        match self.step(exchange, false, &request.auth_bytes, session) {
+        match self.apply(evaluation, false, session) {
             Ok((token, lifetime_ms)) => {
                 (response.auth_bytes, response.session_lifetime_ms) = (token.into(), lifetime_ms);
-                self.proceed(frame(|out| call.respond(out, &response))?, workers, replies);
+                replies.try_ready(|out| call.respond(out, &response))?;
             }
             // A client retries after a closed connection, but not after a rejection.
             Err(error @ SaslError::NoKeys) => self.fail(Reply::close(error.to_string()), replies),
@@ -195,20 +223,15 @@ impl Authenticator {
     }
 
     /// Returns the server's token, and the session's lifetime in ms or 0.
-    fn step(
+    fn apply(
         &mut self,
-        mut exchange: Box<ServerExchange>,
+        Evaluation { exchange, step }: Evaluation,
         is_bare: bool,
-        message: &[u8],
         session: &mut Arc<Session>,
     ) -> Result<(Vec<u8>, i64), SaslError> {
-        match self
-            .server
-            .step(&mut exchange, message)
-            .inspect_err(|error| audit_failure(session, Some(&exchange), error))?
-        {
+        match step.inspect_err(|error| audit_failure(session, Some(&exchange), error))? {
             Step::Continue(token) => {
-                self.state = State::Exchange { exchange, is_bare };
+                self.state = State::Exchange { exchange, is_bare, is_first: false };
                 Ok((token, 0))
             }
             Step::Done { token, user, lifetime } => {
@@ -227,19 +250,6 @@ impl Authenticator {
         }
     }
 
-    /// Sends the reply to a valid message. The keys of a delegation token are derived first, off the reactor.
-    fn proceed(&self, out: Outgoing, workers: &ThreadPool, replies: &mut Replies<'_>) {
-        let work = if let State::Exchange { exchange, .. } = &self.state { exchange.preparation() } else { None };
-        let workers = workers.clone();
-        let prepared = async move {
-            if let Some(work) = work {
-                workers.call(work).await;
-            }
-            Reply::frame(out)
-        };
-        replies.later(prepared, Pipelining::Hold);
-    }
-
     /// Delays the last reply, which slows down the guessing of passwords.
     fn fail(&self, reply: Reply, replies: &mut Replies<'_>) {
         let delay = tokio::time::sleep(self.server.failure_delay);
@@ -248,6 +258,32 @@ impl Authenticator {
             reply
         };
         replies.later(delayed, Pipelining::Hold);
+    }
+}
+
+/// The SASL message in a frame. `None` for a malformed request, and for one of another API.
+fn message_in(bytes: &[u8], is_bare: bool) -> Option<Vec<u8>> {
+    if is_bare {
+        return Some(bytes.to_vec());
+    }
+
+    let (header, body_at) = Header::parse(bytes).ok().filter(|(header, _)| header.key == ApiKey::SASL_AUTHENTICATE)?;
+    let request = SaslAuthenticateRequest::decode(&mut Reader::new(&bytes[body_at..]), header.version).ok()?;
+    Some(request.auth_bytes.into_owned())
+}
+
+/// The work for a `login` thread.
+fn evaluation(
+    server: Arc<SaslServer>,
+    mut exchange: Box<ServerExchange>,
+    message: Vec<u8>,
+    replies: &Replies<'_>,
+) -> impl FnOnce() -> Evaluation + Send + use<> {
+    let claim = replies.claim(message.len());
+    move || {
+        let step = server.step(&mut exchange, &message);
+        drop(claim);
+        Evaluation { exchange, step }
     }
 }
 

@@ -338,7 +338,7 @@ impl Service for Dispatch {
             && !sasl.passes(frames)
         {
             let had_principal = session.principal.is_some();
-            let served = sasl.serve(frames, session, &self.workers, replies);
+            let served = sasl.serve(frames, session, replies);
             self.count(&session.peer, sasl.outcome(had_principal));
             served
         } else if self.policies.quotas.is_any_set() {

@@ -10,6 +10,7 @@ use milena_io::{close_idle_file, is_out_of_files, open_files_limit};
 use tokio::sync::mpsc;
 
 use crate::Peer;
+use crate::admission::Admission;
 use crate::limits::Permit;
 use crate::listener::Listener;
 use crate::listener_set::Removal;
@@ -29,9 +30,11 @@ pub(crate) struct Accepted<S = AcceptedSocket> {
     pub(crate) peer: Peer,
     pub(crate) permit: Permit,
     pub(crate) removal: Removal,
+    pub(crate) admission: Arc<Admission>,
 }
 
-/// Accepts until dropped.
+/// Accepts until dropped. Each attempt takes from tokio's budget of 128 operations for a turn, so a storm of connections
+/// does not hold the reactor.
 pub(crate) async fn run(
     listener: Listener,
     removal: Removal,
@@ -44,8 +47,11 @@ pub(crate) async fn run(
         Err(e) => return tracing::error!("listener {name} at {address} cannot be polled: {e}"),
     };
     let protected = shared.connections.is_protected(&name);
+    let admission = Arc::new(Admission::new(&shared.config, &shared.admission_pools));
     let mut exhausted = false;
     loop {
+        // At the limit of handshakes, new connections wait in the backlog.
+        drop(admission.handshakes.acquire().await);
         match socket.accept().await {
             Ok((AcceptedSocket::Tcp(_), _))
                 if shared.connections.total() >= max_connections(open_files_limit(), queues.len(), protected) =>
@@ -60,7 +66,7 @@ pub(crate) async fn run(
             }
             Ok((socket, remote)) => {
                 exhausted = false;
-                assign(socket, remote, &name, removal.clone(), &shared, &queues).await;
+                assign(socket, remote, &name, removal.clone(), Arc::clone(&admission), &shared, &queues).await;
             }
             Err(e) if is_out_of_files(&e) && close_idle_file() => {}
             Err(e) if is_exhausted(&e) => {
@@ -80,6 +86,7 @@ async fn assign(
     remote: SocketAddr,
     name: &Arc<str>,
     removal: Removal,
+    admission: Arc<Admission>,
     shared: &ServerState,
     queues: &[mpsc::Sender<Accepted>],
 ) {
@@ -104,7 +111,7 @@ async fn assign(
         reactor,
     };
     // Fails only when the server stops.
-    let _ = queues[reactor].send(Accepted { socket, peer, permit, removal }).await;
+    let _ = queues[reactor].send(Accepted { socket, peer, permit, removal, admission }).await;
 }
 
 /// Maximum connections under an open-files limit. An eighth is reserved for the logs, so that connections cannot block

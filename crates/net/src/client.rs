@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 
 use crate::accept::Accepted;
+use crate::admission::Admission;
 use crate::handshake::Established;
 use crate::limits::Permit;
 use crate::listener_set::Removal;
@@ -25,6 +26,7 @@ pub(crate) struct Client<S: Service> {
     pub(crate) stream: Stream,
     pub(crate) received: ReceiveBuffer,
     pub(crate) removal: Removal,
+    pub(crate) admission: Arc<Admission>,
     _permit: Permit,
 }
 
@@ -39,10 +41,10 @@ pub(crate) struct Session<S: Service> {
 impl<S: Service> Client<S> {
     /// Begins the session of an accepted connection.
     pub(crate) fn connect(service: Arc<S>, (accepted, user): Established) -> io::Result<Self> {
-        let Accepted { socket: stream, peer, permit, removal } = accepted;
+        let Accepted { socket: stream, peer, permit, removal, admission } = accepted;
         let state = Some(catch_panic(|| service.connect(&peer, user))?);
         let session = Session { peer, service, state };
-        Ok(Self { session, stream, received: ReceiveBuffer::default(), removal, _permit: permit })
+        Ok(Self { session, stream, received: ReceiveBuffer::default(), removal, admission, _permit: permit })
     }
 
     /// Completes a move to the calling reactor.

@@ -85,8 +85,11 @@ pub struct NetConfig {
     pub max_unsent_bytes: usize,
     /// Idle timeout, which applies even while a reply is outstanding (`connections.max.idle.ms`). `None` disables it.
     pub max_idle: Option<Duration>,
-    /// The time that a peer has for the TLS handshake, and then again to authenticate.
+    /// The time that a peer has for the TLS handshake, and then again to authenticate. Waiting for the server's threads
+    /// does not count.
     pub authentication_timeout: Duration,
+    /// Maximum TLS handshakes in progress on one listener. Further connections wait in the backlog.
+    pub max_handshakes: usize,
     /// Initial connection limits. Change them through [`BoundServer::limits`](crate::BoundServer::limits).
     pub connections: ConnectionLimits,
     /// Kernel send buffer in bytes (`socket.send.buffer.bytes`); `None` lets the kernel adapt it.
@@ -112,6 +115,7 @@ impl Default for NetConfig {
             max_unsent_bytes: 1 << 20,
             max_idle: Some(Duration::from_secs(600)),
             authentication_timeout: Duration::from_secs(30),
+            max_handshakes: 8192,
             connections: ConnectionLimits::default(),
             send_buffer_bytes: None,
             receive_buffer_bytes: None,

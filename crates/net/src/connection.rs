@@ -2,7 +2,6 @@
 //! and reads once, and repeats until it would block.
 
 use std::borrow::Cow;
-use std::fmt;
 use std::future::poll_fn;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,6 +9,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use crate::client::{Client, MoveQueues, panic_message};
+use crate::close_reason::CloseReason;
 use crate::frames::{FrameState, Frames, Gate};
 use crate::outgoing::{FileRange, Piece};
 use crate::prefetch::Prefetcher;
@@ -18,40 +18,11 @@ use crate::replies::{MAX_TURN_COST, Replies};
 use crate::reserve::{Allowance, Grant, HEAD_BYTES, Reservation};
 use crate::round::{BRIEF_BYTES, Schedule, Turn, yield_turn};
 use crate::state::{ConnectionEntry, Eviction, ReactorState, Registration};
+use crate::unauthenticated::MAX_WAITING_BYTES;
 use crate::{Peer, Service};
 
 /// Bytes sent per turn before yielding to other connections.
 const MAX_SENT_PER_TURN: usize = 512 << 10;
-
-/// Why a connection ends.
-enum CloseReason {
-    /// The peer closed the connection.
-    Peer,
-    /// The socket failed.
-    Failed(io::Error),
-    /// The service closed the connection, or a frame was invalid.
-    Requested(Cow<'static, str>),
-    Evicted(Eviction),
-    /// The server is shutting down.
-    Stopped,
-}
-
-impl fmt::Display for CloseReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Peer => f.write_str("closed by the peer"),
-            Self::Failed(e) => write!(f, "{e}"),
-            Self::Requested(reason) => f.write_str(reason),
-            Self::Evicted(Eviction::Idle) => f.write_str("idle for too long"),
-            Self::Evicted(Eviction::Stalled) => f.write_str("its request stalled while the memory limit was reached"),
-            Self::Evicted(Eviction::Unauthenticated) => {
-                f.write_str("it has not authenticated within the limits of time and memory")
-            }
-            Self::Evicted(Eviction::ListenerRemoved) => f.write_str("its listener was removed"),
-            Self::Stopped | Self::Evicted(Eviction::Shutdown) => f.write_str("the server is shutting down"),
-        }
-    }
-}
 
 /// A connection on its reactor. The first fields are dropped in the order that closing needs.
 pub(crate) struct Connection<S: Service> {
@@ -251,7 +222,8 @@ impl<S: Service> Connection<S> {
             let Some(session) = &mut self.client.session.state else { return };
             let gate = Gate::default();
             let mut frames = Frames::new(self.client.received.bytes_mut(), max_frame_bytes, &gate);
-            let mut replies = Replies::new(&mut self.queue, &gate, &self.reactor.shared.memory, limits);
+            let memory = &self.reactor.shared.memory;
+            let mut replies = Replies::new(&mut self.queue, &gate, memory, &self.client.admission, &self.entry, limits);
             self.client.session.service.serve(session, &mut frames, &mut replies);
             *cost = cost.saturating_add(replies.cost());
             let taken = frames.taken();
@@ -412,6 +384,9 @@ impl<S: Service> Connection<S> {
             pool.put_output(std::mem::take(&mut self.queue.out.bytes));
         }
         drop(pool);
+        if !self.is_authenticated {
+            self.claim_unauthenticated();
+        }
         if let Reservation::Replying(Grant::Client(claim)) = &mut self.reservation {
             claim.raise_to(self.queue.held());
         }
@@ -419,16 +394,22 @@ impl<S: Service> Connection<S> {
         let has_grant = matches!(self.reservation, Reservation::Reading(_));
         let received = Some(self.client.received.held()).filter(|held| *held > HEAD_BYTES as u64 || has_grant);
         self.reactor.claim(&self.entry, received.unwrap_or(0) + self.held_by_replies());
-        if !self.is_authenticated {
+    }
+
+    /// Counts the buffer of a peer that has not authenticated against the limit for all such peers.
+    #[cold]
+    fn claim_unauthenticated(&mut self) {
+        let received = &mut self.client.received;
+        let bytes = match received.head(self.max_frame_bytes) {
             // The announced size counts, because the reserve sets it aside.
-            let announced =
-                if let FrameState::Partial(len) = self.client.received.head(self.max_frame_bytes) { len } else { 0 };
-            self.reactor.claim_unauthenticated(
-                self.client.session.peer.id,
-                &self.entry,
-                self.client.received.held().max(announced as u64),
-            );
-        }
+            FrameState::Partial(announced) => received.held().max(announced as u64),
+            _ if self.entry.waits_for_login.get() && received.len() <= MAX_WAITING_BYTES => {
+                received.stash(&mut self.reactor.pool.borrow_mut(), &[]);
+                0
+            }
+            _ => received.held(),
+        };
+        self.reactor.claim_unauthenticated(self.client.session.peer.id, &self.entry, bytes);
     }
 
     /// Memory held by replies if it exceeds the per-connection allowance, otherwise 0.

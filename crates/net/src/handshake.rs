@@ -1,56 +1,46 @@
 //! The TLS handshakes of one reactor. Their public-key operations take up to milliseconds, so they run on `handshake`
 //! threads and do not delay established connections.
+//!
+//! A handshake is closed only for the time that it has waited for its peer. Closing one that waits for a thread would
+//! only bring its client back, with the same work to do again.
 
-use std::collections::BTreeMap;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_runtime::ThreadPool;
 use milena_security::ServerTls;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
 use crate::accept::Accepted;
 use crate::metrics::ConnectionEvent;
 use crate::service::Service;
 use crate::stream::{Stream, TlsStream};
 
-/// Limit on a reactor's handshakes. The oldest makes way, so that silent peers cannot keep others out.
-const MAX_HANDSHAKES: usize = 2048;
+/// A peer is overdue once its handshake has waited for it this long in total.
+const OVERDUE_AFTER: Duration = Duration::from_secs(3);
 
 /// A connection that is ready for requests, with the user of its certificate.
 pub(crate) type Established = (Accepted<Stream>, Option<String>);
 
 /// Dropping it closes the connections.
 pub(crate) struct Handshakes {
-    tasks: JoinSet<(u64, Option<Established>)>,
-    /// By connection id, which grows with time.
-    running: BTreeMap<u64, AbortHandle>,
+    tasks: JoinSet<Option<Established>>,
     timeout: Duration,
 }
 
 impl Handshakes {
     pub(crate) fn new(timeout: Duration) -> Self {
-        Self { tasks: JoinSet::new(), running: BTreeMap::new(), timeout }
+        Self { tasks: JoinSet::new(), timeout }
     }
 
-    pub(crate) fn begin(
-        &mut self,
-        accepted: Accepted<Stream>,
-        tls: Arc<ServerTls>,
-        threads: ThreadPool,
-        service: Arc<impl Service>,
-    ) {
-        if self.running.len() >= MAX_HANDSHAKES
-            && let Some((_, oldest)) = self.running.pop_first()
-        {
-            oldest.abort();
-        }
-        let (peer, id) = (accepted.peer.clone(), accepted.peer.id);
+    pub(crate) fn begin(&mut self, accepted: Accepted<Stream>, tls: Arc<ServerTls>, service: Arc<impl Service>) {
+        let peer = accepted.peer.clone();
         let connections = accepted.permit.connections();
-        let handshake = tokio::time::timeout(self.timeout, run(accepted, tls, threads));
-        let task = self.tasks.spawn_local(async move {
-            let result = handshake.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let timeout = self.timeout;
+        self.tasks.spawn_local(async move {
             let log = |error: &io::Error| match error.kind() {
                 io::ErrorKind::InvalidData | io::ErrorKind::TimedOut => {
                     connections.count(&peer.listener, ConnectionEvent::AuthenticationFailed);
@@ -60,36 +50,82 @@ impl Handshakes {
                 // Health checks connect and leave.
                 _ => tracing::debug!(peer = %peer.remote, listener = %peer.listener, "TLS handshake ended: {error}"),
             };
-            (id, result.inspect_err(log).ok())
+            run(accepted, tls, timeout).await.inspect_err(log).ok()
         });
-        self.running.insert(id, task);
     }
 
     /// Waits for a handshake to succeed. Returns `None` when none is running.
     pub(crate) async fn next(&mut self) -> Option<Established> {
         loop {
-            let Ok((id, established)) = self.tasks.join_next().await? else { continue };
-            self.running.remove(&id);
-            if established.is_some() {
-                return established;
+            if let Ok(Some(established)) = self.tasks.join_next().await? {
+                return Some(established);
             }
         }
     }
 }
 
-async fn run(accepted: Accepted<Stream>, tls: Arc<ServerTls>, threads: ThreadPool) -> io::Result<Established> {
-    let Accepted { socket, peer, mut permit, removal } = accepted;
+async fn run(accepted: Accepted<Stream>, tls: Arc<ServerTls>, timeout: Duration) -> io::Result<Established> {
+    let Accepted { socket, peer, mut permit, removal, admission } = accepted;
+    let in_progress = admission.handshakes.acquire().await;
+    let mut peer_time = PeerTime { used: Duration::ZERO, limit: timeout, overdue: &admission.overdue };
     let mut stream = Box::new(TlsStream::new(socket, Arc::clone(&tls.config))?);
+    let mut has_responded = false;
+
     while stream.is_handshaking() {
-        stream.receive_handshake().await?;
+        peer_time.wait(stream.receive_handshake()).await?;
+
+        // A handshake that has begun goes before those that have not.
+        let mut ticket = None;
+        if !has_responded {
+            tokio::select! {
+                biased;
+                granted = admission.tls.ticket(peer.remote.ip()) => ticket = Some(granted),
+                error = stream.peer_has_left() => return Err(error),
+            }
+        }
+
         // The permit stays with the socket, so the connection limits also bound the pool's queue.
-        let advanced = threads.call(move || (stream.advance_handshake(), stream, permit)).await;
+        let advance = move || {
+            let result = stream.advance_handshake();
+            drop(ticket);
+            (result, stream, permit)
+        };
         let result;
-        (result, stream, permit) = advanced.ok_or(io::ErrorKind::ConnectionAborted)?;
+        (result, stream, permit) = admission.tls.pool.call(advance).await.ok_or(io::ErrorKind::ConnectionAborted)?;
         result.inspect_err(|_| stream.close())?;
-        stream.send_handshake().await?;
+
+        has_responded |= stream.has_unsent();
+        peer_time.wait(stream.send_handshake()).await?;
     }
+    drop(in_progress);
+
     let user = tls.user(stream.peer_certificates()).inspect_err(|_| stream.close());
     let user = user.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-    Ok((Accepted { socket: Stream::Tls(stream), peer, permit, removal }, user))
+    Ok((Accepted { socket: Stream::Tls(stream), peer, permit, removal, admission }, user))
+}
+
+/// The time that one handshake has waited for its peer.
+struct PeerTime<'a> {
+    used: Duration,
+    limit: Duration,
+    overdue: &'a Semaphore,
+}
+
+impl PeerTime<'_> {
+    /// Waits for `transfer`, unless the time runs out, or the peer becomes overdue while too many others are.
+    async fn wait(&mut self, transfer: impl Future<Output = io::Result<()>>) -> io::Result<()> {
+        let started = Instant::now();
+        let tolerated = async {
+            let mut transfer = pin!(transfer);
+            if let Ok(result) = timeout(OVERDUE_AFTER.saturating_sub(self.used), &mut transfer).await {
+                return result;
+            }
+
+            let _overdue = self.overdue.try_acquire().map_err(|_| io::Error::other("too many peers are silent"))?;
+            transfer.await
+        };
+        let result = timeout(self.limit.saturating_sub(self.used), tolerated).await;
+        self.used += started.elapsed();
+        result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    }
 }

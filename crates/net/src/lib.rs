@@ -5,8 +5,12 @@
 mod accept;
 /// Host names and addresses, resolved as a JVM resolves them.
 pub mod address;
+/// The order in which new connections get threads for TLS and SASL.
+mod admission;
 /// The part of a connection that can move between reactors.
 mod client;
+/// Why a connection ends.
+mod close_reason;
 /// Listener configuration and limits.
 mod config;
 /// The task that runs one connection.

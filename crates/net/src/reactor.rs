@@ -131,13 +131,11 @@ impl<S: Service> ReactorSetup<S> {
                 drop(accepted);
             }));
         }
-        let Accepted { socket, peer, permit, removal } = accepted;
+        let Accepted { socket, peer, permit, removal, admission } = accepted;
         let listener = self.shared.security.listener(&peer.listener).expect("a bound listener has valid settings");
-        let accepted = Stream::new(socket).map(|socket| Accepted { socket, peer, permit, removal });
+        let accepted = Stream::new(socket).map(|socket| Accepted { socket, peer, permit, removal, admission });
         match (accepted, listener.and_then(|listener| listener.tls())) {
-            (Ok(accepted), Some(tls)) => {
-                handshakes.begin(accepted, tls, self.shared.handshake_threads.clone(), Arc::clone(&self.service));
-            }
+            (Ok(accepted), Some(tls)) => handshakes.begin(accepted, tls, Arc::clone(&self.service)),
             (accepted, _) => self.serve(state, accepted.map(|accepted| (accepted, None))),
         }
     }

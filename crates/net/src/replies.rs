@@ -1,12 +1,18 @@
 //! A service's replies, immediate or deferred. The queue orders and polls them.
 
 use std::borrow::Cow;
+use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 
+use tokio::sync::oneshot;
+
+use crate::admission::Admission;
 use crate::frames::Gate;
 use crate::limits::{Claim, ReceiveMemory};
 use crate::outgoing::TooLong;
 use crate::queue::{ReplyLimits, ReplyQueue};
+use crate::state::ConnectionEntry;
 use crate::{Outgoing, Pipelining, Reply, ReplyTimer, later};
 
 /// The cost at which a connection's turn ends, in items such as partitions. It is about a millisecond of work.
@@ -17,6 +23,8 @@ pub struct Replies<'a> {
     queue: &'a mut ReplyQueue,
     gate: &'a Gate,
     memory: &'a Arc<ReceiveMemory>,
+    admission: &'a Admission,
+    entry: &'a Rc<ConnectionEntry>,
     limits: ReplyLimits,
     count: usize,
     charged: usize,
@@ -27,9 +35,11 @@ impl<'a> Replies<'a> {
         queue: &'a mut ReplyQueue,
         gate: &'a Gate,
         memory: &'a Arc<ReceiveMemory>,
+        admission: &'a Admission,
+        entry: &'a Rc<ConnectionEntry>,
         limits: ReplyLimits,
     ) -> Self {
-        Self { queue, gate, memory, limits, count: 0, charged: 0 }
+        Self { queue, gate, memory, admission, entry, limits, count: 0, charged: 0 }
     }
 
     /// Adds `items` to the cost of this call of the service, which is at least one for each frame. Once a turn's calls
@@ -107,6 +117,31 @@ impl<'a> Replies<'a> {
         };
         self.queue.push(later::future(resumed), Pipelining::Hold);
         self.gate.shut();
+    }
+
+    /// [Holds](Self::hold_until) the connection while a `login` thread runs one `step` of its login, and stops its
+    /// deadlines. A first step waits for the turn of the peer's `address`. At the next call of the service, the receiver
+    /// has the result, unless the step has panicked.
+    pub fn hold_for_login<R: Send + 'static>(
+        &mut self,
+        address: IpAddr,
+        is_first: bool,
+        step: impl FnOnce() -> R + Send + 'static,
+    ) -> oneshot::Receiver<R> {
+        let (sender, receiver) = oneshot::channel();
+        let queue = Arc::clone(&self.admission.sasl);
+        let entry = Rc::clone(self.entry);
+        entry.waits_for_login.set(true);
+        self.hold_until(async move {
+            let ticket = if is_first { Some(queue.ticket(address).await) } else { None };
+            let job = move || {
+                drop(sender.send(step()));
+                drop(ticket);
+            };
+            queue.pool.call(job).await;
+            entry.waits_for_login.set(false);
+        });
+        receiver
     }
 
     /// [Holds](Self::hold_until) the connection until `deadline`.

@@ -9,13 +9,14 @@ use std::task::Waker;
 use std::time::Duration;
 
 use milena_metrics::{Collector, Exposition};
-use milena_runtime::{Env, ThreadPool};
+use milena_runtime::Env;
 use milena_security::NodeSecurity;
 use tokio::runtime::RuntimeMetrics;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::NetConfig;
+use crate::admission::AdmissionPools;
 use crate::limits::{Connections, ReceiveMemory, Waiter, lock};
 use crate::listener_set::Removal;
 use crate::metrics::ReactorLoad;
@@ -41,7 +42,7 @@ pub(crate) struct ServerState {
     pub(crate) placement: Placement,
     pub(crate) next_connection_id: AtomicU64,
     pub(crate) security: Arc<NodeSecurity>,
-    pub(crate) handshake_threads: ThreadPool,
+    pub(crate) admission_pools: AdmissionPools,
 }
 
 impl ServerState {
@@ -51,7 +52,6 @@ impl ServerState {
         let memory = Arc::new(ReceiveMemory::new(config.max_receive_memory_bytes));
         let reserves = Reserves::new(config.max_receive_memory_bytes);
         let security = Arc::clone(env.security());
-        let handshake_threads = env.pool("handshake", env.cores() / 2);
         let reactors = config.reactors.unwrap_or_else(|| env.cores()).max(1);
         Self {
             placement: Placement::new(reactors, config.spread_load.filter(|_| !env.is_simulated())),
@@ -62,7 +62,7 @@ impl ServerState {
             reserves,
             warned_at: Mutex::default(),
             security,
-            handshake_threads,
+            admission_pools: AdmissionPools::new(env),
             next_connection_id: AtomicU64::new(0),
         }
     }
@@ -140,6 +140,8 @@ pub(crate) struct ConnectionEntry {
     ticket: Cell<Option<u64>>,
     /// When the connection was registered, until it has authenticated.
     pub(crate) unauthenticated_since: Cell<Option<Duration>>,
+    /// A step of its login waits for a thread, so its deadlines do not run.
+    pub(crate) waits_for_login: Cell<bool>,
     /// Its part of the memory limit before authentication.
     unauthenticated_bytes: Cell<u64>,
     removal: Option<Removal>,
@@ -323,12 +325,17 @@ impl ReactorState {
     }
 
     fn sweep(&self, now: Duration) {
-        self.now.set(now);
+        let elapsed = now - self.now.replace(now);
         self.pool.borrow_mut().trim();
         self.check_shortage();
         let config = &self.shared.config;
         let under_pressure = self.shared.memory.is_exhausted() && self.shared.memory.has_waiters();
         let entries = self.entries.borrow();
+        for entry in entries.values().filter(|entry| entry.waits_for_login.get()) {
+            entry.unauthenticated_since.update(|since| since.map(|since| since + elapsed));
+            entry.last_active.set(now);
+            entry.frame_started.set(now);
+        }
         let timed_out = |since: &Cell<Duration>| now.saturating_sub(since.get()) > config.stalled_frame_timeout;
         let holds_memory = |entry: &Rc<ConnectionEntry>| under_pressure && entry.claim.get() > 0;
         let is_waiting = |entry: &Rc<ConnectionEntry>| entry.waits_for_memory.get();

@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 
 /// Limit for one reactor. The frames of a login are small, and nearly always arrive whole.
 const MAX_BYTES: u64 = 2 << 20;
+/// A complete frame of up to this size does not count while it waits for a `login` thread, or a storm of logins would
+/// close itself. Kerberos has the largest, with tickets of up to 48,000 bytes.
+pub(crate) const MAX_WAITING_BYTES: usize = 64 << 10;
 
 /// The incomplete frames of one reactor's unauthenticated connections.
 #[derive(Default)]

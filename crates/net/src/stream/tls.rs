@@ -77,6 +77,21 @@ impl TlsStream {
         Err(io::ErrorKind::UnexpectedEof.into())
     }
 
+    /// Completes if the peer closes the connection. The bytes before that are kept for the handshake.
+    pub(crate) async fn peer_has_left(&mut self) -> io::Error {
+        while self.partial.len() < MAX_PARTIAL_BYTES {
+            if let Err(error) = self.receive_handshake().await {
+                return error;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Whether the server has records to send.
+    pub(crate) fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
     /// Does the public-key operations for the received part of the handshake, without I/O.
     pub(crate) fn advance_handshake(&mut self) -> io::Result<()> {
         let mut received = std::mem::take(&mut self.partial);

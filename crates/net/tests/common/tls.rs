@@ -6,7 +6,7 @@ use std::sync::Arc;
 use milena_net::{BoundServer, NetConfig};
 use milena_runtime::Env;
 use milena_security::{ClientSecurity, ListenerSpec, NodeSecurity, Properties, Protocol};
-use rustls::{ClientConnection, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use super::{Running, TestService};
 
@@ -24,17 +24,26 @@ fn settings() -> Properties {
     ])
 }
 
+/// The security of a server whose listeners of these names have TLS.
+pub fn security(listeners: &[&str]) -> NodeSecurity {
+    let spec = |name: &&str| ListenerSpec { name: (*name).into(), protocol: SSL, accepts: true, target: None };
+    NodeSecurity::new(listeners.iter().map(spec).collect(), &settings())
+}
+
 pub fn start(config: NetConfig, service: TestService) -> Running {
-    let listener =
-        ListenerSpec { name: config.listeners[0].name.to_string(), protocol: SSL, accepts: true, target: None };
-    let (env, service) = (Env::real().with_security(NodeSecurity::new(vec![listener], &settings())), Arc::new(service));
+    let env = Env::real().with_security(security(&[&config.listeners[0].name]));
+    let service = Arc::new(service);
     Running { server: BoundServer::bind(config, &env).unwrap().start(Arc::clone(&service)).unwrap(), service }
+}
+
+pub fn client_config(version: &str) -> Arc<ClientConfig> {
+    let mut settings = settings();
+    settings.set("ssl.enabled.protocols", version);
+    ClientSecurity::new(SSL, &settings).unwrap().tls.unwrap()
 }
 
 /// The handshake runs with the first read or write.
 pub fn connect(running: &Running, version: &str) -> TlsClient {
-    let mut settings = settings();
-    settings.set("ssl.enabled.protocols", version);
-    let config = ClientSecurity::new(SSL, &settings).unwrap().tls.unwrap();
-    StreamOwned::new(ClientConnection::new(config, "localhost".try_into().unwrap()).unwrap(), running.connect().0)
+    let connection = ClientConnection::new(client_config(version), "localhost".try_into().unwrap()).unwrap();
+    StreamOwned::new(connection, running.connect().0)
 }

@@ -9,5 +9,6 @@ mod order;
 mod placement;
 mod replication;
 mod stop;
+mod storms;
 mod tls;
 mod turns;

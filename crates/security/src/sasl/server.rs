@@ -1,10 +1,10 @@
-//! The server's side of SASL. No step blocks or hashes a password, so all run on a reactor.
+//! The server's side of SASL. A step may hash, decrypt or verify a signature, so none runs on a reactor.
 
 mod http;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use base64::Engine;
@@ -91,12 +91,6 @@ impl ServerExchange {
     /// The error that an OAUTHBEARER client has been sent, and has yet to acknowledge.
     pub fn rejection(&self) -> Option<&SaslError> {
         self.rejection.as_ref()
-    }
-
-    /// Work for another thread that must end before the next step, which would otherwise do it itself.
-    pub fn preparation(&self) -> Option<impl FnOnce() + Send + use<>> {
-        let keys = Arc::clone(&self.challenge.as_ref().filter(|_| self.uses_token())?.keys);
-        Some(move || _ = LazyLock::force(&*keys))
     }
 }
 
