@@ -234,6 +234,18 @@ groups:
         annotations:
           summary: 'The network threads of {{ $labels.instance }} are more than 90% busy.'
           runbook: docs/troubleshoot/alerts.md#milenareactorssaturated
+      - alert: MilenaReactorStalls
+        expr: increase(milena_reactor_delay_seconds_count[10m]) - ignoring (le) increase(milena_reactor_delay_seconds_bucket{le="0.131072"}[10m]) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: 'The network threads of {{ $labels.instance }} keep holding up their clients for more than 130 ms.'
+          runbook: docs/troubleshoot/alerts.md#milenareactorstalls
+      - alert: MilenaReactorLongStall
+        expr: increase(milena_reactor_delay_seconds_count[10m]) - ignoring (le) increase(milena_reactor_delay_seconds_bucket{le="2.097152"}[10m]) > 0.5
+        labels: {severity: warning}
+        annotations:
+          summary: 'A network thread of {{ $labels.instance }} has held up its clients for more than 2 s.'
+          runbook: docs/troubleshoot/alerts.md#milenareactorlongstall
       - alert: MilenaAuthenticationFailures
         expr: rate(kafka_server_socket_server_metrics_failed_authentication_total[5m]) > 1
         for: 10m

@@ -118,6 +118,7 @@ impl Authenticator {
         session: &mut Arc<Session>,
         replies: &mut Replies<'_>,
     ) -> Result<(), RequestError> {
+        replies.set_request_type(ApiKey::SASL_AUTHENTICATE.0 as u8);
         let state = match std::mem::replace(&mut self.state, State::Failed) {
             State::Exchange { exchange, is_bare, is_first } => {
                 if let Some(message) = frames.peek().and_then(|bytes| message_in(bytes, is_bare)) {

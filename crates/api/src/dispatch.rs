@@ -6,6 +6,7 @@ use std::time::Duration;
 use milena_metadata::error_response;
 use milena_net::{
     BoundServer, ConnectionEvent, Connections, Frames, NetError, Outgoing, Peer, Replies, ReplyErrors, Server, Service,
+    Stall,
 };
 use milena_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
 use milena_protocol::{ApiKey, ErrorCode, reused};
@@ -24,6 +25,7 @@ use crate::registry::{ApiSpec, ListenerKind, Route, Serve};
 use crate::request::{Call, OwnedRequest};
 use crate::request_log;
 use crate::session::{Principal, Session};
+use crate::stall::{self, ClientId};
 
 /// Limit on the requests that a batched handler gets together.
 const MAX_BATCHED_REQUESTS: usize = 256;
@@ -287,6 +289,7 @@ pub struct Client {
     /// `None` on a listener without SASL.
     sasl: Option<Box<Authenticator>>,
     metrics: Arc<ReactorMetrics>,
+    id: ClientId,
 }
 
 impl Service for Dispatch {
@@ -311,7 +314,8 @@ impl Service for Dispatch {
             _ => Arc::new(session),
         };
         self.count(peer, (listener.is_some() && sasl.is_none()).then_some(ConnectionEvent::Authenticated));
-        Client { session, sasl, metrics: self.policies.requests.reactor(self.listener, peer.reactor) }
+        let metrics = self.policies.requests.reactor(self.listener, peer.reactor);
+        Client { session, sasl, metrics, id: ClientId::default() }
     }
 
     fn handshake_failed(&self, peer: &Peer, error: &std::io::Error) {
@@ -330,7 +334,7 @@ impl Service for Dispatch {
 
     fn serve(
         &self,
-        Client { session, sasl, metrics }: &mut Client,
+        Client { session, sasl, metrics, id }: &mut Client,
         frames: &mut Frames<'_>,
         replies: &mut Replies<'_>,
     ) {
@@ -342,8 +346,10 @@ impl Service for Dispatch {
             self.count(&session.peer, sasl.outcome(had_principal));
             served
         } else if self.policies.quotas.is_any_set() {
+            id.note_request(frames, replies);
             self.serve_next::<true>(frames, session, metrics, replies)
         } else {
+            id.note_request(frames, replies);
             self.serve_next::<false>(frames, session, metrics, replies)
         };
         if let Err(error) = served {
@@ -354,6 +360,10 @@ impl Service for Dispatch {
 
     fn count_errors(&self, errors: &ReplyErrors) {
         self.policies.requests.errors.lock().merge(errors);
+    }
+
+    fn stalled(&self, client: &Client, stall: &Stall) {
+        stall::warn(stall, &client.session, &client.id);
     }
 
     fn may_use_reserve(&self, head: &[u8]) -> bool {

@@ -12,10 +12,13 @@ mod header;
 mod metrics;
 mod policies;
 mod quotas;
+#[cfg(test)]
+mod reactor_tests;
 mod registry;
 mod request;
 pub mod request_log;
 mod session;
+mod stall;
 mod throttle;
 
 pub use access::{Access, Guarded};

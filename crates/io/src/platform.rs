@@ -45,6 +45,9 @@ dispatch! {
     /// Sends up to `len` bytes of a file with `sendfile`. After `Unsupported` the caller must copy them.
     pub fn send_file(target: BorrowedFd<'_>, file: &File, position: u64, len: usize) -> io::Result<usize>;
 
+    /// A monotonic time in ns, from the cheapest clock. It may advance in steps of up to 10 ms.
+    pub fn coarse_nanos() -> u64;
+
     /// Whether this byte is in the page cache. False if the system cannot report that.
     pub fn is_cached(file: &File, position: u64) -> bool;
 

@@ -7,6 +7,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use crate::client::{Client, MoveQueues, panic_message};
 use crate::close_reason::CloseReason;
@@ -19,10 +20,12 @@ use crate::reserve::{Allowance, Grant, HEAD_BYTES, Reservation};
 use crate::round::{BRIEF_BYTES, Schedule, Turn, yield_turn};
 use crate::state::{ConnectionEntry, Eviction, ReactorState, Registration};
 use crate::unauthenticated::MAX_WAITING_BYTES;
-use crate::{Peer, Service};
+use crate::{Peer, Service, Stall};
 
 /// Bytes sent per turn before yielding to other connections.
 const MAX_SENT_PER_TURN: usize = 512 << 10;
+/// Two steps of the turns' clock. Even the shortest turn can span one.
+const MIN_MEASURED_TURN_NANOS: u64 = 20_000_000;
 
 /// A connection on its reactor. The first fields are dropped in the order that closing needs.
 pub(crate) struct Connection<S: Service> {
@@ -432,9 +435,26 @@ impl<S: Service> Connection<S> {
         self.reactor.spread_if_busy();
         let placed = self.reactor.shared.placement.reactor(self.home);
         self.destination = (placed != self.client.session.peer.reactor && self.may_move_to(placed)).then_some(placed);
+
+        let started = self.reactor.turn_clock();
+        self.queue.begin_turn();
         let end = self.turn(cx);
         self.release_buffers();
+        let nanos = self.reactor.turn_clock() - started;
+        if nanos >= MIN_MEASURED_TURN_NANOS {
+            self.end_long_turn(Duration::from_nanos(nanos));
+        }
         end
+    }
+
+    #[cold]
+    fn end_long_turn(&self, duration: Duration) {
+        if let Some(unreported) = self.reactor.record_long_turn(duration)
+            && let Some(session) = &self.client.session.state
+        {
+            let stall = Stall { duration, request_types: self.queue.turn_types(), unreported };
+            self.client.session.service.stalled(session, &stall);
+        }
     }
 
     /// Completes when the connection has closed, or with its destination when it is ready to move.

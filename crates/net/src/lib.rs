@@ -58,6 +58,8 @@ mod server;
 mod service;
 /// Per-thread reuse of allocations between requests.
 pub mod spare;
+/// Long turns of connections.
+mod stall;
 /// State shared by connections, and the sweep that closes idle ones.
 mod state;
 /// The socket of one connection.
@@ -77,3 +79,4 @@ pub use replies::{MAX_TURN_COST, Replies};
 pub use reply::{Pipelining, Reply};
 pub use server::{BoundServer, Server};
 pub use service::{Peer, Service};
+pub use stall::Stall;

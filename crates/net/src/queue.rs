@@ -13,6 +13,7 @@ use crate::metrics::ReplyTimer;
 use crate::outgoing::{Outgoing, TooLong};
 use crate::reply::{Content, Pipelining, Reply};
 use crate::spare;
+use crate::stall::RequestTypes;
 
 /// Number of unsent file ranges at which a connection's next frames wait.
 const MAX_UNSENT_RANGES: usize = 1024;
@@ -34,6 +35,7 @@ struct Slot {
     holds: bool,
     after: Outgoing,
     timer: Option<ReplyTimer>,
+    request_type: Option<u8>,
 }
 
 enum SlotState {
@@ -105,6 +107,10 @@ pub(crate) struct ReplyQueue {
     shut: bool,
     /// Set when that reply reaches the front of the queue.
     closing: Option<Closing>,
+    /// The type of the latest request.
+    request_type: Option<u8>,
+    /// The types of the requests that this turn has served or completed.
+    turn_types: RequestTypes,
 }
 
 impl ReplyQueue {
@@ -117,7 +123,32 @@ impl ReplyQueue {
             held: 0,
             shut: false,
             closing: None,
+            request_type: None,
+            turn_types: RequestTypes::default(),
         }
+    }
+
+    #[inline]
+    pub(crate) fn begin_turn(&mut self) {
+        self.turn_types = RequestTypes::default();
+    }
+
+    #[inline]
+    pub(crate) fn set_request_type(&mut self, request_type: u8) {
+        self.request_type = Some(request_type);
+        self.turn_types.insert(request_type);
+    }
+
+    /// The types of the requests that this turn may have worked on.
+    pub(crate) fn turn_types(&self) -> Vec<u8> {
+        let mut types = self.turn_types;
+        for request_type in self.slots.iter().filter_map(|slot| slot.request_type) {
+            types.insert(request_type);
+        }
+
+        // A turn without any has only sent earlier replies.
+        let types = types.to_vec();
+        if types.is_empty() { Vec::from_iter(self.request_type) } else { types }
     }
 
     /// Calls `write` with the buffer that the next ready reply belongs in.
@@ -135,7 +166,13 @@ impl ReplyQueue {
         self.held += usize::from(holds);
         self.fresh += 1;
         let state = if self.slots.is_empty() { SlotState::First(reply) } else { SlotState::Fresh(reply) };
-        self.slots.push_back(Slot { state, holds, after: Outgoing::empty(), timer: None });
+        self.slots.push_back(Slot {
+            state,
+            holds,
+            after: Outgoing::empty(),
+            timer: None,
+            request_type: self.request_type,
+        });
     }
 
     /// Stops `timer` when the last queued reply is ready to send. An immediate reply behind a timed one is ready now.
@@ -246,10 +283,14 @@ impl ReplyQueue {
             slot.state.resolve(reply);
         }
         while let Some(Slot { state: SlotState::Done(_), .. }) = self.slots.front()
-            && let Some(Slot { state: SlotState::Done(reply), after, holds, timer }) = self.slots.pop_front()
+            && let Some(Slot { state: SlotState::Done(reply), after, holds, timer, request_type }) =
+                self.slots.pop_front()
         {
             self.held -= usize::from(holds);
             self.behind -= reply.len() + after.len();
+            if let Some(request_type) = request_type {
+                self.turn_types.insert(request_type);
+            }
             self.send(reply, after);
             if let Some(timer) = timer {
                 timer.stop();

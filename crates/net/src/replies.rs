@@ -49,6 +49,12 @@ impl<'a> Replies<'a> {
         self.charged = self.charged.saturating_add(items);
     }
 
+    /// Sets the type, below 128, that a [`Stall`](crate::Stall) names for the next replies.
+    #[inline]
+    pub fn set_request_type(&mut self, request_type: u8) {
+        self.queue.set_request_type(request_type);
+    }
+
     /// The cost of the call so far.
     #[inline]
     pub(crate) fn cost(&self) -> usize {

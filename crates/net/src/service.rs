@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Frames, Replies, ReplyErrors};
+use crate::{Frames, Replies, ReplyErrors, Stall};
 
 /// The two ends of a connection.
 #[derive(Debug, Clone)]
@@ -60,6 +60,9 @@ pub trait Service: Send + Sync + 'static {
 
     /// Replies with these [errors](crate::Outgoing::note_error) are about to be sent.
     fn count_errors(&self, _errors: &ReplyErrors) {}
+
+    /// The connection has held up the others of its reactor. The calls are limited in rate, and the simulator has none.
+    fn stalled(&self, _session: &Self::Session, _stall: &Stall) {}
 
     /// The connection has ended; outstanding replies were dropped.
     fn disconnect(&self, session: Self::Session);

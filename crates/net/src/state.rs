@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::Duration;
 
-use milena_metrics::{Collector, Exposition};
+use milena_io::platform;
+use milena_metrics::{Collector, Distribution, Exposition, Histogram, Labels};
 use milena_runtime::Env;
 use milena_security::NodeSecurity;
 use tokio::runtime::RuntimeMetrics;
@@ -23,6 +24,7 @@ use crate::metrics::ReactorLoad;
 use crate::placement::{Balancer, Placement};
 use crate::pool::{BufferPool, READ_BUFFER_BYTES};
 use crate::reserve::Reserves;
+use crate::stall::StallReports;
 use crate::unauthenticated::UnauthenticatedMemory;
 
 /// Shortest and longest time between two sweeps.
@@ -39,6 +41,9 @@ pub(crate) struct ServerState {
     /// When a shortage of memory was last logged.
     warned_at: Mutex<Option<Instant>>,
     pub(crate) load: Mutex<ReactorLoad>,
+    /// The longest delay of a reactor between two of its sweeps.
+    delays: Histogram,
+    stall_reports: Mutex<StallReports>,
     pub(crate) placement: Placement,
     pub(crate) next_connection_id: AtomicU64,
     pub(crate) security: Arc<NodeSecurity>,
@@ -58,6 +63,8 @@ impl ServerState {
             config,
             connections: env.metrics().register(connections),
             load: Mutex::default(),
+            delays: Histogram::default(),
+            stall_reports: Mutex::default(),
             memory,
             reserves,
             warned_at: Mutex::default(),
@@ -87,6 +94,11 @@ impl Collector for ServerState {
         out.gauge("kafka_network_socketserver_memorypoolavailable", "Bytes until reading requests pauses.")
             .value(self.memory.limit().saturating_sub(used));
         lock(&self.load).collect(out);
+
+        let mut delays = Distribution::default();
+        delays.include(&self.delays);
+        let help = "The longest delay that a network thread has measured in each second.";
+        out.histogram("milena_reactor_delay_seconds", help, &Labels::default(), &delays);
     }
 }
 
@@ -99,6 +111,8 @@ pub(crate) struct ReactorState {
     balancer: Option<RefCell<Balancer>>,
     /// Time of the last sweep, since the reactor started. A coarse clock that costs nothing to read.
     now: Cell<Duration>,
+    /// The longest turn of a connection since the last sweep.
+    longest_turn: Cell<Duration>,
     /// When a sweep found the memory exhausted, until one finds half of it free.
     shortage_since: Cell<Option<Duration>>,
     next_ticket: Cell<u64>,
@@ -201,6 +215,7 @@ impl ReactorState {
             shared,
             pool: RefCell::default(),
             now: Cell::default(),
+            longest_turn: Cell::default(),
             shortage_since: Cell::default(),
             next_ticket: Cell::default(),
             entries: RefCell::default(),
@@ -324,6 +339,18 @@ impl ReactorState {
         }
     }
 
+    /// The clock that times the turns of connections, in ns. It stands still in the simulator.
+    #[inline]
+    pub(crate) fn turn_clock(&self) -> u64 {
+        if self.runtime.is_some() { platform::coarse_nanos() } else { 0 }
+    }
+
+    /// If the turn is a stall to report, returns the number of stalls that were not reported before it.
+    pub(crate) fn record_long_turn(&self, duration: Duration) -> Option<u64> {
+        self.longest_turn.update(|longest| longest.max(duration));
+        lock(&self.shared.stall_reports).admit(duration, Instant::now())
+    }
+
     fn sweep(&self, now: Duration) {
         let elapsed = now - self.now.replace(now);
         self.pool.borrow_mut().trim();
@@ -378,7 +405,9 @@ impl ReactorState {
         let mut ticks = tokio::time::interval((shortest / 4).clamp(MIN_SWEEP_INTERVAL, MAX_SWEEP_INTERVAL));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            ticks.tick().await;
+            // The timer is late by as much as a request would be, also behind many short turns.
+            let lateness = ticks.tick().await.elapsed();
+            self.shared.delays.record(lateness.max(self.longest_turn.take()), 1);
             self.sweep(started.elapsed());
             if let Some(balancer) = &self.balancer {
                 let busy = lock(&self.shared.load).busy();

@@ -68,8 +68,9 @@ fn run(options: Options) -> Result<()> {
     // A source counts as down until its first response.
     prometheus.await_result(r#"milena_mirror_source_down == 0 unless on () ALERTS{mirror="m"}"#)?;
     // The others depend on the machine.
-    let alerts = prometheus
-        .query(r#"ALERTS{alertname!~".*(ConsumerLag|DiskAlmostFull|DiskFillsUp|SlowProduce|Saturated|NodeDown)"}"#)?;
+    let alerts = prometheus.query(
+        r#"ALERTS{alertname!~".*(ConsumerLag|DiskAlmostFull|DiskFillsUp|SlowProduce|Saturated|Stalls?|NodeDown)"}"#,
+    )?;
     ensure!(alerts.is_empty(), "a healthy broker has alerts: {alerts:?}");
     mirror_alerts(&prometheus, &mut source, &server)?;
     slow_mirror_alerts(server.dir(), &deploy.join("alerts.yaml"))?;

@@ -10,6 +10,7 @@ use std::path::Path;
 use rustix::fs::{Advice, FallocateFlags, OFlags, SeekFrom};
 use rustix::io::{Errno, ReadWriteFlags, preadv2, retry_on_intr};
 use rustix::net::SendFlags;
+use rustix::time::{ClockId, clock_gettime};
 
 use super::portable;
 
@@ -37,6 +38,12 @@ pub(super) fn send_file(target: BorrowedFd<'_>, file: &File, mut position: u64, 
         Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM) => Err(io::ErrorKind::Unsupported.into()),
         sent => Ok(sent?),
     }
+}
+
+#[inline]
+pub(super) fn coarse_nanos() -> u64 {
+    let time = clock_gettime(ClockId::MonotonicCoarse);
+    time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
 pub(super) fn is_cached(file: &File, position: u64) -> bool {

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use rustix::io::retry_on_intr;
 use rustix::net::SendFlags;
+use rustix::time::{ClockId, clock_gettime};
 
 /// Bytes per read of [`prefetch`].
 const PREFETCH_READ_BYTES: usize = 64 << 10;
@@ -29,6 +30,12 @@ pub(super) fn send(socket: BorrowedFd<'_>, bytes: &[u8], _more: bool) -> io::Res
 
 pub(super) fn send_file(_target: BorrowedFd<'_>, _file: &File, _position: u64, _len: usize) -> io::Result<usize> {
     Err(io::ErrorKind::Unsupported.into())
+}
+
+#[inline]
+pub(super) fn coarse_nanos() -> u64 {
+    let time = clock_gettime(ClockId::Monotonic);
+    time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
 pub(super) fn is_cached(_file: &File, _position: u64) -> bool {
