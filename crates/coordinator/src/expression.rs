@@ -5,19 +5,55 @@ use regex_lite::{Error, Regex, RegexBuilder};
 /// Size limit of a compiled expression, bytes. Search time grows with the number of states times the name's length, and
 /// a short pattern can expand to very many states.
 const MAX_BYTES: usize = 64 << 10;
+/// The size that a smaller expression counts as, bytes.
+const MIN_BYTES: usize = 1 << 10;
+/// Size of a state of a compiled expression, bytes.
+const STATE_BYTES: usize = 32;
 
 /// Returns a predicate that tests whether `expression` matches an entire name.
 ///
 /// # Errors
 /// The compiler's message, if the expression is invalid or too large.
 pub fn whole_match(expression: &str) -> Result<impl Fn(&str) -> bool + use<>, String> {
-    // Compile it alone first, to reject patterns such as `a)(b` that are valid only inside the wrapping group.
-    let compiled = compile(expression).and_then(|_| compile(&format!(r"\A(?:{expression})\z")));
-    compiled.map(|regex| move |name: &str| regex.is_match(name)).map_err(|error| error.to_string())
+    let compiled = Expression::new(expression).map_err(|error| error.to_string())?;
+    Ok(move |name: &str| compiled.matches(name))
 }
 
-fn compile(expression: &str) -> Result<Regex, Error> {
-    RegexBuilder::new(expression).size_limit(MAX_BYTES).build()
+/// A compiled expression that matches entire names.
+pub(crate) struct Expression {
+    regex: Regex,
+    /// Upper bound on the compiled size, bytes.
+    size: usize,
+}
+
+impl Expression {
+    pub(crate) fn new(expression: &str) -> Result<Self, Error> {
+        // Compile it alone first, to reject patterns such as `a)(b` that are valid only inside the wrapping group.
+        compile(expression, MAX_BYTES)?;
+
+        // The library does not report the size, so find the lowest limit that it accepts.
+        let whole = format!(r"\A(?:{expression})\z");
+        let mut size = MIN_BYTES;
+        loop {
+            match compile(&whole, size) {
+                Err(_) if size < MAX_BYTES => size *= 2,
+                compiled => return compiled.map(|regex| Self { regex, size }),
+            }
+        }
+    }
+
+    pub(crate) fn matches(&self, name: &str) -> bool {
+        self.regex.is_match(name)
+    }
+
+    /// Upper bound on the steps of matching a name. In the worst case each state takes a step for each character.
+    pub(crate) fn steps(&self, name: &str) -> usize {
+        (self.size / STATE_BYTES) * (name.len() + 1)
+    }
+}
+
+fn compile(expression: &str, max_bytes: usize) -> Result<Regex, Error> {
+    RegexBuilder::new(expression).size_limit(max_bytes).build()
 }
 
 #[cfg(test)]

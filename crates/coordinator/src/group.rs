@@ -142,6 +142,8 @@ pub enum Timer {
         /// The member id.
         member: Arc<str>,
     },
+    /// The next turn of resolving a consumer group's regular expressions.
+    Resolution(Arc<str>),
     /// Set while a share group's state of a topic is being changed.
     ShareState {
         /// The group id.
@@ -365,6 +367,7 @@ impl Engine for Groups {
             Timer::Revocation { group, member } => self.member_timeout(&group, &member, Timeout::Revocation, cx),
             Timer::ClassicJoin { group, member } => self.member_timeout(&group, &member, Timeout::Join, cx),
             Timer::ClassicSync { group, member } => self.member_timeout(&group, &member, Timeout::Sync, cx),
+            Timer::Resolution(group) => self.continue_resolution(&group, cx),
             // The next heartbeat acts on the end of these waits.
             Timer::ShareState { .. } | Timer::InitialDelay(_) | Timer::TopologyDescription(_) => {}
             Timer::Expiry => self.expire(cx),
@@ -398,8 +401,8 @@ impl Engine for Groups {
         }
     }
 
-    fn is_cheap(&self, request: &Request<'_>, settings: &GroupSettings, _: Now) -> bool {
-        self.is_cheap_request(request, settings)
+    fn is_cheap(&self, request: &Request<'_>, settings: &GroupSettings, now: Now) -> bool {
+        self.is_cheap_request(request, settings, now)
     }
 
     fn is_cheap_to_settle(&self, after: &After) -> bool {

@@ -26,9 +26,11 @@
 //! |---|---|
 //! | `assign` | the assignors |
 //! | `member` | a member, and its reconciliation to the target assignment |
+//! | `subscriptions` | the members' subscriptions in sum, and the metadata hash |
 //! | `record` | writing and replaying the group's records |
 //! | `step` | the effect of one request on its member and the group |
-//! | `heartbeat`, `regex` | ConsumerGroupHeartbeat; regex subscriptions |
+//! | `heartbeat`, `steady` | ConsumerGroupHeartbeat; one that changes nothing |
+//! | `regex` | regex subscriptions |
 //! | `classic`, `embedded` | classic-protocol members; their embedded consumer protocol |
 //! | `migrate` | upgrade from and downgrade to a classic group |
 //! | `leave` | members that leave or time out |
@@ -44,23 +46,25 @@ mod member;
 mod migrate;
 mod record;
 mod regex;
+mod steady;
 mod step;
+mod subscriptions;
 
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::OffsetCommitRequest;
 use milena_protocol::{ErrorCode, Uuid};
 
-use super::membership::{Epochs, MemberState, Protocol, check_commit_epoch};
-use super::{GroupCx, Metadata, Timer, metadata};
-use crate::expression::whole_match;
-use assign::{Assignee, Assignees, Assignments};
+use super::membership::{Epochs, MemberState, Partitions, Protocol, check_commit_epoch};
+use super::{GroupCx, Groups, Metadata, Timer, metadata};
 pub use classic::Joined;
 pub use heartbeat::PendingHeartbeat;
 use member::Member;
 pub use migrate::Downgraded;
+use regex::Resolution;
+use subscriptions::{Change, Subscriptions};
 
 type GroupWriter<'w> = super::record::GroupWriter<'w, ConsumerGroup>;
 
@@ -78,14 +82,16 @@ pub(super) struct Resolved {
 #[derive(Debug, Default)]
 pub(super) struct ConsumerGroup {
     epochs: Epochs,
-    targets: Assignments,
+    /// The target assignment of each member.
+    targets: BTreeMap<Arc<str>, Partitions>,
     members: BTreeMap<Arc<str>, Member>,
     /// Member ids of static members, by instance id.
     static_members: BTreeMap<String, Arc<str>>,
     /// The owner of each partition, including partitions pending revocation.
     owners: BTreeMap<(Uuid, i32), Arc<str>>,
-    /// The members' resolved regular expressions. All are resolved together.
-    regexes: BTreeMap<String, Resolved>,
+    subscriptions: Subscriptions,
+    /// The resolution of the regular expressions that is in progress.
+    resolution: Option<Box<Resolution>>,
     /// Version of the metadata that the hash was last compared with.
     compared_version: Option<i64>,
 }
@@ -116,8 +122,7 @@ impl ConsumerGroup {
 
     fn member_or_new(&mut self, id: &str) -> &mut Member {
         if !self.members.contains_key(id) {
-            let id: Arc<str> = id.into();
-            self.members.insert(Arc::clone(&id), Member::new(id));
+            self.insert(Member::new(id.into()));
         }
         self.members.get_mut(id).expect("it was just inserted")
     }
@@ -144,78 +149,39 @@ impl ConsumerGroup {
         }
     }
 
-    /// Iterates over the members, with `changed` replacing the member of the same id and with `gone` left out.
-    fn members_with<'m>(
-        &'m self,
-        changed: Option<&'m Member>,
-        gone: &'m [Arc<str>],
-    ) -> impl Iterator<Item = &'m Member> + Clone {
-        let others = self
-            .members
-            .values()
-            .filter(move |member| changed.is_none_or(|changed| changed.id != member.id) && !gone.contains(&member.id));
-        others.chain(changed)
-    }
-
-    /// The topics that a member subscribes to, whether they exist or not.
-    fn topics_of<'m>(&'m self, member: &'m Member) -> impl Iterator<Item = &'m String> {
-        member.names.iter().chain(self.regexes.get(&member.regex).into_iter().flat_map(|resolved| &resolved.topics))
-    }
-
-    /// The metadata hash of the topics that `members` subscribe to.
-    fn hash_of<'m>(&'m self, members: impl Iterator<Item = &'m Member>, metadata: &dyn Metadata) -> i64 {
-        metadata::hash_of(members.flat_map(|member| self.topics_of(member)), metadata)
-    }
-
-    /// Keeps the hash and the resolved expressions valid through the changes of other topics.
-    fn skip_unrelated_changes(&mut self, metadata: &dyn Metadata) {
-        if let Some(mut version) = self.compared_version {
-            metadata::skip_unrelated_changes(&mut version, metadata, |topic| self.is_subscribed_to(topic));
-            self.compared_version = Some(version);
+    /// Adds or replaces a member, without a change of `owners`.
+    fn insert(&mut self, mut member: Member) {
+        if let Some(instance) = &member.instance {
+            self.static_members.insert(instance.clone(), Arc::clone(&member.id));
         }
 
-        for (expression, resolved) in &mut self.regexes {
-            // The expression is compiled only if there is a changed topic to match.
-            let compiled = LazyCell::new(|| whole_match(expression));
-            let matches = |topic: &str| compiled.as_ref().is_ok_and(|matches| matches(topic));
-            metadata::skip_unrelated_changes(&mut resolved.version, metadata, matches);
+        self.subscriptions.add(&mut member);
+        if let Some(replaced) = self.members.insert(Arc::clone(&member.id), member) {
+            self.subscriptions.remove(&replaced);
         }
+    }
+
+    /// Iterates over the members after a change, by id.
+    fn members_after<'m>(&'m self, change: Change<'m>) -> impl Iterator<Item = &'m Member> {
+        let mut members = self.members.iter().collect_map();
+        for removed in change.removed {
+            members.remove(&removed.id);
+        }
+        members.extend(change.added.map(|added| (&added.id, added)));
+        members.into_values()
     }
 
     /// Whether any member subscribes to a topic.
     pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
-        let by_regex = |regex: &str| self.regexes.get(regex).is_some_and(|resolved| resolved.topics.contains(topic));
-        self.members.values().any(|member| member.names.contains(topic) || by_regex(&member.regex))
+        self.subscriptions.has_topic(topic)
     }
 
-    /// The assignor that most members prefer, or `None` if no member names one. The last name wins a tie.
-    fn assignor<'m>(members: impl Iterator<Item = &'m Member>) -> Option<&'m str> {
-        let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
-        for name in members.filter_map(|member| member.assignor.as_deref()) {
-            *votes.entry(name).or_default() += 1;
+    /// The name of the group's assignor after a change.
+    fn assignor(&self, change: Change<'_>, metadata: &dyn Metadata) -> String {
+        match self.subscriptions.assignor(change) {
+            Some(preferred) => preferred.to_owned(),
+            None => metadata.assignors().into_iter().next().unwrap_or_default(),
         }
-        votes.into_iter().max_by_key(|(_, votes)| *votes).map(|(name, _)| name)
-    }
-
-    /// Computes the target assignment, with `changed` as a member in place of `gone`.
-    fn assign(&self, changed: &Member, gone: &[Arc<str>], metadata: &dyn Metadata) -> Assignments {
-        let mut all = Assignees::default();
-        let members = self.members_with(Some(changed), gone);
-        for member in members.clone() {
-            let mut assignee = Assignee { instance: member.instance.clone(), ..Assignee::default() };
-            for info in self.topics_of(member).filter_map(|name| metadata.topic(name)) {
-                all.partitions.insert(info.id, info.partitions());
-                assignee.topics.insert(info.id);
-            }
-
-            // A static member that rejoins under a new id inherits the target of its old id.
-            let target = self.targets.get(&member.id).or_else(|| gone.first().and_then(|gone| self.targets.get(gone)));
-            assignee.target = target.cloned().unwrap_or_default();
-            all.members.insert(Arc::clone(&member.id), assignee);
-        }
-
-        let default = metadata.assignors().into_iter().next().unwrap_or_default();
-        assign::assign(Self::assignor(members).unwrap_or(&default), &all)
     }
 
     /// Checks a member's commit.
@@ -268,6 +234,18 @@ impl ConsumerGroup {
                 let timer = Timer::Revocation { group: Arc::clone(id), member: Arc::clone(&member.id) };
                 cx.set_timer(timer, member.rebalance_timeout_ms.into());
             }
+        }
+    }
+}
+
+impl Groups {
+    /// Lets a consumer group catch up with the changes of topics. Call this before an event that may need its hash.
+    pub(super) fn refresh_consumer_group(&mut self, id: &str, metadata: &dyn Metadata) {
+        let Some(group) = self.groups.get_mut::<ConsumerGroup>(id) else { return };
+        group.subscriptions.refresh(metadata);
+
+        if let Some(version) = &mut group.compared_version {
+            metadata::skip_unrelated_changes(version, metadata, |topic| group.subscriptions.has_topic(topic));
         }
     }
 }

@@ -9,12 +9,14 @@ use super::share::ShareGroup;
 use super::streams::StreamsGroup;
 use super::{After, GroupSettings, Groups, Request};
 use crate::cost::{MAX_CHEAP_ITEMS, are_few};
+use crate::engine::Now;
 
 impl Groups {
-    pub(super) fn is_cheap_request(&self, request: &Request<'_>, settings: &GroupSettings) -> bool {
+    pub(super) fn is_cheap_request(&self, request: &Request<'_>, settings: &GroupSettings, now: Now) -> bool {
         let metadata = &*settings.metadata;
         match request {
             Request::Heartbeat(request) => self.groups.get::<ConsumerGroup>(&request.group_id).is_none(),
+            Request::ConsumerHeartbeat(heartbeat) => self.is_steady(heartbeat, settings, now),
             Request::ShareHeartbeat(heartbeat) => {
                 let group = self.groups.get::<ShareGroup>(&heartbeat.request.group_id);
                 group.is_some_and(|group| group.is_steady(heartbeat, metadata))

@@ -139,6 +139,7 @@ impl Groups {
         timeout: Timeout,
         cx: &mut GroupCx<'_, '_>,
     ) {
+        self.refresh_consumer_group(id, &*cx.settings().metadata);
         match self.groups.any(id) {
             Some(Group::Consumer(group)) => group.member_timeout(id, member, timeout, cx),
             Some(Group::Share(group)) => group.member_timeout(id, member, timeout, cx),

@@ -1,5 +1,6 @@
 //! The groups' view of the cluster metadata, and Kafka's hash of it. A changed hash triggers a new assignment.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -27,6 +28,11 @@ pub trait Metadata: Debug + Send + Sync {
         self.topic(name).map(|topic| topic.id)
     }
 
+    /// The id of a topic and its number of partitions, without the cost of reading its racks.
+    fn partitions(&self, name: &str) -> Option<(Uuid, i32)> {
+        self.topic(name).map(|topic| (topic.id, topic.partitions()))
+    }
+
     /// The name of a topic.
     fn name(&self, id: Uuid) -> Option<String>;
 
@@ -37,6 +43,12 @@ pub trait Metadata: Debug + Send + Sync {
 
     /// The names of all topics.
     fn names(&self) -> Vec<String>;
+
+    /// The names of the topics that sort after `name`, ascending.
+    fn names_after<'n>(&'n self, name: &'n str) -> Box<dyn Iterator<Item = Arc<str>> + 'n> {
+        let later = self.names().into_iter().filter(|later| **later > *name).collect_set();
+        Box::new(later.into_iter().map(Arc::from))
+    }
 
     /// How often regex subscriptions are resolved without a change of the topics; `None` if no ACLs apply.
     fn regex_refresh_interval_ms(&self) -> Option<i64> {
@@ -105,14 +117,144 @@ pub(super) fn skip_unrelated_changes(version: &mut i64, metadata: &dyn Metadata,
 
 /// Kafka's hash of the named topics that exist: the hash of their hashes in name order, or 0 if none exists.
 pub(super) fn hash_of<'n>(names: impl IntoIterator<Item = &'n String>, metadata: &dyn Metadata) -> i64 {
-    let names = names.into_iter().collect_set();
-    let mut hashed = Vec::new();
-    for name in names {
-        if let Some(topic) = metadata.topic(name) {
-            hashed.extend(topic.hash(name).to_le_bytes());
+    combine(names.into_iter().collect_set().into_iter().filter_map(|name| topic_hash(name, metadata)))
+}
+
+fn topic_hash(name: &str, metadata: &dyn Metadata) -> Option<i64> {
+    metadata.topic(name).map(|topic| topic.hash(name))
+}
+
+fn combine(topic_hashes: impl Iterator<Item = i64>) -> i64 {
+    let hashed: Vec<u8> = topic_hashes.flat_map(i64::to_le_bytes).collect();
+    if hashed.is_empty() { 0 } else { XxHash3_64::oneshot(&hashed).cast_signed() }
+}
+
+/// The topics that a group subscribes to, whether they exist or not, with a cache of their hashes.
+///
+/// Replay [adds](Self::add) and [removes](Self::remove) the subscriptions. A handler calls [`refresh`](Self::refresh)
+/// before it asks for a hash. Without that call the hash is still right, but it may read every topic.
+#[derive(Debug, Default)]
+pub(super) struct SubscribedTopics {
+    topics: BTreeMap<String, SubscribedTopic>,
+    /// The metadata version of the cached hashes.
+    version: Option<i64>,
+    /// The cached hash of all `topics`.
+    hash: Option<i64>,
+}
+
+#[derive(Debug, Default)]
+struct SubscribedTopic {
+    subscriptions: usize,
+    hash: TopicHash,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+enum TopicHash {
+    #[default]
+    Unknown,
+    /// `None` if the topic does not exist.
+    Known(Option<i64>),
+}
+
+impl SubscribedTopics {
+    /// Counts a subscription to each of the topics.
+    pub(super) fn add<'n>(&mut self, names: impl IntoIterator<Item = &'n String>) {
+        for name in names {
+            if let Some(topic) = self.topics.get_mut(name) {
+                topic.subscriptions += 1;
+            } else {
+                self.topics.insert(name.clone(), SubscribedTopic { subscriptions: 1, hash: TopicHash::Unknown });
+                self.hash = None;
+            }
         }
     }
-    if hashed.is_empty() { 0 } else { XxHash3_64::oneshot(&hashed).cast_signed() }
+
+    /// The inverse of [`add`](Self::add). To replace a subscription, add the new one first, which keeps the hashes of
+    /// the topics that both have.
+    pub(super) fn remove<'n>(&mut self, names: impl IntoIterator<Item = &'n String>) {
+        for name in names {
+            let topic = self.topics.get_mut(name).expect("only a subscription that was added is removed");
+            topic.subscriptions -= 1;
+            if topic.subscriptions == 0 {
+                self.topics.remove(name);
+                self.hash = None;
+            }
+        }
+    }
+
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.topics.contains_key(name)
+    }
+
+    /// Brings the cache up to date. It reads only the topics that are new to the group or have changed.
+    pub(super) fn refresh(&mut self, metadata: &dyn Metadata) {
+        if self.version != Some(metadata.version()) {
+            self.forget_changed(metadata);
+            self.version = Some(metadata.version());
+        }
+        if self.hash.is_some() {
+            return;
+        }
+
+        for (name, topic) in &mut self.topics {
+            if matches!(topic.hash, TopicHash::Unknown) {
+                topic.hash = TopicHash::Known(topic_hash(name, metadata));
+            }
+        }
+        self.hash = Some(self.hash_after([], [], metadata));
+    }
+
+    fn forget_changed(&mut self, metadata: &dyn Metadata) {
+        let older = self.version.filter(|version| *version < metadata.version());
+        let Some(changed) = older.and_then(|version| metadata.changed_since(version)) else {
+            for topic in self.topics.values_mut() {
+                topic.hash = TopicHash::Unknown;
+            }
+            self.hash = None;
+            return;
+        };
+
+        for name in changed {
+            if let Some(topic) = self.topics.get_mut(&*name) {
+                topic.hash = TopicHash::Unknown;
+                self.hash = None;
+            }
+        }
+    }
+
+    /// The value of [`hash_of`] for the topics that remain if subscriptions are `removed` and `added`. It visits the
+    /// other topics only if the group gains or loses one.
+    pub(super) fn hash_after<'n>(
+        &self,
+        removed: impl IntoIterator<Item = &'n String>,
+        added: impl IntoIterator<Item = &'n String>,
+        metadata: &dyn Metadata,
+    ) -> i64 {
+        let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
+        let count_of = |name: &String| self.topics.get(name).map_or(0, |topic| topic.subscriptions);
+        for name in added {
+            *counts.entry(name).or_insert_with(|| count_of(name)) += 1;
+        }
+        for name in removed {
+            *counts.entry(name).or_insert_with(|| count_of(name)) -= 1;
+        }
+
+        let is_current = self.version == Some(metadata.version());
+        let has_same_topics = counts.iter().all(|(name, count)| (*count > 0) == self.contains(name));
+        if let Some(hash) = self.hash.filter(|_| is_current && has_same_topics) {
+            return hash;
+        }
+
+        let untouched = self.topics.keys().filter(|name| !counts.contains_key(name));
+        let touched = counts.iter().filter(|(_, count)| **count > 0).map(|(name, _)| *name);
+        let hashes = untouched.chain(touched).collect_set().into_iter().filter_map(|name| {
+            match self.topics.get(name).map(|topic| topic.hash) {
+                Some(TopicHash::Known(hash)) if is_current => hash,
+                _ => topic_hash(name, metadata),
+            }
+        });
+        combine(hashes)
+    }
 }
 
 /// Appends a string as UTF-16, followed by its length.

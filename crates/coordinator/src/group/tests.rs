@@ -5,6 +5,7 @@ mod consumers;
 mod cost;
 mod embedded;
 mod growth;
+mod large_consumers;
 mod migration;
 mod names;
 mod offsets;

@@ -1,271 +1,166 @@
 //! The server-side assignors. `uniform` balances the number of partitions per member and moves as few as it can.
 //! `range` gives each member a contiguous range of each topic's partitions.
+//!
+//! Members that subscribe to the same topics form a class. The assignors work on classes, so that their cost is the sum
+//! of the members, the partitions and the classes' topics, and not their product. They refer to members, classes and
+//! topics by index.
+
+#[cfg(test)]
+mod oracle;
+#[cfg(test)]
+mod tests;
+mod uniform;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
 
+use super::member::Member;
+use super::{Metadata, Subscriptions};
 use crate::group::membership::Partitions;
 
 /// A member as assignors see it.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Assignee {
+struct Assignee<'a> {
     /// The group instance id of a static member.
-    pub(super) instance: Option<String>,
-    /// The subscribed topics that exist.
-    pub(super) topics: BTreeSet<Uuid>,
+    instance: Option<&'a str>,
+    class: usize,
     /// The member's previous target assignment.
-    pub(super) target: Partitions,
+    target: Option<&'a Partitions>,
 }
 
-/// The members, and the partition count of each subscribed topic.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Assignees {
-    pub(super) members: BTreeMap<Arc<str>, Assignee>,
-    pub(super) partitions: BTreeMap<Uuid, i32>,
+/// A topic that exists and has subscribers.
+struct Topic {
+    id: Uuid,
+    partitions: i32,
+    /// The classes that subscribe to it.
+    classes: Vec<usize>,
+    /// The number of members in those classes.
+    subscribers: usize,
 }
 
-/// The target assignment of each member.
-pub(super) type Assignments = BTreeMap<Arc<str>, Partitions>;
+/// The input of an assignor.
+pub(super) struct Assignees<'a> {
+    /// Ascending by member id.
+    members: Vec<Assignee<'a>>,
+    /// The topics of each class, ascending.
+    classes: Vec<Vec<usize>>,
+    /// Ascending by topic id.
+    topics: Vec<Topic>,
+}
 
-/// Runs the named assignor. Unknown names use `uniform`.
-pub(super) fn assign(name: &str, all: &Assignees) -> Assignments {
-    if name == "range" { range(all) } else { uniform(all) }
+impl<'a> Assignees<'a> {
+    /// `members` must be ascending by id. `target` returns a member's previous target assignment.
+    pub(super) fn of(
+        members: &[&'a Member],
+        target: impl Fn(&Member) -> Option<&'a Partitions>,
+        subscriptions: &Subscriptions,
+        metadata: &dyn Metadata,
+    ) -> Self {
+        let mut classes = Classes::default();
+        let mut by_subscription = BTreeMap::new();
+        let mut topics = BTreeMap::new();
+
+        let mut assignees = Vec::with_capacity(members.len());
+        for member in members {
+            // Members with equal names share them, so their address saves the comparison. It decides no order.
+            let class = *by_subscription.entry((Arc::as_ptr(&member.names), &member.regex)).or_insert_with(|| {
+                let look_up = |name| *topics.entry(name).or_insert_with_key(|name: &&String| metadata.partitions(name));
+                classes.add(subscriptions.topics_of(member).filter_map(look_up))
+            });
+            assignees.push(Assignee { instance: member.instance.as_deref(), class, target: target(member) });
+        }
+        classes.with_members(assignees)
+    }
+
+    fn topics_of(&self, member: usize) -> &[usize] {
+        &self.classes[self.members[member].class]
+    }
+
+    fn subscribes(&self, member: usize, topic: usize) -> bool {
+        self.topics_of(member).binary_search(&topic).is_ok()
+    }
+}
+
+/// Numbers the different subscriptions, each a set of topic ids with their partition counts.
+#[derive(Default)]
+struct Classes(BTreeMap<BTreeSet<(Uuid, i32)>, usize>);
+
+impl Classes {
+    /// Returns the class of a subscription.
+    fn add(&mut self, topics: impl Iterator<Item = (Uuid, i32)>) -> usize {
+        let next = self.0.len();
+        *self.0.entry(topics.collect_set()).or_insert(next)
+    }
+
+    fn with_members(self, members: Vec<Assignee<'_>>) -> Assignees<'_> {
+        let mut sizes = vec![0; self.0.len()];
+        for member in &members {
+            sizes[member.class] += 1;
+        }
+
+        let all = self.0.keys().flatten().collect_set().into_iter();
+        let mut topics: Vec<_> =
+            all.map(|&(id, partitions)| Topic { id, partitions, classes: Vec::new(), subscribers: 0 }).collect();
+        let mut classes = vec![Vec::new(); self.0.len()];
+        for (subscription, class) in self.0 {
+            for (id, _) in subscription {
+                count_step();
+                let topic = topics.partition_point(|topic| topic.id < id);
+                topics[topic].classes.push(class);
+                topics[topic].subscribers += sizes[class];
+                classes[class].push(topic);
+            }
+        }
+        Assignees { members, classes, topics }
+    }
+}
+
+/// Runs the named assignor, and returns the target assignment of each member. Unknown names use `uniform`.
+pub(super) fn assign(name: &str, all: &Assignees<'_>) -> Vec<Partitions> {
+    if name == "range" { range(all) } else { uniform::assign(all) }
 }
 
 /// Assigns contiguous ranges, to static members in instance id order first, then to the others in member id order.
-fn range(all: &Assignees) -> Assignments {
-    let mut order: Vec<_> = all.members.iter().collect();
-    order.sort_indirect_by_key(|(id, member)| (member.instance.is_none(), member.instance.clone(), Arc::clone(id)));
+fn range(all: &Assignees<'_>) -> Vec<Partitions> {
+    let mut order: Vec<_> = all.members.iter().enumerate().collect();
+    order.sort_indirect_by_key(|(index, member)| (member.instance.is_none(), member.instance, *index));
 
-    let mut assignments: Assignments = all.members.keys().map(|id| (Arc::clone(id), Partitions::new())).collect_map();
-    for (topic, partitions) in &all.partitions {
-        let subscribers: Vec<_> = order.iter().filter(|(_, member)| member.topics.contains(topic)).collect();
-        let count = i32::try_from(subscribers.len()).unwrap_or(i32::MAX).max(1);
-        let quota = partitions / count;
-        let extra = partitions % count;
-
-        // The first `extra` subscribers get one partition more than the quota.
-        let mut next = 0;
-        for (at, (id, _)) in (0..).zip(subscribers) {
-            let end = next + quota + i32::from(at < extra);
-            if end > next
-                && let Some(own) = assignments.get_mut(*id)
-            {
-                own.insert(*topic, (next..end).collect_set());
+    let mut assignments = vec![Partitions::new(); all.members.len()];
+    // For each topic, the number of subscribers that have had their turn.
+    let mut served = vec![0; all.topics.len()];
+    // A class forgets the topics that have no partition left, so that its other members do not visit them.
+    let mut remaining = all.classes.clone();
+    for (index, member) in order {
+        remaining[member.class].retain(|topic| {
+            count_step();
+            let partitions = nth_range(&all.topics[*topic], served[*topic]);
+            if partitions.is_empty() {
+                return false;
             }
-            next = end;
-        }
+
+            served[*topic] += 1;
+            assignments[index].insert(all.topics[*topic].id, partitions.collect_set());
+            true
+        });
     }
     assignments
 }
 
-fn uniform(all: &Assignees) -> Assignments {
-    let mut load = Load::keeping(all);
+/// The partitions of a topic's `nth` subscriber. The first subscribers get one more if they cannot be divided evenly.
+fn nth_range(topic: &Topic, nth: i32) -> Range<i32> {
+    let subscribers = i32::try_from(topic.subscribers).unwrap_or(i32::MAX);
+    let quota = topic.partitions / subscribers;
+    let extra = topic.partitions % subscribers;
 
-    let first = all.members.values().next().map(|member| &member.topics);
-    if all.members.values().all(|member| Some(&member.topics) == first) {
-        load.trim_to_quota(all);
-    }
-
-    load.assign_remaining(all);
-    load.balance(all);
-    load.assignments
+    let start = |nth: i32| nth * quota + nth.min(extra);
+    start(nth)..start(nth + 1)
 }
 
-/// The assignment being built.
-struct Load {
-    assignments: Assignments,
-    counts: BTreeMap<Arc<str>, usize>,
-    owned: BTreeSet<(Uuid, i32)>,
-}
-
-impl Load {
-    /// Starts from the previous target assignment, keeping the partitions that are still valid.
-    fn keeping(all: &Assignees) -> Self {
-        let mut load = Self { assignments: Assignments::new(), counts: BTreeMap::new(), owned: BTreeSet::new() };
-        for (id, member) in &all.members {
-            load.assignments.insert(Arc::clone(id), Partitions::new());
-            load.counts.insert(Arc::clone(id), 0);
-            for (topic, partitions) in member.target.iter().filter(|(topic, _)| member.topics.contains(topic)) {
-                let partition_count = all.partitions.get(topic).copied().unwrap_or(0);
-                for partition in partitions.iter().filter(|partition| (0..partition_count).contains(partition)) {
-                    if !load.owned.contains(&(*topic, *partition)) {
-                        load.assign_to(id, *topic, *partition);
-                    }
-                }
-            }
-        }
-        load
-    }
-
-    fn assign_to(&mut self, member: &Arc<str>, topic: Uuid, partition: i32) {
-        self.assignments.entry(Arc::clone(member)).or_default().entry(topic).or_default().insert(partition);
-        *self.counts.entry(Arc::clone(member)).or_default() += 1;
-        self.owned.insert((topic, partition));
-    }
-
-    fn unassign(&mut self, member: &Arc<str>, topic: Uuid, partition: i32) {
-        if let Some(own) = self.assignments.get_mut(member)
-            && let Some(partitions) = own.get_mut(&topic)
-            && partitions.remove(&partition)
-        {
-            if partitions.is_empty() {
-                own.remove(&topic);
-            }
-            if let Some(count) = self.counts.get_mut(member) {
-                *count -= 1;
-            }
-            self.owned.remove(&(topic, partition));
-        }
-    }
-
-    /// Trims each member to its quota. Used when all members subscribe to the same topics.
-    fn trim_to_quota(&mut self, all: &Assignees) {
-        let topics = all.members.values().next().map(|member| member.topics.clone()).unwrap_or_default();
-        let total: usize =
-            topics.iter().filter_map(|topic| all.partitions.get(topic)).map(|count| *count as usize).sum();
-        let members = all.members.len().max(1);
-        let quota = total / members;
-        let mut extra = total % members;
-
-        for id in all.members.keys() {
-            let max_size = quota + usize::from(extra > 0);
-            extra = extra.saturating_sub(1);
-
-            let own = self.assignments.get(id).cloned().unwrap_or_default();
-            let too_many =
-                own.into_iter().flat_map(|(topic, all)| all.into_iter().map(move |one| (topic, one))).skip(max_size);
-            for (topic, partition) in too_many.collect::<Vec<_>>() {
-                self.unassign(id, topic, partition);
-            }
-        }
-    }
-
-    /// Gives each unassigned partition to the least loaded subscriber. Topics with few subscribers come first.
-    fn assign_remaining(&mut self, all: &Assignees) {
-        let subscribers_of = |topic: &Uuid| -> Vec<&Arc<str>> {
-            all.members.iter().filter(|(_, member)| member.topics.contains(topic)).map(|(id, _)| id).collect()
-        };
-        let mut topics: Vec<_> =
-            all.partitions.iter().map(|(topic, count)| (subscribers_of(topic), topic, count)).collect();
-        topics.sort_indirect_by_key(|(subscribers, topic, _)| (subscribers.len(), **topic));
-
-        for (subscribers, topic, count) in topics {
-            let unassigned: Vec<_> =
-                (0..*count).filter(|partition| !self.owned.contains(&(*topic, *partition))).collect();
-            for partition in unassigned {
-                let fewest = subscribers.iter().min_by_key(|id| (self.counts.get(**id).copied(), Arc::clone(id)));
-                if let Some(member) = fewest {
-                    self.assign_to(member, *topic, partition);
-                }
-            }
-        }
-    }
-
-    /// Moves partitions until no member has at least two more than another subscriber of one of its assigned topics.
-    fn balance(&mut self, all: &Assignees) {
-        while let Some((from, to, topic, partition)) = self.next_move(all) {
-            self.unassign(&from, topic, partition);
-            self.assign_to(&to, topic, partition);
-        }
-    }
-
-    /// Finds a partition to move, trying the most loaded member first. Returns its owner, its new owner, and the
-    /// topic and index.
-    fn next_move(&self, all: &Assignees) -> Option<(Arc<str>, Arc<str>, Uuid, i32)> {
-        let mut by_count: Vec<_> = self.counts.iter().collect();
-        by_count.sort_indirect_by_key(|(_, count)| std::cmp::Reverse(**count));
-
-        for (from, count) in by_count {
-            for (topic, partitions) in self.assignments.get(from)? {
-                let subscribers = all.members.iter().filter(|(_, member)| member.topics.contains(topic));
-                let to = subscribers.map(|(id, _)| id).min_by_key(|id| self.counts.get(*id).copied());
-                if let (Some(to), Some(partition)) = (to, partitions.last())
-                    && self.counts.get(to).is_some_and(|other| other + 1 < *count)
-                {
-                    return Some((Arc::clone(from), Arc::clone(to), *topic, *partition));
-                }
-            }
-        }
-        None
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn topic(n: u8) -> Uuid {
-        Uuid::from_bytes([n; 16])
-    }
-
-    fn all(topics: &[(u8, i32)], members: &[(&str, &[u8])]) -> Assignees {
-        let assignee =
-            |read: &[u8]| Assignee { topics: read.iter().map(|n| topic(*n)).collect(), ..Assignee::default() };
-        Assignees {
-            members: members.iter().map(|(id, read)| (Arc::from(*id), assignee(read))).collect(),
-            partitions: topics.iter().map(|(n, count)| (topic(*n), *count)).collect(),
-        }
-    }
-
-    fn shown(assignments: &Assignments) -> Vec<String> {
-        let of = |own: &Partitions| {
-            own.iter().map(|(topic, all)| format!("{}:{all:?}", topic.as_bytes()[0])).collect::<Vec<_>>()
-        };
-        assignments.iter().map(|(id, own)| format!("{id} {}", of(own).join(" "))).collect()
-    }
-
-    #[test]
-    fn range_assigns_contiguous_partitions_and_extra_ones_to_the_first_members() {
-        let mut group = all(&[(1, 5), (2, 1)], &[("a", &[1, 2]), ("b", &[1]), ("c", &[1, 2])]);
-        assert_eq!(shown(&assign("range", &group)), ["a 1:{0, 1} 2:{0}", "b 1:{2, 3}", "c 1:{4}"]);
-        if let Some(member) = group.members.get_mut("c") {
-            member.instance = Some("z".to_owned());
-        }
-        assert_eq!(shown(&assign("range", &group)), ["a 1:{2, 3}", "b 1:{4}", "c 1:{0, 1} 2:{0}"]);
-    }
-
-    #[test]
-    fn uniform_is_even_and_moves_no_more_than_it_must() {
-        let mut group = all(&[(1, 7)], &[("a", &[1])]);
-        let mut before = assign("uniform", &group);
-        assert_eq!(shown(&before), ["a 1:{0, 1, 2, 3, 4, 5, 6}"]);
-        for (joins, max_moved) in [("b", 3), ("c", 2), ("d", 1)] {
-            let member = group.members["a"].clone();
-            group.members.insert(Arc::from(joins), member);
-            for (id, target) in &before {
-                group.members.get_mut(id).unwrap().target = target.clone();
-            }
-            group.members.get_mut(joins).unwrap().target = Partitions::new();
-            let after = assign("uniform", &group);
-            let counts: Vec<_> = after.values().map(|own| own.values().map(BTreeSet::len).sum::<usize>()).collect();
-            assert_eq!(counts.iter().sum::<usize>(), 7);
-            assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{counts:?}");
-            let kept = |id: &Arc<str>| {
-                after[id].get(&topic(1)).map_or(0, |own| own.intersection(&before[id][&topic(1)]).count())
-            };
-            let moved = 7 - before.keys().map(kept).sum::<usize>();
-            assert!(moved <= max_moved, "{moved} when {joins} joins");
-            before = after;
-        }
-    }
-
-    #[test]
-    fn uniform_balances_members_with_different_topics() {
-        let group = all(&[(1, 4), (2, 2)], &[("a", &[1]), ("b", &[1, 2]), ("c", &[2])]);
-        let after = assign("uniform", &group);
-        let counts: Vec<_> = after.values().map(|own| own.values().map(BTreeSet::len).sum::<usize>()).collect();
-        assert_eq!(counts.iter().sum::<usize>(), 6);
-        assert!(counts.iter().all(|count| *count == 2), "{}", shown(&after).join(", "));
-    }
-
-    #[test]
-    fn topics_without_subscribers_are_not_assigned() {
-        let group = all(&[(1, 2)], &[("a", &[]), ("b", &[])]);
-        assert_eq!(shown(&assign("uniform", &group)), ["a ", "b "]);
-        assert!(assign("uniform", &Assignees::default()).is_empty());
-    }
+/// Marks an iteration of an inner loop, for the test of how the work grows.
+fn count_step() {
+    #[cfg(test)]
+    tests::STEPS.set(tests::STEPS.get() + 1);
 }

@@ -2,6 +2,7 @@
 //! usual, but the coordinator assigns. A member's generation is its member epoch. Each reconciliation step takes
 //! another JoinGroup.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_protocol::ErrorCode;
@@ -50,6 +51,7 @@ impl Groups {
     ) -> Result<(), (Arc<str>, ErrorCode)> {
         let request = &join.request;
         let rejected = |error| (Arc::from(""), error);
+        self.refresh_consumer_group(&request.group_id, &*cx.settings().metadata);
         let (id, group) =
             self.groups.get_key_value::<ConsumerGroup>(&request.group_id).expect("the caller has checked");
 
@@ -190,21 +192,23 @@ impl Groups {
 
     /// Handles LeaveGroup in a consumer group, for members of either protocol.
     pub(in crate::group) fn handle_classic_leave(
-        &self,
+        &mut self,
         ticket: Ticket,
         request: &LeaveGroupRequest<'_>,
         cx: &mut GroupCx<'_, '_>,
     ) {
+        self.refresh_consumer_group(&request.group_id, &*cx.settings().metadata);
         let Some((id, group)) = self.groups.get_key_value::<ConsumerGroup>(&request.group_id) else { return };
 
-        let mut gone: Vec<Arc<str>> = Vec::new();
+        let mut gone = Vec::new();
+        let mut gone_ids = BTreeSet::new();
         let mut left = Vec::with_capacity(request.members.len());
         for member in &request.members {
             let error = match group.leaving(member) {
                 Ok(known) => {
-                    if !gone.contains(known) {
-                        events::member_left(id, known);
-                        gone.push(Arc::clone(known));
+                    if gone_ids.insert(&known.id) {
+                        events::member_left(id, &known.id);
+                        gone.push(known);
                     }
                     ErrorCode::NONE
                 }
@@ -240,7 +244,7 @@ fn updated_member(before: &Member, join: &Join<'_>, subscription: &Subscription,
         after.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
 
-    after.names = subscription.topics.clone();
+    after.names = Arc::new(subscription.topics.clone());
     after.regex = String::new();
 
     join.client_id.clone_into(&mut after.client_id);
@@ -274,8 +278,7 @@ impl ConsumerGroup {
             return Err(ErrorCode::GROUP_MAX_SIZE_REACHED);
         }
 
-        let classic = || self.members.values().filter_map(|member| member.classic.as_ref());
-        let supported_by_all = |name: &str| classic().all(|other| other.protocols.metadata(name).is_some());
+        let supported_by_all = |name: &str| self.subscriptions.is_supported_by_all(name);
         let supported = protocol_type == CONSUMER && protocols.names().any(supported_by_all);
         if supported { Ok(()) } else { Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL) }
     }
@@ -296,15 +299,14 @@ impl ConsumerGroup {
     }
 
     /// Resolves a LeaveGroup entry. An admin client identifies a static member by instance id alone.
-    fn leaving(&self, named: &MemberIdentity<'_>) -> Result<&Arc<str>, ErrorCode> {
+    fn leaving(&self, named: &MemberIdentity<'_>) -> Result<&Member, ErrorCode> {
         let instance = named.group_instance_id.as_deref();
-        let member = match instance {
+        match instance {
             Some(instance) if named.member_id.is_empty() => {
-                self.static_member(instance).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?
+                self.static_member(instance).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)
             }
-            _ => self.identified(identity(&named.member_id, instance))?,
-        };
-        Ok(&member.id)
+            _ => self.identified(identity(&named.member_id, instance)),
+        }
     }
 
     /// Whether rejoining would advance the member's reconciliation.
@@ -323,7 +325,7 @@ impl ConsumerGroup {
     fn waits_for_assignment(&self, id: &str, cx: &GroupCx<'_, '_>) -> bool {
         let metadata = &*cx.settings().metadata;
         let is_due = self.epochs.is_assignment_due::<ConsumerGroup>(id, self.epochs.group, metadata, cx.now().wall_ms);
-        is_due && self.members.values().all(|member| member.classic.is_some())
+        is_due && self.subscriptions.classic_members() == self.members.len()
     }
 
     /// Whether other members still own partitions of this member's target assignment.

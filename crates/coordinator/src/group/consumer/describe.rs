@@ -8,7 +8,7 @@ use milena_protocol::messages::consumer_group_describe_response::{
 };
 
 use super::member::Member;
-use super::{ConsumerGroup, Metadata};
+use super::{Change, ConsumerGroup, Metadata};
 
 /// Member types: classic protocol and consumer protocol.
 const CLASSIC_MEMBER: i8 = 0;
@@ -16,17 +16,12 @@ const CONSUMER_MEMBER: i8 = 1;
 
 impl ConsumerGroup {
     pub(in crate::group) fn describe(&self, id: &str, metadata: &dyn Metadata) -> DescribedGroup<'static> {
-        let assignor = match Self::assignor(self.members.values()) {
-            Some(preferred) => preferred.to_owned(),
-            None => metadata.assignors().into_iter().next().unwrap_or_default(),
-        };
-
         DescribedGroup {
             group_id: id.to_owned().into(),
             group_state: self.state().into(),
             group_epoch: self.epochs.group,
             assignment_epoch: self.epochs.target,
-            assignor_name: assignor.into(),
+            assignor_name: self.assignor(Change::default(), metadata).into(),
             members: self.members.values().map(|member| self.described(member, metadata)).collect(),
             ..Default::default()
         }

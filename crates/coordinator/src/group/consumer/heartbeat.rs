@@ -16,7 +16,7 @@ use milena_protocol::{ErrorCode, Str};
 use super::member::{Member, Owned};
 use super::migrate::{Downgraded, write};
 use super::step::Step;
-use super::{ConsumerGroup, GroupWriter, member_id};
+use super::{ConsumerGroup, GroupWriter, Metadata, member_id};
 use crate::engine::Ticket;
 use crate::group::api::{ConsumerHeartbeat, Reply};
 use crate::group::classic::ClassicGroup;
@@ -57,6 +57,13 @@ impl Groups {
         }
 
         let request = &heartbeat.request;
+        if let Some((id, member)) = self.unchanged_member(heartbeat, &*cx.settings().metadata, cx.now().wall_ms) {
+            ConsumerGroup::start_session(id, &member.id, cx);
+            let response = response(id, member, is_full_request(request), &*cx.settings().metadata);
+            return cx.reply_when_committed(ticket, Reply::ConsumerHeartbeat(response));
+        }
+
+        self.refresh_consumer_group(&request.group_id, &*cx.settings().metadata);
         let mut records = cx.records();
         let outcome = match request.member_epoch {
             LEAVE | LEAVE_TEMPORARILY => self.handle_consumer_leave(request, &mut records, cx),
@@ -83,7 +90,7 @@ impl Groups {
             Ok(()) => {
                 cx.reply(pending.ticket, Reply::ConsumerHeartbeat(pending.response));
                 if let Some((group, caller)) = pending.resolve {
-                    self.resolve(&group, &caller, cx);
+                    self.start_resolution(&group, caller, cx);
                 }
             }
             Err(error) => cx.reply(pending.ticket, Reply::ConsumerHeartbeat(rejected(error.into()))),
@@ -136,9 +143,6 @@ impl Groups {
         let member_id = member_id(&request.member_id, cx);
         let metadata = Arc::clone(&cx.settings().metadata);
         let now_ms = cx.now().wall_ms;
-        if let Some(group) = self.groups.get_mut::<ConsumerGroup>(&id) {
-            group.skip_unrelated_changes(&*metadata);
-        }
         let group = self.groups.get::<ConsumerGroup>(&id).unwrap_or(&new);
 
         // Update the member, bump the group epoch if necessary, and move the member one step towards its target.
@@ -168,14 +172,22 @@ impl Groups {
         }
 
         let sends_assignment = is_full_request(request) || after.assigned != before.assigned;
-        let response = ConsumerGroupHeartbeatResponse {
-            member_id: Some(after.id.to_string().into()),
-            member_epoch: after.epoch,
-            heartbeat_interval_ms: ConsumerGroup::heartbeat_interval_ms(&id, &*metadata),
-            assignment: sends_assignment.then(|| assignment(&after.assigned)),
-            ..Default::default()
-        };
-        Ok(Outcome { response, resolve, downgraded: None })
+        Ok(Outcome { response: response(&id, &after, sends_assignment, &*metadata), resolve, downgraded: None })
+    }
+}
+
+fn response(
+    group: &str,
+    member: &Member,
+    sends_assignment: bool,
+    metadata: &dyn Metadata,
+) -> ConsumerGroupHeartbeatResponse<'static> {
+    ConsumerGroupHeartbeatResponse {
+        member_id: Some(member.id.to_string().into()),
+        member_epoch: member.epoch,
+        heartbeat_interval_ms: ConsumerGroup::heartbeat_interval_ms(group, metadata),
+        assignment: sends_assignment.then(|| assignment(&member.assigned)),
+        ..Default::default()
     }
 }
 
@@ -189,13 +201,14 @@ pub(super) struct Outcome {
 }
 
 /// Returns the member updated from its heartbeat. A null field, or a timeout of -1, keeps the previous value.
+/// `steady::is_up_to_date` compares the same fields.
 fn updated_member(before: &Member, heartbeat: &ConsumerHeartbeat<'_>) -> Member {
     let request = &heartbeat.request;
     let mut after = before.clone();
     let text = |text: &Option<Str<'_>>| text.as_deref().map(str::to_owned);
 
     if let Some(names) = &request.subscribed_topic_names {
-        after.names = names.iter().map(ToString::to_string).collect_set();
+        after.names = Arc::new(names.iter().map(ToString::to_string).collect_set());
     }
     if let Some(regex) = text(&request.subscribed_topic_regex) {
         after.regex = regex;
@@ -216,7 +229,7 @@ fn updated_member(before: &Member, heartbeat: &ConsumerHeartbeat<'_>) -> Member 
 }
 
 /// Whether this is a full heartbeat, which carries all member state and always gets the assignment in its response.
-fn is_full_request(request: &ConsumerGroupHeartbeatRequest<'_>) -> bool {
+pub(super) fn is_full_request(request: &ConsumerGroupHeartbeatRequest<'_>) -> bool {
     let subscribes = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
     request.member_epoch == JOIN
         || (request.rebalance_timeout_ms != -1 && subscribes && request.topic_partitions.is_some())

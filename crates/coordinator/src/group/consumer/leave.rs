@@ -7,7 +7,7 @@ use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHear
 use super::heartbeat::{Outcome, check_static_member};
 use super::member::{Member, Owned};
 use super::migrate::{Downgraded, write};
-use super::{ConsumerGroup, GroupWriter};
+use super::{Change, ConsumerGroup, GroupWriter};
 use crate::group::events::{self, Timeout};
 use crate::group::membership::{LEAVE_TEMPORARILY, MemberState, cancel_timers, unknown_member};
 use crate::group::{After, GroupCx, GroupError, Groups};
@@ -36,7 +36,7 @@ impl Groups {
             None
         } else {
             events::member_left(id, &member.id);
-            group.drop_members(id, &[Arc::clone(&member.id)], "left", records, cx)
+            group.drop_members(id, &[member], "left", records, cx)
         };
 
         let response = ConsumerGroupHeartbeatResponse {
@@ -69,7 +69,7 @@ impl ConsumerGroup {
 
         events::member_expired(id, member, timeout);
         let mut records = cx.records();
-        let downgraded = self.drop_members(id, &[Arc::clone(member)], "expired", &mut records, cx);
+        let downgraded = self.drop_members(id, &[known], "expired", &mut records, cx);
         write(records, downgraded, After::Nothing, cx);
     }
 
@@ -78,7 +78,7 @@ impl ConsumerGroup {
     pub(super) fn drop_members(
         &self,
         id: &Arc<str>,
-        gone: &[Arc<str>],
+        gone: &[&Member],
         reason: &str,
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
@@ -91,18 +91,20 @@ impl ConsumerGroup {
         }
 
         for member in gone {
-            writer.remove_member(member);
-            cancel_timers(id, member, cx);
+            writer.remove_member(&member.id);
+            cancel_timers(id, &member.id, cx);
         }
-        let used = |regex: &str| self.members_with(None, gone).any(|member| member.regex == regex);
-        for regex in self.regexes.keys().filter(|regex| !used(regex)) {
+
+        let change = Change { removed: gone, added: None };
+        let (unused, _) = self.subscriptions.expression_changes(change);
+        let is_used = |regex: &String| self.subscriptions.has_expression(regex) && !unused.contains(regex);
+        for regex in self.subscriptions.resolved().keys().filter(|regex| !is_used(regex)) {
             writer.remove_regex(regex);
         }
 
         let epoch = self.epochs.group + 1;
-        let hash = self.hash_of(self.members_with(None, gone), &*cx.settings().metadata);
-        writer.epoch(epoch, hash);
-        events::rebalance_started::<ConsumerGroup>(id, epoch, format_args!("member {} {reason}", gone[0]));
+        writer.epoch(epoch, self.subscriptions.hash(change, &*cx.settings().metadata));
+        events::rebalance_started::<ConsumerGroup>(id, epoch, format_args!("member {} {reason}", gone[0].id));
 
         // An empty group has nothing to assign. The timestamp 0 exempts its next member from the assignment interval.
         if self.members.len() == gone.len() {

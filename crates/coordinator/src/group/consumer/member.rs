@@ -12,6 +12,9 @@ use crate::group::membership::{MemberState, Partitions};
 /// Partitions, each with the member epoch in which it was assigned.
 pub(in crate::group) type Owned = BTreeMap<Uuid, BTreeMap<i32, i32>>;
 
+/// Topic names. They are shared, so that a copy of a member costs only its partitions.
+pub(super) type Names = Arc<BTreeSet<String>>;
+
 /// Additional state of a classic-protocol member.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in crate::group) struct ClassicSide {
@@ -28,7 +31,7 @@ pub(in crate::group) struct Member {
     pub(in crate::group) client_id: String,
     pub(in crate::group) client_host: String,
     /// Subscribed topic names, whether the topics exist or not.
-    pub(super) names: BTreeSet<String>,
+    pub(super) names: Names,
     /// The subscribed regular expression, or empty.
     pub(super) regex: String,
     pub(in crate::group) rebalance_timeout_ms: i32,
@@ -49,7 +52,7 @@ pub(super) struct Target<'t> {
     pub(super) epoch: i32,
     /// The member's target assignment.
     pub(super) partitions: &'t Partitions,
-    /// The subscribed topics that exist.
+    /// The topics of the member's current and target assignments that exist and that it subscribes to.
     pub(super) topics: &'t BTreeSet<Uuid>,
     /// Whether this request changed the subscription.
     pub(super) subscription_changed: bool,
@@ -65,6 +68,11 @@ impl Member {
         Self { id, rebalance_timeout_ms: -1, ..Self::default() }
     }
 
+    /// The subscribed regular expression, if there is one.
+    pub(super) fn expression(&self) -> Option<&String> {
+        Some(&self.regex).filter(|regex| !regex.is_empty())
+    }
+
     /// Whether every partition in `owned` is assigned to the member. False if `owned` is `None`.
     pub(super) fn has_all(&self, owned: Option<&[TopicPartitions<'_>]>) -> bool {
         owned.is_some_and(|owned| {
@@ -76,13 +84,23 @@ impl Member {
         })
     }
 
+    /// Whether the member has no step to take towards the target of `epoch`: it is there, or it is still revoking.
+    pub(super) fn is_at_rest(&self, epoch: i32, owned: Option<&[TopicPartitions<'_>]>) -> bool {
+        match self.state {
+            MemberState::Stable => self.epoch == epoch,
+            MemberState::Unrevoked => still_owns(&self.revoking, owned),
+            MemberState::Unreleased | MemberState::Unknown => false,
+        }
+    }
+
     /// Returns the member after one reconciliation step towards its target.
     pub(super) fn reconciled(&self, to: &Target<'_>) -> Self {
-        match self.state {
-            MemberState::Stable if self.epoch == to.epoch => self.revoke_unsubscribed(to),
-            MemberState::Unrevoked if still_owns(&self.revoking, to.owned) => self.revoke_unsubscribed(to),
-            MemberState::Stable | MemberState::Unreleased | MemberState::Unrevoked => self.step(self.epoch, to),
-            MemberState::Unknown => self.step(to.epoch, to),
+        if self.is_at_rest(to.epoch, to.owned) {
+            self.revoke_unsubscribed(to)
+        } else if self.state == MemberState::Unknown {
+            self.step(to.epoch, to)
+        } else {
+            self.step(self.epoch, to)
         }
     }
 

@@ -12,7 +12,7 @@ use milena_protocol::ErrorCode;
 
 use super::embedded::{Assigned, Subscription, assignment, read_assignment};
 use super::member::{ClassicSide, Member};
-use super::{ConsumerGroup, GroupWriter, Metadata};
+use super::{Change, ConsumerGroup, GroupWriter, Metadata};
 use crate::group::api::GroupSettings;
 use crate::group::classic::{self, CONSUMER, ClassicGroup, Protocols, State};
 use crate::group::expire::group_key;
@@ -122,11 +122,8 @@ impl ConsumerGroup {
         let mut subscriptions = Vec::new();
         for member in classic.members() {
             let (upgraded, subscription) = of_classic_member(member, classic, &*settings.metadata)?;
-            if let Some(instance) = &upgraded.instance {
-                group.static_members.insert(instance.clone(), Arc::clone(&upgraded.id));
-            }
             let id = Arc::clone(&upgraded.id);
-            group.members.insert(Arc::clone(&id), upgraded);
+            group.insert(upgraded);
             group.claim(&id);
             subscriptions.push((id, subscription));
         }
@@ -139,7 +136,8 @@ impl ConsumerGroup {
             let target = member.assigned.iter().map(|(topic, own)| (*topic, own.keys().copied().collect_set()));
             group.targets.insert(Arc::clone(&member.id), target.collect_map());
         }
-        group.epochs.metadata_hash = group.hash_of(group.members.values(), &*settings.metadata);
+        group.subscriptions.refresh(&*settings.metadata);
+        group.epochs.metadata_hash = group.subscriptions.hash(Change::default(), &*settings.metadata);
         Ok(group)
     }
 
@@ -163,18 +161,18 @@ impl ConsumerGroup {
     }
 
     /// Whether removing these members downgrades the group.
-    pub(super) fn may_downgrade_without(&self, gone: &[Arc<str>], settings: &GroupSettings) -> bool {
-        let mut stay = self.members_with(None, gone).peekable();
-        stay.peek().is_some()
-            && stay.all(|member| member.classic.is_some())
-            && self.may_downgrade_to(self.members.len() - gone.len(), settings)
+    pub(super) fn may_downgrade_without(&self, gone: &[&Member], settings: &GroupSettings) -> bool {
+        let staying = self.members.len() - gone.len();
+        let classic_gone = gone.iter().filter(|member| member.classic.is_some()).count();
+        staying > 0
+            && staying == self.subscriptions.classic_members() - classic_gone
+            && self.may_downgrade_to(staying, settings)
     }
 
     /// Whether replacing this member with a classic-protocol member downgrades the group.
     pub(super) fn may_downgrade_replacing(&self, replaced: &Member, settings: &GroupSettings) -> bool {
-        let mut others = self.members.values().filter(|member| member.id != replaced.id);
         replaced.classic.is_none()
-            && others.all(|member| member.classic.is_some())
+            && self.subscriptions.classic_members() + 1 == self.members.len()
             && self.may_downgrade_to(self.members.len(), settings)
     }
 
@@ -186,12 +184,12 @@ impl ConsumerGroup {
     pub(super) fn downgrade_without(
         &self,
         id: &Arc<str>,
-        gone: &[Arc<str>],
+        gone: &[&Member],
         writer: &mut GroupWriter<'_>,
         cx: &GroupCx<'_, '_>,
     ) -> Downgraded {
         writer.remove_group(self, self.members.keys().map(|id| &**id));
-        self.downgrade(id, self.members_with(None, gone).collect(), true, writer, cx)
+        self.downgrade(id, self.members_after(Change { removed: gone, added: None }).collect(), true, writer, cx)
     }
 
     /// Writes the downgrade in which `joining` replaces the static member with its instance id. Members keep their
@@ -283,7 +281,7 @@ fn of_classic_member(
         rack: subscription.rack.clone(),
         client_id: member.client_id.clone(),
         client_host: member.client_host.clone(),
-        names: subscription.topics.clone(),
+        names: Arc::new(subscription.topics.clone()),
         rebalance_timeout_ms: member.rebalance_timeout_ms,
         classic: Some(ClassicSide {
             session_timeout_ms: member.session_timeout_ms,

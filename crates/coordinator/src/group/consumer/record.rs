@@ -98,7 +98,7 @@ impl GroupWriter<'_> {
 
         // Kafka before 4.1 stored the topic metadata in a separate record.
         self.remove(PARTITION_METADATA);
-        for regex in group.regexes.keys() {
+        for regex in group.subscriptions.resolved().keys() {
             self.remove_regex(regex);
         }
         self.remove(GROUP);
@@ -180,15 +180,13 @@ impl Protocol for ConsumerGroup {
             CURRENT => self.replay_current(id, &value(record)?.unwrap_or_default()),
             REGEX => {
                 let regex = decode::<ConsumerGroupRegularExpressionKey<'_>>(record.key, 0)?.regular_expression;
-                match value(record)? {
-                    Some(ConsumerGroupRegularExpressionValue { topics, version, timestamp }) => {
-                        let topics = topics.into_iter().map(String::from).collect_set();
-                        self.regexes.insert(regex.into(), Resolved { topics, version, timestamp });
-                    }
-                    None => {
-                        self.regexes.remove(&*regex);
-                    }
-                }
+                let resolved =
+                    value(record)?.map(|ConsumerGroupRegularExpressionValue { topics, version, timestamp }| Resolved {
+                        topics: topics.into_iter().map(String::from).collect_set(),
+                        version,
+                        timestamp,
+                    });
+                self.subscriptions.set_resolved(&regex, resolved);
             }
             _ => {}
         }
@@ -199,23 +197,19 @@ impl Protocol for ConsumerGroup {
 impl ConsumerGroup {
     fn replay_member(&mut self, id: &str, value: &ConsumerGroupMemberMetadataValue<'_>) {
         let text = |text: &Option<Str<'_>>| text.as_deref().map(str::to_owned);
-        let instance = text(&value.instance_id);
-
-        let id = Arc::clone(&self.member_or_new(id).id);
-        if let Some(instance) = &instance {
-            self.static_members.insert(instance.clone(), id.clone());
-        }
-
-        let member = self.member_or_new(&id);
-        member.instance = instance;
-        member.rack = text(&value.rack_id);
-        member.assignor = text(&value.server_assignor);
-        member.names = value.subscribed_topic_names.iter().map(ToString::to_string).collect_set();
-        member.regex = text(&value.subscribed_topic_regex).unwrap_or_default();
-        member.client_id = value.client_id.to_string();
-        member.client_host = value.client_host.to_string();
-        member.rebalance_timeout_ms = value.rebalance_timeout_ms;
-        member.classic = value.classic_member_metadata.as_ref().map(classic_side);
+        let known = self.members.get(id).cloned().unwrap_or_else(|| Member::new(id.into()));
+        self.insert(Member {
+            instance: text(&value.instance_id),
+            rack: text(&value.rack_id),
+            assignor: text(&value.server_assignor),
+            names: Arc::new(value.subscribed_topic_names.iter().map(ToString::to_string).collect_set()),
+            regex: text(&value.subscribed_topic_regex).unwrap_or_default(),
+            client_id: value.client_id.to_string(),
+            client_host: value.client_host.to_string(),
+            rebalance_timeout_ms: value.rebalance_timeout_ms,
+            classic: value.classic_member_metadata.as_ref().map(classic_side),
+            ..known
+        });
     }
 
     fn replay_current(&mut self, id: &str, value: &ConsumerGroupCurrentMemberAssignmentValue<'_>) {
@@ -233,8 +227,10 @@ impl ConsumerGroup {
 
     fn forget(&mut self, id: &str) {
         self.release(id);
-        if let Some(member) = self.members.remove(id)
-            && let Some(instance) = &member.instance
+        let Some(member) = self.members.remove(id) else { return };
+
+        self.subscriptions.remove(&member);
+        if let Some(instance) = &member.instance
             && self.static_members.get(instance) == Some(&member.id)
         {
             self.static_members.remove(instance);

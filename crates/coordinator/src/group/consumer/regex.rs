@@ -1,17 +1,28 @@
 //! Regex subscriptions. The coordinator resolves each expression to topic names and stores the result in a record.
+//!
+//! A heartbeat starts a [`Resolution`], which matches a bounded number of names in each turn, so that the partition's
+//! other groups never wait long. After a change of topics it first matches only the changed names, and ends there
+//! unless one of them matches.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use milena_acl::Caller;
 use milena_ordered::CollectOrdered;
 
-use super::member::Member;
-use super::{ConsumerGroup, GroupWriter, Metadata, Resolved};
-use crate::expression::whole_match;
-use crate::group::{After, GroupCx, Groups, events};
+use super::{Change, ConsumerGroup, GroupWriter, Metadata, Resolved, Subscriptions};
+use crate::expression::{Expression, whole_match};
+use crate::group::{After, GroupCx, Groups, Timer, events};
 
 /// Minimum interval between resolutions, ms.
 const MIN_INTERVAL_MS: i64 = 10_000;
+/// The [steps](Expression::steps) of one turn, which take a few milliseconds at most. A turn matches at least one name.
+const TURN_STEPS: usize = 1 << 19;
+/// The steps that compiling counts as, for each byte of an expression and for each of its states.
+const COMPILE_STEPS: usize = 32;
+/// The pause between turns, ms. Without one the next turn would be due together with this one.
+const PAUSE_MS: i64 = 1;
 
 /// Validates an expression.
 ///
@@ -23,72 +34,134 @@ pub(super) fn check(expression: &str) -> Result<(), String> {
         .map_err(|error| format!("SubscribedTopicRegex `{expression}` is not a valid regular expression: {error}."))
 }
 
-/// Whether the group's expressions need resolving after a heartbeat of `member`, because the expressions or the cluster
-/// metadata have changed, or the ACLs may have.
-pub(super) fn is_due(
-    group: &ConsumerGroup,
-    member: &Member,
-    gone: &[Arc<str>],
-    metadata: &dyn Metadata,
-    now_ms: i64,
-) -> bool {
-    // All expressions are resolved together, so any of them has the time of the last resolution.
-    let last = group.regexes.values().next();
-    // The minimum interval does not apply if the clock was set back.
-    if last.is_some_and(|last| (last.timestamp..=last.timestamp.saturating_add(MIN_INTERVAL_MS)).contains(&now_ms)) {
-        return false;
-    }
-
-    let expressions = group.members_with(Some(member), gone).map(|member| &member.regex);
-    let expressions = expressions.filter(|expression| !expression.is_empty()).collect_set();
-    if expressions.is_empty() {
-        return false;
-    }
-    if expressions.len() != group.regexes.len() {
-        return true;
-    }
-
-    let Some(last) = last else { return true };
-    let refresh_interval_ms = metadata.regex_refresh_interval_ms();
-    let has_expired = refresh_interval_ms.is_some_and(|ms| now_ms.saturating_sub(last.timestamp) > ms);
-    has_expired || group.regexes.values().any(|resolved| resolved.version < metadata.version())
+/// The progress of matching a group's expressions, one after the other.
+#[derive(Debug)]
+pub(super) struct Resolution {
+    /// The client whose permissions apply.
+    caller: Caller,
+    /// The metadata version at the start. Later turns may see newer topics, whose names the next resolution checks.
+    version: i64,
+    /// If set, only these names are matched, to find out whether the stored topics are still valid.
+    changed: Option<BTreeSet<Arc<str>>>,
+    /// The matching topics of each expression that was begun.
+    found: BTreeMap<String, BTreeSet<String>>,
+    /// The last name that the last expression of `found` has examined, unless it has examined all.
+    last_name: Option<Arc<str>>,
 }
 
-impl Groups {
-    /// Resolves all expressions of a group, and bumps the group epoch if the matching topics changed.
-    pub(super) fn resolve(&mut self, id: &Arc<str>, caller: &Caller, cx: &mut GroupCx<'_, '_>) {
-        let Some(group) = self.groups.get::<ConsumerGroup>(id) else { return };
-        let metadata = Arc::clone(&cx.settings().metadata);
-        let names = metadata.names();
+impl Resolution {
+    /// Takes a turn, and returns whether the resolution is complete.
+    fn advance(&mut self, subscriptions: &Subscriptions, metadata: &dyn Metadata) -> bool {
+        let mut steps = TURN_STEPS;
+        while steps > 0 {
+            if self.last_name.is_none() {
+                let last = self.found.last_key_value().map_or("", |(expression, _)| expression);
+                let Some(next) = subscriptions.expressions_after(last).next() else { return true };
+                self.found.insert(next.clone(), BTreeSet::new());
+            }
+
+            let has_matched = self.match_names(&mut steps, metadata);
+            if has_matched && self.changed.is_some() {
+                // The stored topics may be outdated, so start again with all names.
+                self.changed = None;
+                self.found.clear();
+                self.last_name = None;
+            }
+        }
+        false
+    }
+
+    /// Continues with the last expression of `found` until the names or the steps run out. Returns whether a name matched.
+    fn match_names(&mut self, steps: &mut usize, metadata: &dyn Metadata) -> bool {
+        let (text, topics) = self.found.iter_mut().next_back().expect("the caller has begun an expression");
+        let after = self.last_name.take().unwrap_or_default();
+
+        // Expressions are validated on arrival, but one stored by another release may not compile. It matches nothing.
+        let Ok(expression) = Expression::new(text) else { return false };
+        *steps = steps.saturating_sub(COMPILE_STEPS * (text.len() + expression.steps("")));
+
+        let names = match &self.changed {
+            Some(changed) => Box::new(changed.range::<str, _>((Bound::Excluded(&*after), Bound::Unbounded)).cloned()),
+            None => metadata.names_after(&after),
+        };
+        let mut has_matched = false;
+        for name in names {
+            if expression.matches(&name) {
+                has_matched = true;
+                if self.caller.may_describe_topic(&name) {
+                    topics.insert(name.to_string());
+                }
+            }
+
+            *steps = steps.saturating_sub(expression.steps(&name));
+            if *steps == 0 {
+                self.last_name = Some(name);
+                break;
+            }
+        }
+        has_matched
+    }
+}
+
+impl ConsumerGroup {
+    /// Whether a resolution must start after a change of the members, because the expressions or the cluster metadata
+    /// have changed, or the ACLs may have.
+    pub(super) fn is_resolution_due(&self, change: Change<'_>, metadata: &dyn Metadata, now_ms: i64) -> bool {
+        let expressions = self.subscriptions.expression_count(change);
+        if expressions == 0 || self.resolution.is_some() {
+            return false;
+        }
+        let Some(last) = self.last_resolved() else { return true };
+
+        // The minimum interval does not apply if the clock was set back.
+        if (last.timestamp..=last.timestamp.saturating_add(MIN_INTERVAL_MS)).contains(&now_ms) {
+            return false;
+        }
+        expressions != self.subscriptions.resolved().len()
+            || last.has_expired(metadata, now_ms)
+            || last.version < metadata.version()
+    }
+
+    /// All expressions are resolved together, so any of them has the time and the version of the last resolution.
+    fn last_resolved(&self) -> Option<&Resolved> {
+        self.subscriptions.resolved().values().next()
+    }
+
+    /// The topics that have changed since the last resolution. `None` if matching these is not enough.
+    fn changed_topics(&self, metadata: &dyn Metadata, now_ms: i64) -> Option<BTreeSet<Arc<str>>> {
+        let last = self.last_resolved().filter(|last| !last.has_expired(metadata, now_ms))?;
+        if !self.subscriptions.expressions_after("").eq(self.subscriptions.resolved().keys()) {
+            return None;
+        }
+        Some(metadata.changed_since(last.version)?.into_iter().collect_set())
+    }
+
+    /// Writes the result of matching all names, and bumps the group epoch if the matching topics changed.
+    fn write_resolved(&self, id: &str, resolution: Resolution, cx: &mut GroupCx<'_, '_>) {
+        let Resolution { found, version, .. } = resolution;
+        let timestamp = cx.now().wall_ms;
+        // An expression may have lost its members since its turn.
+        let found = found.into_iter().filter(|(expression, _)| self.subscriptions.has_expression(expression));
+        let resolved =
+            found.map(|(expression, topics)| (expression, Resolved { topics, version, timestamp })).collect_map();
+
         let mut records = cx.records();
         let mut writer = GroupWriter::new(id, &mut records);
-
-        // This group holds only the new resolutions, so that the hash can be computed before they are replayed.
-        let mut resolved = ConsumerGroup::default();
+        let known = self.subscriptions.resolved();
         let mut topics_changed = false;
-        let expressions = group.members.values().map(|member| &member.regex).collect_set();
-        for expression in expressions.into_iter().filter(|expression| !expression.is_empty()) {
-            // Expressions are validated on arrival, but one stored by another release may not compile. It matches
-            // nothing.
-            let matches = whole_match(expression).ok();
-            let matches = |name: &&String| matches.as_ref().is_some_and(|matches| matches(name));
-            let topics =
-                names.iter().filter(matches).filter(|name| caller.may_describe_topic(name)).cloned().collect_set();
-
+        for (expression, found) in &resolved {
             // An unresolved expression counts as matching no topics.
-            topics_changed |= group.regexes.get(expression).map_or(!topics.is_empty(), |known| known.topics != topics);
-            let found = Resolved { topics, version: metadata.version(), timestamp: cx.now().wall_ms };
-            writer.regex(expression, &found);
-            resolved.regexes.insert(expression.clone(), found);
+            topics_changed |=
+                known.get(expression).map_or(!found.topics.is_empty(), |known| known.topics != found.topics);
+            writer.regex(expression, found);
         }
-
-        for gone in group.regexes.keys().filter(|known| !resolved.regexes.contains_key(*known)) {
+        for gone in known.keys().filter(|known| !resolved.contains_key(*known)) {
             writer.remove_regex(gone);
         }
 
-        let hash = resolved.hash_of(group.members.values(), &*metadata);
-        if topics_changed || hash != group.epochs.metadata_hash {
-            let epoch = group.epochs.group + 1;
+        let hash = self.subscriptions.hash_with_resolved(&resolved, &*cx.settings().metadata);
+        if topics_changed || hash != self.epochs.metadata_hash {
+            let epoch = self.epochs.group + 1;
             writer.epoch(epoch, hash);
             let reason = format_args!("the topics that match its regular expressions changed");
             events::rebalance_started::<ConsumerGroup>(id, epoch, reason);
@@ -96,6 +169,48 @@ impl Groups {
 
         if !records.is_empty() {
             cx.write(records, After::Nothing);
+        }
+    }
+}
+
+impl Resolved {
+    /// Whether it is time to apply the ACLs again.
+    fn has_expired(&self, metadata: &dyn Metadata, now_ms: i64) -> bool {
+        metadata.regex_refresh_interval_ms().is_some_and(|ms| now_ms.saturating_sub(self.timestamp) > ms)
+    }
+}
+
+impl Groups {
+    /// Starts to resolve a group's expressions, unless another heartbeat has done so, and takes the first turn.
+    pub(super) fn start_resolution(&mut self, id: &Arc<str>, caller: Caller, cx: &mut GroupCx<'_, '_>) {
+        let Some(group) = self.groups.get_mut::<ConsumerGroup>(id) else { return };
+        let metadata = &*cx.settings().metadata;
+        let now_ms = cx.now().wall_ms;
+        if !group.is_resolution_due(Change::default(), metadata, now_ms) {
+            return;
+        }
+
+        let changed = group.changed_topics(metadata, now_ms);
+        let version = metadata.version();
+        group.resolution =
+            Some(Box::new(Resolution { caller, version, changed, found: BTreeMap::new(), last_name: None }));
+        self.continue_resolution(id, cx);
+    }
+
+    /// Takes a turn of a group's resolution.
+    pub(in crate::group) fn continue_resolution(&mut self, id: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
+        let Some(group) = self.groups.get_mut::<ConsumerGroup>(id) else { return };
+        let Some(mut resolution) = group.resolution.take() else { return };
+        let metadata = &*cx.settings().metadata;
+
+        if !resolution.advance(&group.subscriptions, metadata) {
+            group.resolution = Some(resolution);
+            cx.set_timer(Timer::Resolution(Arc::clone(id)), PAUSE_MS);
+        } else if resolution.changed.is_some() {
+            group.subscriptions.confirm_resolved(resolution.version);
+        } else {
+            group.subscriptions.refresh(metadata);
+            group.write_resolved(id, *resolution, cx);
         }
     }
 }

@@ -1,17 +1,18 @@
 //! Processing of one member request: the subscription update, a new target assignment if needed, and the member's next
 //! reconciliation step. All changes are computed on copies and written as records.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::messages::consumer_group_heartbeat_request::{
     ConsumerGroupHeartbeatRequest, TopicPartitions as OwnedPartitions,
 };
 use milena_protocol::{ErrorCode, Uuid};
 
+use super::assign::{Assignees, assign};
 use super::heartbeat::{check_epoch, check_static_member};
 use super::member::{Member, Target};
-use super::{ConsumerGroup, GroupWriter, Metadata, regex};
+use super::{Change, ConsumerGroup, GroupWriter, Metadata, regex};
 use crate::group::membership::{JOIN, LEAVE_TEMPORARILY, Partitions, check_size, unknown_member, unreleased_instance};
 use crate::group::{GroupError, events};
 
@@ -111,25 +112,25 @@ impl<'s> Step<'s> {
             self.writer.member(after);
         }
 
-        let replaced = self.replaced.as_slice();
+        let subscriptions = &self.group.subscriptions;
+        let removed = self.superseded(after);
+        let change = Change { removed: &removed, added: Some(after) };
         let expression_changed = before.regex != after.regex;
         if expression_changed && !after.regex.is_empty() {
             regex::check(&after.regex)
                 .map_err(|message| GroupError::new(ErrorCode::INVALID_REGULAR_EXPRESSION, message))?;
         }
-        let is_used = |regex: &str| self.group.members_with(Some(after), replaced).any(|member| member.regex == regex);
-        if expression_changed && !before.regex.is_empty() && !is_used(&before.regex) {
+        if subscriptions.expression_changes(change).0.contains(&before.regex) {
             self.writer.remove_regex(&before.regex);
         }
 
         // An unresolved expression bumps the group epoch only later, if `Groups::resolve` finds topics for it.
-        let is_resolved = self.group.regexes.contains_key(&after.regex) || after.regex.is_empty();
+        let is_resolved = subscriptions.resolved().contains_key(&after.regex) || after.regex.is_empty();
         let names_changed = before.names != after.names;
         let subscription_changed = names_changed || (expression_changed && is_resolved);
 
-        let default = self.metadata.assignors().into_iter().next().unwrap_or_default();
-        let old_assignor = ConsumerGroup::assignor(self.group.members.values()).unwrap_or(&default);
-        let new_assignor = ConsumerGroup::assignor(self.group.members_with(Some(after), replaced)).unwrap_or(&default);
+        let old_assignor = self.group.assignor(Change::default(), self.metadata);
+        let new_assignor = self.group.assignor(change, self.metadata);
         let mut bumps = self.is_upgraded || subscription_changed || old_assignor != new_assignor;
 
         let member = &after.id;
@@ -145,9 +146,8 @@ impl<'s> Step<'s> {
             format_args!("the metadata of its subscribed topics changed")
         };
 
-        // The hash reads every subscribed topic, so it is computed only for a bump or for newer metadata.
         if bumps || self.group.compared_version != Some(self.metadata.version()) {
-            let hash = self.group.hash_of(self.group.members_with(Some(after), replaced), self.metadata);
+            let hash = subscriptions.hash(change, self.metadata);
             bumps |= hash != self.group.epochs.metadata_hash;
             if bumps {
                 self.epoch = self.group.epochs.group + 1;
@@ -171,7 +171,10 @@ impl<'s> Step<'s> {
 
         let owner_is_member = |owner: &Arc<str>| *owner == member.id || self.replaced.as_ref() == Some(owner);
         let is_free = |topic, partition| self.group.owners.get(&(topic, partition)).is_none_or(owner_is_member);
-        let topics: BTreeSet<Uuid> = self.group.topics_of(member).filter_map(|name| self.metadata.id(name)).collect();
+        let is_subscribed = |topic: &Uuid| {
+            self.metadata.name(*topic).is_some_and(|name| self.group.subscriptions.is_topic_of(member, &name))
+        };
+        let topics = member.assigned.keys().chain(partitions.keys()).copied().filter(is_subscribed).collect_set();
         let to =
             Target { epoch, partitions: &partitions, topics: &topics, subscription_changed, is_free: &is_free, owned };
 
@@ -184,7 +187,13 @@ impl<'s> Step<'s> {
 
     /// Whether the group's expressions need resolving, given the member's state `after` the heartbeat.
     pub(super) fn is_lookup_due(&self, after: &Member, now_ms: i64) -> bool {
-        regex::is_due(self.group, after, self.replaced.as_slice(), self.metadata, now_ms)
+        let change = Change { removed: &self.superseded(after), added: Some(after) };
+        self.group.is_resolution_due(change, self.metadata, now_ms)
+    }
+
+    /// The stored members whose place `member` takes: its own earlier state, and the static member that it replaces.
+    fn superseded(&self, member: &Member) -> Vec<&'s Member> {
+        self.replaced.iter().chain([&member.id]).filter_map(|id| self.group.members.get(id)).collect()
     }
 
     /// Returns the assignment epoch and the member's target assignment, recomputing them if due.
@@ -195,15 +204,26 @@ impl<'s> Step<'s> {
             return (group.epochs.target, group.targets.get(id).cloned().unwrap_or_default());
         }
 
-        let mut targets = group.assign(member, self.replaced.as_slice(), self.metadata);
-        for (id, target) in &targets {
-            if group.targets.get(id) != Some(target) {
-                self.writer.target(id, target);
+        let change = Change { removed: &self.superseded(member), added: Some(member) };
+        let members: Vec<_> = group.members_after(change).collect();
+        // A static member that rejoins under a new id inherits the target of its old id.
+        let previous =
+            |member: &Member| group.targets.get(&member.id).or_else(|| group.targets.get(self.replaced.as_ref()?));
+        let assignees = Assignees::of(&members, previous, &group.subscriptions, self.metadata);
+        let targets = assign(&group.assignor(change, self.metadata), &assignees);
+
+        let mut own_target = Partitions::new();
+        for (assignee, target) in members.iter().zip(targets) {
+            if group.targets.get(&assignee.id) != Some(&target) {
+                self.writer.target(&assignee.id, &target);
+            }
+            if assignee.id == member.id {
+                own_target = target;
             }
         }
         self.writer.target_epoch(self.epoch, now_ms);
-        events::target_assignment_computed(self.writer.group, self.epoch, targets.len());
+        events::target_assignment_computed(self.writer.group, self.epoch, members.len());
 
-        (self.epoch, targets.remove(&member.id).unwrap_or_default())
+        (self.epoch, own_target)
     }
 }

@@ -70,18 +70,21 @@ impl Consumer {
     }
 }
 
-pub(super) fn send(
-    harness: &mut Group,
-    request: ConsumerGroupHeartbeatRequest<'_>,
-) -> ConsumerGroupHeartbeatResponse<'static> {
-    let heartbeat = ConsumerHeartbeat {
+pub(super) fn from_client(request: ConsumerGroupHeartbeatRequest<'_>) -> ConsumerHeartbeat<'_> {
+    ConsumerHeartbeat {
         request,
         client_id: "c",
         client_host: "/127.0.0.1",
         requires_member_id: true,
         caller: &milena_acl::Caller::UNRESTRICTED,
-    };
-    match harness.call(Request::ConsumerHeartbeat(heartbeat)) {
+    }
+}
+
+pub(super) fn send(
+    harness: &mut Group,
+    request: ConsumerGroupHeartbeatRequest<'_>,
+) -> ConsumerGroupHeartbeatResponse<'static> {
+    match harness.call(Request::ConsumerHeartbeat(from_client(request))) {
         Reply::ConsumerHeartbeat(response) => response,
         other => panic!("{other:?}"),
     }

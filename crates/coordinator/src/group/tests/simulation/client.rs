@@ -10,7 +10,7 @@ use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHear
 use super::super::embedded::{assigned_in, assignment, list, owned_in, subscription};
 use super::super::*;
 use super::{PARTITIONS, SESSION_MS};
-use crate::group::ConsumerHeartbeat;
+use crate::group::tests::consumers::from_client;
 
 /// Longer than the session timeout, so that only session expiry removes a member. Until then it keeps its partitions.
 const REBALANCE_MS: i32 = 500_000;
@@ -54,14 +54,8 @@ impl Call {
 
     pub(super) fn send(self, harness: &mut Group) -> Ticket {
         let (client_id, client_host) = ("c", "/127.0.0.1");
-        harness.send(match self {
-            Self::ConsumerHeartbeat(request) => Request::ConsumerHeartbeat(ConsumerHeartbeat {
-                request,
-                client_id,
-                client_host,
-                requires_member_id: true,
-                caller: &milena_acl::Caller::UNRESTRICTED,
-            }),
+        let request = match self {
+            Self::ConsumerHeartbeat(request) => return send_consumer_heartbeat(harness, &request),
             Self::Join(request) => Request::Join(Join {
                 request,
                 client_id,
@@ -73,8 +67,29 @@ impl Call {
             Self::PendingHeartbeat(request) => Request::Heartbeat(request),
             Self::Leave(request) => Request::Leave(request),
             Self::Commit(_, request) => Request::Commit { request, version: 9 },
-        })
+        };
+        harness.send(request)
     }
+}
+
+/// Checks that a steady heartbeat writes nothing, and that the shortcut for it gives the right response. A coordinator
+/// that has just loaded the log does not take the shortcut.
+fn send_consumer_heartbeat(harness: &mut Group, request: &ConsumerGroupHeartbeatRequest<'_>) -> Ticket {
+    let heartbeat = || Request::ConsumerHeartbeat(from_client(request.clone()));
+    if !harness.is_cheap(&heartbeat()) {
+        return harness.send(heartbeat());
+    }
+
+    let log = TestLog { batches: harness.log.batches.clone(), now: harness.log.now, ..TestLog::new() };
+    let end_offset = log.end_offset();
+    let mut loaded = Harness::<Groups>::load(log, harness.settings.clone());
+    assert!(!loaded.is_cheap(&heartbeat()));
+    let expected = loaded.call(heartbeat());
+
+    let ticket = harness.send(heartbeat());
+    assert_eq!([harness.log.end_offset(), loaded.log.end_offset()], [end_offset; 2], "{request:?}");
+    assert!(harness.replies.get(&ticket).is_none_or(|reply| *reply == expected), "{request:?}");
+    ticket
 }
 
 /// A client. Each of its lives models a new process.
