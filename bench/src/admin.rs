@@ -91,8 +91,8 @@ impl Admin {
         configs: &[(&str, &str)],
     ) -> Result<bool> {
         const TOPIC_ALREADY_EXISTS: i16 = 36;
-        let reply = self.call(messages::create_topic(name, partitions, replicas, configs))?;
-        match messages::read_create_topic(self.open(&reply)?)? {
+        let reply = self.call(messages::create_topics(&[name], partitions, replicas, configs))?;
+        match messages::read_create_topics(self.open(&reply)?)? {
             0 => Ok(true),
             TOPIC_ALREADY_EXISTS => Ok(false),
             code => bail!("creating topic {name}: error code {code}"),
@@ -103,6 +103,12 @@ impl Admin {
     pub(crate) fn metadata(&mut self, topic: Option<&str>) -> Result<Metadata> {
         let reply = self.call(messages::metadata(topic.as_slice()))?;
         Metadata::read(self.open(&reply)?)
+    }
+
+    /// The addresses of all brokers.
+    pub(crate) fn brokers(&mut self) -> Result<Vec<SocketAddr>> {
+        let metadata = self.metadata(None)?;
+        metadata.brokers.keys().map(|broker| metadata.address(*broker, self.bootstrap)).collect()
     }
 
     /// Looks a topic up, waiting until each of its partitions has a leader and all its replicas in the ISR.

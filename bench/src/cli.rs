@@ -126,6 +126,13 @@ pub(crate) enum Command {
         #[command(flatten)]
         groups: GroupArgs,
     },
+    /// Time a bystander's writes and offset commits beside a neighbour.
+    Beside {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        args: NeighbourArgs,
+    },
     /// Fill a compacted topic and measure until the server has compacted it.
     Compact {
         #[command(flatten)]
@@ -375,6 +382,58 @@ pub(crate) struct GroupArgs {
     /// Session timeout, in ms.
     #[arg(long, default_value_t = 10_000)]
     pub session_ms: i32,
+}
+
+/// Options of `beside`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct NeighbourArgs {
+    /// The neighbour.
+    #[arg(value_enum)]
+    pub neighbour: Neighbour,
+    /// Only create the topics, transactional ids or ACLs that the neighbour needs. Do this once before measuring.
+    #[arg(long)]
+    pub set_up: bool,
+    /// Scale factor for the neighbour's size. It must be that of `--set-up`.
+    #[arg(long, default_value_t = 1.0)]
+    pub scale: f64,
+    /// Length of the window, in s. That of `group-start` lasts until the group is stable.
+    #[arg(long, default_value_t = 10.0)]
+    pub duration: f64,
+    /// Keep each CPU busy with a spinning thread during the window.
+    #[arg(long)]
+    pub busy: bool,
+    /// Run only the neighbour, so that the servers' CPU time is its own.
+    #[arg(long)]
+    pub no_bystander: bool,
+    /// Address of the TLS listener for `tls-storm`.
+    #[arg(long)]
+    pub storm_addr: Option<SocketAddr>,
+    /// PEM file with the certificate authority of that listener.
+    #[arg(long, value_name = "FILE")]
+    pub storm_authority: Option<PathBuf>,
+}
+
+/// The neighbours of `beside`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Neighbour {
+    /// The bystander is alone.
+    None,
+    /// 1,000 consumers start on 5,000 partitions.
+    GroupStart,
+    /// 300 consumers of 2,000 topics stop.
+    GroupStop,
+    /// Topics are created beside 1,000 groups that subscribe by regular expression.
+    RegexTopics,
+    /// 100,000 transactional ids are listed by pattern.
+    ListTransactions,
+    /// The broker compresses a producer's batches with zstd at level 15.
+    Recompression,
+    /// 5,000 TLS clients connect.
+    TlsStorm,
+    /// 30 clients request the metadata of all topics.
+    Metadata,
+    /// 3,000 of 60,000 ACLs are deleted.
+    DeleteAcls,
 }
 
 /// Options of `compact`.

@@ -25,10 +25,14 @@ pub(crate) mod api {
     pub(crate) const DELETE_TOPICS: i16 = 20;
     pub(crate) const INIT_PRODUCER_ID: i16 = 22;
     pub(crate) const END_TXN: i16 = 26;
+    pub(crate) const CREATE_ACLS: i16 = 30;
+    pub(crate) const DELETE_ACLS: i16 = 31;
     pub(crate) const DESCRIBE_LOG_DIRS: i16 = 35;
     pub(crate) const SASL_AUTHENTICATE: i16 = 36;
     pub(crate) const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
     pub(crate) const ALTER_PARTITION_REASSIGNMENTS: i16 = 45;
+    pub(crate) const LIST_TRANSACTIONS: i16 = 66;
+    pub(crate) const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
     pub(crate) const SHARE_GROUP_HEARTBEAT: i16 = 76;
     pub(crate) const SHARE_FETCH: i16 = 78;
 }
@@ -159,31 +163,33 @@ pub(crate) fn read_api_versions(reply: &[u8]) -> Result<Vec<(i16, i16)>> {
     Ok(newest)
 }
 
-/// CreateTopics 7 of one topic.
-pub(crate) fn create_topic(name: &str, partitions: u32, replicas: i16, configs: &[(&str, &str)]) -> Vec<u8> {
+/// CreateTopics 7 of topics that differ only in their names.
+pub(crate) fn create_topics(names: &[&str], partitions: u32, replicas: i16, configs: &[(&str, &str)]) -> Vec<u8> {
     frame(api::CREATE_TOPICS, 7, |out| {
-        out.compact_len(1);
-        out.compact_str(name);
-        out.i32(partitions as i32);
-        out.i16(replicas);
-        out.compact_len(0); // no manual assignment
-        out.compact_len(configs.len());
-        for (key, value) in configs {
-            out.compact_str(key);
-            out.compact_str(value);
+        out.compact_len(names.len());
+        for name in names {
+            out.compact_str(name);
+            out.i32(partitions as i32);
+            out.i16(replicas);
+            out.compact_len(0); // no manual assignment
+            out.compact_len(configs.len());
+            for (key, value) in configs {
+                out.compact_str(key);
+                out.compact_str(value);
+                out.no_tags();
+            }
             out.no_tags();
         }
-        out.no_tags();
         out.i32(30_000); // timeout, ms
         out.i8(0); // not only validated
         out.no_tags();
     })
 }
 
-/// Reads the error code of a CreateTopics 7 reply.
-pub(crate) fn read_create_topic(mut reader: Reader<'_>) -> Result<i16> {
+/// Reads the error code of the first topic in a CreateTopics 7 reply.
+pub(crate) fn read_create_topics(mut reader: Reader<'_>) -> Result<i16> {
     reader.i32()?; // throttle, ms
-    ensure!(reader.compact_len()? == Some(1), "CreateTopics returned the wrong number of topics");
+    ensure!(reader.compact_len()? > Some(0), "CreateTopics returned no topic");
     reader.compact_str()?;
     reader.uuid()?;
     reader.i16()
@@ -239,6 +245,16 @@ pub(crate) fn metadata(names: &[&str]) -> Vec<u8> {
             out.compact_str(name);
             out.no_tags();
         }
+        out.i8(0); // don't create
+        out.i8(0); // no authorized operations
+        out.no_tags();
+    })
+}
+
+/// Metadata 12 of all topics.
+pub(crate) fn metadata_of_all_topics() -> Vec<u8> {
+    frame(api::METADATA, 12, |out| {
+        out.compact_null();
         out.i8(0); // don't create
         out.i8(0); // no authorized operations
         out.no_tags();

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 
 use crate::wire::{Reader, Uuid};
 
-/// A Metadata 12 response for at most one topic.
+/// A Metadata 12 response. Only its first topic is read.
 pub(crate) struct Metadata {
     /// Host and port by broker id.
     pub brokers: BTreeMap<i32, (String, u16)>,

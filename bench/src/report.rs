@@ -206,7 +206,7 @@ fn stalls(stalls: &Stalls) -> Value {
 }
 
 /// Percentiles in µs.
-fn latency(latency: &Latency) -> Value {
+pub(crate) fn latency(latency: &Latency) -> Value {
     let us = |ns: u64| round(ns as f64 / 1e3);
     let at = |q| us(latency.0.value_at_quantile(q));
     json!({

@@ -25,22 +25,28 @@ static SCRAM: OnceLock<Scram> = OnceLock::new();
 /// Makes all later connections use TLS 1.3 with this authority, and log in with this user and password.
 pub(crate) fn secure(authority: Option<&Path>, login: Option<(String, String)>) -> Result<()> {
     if let Some(path) = authority {
-        let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_file(path).with_context(|| path.display().to_string())?)?;
-        let mut provider = aws_lc_rs::default_provider();
-        // Both servers do the same work: Java 17 has no post-quantum key exchange.
-        provider.kx_groups = vec![aws_lc_rs::kx_group::X25519];
-        let builder =
-            ClientConfig::builder_with_provider(provider.into()).with_protocol_versions(&[&rustls::version::TLS13])?;
-        let mut config = builder.with_root_certificates(roots).with_no_client_auth();
-        // Each connection stands for a new client.
-        config.resumption = Resumption::disabled();
-        TLS.get_or_init(|| config.into());
+        let config = tls_config(path)?;
+        TLS.get_or_init(|| config);
     }
     if let Some((user, password)) = login {
         SCRAM.get_or_init(|| Scram::new(&user, password));
     }
     Ok(())
+}
+
+/// TLS 1.3 that trusts the certificate authority in this PEM file.
+pub(crate) fn tls_config(path: &Path) -> Result<Arc<ClientConfig>> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(path).with_context(|| path.display().to_string())?)?;
+    let mut provider = aws_lc_rs::default_provider();
+    // Both servers do the same work: Java 17 has no post-quantum key exchange.
+    provider.kx_groups = vec![aws_lc_rs::kx_group::X25519];
+    let builder =
+        ClientConfig::builder_with_provider(provider.into()).with_protocol_versions(&[&rustls::version::TLS13])?;
+    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
+    // Each connection stands for a new client.
+    config.resumption = Resumption::disabled();
+    Ok(config.into())
 }
 
 pub(crate) struct Stream {
@@ -52,12 +58,17 @@ pub(crate) struct Stream {
 impl Stream {
     /// Connects and authenticates. The socket is blocking.
     pub(crate) fn connect(addr: SocketAddr) -> Result<Self> {
+        Self::connect_with(addr, TLS.get())
+    }
+
+    /// The same, with these TLS settings instead of the command line's.
+    pub(crate) fn connect_with(addr: SocketAddr, tls: Option<&Arc<ClientConfig>>) -> Result<Self> {
         let mut socket = TcpStream::connect(addr).with_context(|| format!("connecting to {addr}"))?;
         // While no server listens at a port of the ephemeral range, a connection may reach itself.
         ensure!(socket.local_addr()? != addr, "no server listens at {addr}");
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(WAIT_TIMEOUT))?;
-        let mut stream = match TLS.get() {
+        let mut stream = match tls {
             None => Self { socket: BufReader::with_capacity(0, socket), tls: None },
             Some(config) => {
                 let mut tls = Box::new(ClientConnection::new(Arc::clone(config), addr.ip().into())?);
