@@ -4,6 +4,7 @@
 mod cells;
 mod java;
 mod machines;
+mod neighbours;
 mod operations;
 mod partitions;
 mod recovery;
@@ -48,8 +49,14 @@ const QUIET_TIMEOUT: Duration = Duration::from_secs(1);
 /// The options that only `--cluster` has.
 #[derive(clap::Args)]
 pub(super) struct ClusterArgs {
-    /// With `--cluster`: the measured window of a run, in seconds
-    #[arg(long, default_value_t = 20.0, requires = "cluster")]
+    /// With `--cluster`: times a bystander beside each kind of neighbour, which `--cells` selects
+    #[arg(long, requires = "cluster", conflicts_with_all = ["load_time", "rate_scale", "perf"])]
+    neighbours: bool,
+    /// With `--neighbours`: comma-separated states of the CPUs. With `busy`, a thread spins on each
+    #[arg(long, value_delimiter = ',', value_parser = ["idle", "busy"], default_value = "idle", requires = "neighbours")]
+    cpus: Vec<String>,
+    /// With `--cluster`: the measured window of a run, in seconds. With `--neighbours`, the default is 10
+    #[arg(long, default_value_t = 20.0, default_value_if("neighbours", "true", "10"), requires = "cluster")]
     duration: f64,
     /// With `--cluster`: the length of the cell `false-alarms`, in seconds
     #[arg(long, default_value_t = 600.0, requires = "cluster")]
@@ -80,6 +87,13 @@ struct Bench<'a> {
 
 /// Builds, starts the clusters, and prints each cell's rows as soon as it is measured. A failed cell stops no other.
 pub(super) fn run(args: &Args) -> Result<()> {
+    ensure!(args.rounds > 0, "--rounds must be at least 1");
+    let servers: Vec<_> = args.servers.split(',').filter(|name| *name != "floor").collect();
+    ensure!(!servers.is_empty(), "--servers must name milena, kafka or both");
+    if args.cluster_args.neighbours {
+        return neighbours::run(args, &servers);
+    }
+
     let comparisons = [&recovery::COMPARISONS[..], &machines::COMPARISONS, &partitions::COMPARISONS].concat();
     let known = [
         &OPERATIONS.map(|operation| operation.name)[..],
@@ -88,13 +102,9 @@ pub(super) fn run(args: &Args) -> Result<()> {
     ]
     .concat();
     let names = named_cells(args, &known)?;
-    ensure!(args.rounds > 0, "--rounds must be at least 1");
     let is_selected = |name| names.is_empty() || names.contains(&name);
-    let servers: Vec<_> = args.servers.split(',').filter(|name| *name != "floor").collect();
-    ensure!(!servers.is_empty(), "--servers must name milena, kafka or both");
     let temp = temp_dir(args)?;
-    let session = UNIX_EPOCH.elapsed()?.as_secs();
-    let mut bench = Bench { args, kbench: kbench(args)?, sides: Vec::new(), out: open_out(args)?, session };
+    let mut bench = Bench::new(args)?;
     let mut failed = Vec::new();
     let mut note = |name, result: Result<()>| {
         if let Err(error) = result {
@@ -132,7 +142,13 @@ pub(super) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-impl Bench<'_> {
+impl<'a> Bench<'a> {
+    /// Builds kbench. No cluster runs yet.
+    fn new(args: &'a Args) -> Result<Self> {
+        let session = UNIX_EPOCH.elapsed()?.as_secs();
+        Ok(Self { args, kbench: kbench(args)?, sides: Vec::new(), out: open_out(args)?, session })
+    }
+
     fn sides(&self) -> impl Iterator<Item = &dyn Side> {
         self.sides.iter().map(Box::as_ref)
     }
@@ -298,6 +314,10 @@ fn written_mib(bytes_per_s: f64, seconds: f64) -> f64 {
 
 /// Waits until the deletions and compilations that follow the previous run are over.
 fn wait_for_quiet() -> Result<()> {
+    wait_for_quiet_within(QUIET_TIMEOUT)
+}
+
+fn wait_for_quiet_within(timeout: Duration) -> Result<()> {
     let busy_s = || {
         let stat = std::fs::read_to_string("/proc/stat")?;
         let ticks: Vec<f64> = stat.split_whitespace().skip(1).map_while(|ticks| ticks.parse().ok()).collect();
@@ -305,7 +325,7 @@ fn wait_for_quiet() -> Result<()> {
         anyhow::Ok(ticks.iter().take(3).chain(ticks.iter().skip(5)).sum::<f64>() / 100.0)
     };
     let interval = Duration::from_millis(100);
-    let until = Instant::now() + QUIET_TIMEOUT;
+    let until = Instant::now() + timeout;
     while Instant::now() < until {
         let before = busy_s()?;
         std::thread::sleep(interval);

@@ -71,18 +71,13 @@ pub(super) fn start(args: &Args, name: &str, dir: &Path) -> Result<Cluster> {
 }
 
 /// The same, with changes to each node's options.
-pub(super) fn start_with(
-    args: &Args,
-    name: &str,
-    dir: &Path,
-    edit: impl FnOnce(Options) -> Options,
-) -> Result<Cluster> {
+pub(super) fn start_with(args: &Args, name: &str, dir: &Path, edit: impl Fn(Options) -> Options) -> Result<Cluster> {
     let kind = match name {
         "kafka" => Kind::Kafka(setup::fetch(Tool::Kafka)?),
         "milena" => milena(args)?,
         other => bail!("no cluster named {other}: floor, milena and kafka exist"),
     };
-    let node = edit(as_compared(args, kind, &[]));
-    let nodes = (1..=3).map(|id| node.clone().dir(&dir.join(id.to_string()))).collect();
+    let node = as_compared(args, kind, &[]);
+    let nodes = (1..=3).map(|id| edit(node.clone()).dir(&dir.join(id.to_string()))).collect();
     Cluster::with_quorum(Quorum::Static, Vec::new(), nodes)
 }
