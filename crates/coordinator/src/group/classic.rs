@@ -40,7 +40,7 @@ use milena_ordered::CollectOrdered;
 use milena_protocol::messages::ConsumerProtocolSubscription;
 use milena_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use milena_protocol::messages::join_group_response::JoinGroupResponseMember;
-use milena_protocol::{ErrorCode, Message, Reader};
+use milena_protocol::{ErrorCode, Message, Reader, Str};
 
 use super::{GroupCx, Timer};
 use crate::cost::are_few;
@@ -487,11 +487,16 @@ impl ClassicGroup {
         }
 
         let mut topics = BTreeSet::new();
+        let mut previous = Vec::new();
         for member in self.members.values() {
-            let subscription = member.protocols.metadata(self.protocol_name()?)?;
-            topics.extend(subscribed_topics(subscription)?);
+            let own = subscribed_topics(member.protocols.metadata(self.protocol_name()?)?)?;
+            // Members usually have the same topics, and a comparison costs less than the insertions.
+            if own != previous {
+                topics.extend(own.iter().cloned());
+                previous = own;
+            }
         }
-        Some(topics)
+        Some(topics.into_iter().map(String::from).collect_set())
     }
 
     /// The member list for the leader's JoinGroup response.
@@ -508,9 +513,8 @@ impl ClassicGroup {
 
 /// Parses the topics of a consumer subscription. The version is ignored, because all versions start with the same
 /// fields.
-fn subscribed_topics(subscription: &[u8]) -> Option<Vec<String>> {
+fn subscribed_topics(subscription: &[u8]) -> Option<Vec<Str<'_>>> {
     let mut reader = Reader::new(subscription);
     reader.i16().ok()?;
-    let subscription = ConsumerProtocolSubscription::decode(&mut reader, 0).ok()?;
-    Some(subscription.topics.into_iter().map(Into::into).collect())
+    Some(ConsumerProtocolSubscription::decode(&mut reader, 0).ok()?.topics)
 }
