@@ -19,16 +19,18 @@
 //! | module | contents |
 //! |---|---|
 //! | `request` | the heartbeat request and its validation |
-//! | `topology`, `layout` | the topology; its partition counts and tasks in the current cluster |
+//! | `topology`, `layout`, `sizes` | the topology; its partition counts and tasks in the current cluster |
 //! | `member` | a member, and its reconciliation to the target assignment |
 //! | `assign` | the assignor |
 //! | `heartbeat`, `response`, `leave` | StreamsGroupHeartbeat; its response; members that leave or time out |
+//! | `endpoints` | the endpoints for interactive queries |
 //! | `record` | writing and replaying the group's records |
 //! | `describe`, `description` | StreamsGroupDescribe; the processor graph that members send for it |
 
 mod assign;
 mod describe;
 mod description;
+mod endpoints;
 mod heartbeat;
 mod layout;
 mod leave;
@@ -36,9 +38,10 @@ mod member;
 mod record;
 mod request;
 mod response;
+mod sizes;
 mod topology;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_protocol::ErrorCode;
@@ -49,8 +52,9 @@ use super::{GroupCx, GroupError, Timer};
 use crate::cost::are_few;
 use description::Description;
 pub use description::DescriptionUpdate;
+use endpoints::Endpoints;
 use layout::Layout;
-use member::{Member, Task, TaskOffsets, Tasks};
+use member::{Member, Role, Task, TaskOffsets, Tasks};
 pub use request::StreamsHeartbeat;
 pub use response::StreamsReply;
 use topology::Topology;
@@ -70,7 +74,10 @@ pub(super) struct StreamsGroup {
     targets: BTreeMap<Arc<str>, Tasks>,
 
     // The remaining fields are not in the log.
+    /// The members that have each task, also if they are revoking it.
+    holders: BTreeSet<(Task, Arc<str>)>,
     layout: Option<Arc<Layout>>,
+    endpoints: Endpoints,
     offsets: BTreeMap<Arc<str>, TaskOffsets>,
     /// Bumped when an endpoint or its tasks change. A member with another value gets all endpoints.
     endpoint_epoch: i32,
@@ -117,6 +124,28 @@ impl StreamsGroup {
 
     fn static_member(&self, instance: &str) -> Option<(&Arc<str>, &Arc<Member>)> {
         self.members.iter().find(|(_, member)| member.metadata.instance.as_deref() == Some(instance))
+    }
+
+    /// Whether no member but `id`, which runs in `process`, is in the way of a task.
+    fn is_free(&self, task: &Task, role: Role, id: &str, process: &str) -> bool {
+        let holders = self.holders.range((task.clone(), Arc::default())..).take_while(|(held, _)| held == task);
+        !holders
+            .filter(|(_, holder)| **holder != *id)
+            .any(|(_, holder)| self.members[holder].blocks(task, role, process))
+    }
+
+    /// Removes a member's tasks from `holders`.
+    fn release(&mut self, id: &str) {
+        let Some((id, member)) = self.members.get_key_value(id) else { return };
+        for task in member.held() {
+            self.holders.remove(&(task.clone(), Arc::clone(id)));
+        }
+    }
+
+    /// Adds a member's tasks to `holders`.
+    fn claim(&mut self, id: &str) {
+        let Some((id, member)) = self.members.get_key_value(id) else { return };
+        self.holders.extend(member.held().map(|task| (task.clone(), Arc::clone(id))));
     }
 
     /// Looks up the sender of a request. Fails with UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use milena_acl::Operation;
 use milena_api::{Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
-use milena_coordinator::group::{GroupError, Reply, Request, StreamsHeartbeat};
+use milena_coordinator::group::{GroupError, Reply, Request, StreamsHeartbeat, StreamsReply};
 use milena_metadata::{is_internal, validate_topic_name};
 use milena_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use milena_protocol::{ApiKey, ErrorCode};
@@ -23,13 +23,18 @@ pub(in crate::handlers) const API: Api<State> =
 fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
-        let response =
-            heartbeat(&call, &call.request()?, &state).await.unwrap_or_else(|error| StreamsGroupHeartbeatResponse {
-                error_code: error.code.0,
-                error_message: error.message,
-                ..Default::default()
-            });
-        frame(|out| call.respond(out, &response))
+        match heartbeat(&call, &call.request()?, &state).await {
+            Ok(reply) => frame(|out| {
+                call.respond(out, &reply.response)?;
+                reply.insert_endpoints(&mut out.bytes);
+                Ok(())
+            }),
+            Err(GroupError { code, message }) => {
+                let response =
+                    StreamsGroupHeartbeatResponse { error_code: code.0, error_message: message, ..Default::default() };
+                frame(|out| call.respond(out, &response))
+            }
+        }
     })
 }
 
@@ -37,7 +42,7 @@ async fn heartbeat(
     call: &Call<'_>,
     request: &StreamsGroupHeartbeatRequest<'_>,
     (coordinators, auto_topics): &State,
-) -> Result<StreamsGroupHeartbeatResponse<'static>, GroupError> {
+) -> Result<Box<StreamsReply>, GroupError> {
     let (caller, client_id) = (&call.session.caller, call.header.client_id.as_deref().unwrap_or_default());
     let group = authorize(coordinators, GroupProtocol::Streams, caller, Operation::Read, &request.group_id)?;
     let heartbeat =
@@ -57,5 +62,5 @@ async fn heartbeat(
         let errors = auto_topics.create_for_streams(group.name(), std::mem::take(&mut reply.missing_topics), call);
         reply.add_creation_errors(&errors);
     }
-    Ok(reply.response)
+    Ok(reply)
 }

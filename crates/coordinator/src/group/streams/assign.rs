@@ -3,7 +3,7 @@
 //! its own.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use milena_ordered::{CollectOrdered, SortIndirect};
 
@@ -39,6 +39,51 @@ struct Placement {
     holders: Vec<usize>,
 }
 
+/// The members' loads, also by process. A search for a member outside some processes then skips each in one step.
+struct ProcessLoads<'m> {
+    overall: Loads,
+    /// The process and the number of tasks of each member.
+    members: Vec<(&'m str, usize)>,
+    /// Pairs of count and member index, by process.
+    threads: BTreeMap<&'m str, BTreeSet<(usize, usize)>>,
+    /// The first pair of each process.
+    least_loaded: BTreeSet<(usize, usize)>,
+}
+
+impl<'m> ProcessLoads<'m> {
+    fn new(members: &[Assignee<'m>], total: usize) -> Self {
+        let mut threads = BTreeMap::<_, BTreeSet<_>>::new();
+        for (at, member) in members.iter().enumerate() {
+            threads.entry(member.process).or_default().insert((0, at));
+        }
+
+        Self {
+            overall: Loads::new(members.len(), total),
+            members: members.iter().map(|member| (member.process, 0)).collect(),
+            least_loaded: threads.values().filter_map(BTreeSet::first).copied().collect_set(),
+            threads,
+        }
+    }
+
+    fn add(&mut self, member: usize) {
+        self.overall.add(member);
+
+        let (process, count) = &mut self.members[member];
+        let threads = self.threads.get_mut(process).expect("each member's process is known");
+        threads.remove(&(*count, member));
+        threads.insert((*count + 1, member));
+        if self.least_loaded.remove(&(*count, member)) {
+            self.least_loaded.extend(threads.first());
+        }
+        *count += 1;
+    }
+
+    /// The least loaded member of each process, from the least loaded one. The lower index wins a tie.
+    fn ascending(&self) -> impl Iterator<Item = usize> {
+        self.least_loaded.iter().map(|(_, member)| *member)
+    }
+}
+
 /// Returns the target assignments by member id. `tasks` has the number of standbys that each task should get.
 pub(super) fn assign<'m>(
     mut members: Vec<Assignee<'m>>,
@@ -62,9 +107,9 @@ pub(super) fn assign<'m>(
     let mut placements: Vec<_> = placements.collect();
 
     // The active tasks are balanced on their own first. The standbys then even out the total load.
-    let mut loads = Loads::new(members.len(), placements.len());
+    let mut loads = ProcessLoads::new(&members, placements.len());
     place(&mut placements, 1, &members, &mut loads);
-    loads.set_total(placements.iter().map(|placement| placement.copies).sum());
+    loads.overall.set_total(placements.iter().map(|placement| placement.copies).sum());
     place(&mut placements, usize::MAX, &members, &mut loads);
 
     let mut targets = vec![Tasks::new(); members.len()];
@@ -94,7 +139,7 @@ fn candidates<'m>(members: &[Assignee<'m>]) -> BTreeMap<&'m Task, Vec<Candidate>
 }
 
 /// Gives each task its holders, up to `max_copies`.
-fn place(placements: &mut [Placement], max_copies: usize, members: &[Assignee<'_>], loads: &mut Loads) {
+fn place(placements: &mut [Placement], max_copies: usize, members: &[Assignee<'_>], loads: &mut ProcessLoads<'_>) {
     let is_apart =
         |holders: &[usize], member: usize| holders.iter().all(|it| members[*it].process != members[member].process);
 
@@ -104,7 +149,10 @@ fn place(placements: &mut [Placement], max_copies: usize, members: &[Assignee<'_
     for is_owner in [true, false] {
         for Placement { copies, candidates, holders, .. } in placements.iter_mut() {
             for &Candidate { member, .. } in candidates.iter().filter(|it| (it.role == Role::Active) == is_owner) {
-                if holders.len() < max_copies.min(*copies) && loads.has_capacity(member) && is_apart(holders, member) {
+                if holders.len() < max_copies.min(*copies)
+                    && loads.overall.has_capacity(member)
+                    && is_apart(holders, member)
+                {
                     holders.push(member);
                     loads.add(member);
                 }
@@ -141,6 +189,26 @@ mod tests {
                 members[..count].iter().map(|&(id, assigned, offsets)| Assignee { id, process: id, assigned, offsets });
             let targets = assign(assignees.collect(), [(task.clone(), 0)].into_iter());
             assert_eq!(targets[members[count - 1].0].get(&task), Some(&Role::Active));
+        }
+    }
+
+    #[test]
+    fn a_search_by_process_finds_the_member_that_a_search_of_all_members_finds() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let assigned = &Tasks::new();
+        let processes = ["a", "b", "c", "d"];
+        for _ in 0..100 {
+            let count = rng.usize(1..30);
+            let random = |_| Assignee { id: "", process: processes[rng.usize(..4)], assigned, offsets: None };
+            let members: Vec<_> = (0..count).map(random).collect();
+            let mut loads = ProcessLoads::new(&members, 0);
+            for _ in 0..100 {
+                let held = [processes[rng.usize(..4)], processes[rng.usize(..4)]];
+                let is_apart = |member: &usize| !held.contains(&members[*member].process);
+                assert_eq!(loads.ascending().find(is_apart), loads.overall.ascending().find(is_apart));
+                assert!(loads.ascending().count() <= processes.len());
+                loads.add(rng.usize(..count));
+            }
         }
     }
 

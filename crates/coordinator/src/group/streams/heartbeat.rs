@@ -25,7 +25,7 @@ pub(super) struct Step<'s> {
     pub(super) id: Arc<str>,
     pub(super) member_id: Arc<str>,
     /// The id under which the group knows the member. A static member rejoins with another one.
-    known_id: Arc<str>,
+    pub(super) known_id: Arc<str>,
     pub(super) heartbeat: &'s StreamsHeartbeat<'s>,
     pub(super) metadata: &'s dyn Metadata,
     pub(super) topology: Arc<Topology>,
@@ -193,6 +193,7 @@ impl StreamsGroup {
 
         let layout = Arc::new(Layout::new(topology, metadata)?);
         self.layout = Some(Arc::clone(&layout));
+        self.endpoints.reset_all();
         Ok(layout)
     }
 
@@ -214,20 +215,19 @@ impl StreamsGroup {
 }
 
 impl Step<'_> {
-    /// All members but the sender.
-    pub(super) fn others(&self) -> impl Iterator<Item = (&Arc<str>, &Member)> {
-        self.group.members.iter().filter(|(id, _)| **id != self.known_id).map(|(id, member)| (id, &**member))
-    }
-
     /// Stores the parts of the request that are kept only in memory.
     fn store_reports(&mut self) -> Result<(), GroupError> {
         let request = self.heartbeat.request;
         let restored = request.task_offsets.as_deref().map(|it| task_offsets(it, &self.layout)).transpose()?;
         let end = request.task_end_offsets.as_deref().map(|it| task_offsets(it, &self.layout)).transpose()?;
 
-        if request.member_epoch == JOIN {
+        if !self.group.members.contains_key(&self.member_id) {
             // Joins whose records were not written must not accumulate.
-            self.group.offsets.retain(|id, _| self.group.members.contains_key(id));
+            let StreamsGroup { offsets, members, .. } = &mut *self.group;
+            offsets.remove(&self.member_id);
+            if offsets.len() > members.len() {
+                offsets.retain(|id, _| members.contains_key(id));
+            }
         }
         let offsets = self.group.offsets.entry(Arc::clone(&self.member_id)).or_default();
         if let Some(restored) = restored {
@@ -285,8 +285,7 @@ impl Step<'_> {
         };
 
         let before = member.clone();
-        let is_free =
-            |task: &Task, role| !self.others().any(|(_, other)| other.blocks(task, role, &before.metadata.process));
+        let is_free = |task: &Task, role| self.group.is_free(task, role, &self.known_id, &before.metadata.process);
         member.reconcile(&Target {
             epoch,
             tasks: &tasks,

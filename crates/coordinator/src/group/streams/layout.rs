@@ -11,6 +11,7 @@ use milena_protocol::messages::streams_group_topology_value::{CopartitionGroup, 
 use super::MAX_TASKS;
 use super::member::Task;
 use super::response::{StatusCode, summary};
+use super::sizes::propagate;
 use super::topology::{Topology, inputs, invalid_topology};
 use crate::group::metadata::{hash_of, skip_unrelated_changes};
 use crate::group::{GroupError, Metadata};
@@ -46,12 +47,9 @@ enum Failure {
 impl Layout {
     /// Derives the layout of a topology from the cluster's topics. Fails with STREAMS_INVALID_TOPOLOGY.
     pub(super) fn new(topology: &Topology, metadata: &dyn Metadata) -> Result<Self, GroupError> {
-        let names = topology.readers.keys().map(String::as_str).chain(topology.internal_topics().map(|it| &*it.name));
-        let partitions = names
-            .collect_set()
-            .into_iter()
-            .filter_map(|name| Some((name.to_owned(), metadata.topic(name)?.partitions())))
-            .collect_map();
+        let topics = topology.topics.iter();
+        let partitions =
+            topics.filter_map(|name| Some((name.clone(), metadata.topic(name)?.partitions()))).collect_map();
         let metadata_hash = hash_of(partitions.keys(), metadata);
 
         let mut layout = Self { version: metadata.version(), metadata_hash, partitions, ..Self::default() };
@@ -65,9 +63,7 @@ impl Layout {
 
     /// Keeps the layout valid through the changes of other topics.
     pub(super) fn skip_unrelated_changes(&mut self, topology: &Topology, metadata: &dyn Metadata) {
-        skip_unrelated_changes(&mut self.version, metadata, |topic| {
-            topology.readers.contains_key(topic) || topology.internal_topics().any(|it| it.name == topic)
-        });
+        skip_unrelated_changes(&mut self.version, metadata, |topic| topology.topics.contains(topic));
     }
 
     /// All tasks, each with the number of its standbys.
@@ -153,24 +149,7 @@ impl<'t> Counts<'t> {
         required.retain(|_, count| *count != 0);
         let fixed_counts = required.values().copied().collect_set();
 
-        // Sizes flow from the source topics through the subtopologies. A subtopology stays pending until one of
-        // its inputs has a size, and the passes end when one makes no progress.
-        let mut pending: Vec<_> = topology.subtopologies().collect();
-        loop {
-            let pending_before = pending.len();
-            pending.retain(|&it| {
-                let repartitioned = it.repartition_source_topics.iter().filter_map(|topic| required.get(&*topic.name));
-                let sources = it.source_topics.iter().filter_map(|topic| existing.get(&**topic));
-                let Some(&count) = sources.chain(repartitioned).max() else { return true };
-                for topic in &it.repartition_sink_topics {
-                    required.entry(&**topic).or_insert(count);
-                }
-                false
-            });
-            if pending.len() == pending_before {
-                break;
-            }
-        }
+        propagate(&topology.record.subtopologies, existing, &mut required);
         if let Some(topic) = declared.keys().find(|topic| !required.contains_key(*topic)) {
             return Err(Failure::Invalid(format!("no source topic leads to repartition topic {topic}")));
         }

@@ -55,7 +55,7 @@ impl StreamsGroup {
             member_epoch: request.member_epoch,
             ..Default::default()
         };
-        let reply = StreamsReply { response, missing_topics: Vec::new() };
+        let reply = StreamsReply { response, endpoints: None, missing_topics: Vec::new() };
         let after = After::Reply(ticket, Reply::StreamsHeartbeat(Box::new(reply)));
 
         if request.member_epoch == LEAVE_TEMPORARILY {
@@ -92,6 +92,7 @@ impl StreamsGroup {
 
     /// Drops a member from memory. A request to shut down ends with the last member.
     pub(super) fn forget(&mut self, member: &str) {
+        self.release(member);
         self.members.remove(member);
         self.offsets.remove(member);
         if self.is_empty() {

@@ -92,6 +92,11 @@ impl Member {
         self.active_since.get(task).is_some_and(|since| *since <= epoch)
     }
 
+    /// The tasks that are assigned or pending revocation.
+    pub(super) fn held(&self) -> impl Iterator<Item = &Task> {
+        self.assigned.keys().chain(self.revoking.keys())
+    }
+
     /// Whether this member must release a task before another member, in `process`, gets it in `role`.
     pub(super) fn blocks(&self, task: &Task, role: Role, process: &str) -> bool {
         (role == Role::Active && self.active_since.contains_key(task))

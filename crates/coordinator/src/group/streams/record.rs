@@ -144,10 +144,16 @@ impl Protocol for StreamsGroup {
             },
             CURRENT => {
                 if let Some(value) = value(record)? {
+                    self.release(id);
                     Arc::make_mut(self.members.entry(id.into()).or_default()).replay_current(value);
+                    self.claim(id);
                 }
             }
             _ => {}
+        }
+
+        if matches!(record.kind, MEMBER | CURRENT) {
+            self.endpoints.reset(id, self.members.get(id).map(Arc::as_ref));
         }
         Ok(())
     }

@@ -1,17 +1,14 @@
-//! The StreamsGroupHeartbeat response: tasks, statuses, and the endpoints for interactive queries.
+//! The StreamsGroupHeartbeat response: tasks and statuses.
 
 use milena_config::group_key;
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::StreamsGroupHeartbeatResponse;
 use milena_protocol::messages::create_topics_request::CreatableTopic;
-use milena_protocol::messages::streams_group_heartbeat_response::{
-    Endpoint, EndpointToPartitions, Status, TaskIds, TopicPartition,
-};
+use milena_protocol::messages::streams_group_heartbeat_response::{Status, TaskIds};
 
 use super::StreamsGroup;
+use super::endpoints::{NO_TAGS, Sources};
 use super::heartbeat::Step;
 use super::member::{Member, by_role};
-use super::topology::inputs;
 use crate::group::GroupCx;
 use crate::group::api::clipped;
 use crate::group::membership::{JOIN, Protocol, owned_str};
@@ -20,6 +17,8 @@ use crate::group::membership::{JOIN, Protocol, owned_str};
 const FIRST_DESCRIPTION_VERSION: i16 = 1;
 /// The number of items that a status lists.
 const MAX_LISTED: usize = 3;
+/// The encoding of a null array in a flexible version.
+const NULL_ARRAY: u8 = 0;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum StatusCode {
@@ -51,13 +50,25 @@ pub(super) fn summary(items: impl IntoIterator<Item: ToString>) -> String {
 /// The result of a StreamsGroupHeartbeat.
 #[derive(Debug, PartialEq)]
 pub struct StreamsReply {
-    /// The response.
+    /// The response, without its endpoints.
     pub response: StreamsGroupHeartbeatResponse<'static>,
+    /// The encoded field PartitionsByUserEndpoint, unless it is null.
+    pub endpoints: Option<Vec<u8>>,
     /// The internal topics that the broker should create in the member's name.
     pub missing_topics: Vec<CreatableTopic<'static>>,
 }
 
 impl StreamsReply {
+    /// Puts the endpoints into `encoded`, which ends with the encoded [`response`](Self::response).
+    pub fn insert_endpoints(&self, encoded: &mut Vec<u8>) {
+        let Some(endpoints) = &self.endpoints else { return };
+        // The endpoints are the last field, and the response has no tagged fields.
+        assert!(encoded.ends_with(&[NULL_ARRAY, NO_TAGS]), "the response ends with {:?}", encoded.last_chunk::<2>());
+        encoded.truncate(encoded.len() - 2);
+        encoded.extend_from_slice(endpoints);
+        encoded.push(NO_TAGS);
+    }
+
     /// Adds the reasons why topics were not created to the status that reports them as missing.
     pub fn add_creation_errors(&mut self, errors: &[String]) {
         let code = StatusCode::MissingInternalTopics;
@@ -98,8 +109,6 @@ impl Step<'_> {
             status: Some(self.statuses(member)),
             topology_description_required,
             endpoint_information_epoch,
-            partitions_by_user_endpoint: (request.endpoint_information_epoch != self.group.endpoint_epoch)
-                .then(|| self.endpoints(member)),
             ..Default::default()
         };
 
@@ -111,7 +120,12 @@ impl Step<'_> {
             [response.active_tasks, response.standby_tasks, response.warmup_tasks] = tasks.map(Some);
         }
 
-        StreamsReply { response, missing_topics: self.layout.missing_topics.clone() }
+        let StreamsGroup { members, endpoints, endpoint_epoch, .. } = self.group;
+        let sources = Sources { members, topology: &self.topology, layout: &self.layout };
+        let is_outdated = request.endpoint_information_epoch != *endpoint_epoch;
+        let endpoints = is_outdated.then(|| endpoints.encode(&self.known_id, member, &sources));
+
+        StreamsReply { response, endpoints, missing_topics: self.layout.missing_topics.clone() }
     }
 
     fn statuses(&self, member: &Member) -> Vec<Status<'static>> {
@@ -139,35 +153,5 @@ impl Step<'_> {
         }
 
         statuses
-    }
-
-    /// The input partitions of each member that has an endpoint.
-    fn endpoints(&self, sender: &Member) -> Vec<EndpointToPartitions<'static>> {
-        let subtopologies = self.topology.by_id();
-        let partitions_of = |id: &str, tasks: Vec<i32>| {
-            let topics = subtopologies.get(id).into_iter().flat_map(|it| inputs(it)).collect_set();
-            let topics = topics.into_iter().map(|topic| {
-                // A subtopology has as many tasks as its largest input, so a smaller input lacks some partitions.
-                let count = self.layout.partitions.get(topic).copied().unwrap_or(0);
-                TopicPartition {
-                    topic: owned_str(topic),
-                    partitions: tasks.iter().copied().filter(|it| *it < count).collect(),
-                }
-            });
-            topics.filter(|topic| !topic.partitions.is_empty()).collect::<Vec<_>>()
-        };
-
-        let members = self.others().map(|(_, member)| member).chain([sender]);
-        let mut endpoints = Vec::new();
-        for member in members {
-            let Some((host, port)) = &member.metadata.endpoint else { continue };
-            let [active, standby, warmup] = by_role(&member.assigned, partitions_of);
-            endpoints.push(EndpointToPartitions {
-                user_endpoint: Endpoint { host: owned_str(host), port: *port },
-                active_partitions: active.into_iter().flatten().collect(),
-                standby_partitions: standby.into_iter().chain(warmup).flatten().collect(),
-            });
-        }
-        endpoints
     }
 }

@@ -12,7 +12,7 @@ use crate::group::GroupError;
 use crate::group::membership::owned_str;
 use crate::partition::java_bucket;
 
-/// Limit on a topology's subtopologies plus their topics. Deriving the partition counts takes quadratic time at worst.
+/// Limit on a topology's subtopologies plus their topics.
 const MAX_ENTRIES: usize = 10_000;
 /// Limit on a subtopology id, bytes. Every comparison of two tasks reads it.
 const MAX_ID_BYTES: usize = 255;
@@ -23,6 +23,10 @@ pub(super) struct Topology {
     pub(super) record: StreamsGroupTopologyValue<'static>,
     /// The id of the subtopology that reads each topic.
     pub(super) readers: BTreeMap<String, Arc<str>>,
+    /// The topics that each subtopology reads.
+    pub(super) inputs: BTreeMap<Arc<str>, BTreeSet<String>>,
+    /// The topics that the subtopologies read, and their changelog topics.
+    pub(super) topics: BTreeSet<String>,
 }
 
 /// Copies the topology of a request or a record. The two are different types with the same fields.
@@ -72,11 +76,17 @@ impl Topology {
         subtopologies.sort_by_cached_key(|subtopology| java_bucket(&subtopology.subtopology_id, count));
 
         let mut readers = BTreeMap::new();
+        let mut inputs_by_id = BTreeMap::new();
+        let mut topics = BTreeSet::new();
         for subtopology in &subtopologies {
             let id = Arc::<str>::from(&*subtopology.subtopology_id);
             readers.extend(inputs(subtopology).map(|topic| (topic.to_owned(), Arc::clone(&id))));
+            inputs_by_id.insert(id, inputs(subtopology).map(str::to_owned).collect_set());
+
+            let changelogs = subtopology.state_changelog_topics.iter().map(|topic| &*topic.name);
+            topics.extend(inputs(subtopology).chain(changelogs).map(str::to_owned));
         }
-        Self { record: StreamsGroupTopologyValue { epoch, subtopologies }, readers }
+        Self { record: StreamsGroupTopologyValue { epoch, subtopologies }, readers, inputs: inputs_by_id, topics }
     }
 
     pub(super) fn epoch(&self) -> i32 {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use milena_protocol::messages::streams_group_describe_response::DescribedGroup;
 use milena_protocol::messages::streams_group_heartbeat_request::{
-    CopartitionGroup, Subtopology, TaskIds, TaskOffset, TopicInfo, Topology,
+    CopartitionGroup, Endpoint, Subtopology, TaskIds, TaskOffset, TopicInfo, Topology,
 };
 use milena_protocol::messages::streams_group_topology_description_update_request::{
     TopologyDescriptionNode, TopologyDescriptionSubtopology,
@@ -12,6 +12,7 @@ use milena_protocol::messages::streams_group_topology_description_update_request
 use milena_protocol::messages::{
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, StreamsGroupTopologyDescriptionUpdateRequest,
 };
+use milena_protocol::{Message, Reader, Writer};
 
 use super::*;
 use crate::group::{DescriptionUpdate, StreamsHeartbeat};
@@ -27,6 +28,8 @@ pub(super) struct Thread {
     epoch: i32,
     active: Vec<i32>,
     standby: Vec<i32>,
+    /// The port of its endpoint, whose host is its id.
+    port: Option<u16>,
 }
 
 impl Thread {
@@ -54,6 +57,7 @@ impl Thread {
             standby_tasks: tasks(&self.standby),
             warmup_tasks: tasks(&[]),
             process_id: Some(self.id[..1].to_owned().into()),
+            user_endpoint: self.port.map(|port| Endpoint { host: self.id.clone().into(), port }),
             ..Default::default()
         }
     }
@@ -78,7 +82,16 @@ fn send(harness: &mut Group, request: &StreamsGroupHeartbeatRequest<'_>) -> Outc
     let heartbeat = StreamsHeartbeat { request, version: 1, client_id: "c", client_host: "/h" };
     heartbeat.check().map_err(|error| error.code)?;
     match harness.call(Request::StreamsHeartbeat(heartbeat)) {
-        Reply::StreamsHeartbeat(reply) => Ok(reply.response),
+        Reply::StreamsHeartbeat(reply) => {
+            let mut writer = Writer::new();
+            reply.response.encode(&mut writer, 1).unwrap();
+            let mut encoded = writer.into_bytes();
+            reply.insert_endpoints(&mut encoded);
+            let mut reader = Reader::new(encoded.leak());
+            let response = StreamsGroupHeartbeatResponse::decode(&mut reader, 1).unwrap();
+            assert!(reader.rest().is_empty());
+            Ok(response)
+        }
         Reply::Rejected(error) => Err(error.code),
         other => panic!("{other:?}"),
     }
@@ -239,4 +252,44 @@ fn a_thread_from_another_cluster_is_unknown_to_a_group_that_has_only_offsets() {
     commit(&mut harness, commit_request("", -1, "t", &[(0, 5, "")]), 8);
     assert_eq!(heartbeat(&mut harness, "a1", 5).err(), Some(ErrorCode::UNKNOWN_MEMBER_ID));
     assert!(heartbeat(&mut harness, "a1", 0).is_ok());
+}
+
+#[test]
+fn a_response_has_the_current_partitions_of_each_endpoint_and_its_own_last() {
+    let harness = &mut with_topics();
+    let mut threads = Vec::new();
+    let check = |harness: &mut Group, threads: &mut [Thread]| {
+        settle(harness, threads);
+        let request = StreamsGroupHeartbeatRequest { endpoint_information_epoch: -1, ..threads[0].request() };
+        let endpoints = send(harness, &request).unwrap().partitions_by_user_endpoint.unwrap();
+        let found = endpoints.into_iter().map(|it| {
+            let partitions = [it.active_partitions, it.standby_partitions].map(|topics| {
+                assert!(topics.iter().all(|topic| topic.topic == "t"));
+                topics.iter().flat_map(|topic| topic.partitions.to_vec()).collect::<Vec<_>>()
+            });
+            (it.user_endpoint.host.to_string(), it.user_endpoint.port, partitions)
+        });
+        let expected = threads[1..].iter().chain(&threads[..1]);
+        let expected =
+            expected.filter_map(|it| Some((it.id.clone(), it.port?, [it.active.clone(), it.standby.clone()])));
+        assert_eq!(found.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
+    };
+
+    for (id, port) in [("a", Some(1)), ("b", Some(2)), ("c", None), ("d", Some(4))] {
+        threads.push(Thread { port, ..Thread::new(id) });
+        check(harness, &mut threads);
+    }
+    threads[1].port = Some(20);
+    check(harness, &mut threads);
+    heartbeat(harness, &threads.pop().unwrap().id, -1).unwrap();
+    check(harness, &mut threads);
+    harness.settings.metadata = Cluster::of(2, &[("t", 1, 9), ("log", 2, 9)]);
+    check(harness, &mut threads);
+}
+
+#[test]
+fn a_host_that_is_too_long_to_store_fails_the_heartbeat() {
+    let user_endpoint = Some(Endpoint { host: "h".repeat(40_000).into(), port: 1 });
+    let request = StreamsGroupHeartbeatRequest { user_endpoint, ..Thread::new("a").request() };
+    assert_eq!(send(&mut with_topics(), &request), Err(ErrorCode::UNKNOWN_SERVER_ERROR));
 }
