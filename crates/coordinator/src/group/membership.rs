@@ -142,7 +142,7 @@ impl Groups {
         self.refresh_consumer_group(id, &*cx.settings().metadata);
         match self.groups.any(id) {
             Some(Group::Consumer(group)) => group.member_timeout(id, member, timeout, cx),
-            Some(Group::Share(group)) => group.member_timeout(id, member, timeout, cx),
+            Some(Group::Share(_)) => self.share_member_timeout(id, member, timeout, cx),
             Some(Group::Streams(_)) => self.streams_member_timeout(id, member, timeout, cx),
             Some(Group::Classic(_)) | None => {}
         }

@@ -182,6 +182,11 @@ impl SubscribedTopics {
         }
     }
 
+    /// Each topic with its number of subscriptions.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, usize)> {
+        self.topics.iter().map(|(name, topic)| (name, topic.subscriptions))
+    }
+
     pub(super) fn contains(&self, name: &str) -> bool {
         self.topics.contains_key(name)
     }

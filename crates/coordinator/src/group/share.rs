@@ -19,6 +19,8 @@
 //! | module | contents |
 //! |---|---|
 //! | `heartbeat` | ShareGroupHeartbeat and session timeouts |
+//! | `subscriptions` | the members' subscriptions in sum |
+//! | `refresh` | the comparison of the group with the cluster metadata |
 //! | `assign` | the assignor |
 //! | `state` | initializing, resetting and deleting the state of share partitions |
 //! | `record` | writing and replaying the group's records |
@@ -26,7 +28,9 @@
 mod assign;
 mod heartbeat;
 mod record;
+mod refresh;
 mod state;
+mod subscriptions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,8 +44,10 @@ use super::record::listed;
 use super::{GroupCx, Metadata};
 use crate::cost::are_few;
 pub use heartbeat::ShareHeartbeat;
+use refresh::Findings;
 use state::StatePartitions;
 pub use state::{PartitionChange, StateChange};
+use subscriptions::{Names, Subscriptions};
 
 type GroupWriter<'w> = super::record::GroupWriter<'w, ShareGroup>;
 
@@ -51,7 +57,10 @@ pub(super) struct ShareGroup {
     members: BTreeMap<Arc<str>, Member>,
     targets: BTreeMap<Arc<str>, Partitions>,
     partitions: StatePartitions,
-    /// The metadata version in which all subscribed partitions were found initialized and assigned. A record clears it.
+    subscriptions: Subscriptions,
+    findings: Option<Findings>,
+    /// The metadata version in which all subscribed partitions were found initialized and assigned. Any record but that
+    /// of a member's current assignment clears it.
     settled_version: Option<i64>,
 }
 
@@ -60,8 +69,7 @@ struct Member {
     rack: Option<String>,
     client_id: String,
     client_host: String,
-    /// Subscribed topic names, whether the topics exist or not.
-    names: BTreeSet<String>,
+    names: Names,
     epoch: i32,
     previous_epoch: i32,
     assigned: Partitions,

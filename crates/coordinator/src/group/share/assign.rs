@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 
 use crate::group::balance::Loads;
@@ -13,87 +14,106 @@ pub(super) const NAME: &str = "simple";
 
 /// A member as the assignor sees it.
 pub(super) struct Assignee<'m> {
-    pub(super) topics: BTreeSet<Uuid>,
+    /// An index into the subscriptions.
+    pub(super) subscription: usize,
     pub(super) previous: Option<&'m Partitions>,
 }
 
-/// Returns the target assignments in the order of `members`.
-pub(super) fn assign(members: &[Assignee<'_>], partitions: &Partitions) -> Vec<Partitions> {
-    // For each set of subscribers, its partitions with the subscribers that have them.
-    let mut pools = BTreeMap::<Vec<usize>, BTreeMap<(Uuid, i32), BTreeSet<usize>>>::new();
-    for (topic, partitions) in partitions {
-        let subscribers = (0..members.len()).filter(|at| members[*at].topics.contains(topic)).collect();
-        let pool = pools.entry(subscribers).or_default();
-        pool.extend(partitions.iter().map(|index| ((*topic, *index), BTreeSet::new())));
+/// The topics that have the same subscribers.
+struct Pool {
+    /// Indexes of members, ascending.
+    subscribers: Vec<usize>,
+    /// The subscribers that have each partition, as indexes into `subscribers`.
+    holders: BTreeMap<(Uuid, i32), BTreeSet<usize>>,
+    holders_per_partition: usize,
+    loads: Loads,
+}
+
+/// Returns the target assignments in the order of `members`. Each of `subscriptions` must have a member.
+pub(super) fn assign(
+    subscriptions: &[BTreeSet<Uuid>],
+    members: &[Assignee<'_>],
+    partitions: &Partitions,
+) -> Vec<Partitions> {
+    let mut classes = vec![Vec::new(); subscriptions.len()];
+    for (at, member) in members.iter().enumerate() {
+        classes[member.subscription].push(at);
+    }
+
+    // Topics have the same subscribers if they are in the same subscriptions.
+    let mut by_topic = BTreeMap::<Uuid, Vec<usize>>::new();
+    for (at, topics) in subscriptions.iter().enumerate() {
+        for topic in topics.iter().filter(|topic| partitions.contains_key(topic)) {
+            by_topic.entry(*topic).or_default().push(at);
+        }
+    }
+    let mut by_subscriptions = BTreeMap::<Vec<usize>, Vec<Uuid>>::new();
+    for (topic, subscriptions) in by_topic {
+        by_subscriptions.entry(subscriptions).or_default().push(topic);
+    }
+
+    let mut pools = Vec::new();
+    let mut pool_of = BTreeMap::new();
+    for (subscriptions, topics) in by_subscriptions {
+        pool_of.extend(topics.iter().map(|topic| (*topic, pools.len())));
+        let subscribers = subscriptions.iter().flat_map(|at| &classes[*at]).copied().collect_set();
+        let keys = topics.iter().flat_map(|topic| partitions[topic].iter().map(|index| (*topic, *index)));
+        pools.push(Pool::new(subscribers.into_iter().collect(), keys));
+    }
+
+    // Members keep their previous partitions first.
+    for (at, member) in members.iter().enumerate() {
+        for (topic, previous) in member.previous.into_iter().flatten() {
+            if let Some(pool) = pool_of.get(topic) {
+                pools[*pool].keep(at, *topic, previous);
+            }
+        }
     }
 
     let mut targets = vec![Partitions::new(); members.len()];
-    for (subscribers, mut pool) in pools {
-        // With 5 subscribers and 2 partitions, for example, each partition gets 3 holders.
-        let holders_per_partition = subscribers.len().div_ceil(pool.len().max(1));
-        let mut loads = Loads::new(subscribers.len(), pool.len() * holders_per_partition);
-
-        // Members keep their previous partitions first. `subscriber` is an index into `subscribers`, not `members`.
-        for (subscriber, member) in subscribers.iter().enumerate() {
-            let previous = members[*member].previous.into_iter().flatten();
-            for key in previous.flat_map(|(topic, all)| all.iter().map(|index| (*topic, *index))) {
-                if let Some(holders) = pool.get_mut(&key)
-                    && holders.len() < holders_per_partition
-                    && loads.has_capacity(subscriber)
-                {
-                    holders.insert(subscriber);
-                    loads.add(subscriber);
-                }
-            }
-        }
-
-        // The least loaded subscribers fill the remaining places.
-        for ((topic, index), holders) in pool {
-            let vacancies = holders_per_partition - holders.len();
-            let added: Vec<_> = loads.ascending().filter(|it| !holders.contains(it)).take(vacancies).collect();
-            for subscriber in &added {
-                loads.add(*subscriber);
-            }
-            for subscriber in holders.into_iter().chain(added) {
-                targets[subscribers[subscriber]].entry(topic).or_default().insert(index);
-            }
-        }
+    for pool in pools {
+        pool.fill(&mut targets);
     }
     targets
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+impl Pool {
+    fn new(subscribers: Vec<usize>, partitions: impl Iterator<Item = (Uuid, i32)>) -> Self {
+        let holders = partitions.map(|key| (key, BTreeSet::new())).collect_map();
+        // With 5 subscribers and 2 partitions, for example, each partition gets 3 holders.
+        let holders_per_partition = subscribers.len().div_ceil(holders.len().max(1));
+        let loads = Loads::new(subscribers.len(), holders.len() * holders_per_partition);
+        Self { subscribers, holders, holders_per_partition, loads }
+    }
 
-    #[test]
-    fn assignments_are_complete_even_and_stable() {
-        let (mut rng, mut targets) = (fastrand::Rng::with_seed(1), Vec::<Partitions>::new());
-        for _ in 0..500 {
-            let (members, count) = (rng.usize(1..12), rng.i32(1..12));
-            let partitions = Partitions::from([(Uuid::ONE, (0..count).collect())]);
-            let next = |previous: &[Partitions]| {
-                let assignee = |at: usize| Assignee { topics: [Uuid::ONE].into(), previous: previous.get(at) };
-                assign(&(0..members).map(assignee).collect::<Vec<_>>(), &partitions)
-            };
-            targets = next(&targets);
-            let loads = targets.iter().map(|target| target[&Uuid::ONE].len());
-            assert!(loads.clone().max().unwrap() - loads.min().unwrap() <= 1, "{targets:?}");
-            for index in 0..count {
-                let holders = targets.iter().filter(|target| target[&Uuid::ONE].contains(&index)).count();
-                assert_eq!(holders, members.div_ceil(count as usize));
+    /// Lets a member keep those of its partitions of a topic that the balance allows.
+    fn keep(&mut self, member: usize, topic: Uuid, previous: &BTreeSet<i32>) {
+        let Ok(subscriber) = self.subscribers.binary_search(&member) else { return };
+        for index in previous {
+            if let Some(holders) = self.holders.get_mut(&(topic, *index))
+                && holders.len() < self.holders_per_partition
+                && self.loads.has_capacity(subscriber)
+            {
+                holders.insert(subscriber);
+                self.loads.add(subscriber);
             }
-            assert_eq!(next(&targets), targets);
-            rng.shuffle(&mut targets);
         }
     }
 
-    #[test]
-    fn members_get_only_their_topics() {
-        let (a, b) = (Uuid::ZERO, Uuid::ONE);
-        let members =
-            [vec![a], vec![a, b], vec![]].map(|it| Assignee { topics: it.into_iter().collect(), previous: None });
-        let targets = assign(&members, &[(a, [0, 1].into()), (b, [0].into())].into());
-        assert_eq!(targets, [[(a, [0].into())].into(), [(a, [1].into()), (b, [0].into())].into(), Partitions::new()]);
+    /// Gives the remaining places to the least loaded subscribers, and adds all partitions to the members' targets.
+    fn fill(mut self, targets: &mut [Partitions]) {
+        for ((topic, index), holders) in self.holders {
+            let vacancies = self.holders_per_partition - holders.len();
+            let added: Vec<_> = self.loads.ascending().filter(|it| !holders.contains(it)).take(vacancies).collect();
+            for subscriber in &added {
+                self.loads.add(*subscriber);
+            }
+            for subscriber in holders.into_iter().chain(added) {
+                targets[self.subscribers[subscriber]].entry(topic).or_default().insert(index);
+            }
+        }
     }
 }
+
+#[cfg(test)]
+mod tests;

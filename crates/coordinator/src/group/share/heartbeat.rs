@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use milena_ordered::CollectOrdered;
+use milena_protocol::ErrorCode;
 use milena_protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use milena_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use milena_protocol::{ErrorCode, Uuid};
 
-use super::assign::{Assignee, assign};
-use super::state::{StateChange, Then, state_timer};
+use super::refresh::Refreshed;
+use super::subscriptions::Change;
 use super::{GroupWriter, Member, ShareGroup};
 use crate::engine::Ticket;
 use crate::group::events::{self, Timeout};
 use crate::group::membership::{
-    JOIN, LEAVE, Partitions, Protocol, cancel_timers, check_ids, check_size, fenced_epoch, owned_str, unknown_member,
+    JOIN, LEAVE, Protocol, cancel_timers, check_ids, check_size, fenced_epoch, owned_str, unknown_member,
 };
-use crate::group::metadata::{hash_of, skip_unrelated_changes};
+use crate::group::metadata::skip_unrelated_changes;
 use crate::group::record::listed;
 use crate::group::{After, GroupCx, GroupError, Groups, Metadata, Reply};
 
@@ -70,23 +70,12 @@ impl ShareHeartbeat<'_> {
         let mut member = before.clone();
         member.rack = self.request.rack_id.as_deref().map(str::to_owned).or(member.rack);
         if let Some(names) = &self.request.subscribed_topic_names {
-            member.names = names.iter().map(ToString::to_string).collect_set();
+            member.names = Arc::new(names.iter().map(ToString::to_string).collect_set());
         }
         self.client_id.clone_into(&mut member.client_id);
         self.client_host.clone_into(&mut member.client_host);
         member
     }
-}
-
-/// The result of comparing a group with the cluster metadata.
-#[derive(Default)]
-struct Refreshed {
-    /// The assignment epoch and the member's part, if a target assignment was computed.
-    target: Option<(i32, Partitions)>,
-    /// The subscribed partitions that need state, except those of topics with a change in flight.
-    initialization: Option<StateChange>,
-    /// Whether all subscribed partitions are initialized and assigned.
-    is_settled: bool,
 }
 
 impl Groups {
@@ -101,8 +90,11 @@ impl Groups {
         let id = Arc::<str>::from(&*request.group_id);
         let member_id = Arc::<str>::from(&*request.member_id);
         let metadata = Arc::clone(&cx.settings().metadata);
-        if let Some(ShareGroup { settled_version: Some(version), members, .. }) = self.groups.get_mut(&id) {
-            skip_unrelated_changes(version, &*metadata, |topic| members.values().any(|it| it.names.contains(topic)));
+        let known = self.groups.get_mut::<ShareGroup>(&id);
+        // A cheap heartbeat must not catch up with the metadata, which can take long.
+        let is_steady = known.as_ref().is_some_and(|group| group.is_steady(heartbeat, &*metadata));
+        if let Some(group) = known.filter(|_| !is_steady) {
+            group.catch_up(&*metadata);
         }
 
         // A new group or member is not in the map until its records are replayed.
@@ -125,7 +117,7 @@ impl Groups {
 
         response.heartbeat_interval_ms = ShareGroup::heartbeat_interval_ms(&id, &*metadata);
         ShareGroup::start_session(&id, &member_id, cx);
-        if group.is_steady(heartbeat, &*metadata) {
+        if is_steady {
             response.member_epoch = before.epoch;
             cx.reply_when_committed(ticket, Reply::ShareHeartbeat(response));
             return Ok(());
@@ -140,8 +132,11 @@ impl Groups {
 
         // A settled group needs no comparison with the metadata, unless the sender has changed its subscription.
         let is_current = member.names == before.names && group.settled_version == Some(metadata.version());
-        let refreshed =
-            if is_current { Refreshed::default() } else { group.refresh(&id, &member_id, &member, &mut writer, cx) };
+        let refreshed = if is_current {
+            Refreshed::default()
+        } else {
+            group.refresh(&id, &member_id, &member.names, &mut writer, cx)
+        };
         let (epoch, target) = match &refreshed.target {
             Some((epoch, target)) => (*epoch, Some(target)),
             None => (group.epochs.target, group.targets.get(&member_id)),
@@ -173,13 +168,29 @@ impl Groups {
             None => cx.write(records, After::Reply(ticket, reply)),
         }
 
-        // The replay of any record of this heartbeat clears the version again.
-        if refreshed.is_settled
-            && let Some(group) = self.groups.get_mut::<ShareGroup>(&id)
-        {
-            group.settled_version = Some(metadata.version());
+        // The replay of this heartbeat's records clears what they make untrue.
+        if !is_current && let Some(group) = self.groups.get_mut::<ShareGroup>(&id) {
+            group.findings = refreshed.findings;
+            if refreshed.is_settled {
+                group.settled_version = Some(metadata.version());
+            }
         }
         Ok(())
+    }
+
+    pub(in crate::group) fn share_member_timeout(
+        &mut self,
+        id: &Arc<str>,
+        member: &Arc<str>,
+        timeout: Timeout,
+        cx: &mut GroupCx<'_, '_>,
+    ) {
+        let Some(group) = self.groups.get_mut::<ShareGroup>(id) else { return };
+        if timeout == Timeout::Session && group.members.contains_key(member) {
+            events::member_expired(id, member, timeout);
+            group.catch_up(&*cx.settings().metadata);
+            group.remove_member(id, member, After::Nothing, cx);
+        }
     }
 }
 
@@ -211,92 +222,12 @@ impl ShareGroup {
         }
     }
 
-    /// Bumps the group epoch and computes a target assignment as needed, with the updated sender as a member.
-    fn refresh(
-        &self,
-        id: &Arc<str>,
-        sender_id: &Arc<str>,
-        sender: &Member,
-        writer: &mut GroupWriter<'_>,
-        cx: &GroupCx<'_, '_>,
-    ) -> Refreshed {
-        let metadata = &*cx.settings().metadata;
-        let mut members = self.members.iter().collect_map();
-        let before = members.insert(sender_id, sender);
-        let names = members.values().flat_map(|member| &member.names).collect_set();
-        let topics = names.into_iter().filter_map(|name| Some((name, metadata.topic(name)?))).collect_map();
-        let hash = hash_of(topics.keys().copied(), metadata);
-
-        // A topic whose timer is set has a change in flight, which must not overlap with another one.
-        let mut missing: Vec<_> = topics.values().flat_map(|topic| self.partitions.uninitialized(topic)).collect();
-        let is_initialized = missing.is_empty();
-        missing.retain(|partition| !cx.has_timer(&state_timer(id, partition.topic)));
-
-        let reason = if before.is_none_or(|before| before.names != sender.names) {
-            Some("a member joined or changed its subscription")
-        } else if hash != self.epochs.metadata_hash {
-            Some("the metadata of its subscribed topics changed")
-        } else if missing.iter().any(|partition| self.partitions.initializing.contains_key(&partition.topic)) {
-            // The higher state epoch fences the earlier attempt, which could otherwise reset a partition that
-            // is in use.
-            Some("the initialization of partitions is repeated")
-        } else if self.epochs.target >= self.epochs.group && topics.values().any(|topic| !self.is_assigned(topic.id)) {
-            Some("partitions were initialized")
-        } else {
-            None
-        };
-        let mut epoch = self.epochs.group;
-        if let Some(reason) = reason {
-            epoch += 1;
-            writer.epoch(epoch, hash);
-            events::rebalance_started::<Self>(id, epoch, format_args!("{reason}"));
-        }
-
-        // Only initialized partitions are assigned.
-        let mut own_target = None;
-        if self.epochs.is_assignment_due::<Self>(id, epoch, metadata, cx.now().wall_ms) {
-            let assignees = members.iter().map(|(id, member)| Assignee {
-                topics: member.names.iter().filter_map(|name| Some(topics.get(name)?.id)).collect_set(),
-                previous: self.targets.get(*id),
-            });
-            let targets = assign(&assignees.collect::<Vec<_>>(), self.initialized());
-            for (member, target) in members.keys().zip(targets) {
-                if self.targets.get(*member) != Some(&target) {
-                    writer.target(member, &target);
-                }
-                if *member == sender_id {
-                    own_target = Some((epoch, target));
-                }
-            }
-            writer.target_epoch(epoch, cx.now().wall_ms);
-            events::target_assignment_computed(id, epoch, members.len());
-        }
-
-        let change =
-            StateChange { group: Arc::clone(id), state_epoch: Some(epoch), partitions: missing, then: Then::Nothing };
-        Refreshed {
-            target: own_target,
-            initialization: Some(change).filter(|change| !change.partitions.is_empty()),
-            is_settled: is_initialized && epoch <= self.epochs.target,
-        }
-    }
-
-    /// Whether the target assignment has exactly the initialized partitions of a topic.
-    fn is_assigned(&self, topic: Uuid) -> bool {
-        let assigned = self.targets.values().filter_map(|target| target.get(&topic)).flatten().collect_set();
-        assigned.into_iter().eq(self.initialized().get(&topic).into_iter().flatten())
-    }
-
-    pub(in crate::group) fn member_timeout(
-        &self,
-        id: &Arc<str>,
-        member: &Arc<str>,
-        timeout: Timeout,
-        cx: &mut GroupCx<'_, '_>,
-    ) {
-        if timeout == Timeout::Session && self.members.contains_key(member) {
-            events::member_expired(id, member, timeout);
-            self.remove_member(id, member, After::Nothing, cx);
+    /// Reads the subscribed topics that have changed, and keeps the group settled through the changes of other topics.
+    fn catch_up(&mut self, metadata: &dyn Metadata) {
+        let topics = &mut self.subscriptions.topics;
+        topics.refresh(metadata);
+        if let Some(version) = &mut self.settled_version {
+            skip_unrelated_changes(version, metadata, |topic| topics.contains(topic));
         }
     }
 
@@ -306,8 +237,8 @@ impl ShareGroup {
         writer.remove_member(member);
 
         let epoch = self.epochs.group + 1;
-        let names = self.members.iter().filter(|(id, _)| *id != member).flat_map(|(_, member)| &member.names);
-        writer.epoch(epoch, hash_of(names, &*cx.settings().metadata));
+        let change = Change { before: self.members.get(member).map(|member| &member.names), after: None };
+        writer.epoch(epoch, self.subscriptions.hash(change, &*cx.settings().metadata));
         // An empty group has nothing to assign. The timestamp 0 exempts its next member from the assignment interval.
         if self.members.len() == 1 {
             writer.target_epoch(epoch, 0);

@@ -1,5 +1,7 @@
 //! The records of a share group.
 
+use std::sync::Arc;
+
 use milena_config::group_key::{self, GroupKey};
 use milena_ordered::CollectOrdered;
 use milena_protocol::DecodeError;
@@ -80,6 +82,13 @@ impl GroupWriter<'_> {
     }
 }
 
+impl ShareGroup {
+    fn member_or_new(&mut self, id: &str) -> &mut Member {
+        let new = || Member { names: self.subscriptions.add(Arc::default()), ..Member::default() };
+        self.members.entry(id.into()).or_insert_with(new)
+    }
+}
+
 impl Protocol for ShareGroup {
     const RECORDS: RecordTypes = RecordTypes {
         group: GROUP,
@@ -98,7 +107,14 @@ impl Protocol for ShareGroup {
     }
 
     fn replay(&mut self, id: &str, record: &Replayed<'_>) -> Result<(), DecodeError> {
-        self.settled_version = None;
+        if record.kind != CURRENT {
+            self.settled_version = None;
+        }
+        if record.kind == TARGET
+            && let Some(findings) = &mut self.findings
+        {
+            findings.is_assigned = false;
+        }
 
         match record.kind {
             GROUP => {
@@ -108,14 +124,19 @@ impl Protocol for ShareGroup {
             }
             MEMBER => match value::<ShareGroupMemberMetadataValue<'_>>(record)? {
                 Some(value) => {
-                    let member = self.members.entry(id.into()).or_default();
+                    let names = value.subscribed_topic_names.into_iter().map(String::from).collect_set();
+                    let names = self.subscriptions.add(Arc::new(names));
+                    let member = self.member_or_new(id);
                     member.rack = value.rack_id.map(String::from);
                     member.client_id = value.client_id.into();
                     member.client_host = value.client_host.into();
-                    member.names = value.subscribed_topic_names.into_iter().map(String::from).collect_set();
+                    let before = std::mem::replace(&mut member.names, names);
+                    self.subscriptions.remove(&before);
                 }
                 None => {
-                    self.members.remove(id);
+                    if let Some(member) = self.members.remove(id) {
+                        self.subscriptions.remove(&member.names);
+                    }
                 }
             },
             TARGET => match target_value(record)? {
@@ -128,7 +149,7 @@ impl Protocol for ShareGroup {
             },
             CURRENT => {
                 if let Some(value) = value::<ShareGroupCurrentMemberAssignmentValue<'_>>(record)? {
-                    let member = self.members.entry(id.into()).or_default();
+                    let member = self.member_or_new(id);
                     member.epoch = value.member_epoch;
                     member.previous_epoch = value.previous_member_epoch;
                     let topics = value.assigned_partitions.iter();
@@ -139,6 +160,7 @@ impl Protocol for ShareGroup {
             STATE_PARTITIONS => {
                 let value: ShareGroupStatePartitionMetadataValue<'_> = value(record)?.unwrap_or_default();
                 let topic = |it: &TopicPartitionsInfo<'_>| (it.topic_id, it.partitions.iter().copied().collect_set());
+                self.findings = None;
                 self.partitions = StatePartitions {
                     initializing: value.initializing_topics.iter().map(topic).collect_map(),
                     initialized: value.initialized_topics.iter().map(topic).collect_map(),

@@ -11,7 +11,7 @@ use milena_protocol::{ErrorCode, Uuid};
 use super::{GroupWriter, ShareGroup};
 use crate::engine::Ticket;
 use crate::group::membership::Partitions;
-use crate::group::{After, GroupCx, GroupError, Groups, Metadata, Reply, Timer, TopicInfo, events};
+use crate::group::{After, GroupCx, GroupError, Groups, Metadata, Reply, Timer, events};
 use crate::records::Records;
 
 /// The start offset that leaves the choice to `share.auto.offset.reset`.
@@ -64,8 +64,7 @@ pub(super) fn state_timer(group: &Arc<str>, topic: Uuid) -> Timer {
     Timer::ShareState { group: Arc::clone(group), topic }
 }
 
-fn all_partitions(topic: &TopicInfo, start_offset: i64) -> impl Iterator<Item = PartitionChange> + use<> {
-    let (count, topic) = (topic.partitions(), topic.id);
+fn all_partitions((topic, count): (Uuid, i32), start_offset: i64) -> impl Iterator<Item = PartitionChange> {
     (0..count).map(move |partition| PartitionChange { topic, partition, start_offset, error: ErrorCode::NONE })
 }
 
@@ -74,9 +73,10 @@ impl StatePartitions {
         self.initializing.keys().chain(self.initialized.keys()).chain(&self.deleting).copied().collect_set()
     }
 
-    /// The partitions of a topic that need state. Those added to a topic in use start at 0, so no record is skipped.
-    pub(super) fn uninitialized(&self, topic: &TopicInfo) -> impl Iterator<Item = PartitionChange> {
-        let known = self.initialized.get(&topic.id);
+    /// The partitions that need state, given the id and the partition count of a topic. Those added to a topic in use
+    /// start at 0, so no record is skipped.
+    pub(super) fn uninitialized(&self, topic: (Uuid, i32)) -> impl Iterator<Item = PartitionChange> {
+        let known = self.initialized.get(&topic.0);
         let start_offset = if known.is_some() { 0 } else { NO_START_OFFSET };
         all_partitions(topic, start_offset)
             .filter(move |change| known.is_none_or(|known| !known.contains(&change.partition)))
@@ -190,8 +190,8 @@ impl ShareGroup {
     ) {
         let metadata = &*cx.settings().metadata;
         let deleted = self.partitions.topics().into_iter().filter(|id| topics.is_none_or(|topics| topics.contains(id)));
-        let deleted = deleted.filter_map(|id| metadata.topic(&metadata.name(id)?));
-        let partitions = deleted.flat_map(|topic| all_partitions(&topic, NO_START_OFFSET)).collect();
+        let deleted = deleted.filter_map(|id| metadata.partitions(&metadata.name(id)?));
+        let partitions = deleted.flat_map(|topic| all_partitions(topic, NO_START_OFFSET)).collect();
 
         let then = if topics.is_some() { Then::Reply(ticket) } else { Then::DeleteGroup(ticket) };
         self.begin_exclusive(ticket, StateChange { group: id.into(), state_epoch: None, partitions, then }, cx);

@@ -122,3 +122,29 @@ fn changes_do_not_overlap_and_a_group_stays_if_its_deletion_fails_or_a_member_jo
     assert_eq!(harness.reply(ticket), Some(Reply::deleted("g", ErrorCode::NON_EMPTY_GROUP)));
     assert_eq!((assigned(harness), perform(harness, ErrorCode::NONE)), (vec![], vec![(Some(2), 0, -1)]));
 }
+
+#[test]
+fn a_rebalance_reads_the_topics_for_its_changes_and_not_for_each_member() {
+    let lookups = |members: usize| {
+        let cluster = Cluster::of(1, &[("t", 1, 10)]);
+        let settings = GroupSettings { metadata: cluster.clone(), share_max_size: members, ..settings() };
+        let harness = &mut Harness::load(TestLog::new(), settings);
+        let ids: Vec<_> = (0..members).map(|id| id.to_string()).collect();
+
+        // The members join, wait for the state and for the assignment, and then leave or expire.
+        for _ in 0..5 {
+            for id in ids.iter().chain(&ids) {
+                heartbeat(harness, id, 0).unwrap();
+            }
+            perform(harness, ErrorCode::NONE);
+            harness.advance(1_000);
+        }
+        assert!(!heartbeat(harness, "0", 0).unwrap().assignment.unwrap().topic_partitions.is_empty());
+        for id in &ids[..members / 2] {
+            heartbeat(harness, id, -1).unwrap();
+        }
+        harness.advance(45_000);
+        cluster.lookups.load(Ordering::Relaxed)
+    };
+    assert_eq!(lookups(40), lookups(4));
+}
