@@ -34,10 +34,12 @@
 //! | `classic`, `embedded` | classic-protocol members; their embedded consumer protocol |
 //! | `migrate` | upgrade from and downgrade to a classic group |
 //! | `leave` | members that leave or time out |
+//! | `cost` | the other requests that are cheap |
 //! | `describe` | ConsumerGroupDescribe |
 
 mod assign;
 mod classic;
+mod cost;
 mod describe;
 mod embedded;
 mod heartbeat;

@@ -15,7 +15,10 @@ impl Groups {
     pub(super) fn is_cheap_request(&self, request: &Request<'_>, settings: &GroupSettings, now: Now) -> bool {
         let metadata = &*settings.metadata;
         match request {
-            Request::Heartbeat(request) => self.groups.get::<ConsumerGroup>(&request.group_id).is_none(),
+            Request::Heartbeat(request) => self
+                .groups
+                .get::<ConsumerGroup>(&request.group_id)
+                .is_none_or(|group| group.is_cheap_heartbeat(request)),
             Request::ConsumerHeartbeat(heartbeat) => self.is_steady(heartbeat, settings, now),
             Request::ShareHeartbeat(heartbeat) => {
                 let group = self.groups.get::<ShareGroup>(&heartbeat.request.group_id);
@@ -33,7 +36,7 @@ impl Groups {
 
             Request::List { from, .. } => are_few(self.groups.starting_at(from).map(|(_, group)| group.len())),
             Request::Describe(id) => self.groups.get(id).is_none_or(ClassicGroup::is_small),
-            Request::DescribeConsumers(id) => self.groups.get::<ConsumerGroup>(id).is_none(),
+            Request::DescribeConsumers(id) => self.groups.get(id).is_none_or(ConsumerGroup::is_small),
             Request::DescribeShare(id) | Request::SharePartitions(id) => {
                 self.groups.get(id).is_none_or(ShareGroup::is_small)
             }

@@ -2,6 +2,7 @@
 
 use milena_protocol::messages::{ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest};
 
+use super::consumers::Consumer;
 use super::streams::Thread;
 use super::*;
 use crate::Engine;
@@ -96,4 +97,17 @@ fn a_streams_heartbeat_is_cheap_if_it_changes_nothing() {
     }
     harness.settings.metadata = Cluster::of(2, &[]);
     assert!(!is_cheap(harness, &steady));
+}
+
+#[test]
+fn only_a_small_consumer_group_is_cheap_to_describe() {
+    for (partitions, is_cheap) in [(10, true), (300, false)] {
+        let metadata = Cluster::of(1, &[("t", 1, partitions)]);
+        let harness = &mut Harness::load(TestLog::new(), GroupSettings { metadata, ..settings() });
+        Consumer::new("m").send_heartbeat(harness);
+        assert_eq!(harness.is_cheap(&Request::DescribeConsumers("g")), is_cheap);
+
+        let request = HeartbeatRequest { group_id: "g".into(), member_id: "m".into(), ..Default::default() };
+        assert!(harness.is_cheap(&Request::Heartbeat(request)));
+    }
 }
