@@ -72,3 +72,37 @@ async fn list_shard<E: CoordinatorEngine, T>(
         tokio::task::yield_now().await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use milena_coordinator::group::{Groups, Request};
+    use milena_mirror::LocalGroups;
+    use milena_protocol::messages::OffsetCommitRequest;
+    use milena_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
+
+    use crate::coordinators::testing::TestCluster;
+
+    #[test]
+    fn a_listing_and_a_scrape_read_all_pages() {
+        TestCluster::run(async |cluster| {
+            let groups = cluster.coordinators.groups();
+            let ids: Vec<_> = (1_000..2_100).map(|id| id.to_string()).collect();
+            for id in &ids {
+                let partitions = vec![Default::default()];
+                let topics = vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
+                let request = OffsetCommitRequest { group_id: id.into(), topics, ..Default::default() };
+                groups.request(id, Request::Commit { request, version: 8 }).get().await.unwrap();
+            }
+
+            let listed = cluster.coordinators.list().await.unwrap();
+            assert!(listed.iter().map(|group| &*group.group_id).eq(&ids));
+
+            let deadline = tokio::time::Instant::now().into_std() + Duration::from_secs(60);
+            let mut parts = 0;
+            let states = groups.inspect(deadline, Groups::progress, |_| parts += 1);
+            assert_eq!((parts, states[0]), (2 * ids.len(), ("active", 1)));
+        });
+    }
+}
