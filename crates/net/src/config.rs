@@ -85,8 +85,8 @@ pub struct NetConfig {
     pub max_unsent_bytes: usize,
     /// Idle timeout, which applies even while a reply is outstanding (`connections.max.idle.ms`). `None` disables it.
     pub max_idle: Option<Duration>,
-    /// The time that a peer has for the TLS handshake, and then again to authenticate. Waiting for the server's threads
-    /// does not count.
+    /// The time that a peer has for each of its flights in the TLS handshake, and then again to authenticate. Waiting
+    /// for the server's threads does not count.
     pub authentication_timeout: Duration,
     /// Maximum TLS handshakes in progress on one listener. Further connections wait in the backlog.
     pub max_handshakes: usize,

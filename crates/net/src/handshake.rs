@@ -19,7 +19,7 @@ use crate::metrics::ConnectionEvent;
 use crate::service::Service;
 use crate::stream::{Stream, TlsStream};
 
-/// A peer is overdue once its handshake has waited for it this long in total.
+/// A peer is overdue once its handshake has waited this long for one flight of messages.
 const OVERDUE_AFTER: Duration = Duration::from_secs(3);
 
 /// A connection that is ready for requests, with the user of its certificate.
@@ -94,7 +94,12 @@ async fn run(accepted: Accepted<Stream>, tls: Arc<ServerTls>, timeout: Duration)
         (result, stream, permit) = admission.tls.pool.call(advance).await.ok_or(io::ErrorKind::ConnectionAborted)?;
         result.inspect_err(|_| stream.close())?;
 
-        has_responded |= stream.has_unsent();
+        // Each of the peer's flights has the whole time, since a client in a storm may be as busy as the server. A
+        // handshake has at most three.
+        if stream.has_unsent() {
+            has_responded = true;
+            peer_time.used = Duration::ZERO;
+        }
         peer_time.wait(stream.send_handshake()).await?;
     }
     drop(in_progress);
@@ -104,7 +109,7 @@ async fn run(accepted: Accepted<Stream>, tls: Arc<ServerTls>, timeout: Duration)
     Ok((Accepted { socket: Stream::Tls(stream), peer, permit, removal, admission }, user))
 }
 
-/// The time that one handshake has waited for its peer.
+/// The time that one handshake has waited for its peer since the server's last flight.
 struct PeerTime<'a> {
     used: Duration,
     limit: Duration,

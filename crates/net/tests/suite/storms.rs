@@ -120,10 +120,14 @@ impl Handshake {
 }
 
 impl World {
+    fn connect(&self, port: u16, host: u8) -> Handshake {
+        let tls = ClientConnection::new(Arc::clone(&self.client_config), "localhost".try_into().unwrap()).unwrap();
+        Handshake { tls, socket: self.network.connect(port, host) }
+    }
+
     /// Connects, and sends a ClientHello.
     async fn hello(&self, port: u16, host: u8) -> Handshake {
-        let tls = ClientConnection::new(Arc::clone(&self.client_config), "localhost".try_into().unwrap()).unwrap();
-        let mut handshake = Handshake { tls, socket: self.network.connect(port, host) };
+        let mut handshake = self.connect(port, host);
         handshake.send().await.unwrap();
         handshake
     }
@@ -246,9 +250,11 @@ fn silent_peers_that_keep_arriving_lock_no_client_out() {
 }
 
 #[test]
-fn a_few_slow_peers_have_the_whole_timeout() {
+fn a_few_slow_peers_have_the_whole_timeout_for_each_flight() {
     simulate(NetConfig::default(), async |world| {
-        let slow = world.hello(CLIENTS, 1).await;
+        let mut slow = world.connect(CLIENTS, 1);
+        sleep(Duration::from_secs(29)).await;
+        slow.send().await.unwrap();
         sleep(Duration::from_secs(29)).await;
         let _socket = slow.finish().await.unwrap();
         sleep(Duration::from_secs(1)).await;
