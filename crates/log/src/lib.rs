@@ -73,7 +73,7 @@ pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, Preparation,
     Recovery, Removal, Slice, TailBudget, TimestampOffset, TxnMarker, read_optimistically,
 };
-pub use log::{EarlyClose, JointFlush, PendingResumePoint};
+pub use log::{EarlyClose, JointFlush, PendingResumePoint, expire_producers, first_producer_expiry};
 pub use log::{
     ExportCheck, LocalSegment, ProducerReplay, RemoteState, SegmentBuilder, SegmentExport, export_segment,
     repair_snapshot,
@@ -83,7 +83,7 @@ pub use names::{DirKind, PartitionDirName};
 pub use partition_metadata::{
     TopicIdMatch, match_topic_id, read_topic_id, sync_topic_id, write_topic_id, write_topic_id_unsynced,
 };
-pub use producers::{ProducerAppendError, ProducerState, VerificationGuard, VerificationStart};
+pub use producers::{ProducerAppendError, ProducerState, ProducerTable, VerificationGuard, VerificationStart};
 pub use properties::MetaProperties;
 pub use rebuild::{RebuildReport, RebuiltIndex, UnreadableSegment, rebuild_indexes};
 pub use text::counted;

@@ -33,6 +33,7 @@ mod keep;
 mod mirror;
 mod open;
 mod prepare;
+mod producers;
 mod read;
 mod recent;
 mod remove;
@@ -60,11 +61,11 @@ use crate::damage::DamageList;
 use crate::epochs::{EpochCache, EpochEnd, EpochEntry};
 use crate::error::{IoContext, LogError, Result};
 use crate::names::PartitionFiles;
-use crate::producers::{ProducerState, Producers};
+use crate::producers::Producers;
 use crate::segment::Segment;
 pub use append::Appended;
 pub use clean::{Cleanable, CleaningLimits};
-pub(crate) use clean::{LastWritten, LogVersion, SegmentSizes, Source, Target};
+pub(crate) use clean::{LogVersion, SegmentSizes, Source, Target};
 pub use close::EarlyClose;
 use close::FilesState;
 pub(crate) use close::remove_partition_dir;
@@ -75,6 +76,7 @@ pub use follower::FetchedBatches;
 pub use open::{Recovery, ReplicaParams};
 pub use prepare::Preparation;
 use prepare::Requested;
+pub use producers::{expire_producers, first_producer_expiry};
 pub use read::{MissingRecords, Slice};
 use recent::Recent;
 pub use remove::Removal;
@@ -105,7 +107,7 @@ pub use view::{LogView, read_optimistically};
 /// - roll: *finish* (add the final time index entry, complete the index files, trim a preallocated file), *snapshot*
 ///   (producer snapshot at the new base offset), *create* (the new segment's files). Nothing is fsynced. The next flush
 ///   makes all of it durable except the snapshot, which has a checksum and can fall back to any older one. Until then
-///   the recovery point stays inside the rolled segment.
+///   the recovery point stays inside the rolled segment. A snapshot of many producers is also written by that flush.
 /// - flush: *spare* (free space reserved past the end of inactive segments), *data* (`.log` files from the recovery
 ///   point on, and of segments with unsynced indexes), *indexes* (of inactive segments), *epochs* (replace
 ///   `leader-epoch-checkpoint`), *names* (fsync the directory, and the parent of a new log). Then the recovery point
@@ -296,22 +298,6 @@ impl Log {
         self.config.tiered
             || self.log_start_offset > self.segments[0].base_offset
             || self.flushes.has_unsynced_removal()
-    }
-
-    /// The state of each idempotent producer, ordered by producer id.
-    pub fn producers(&self) -> impl Iterator<Item = ProducerState> {
-        self.producers.states()
-    }
-
-    /// Expires producers that have been idle for `producer.id.expiration.ms`. `now_ms` is the wall clock, ms since
-    /// 1970.
-    pub fn expire_producers(&mut self, now_ms: i64) {
-        self.producers.expire(now_ms, self.config.producer_id_expiration_ms);
-    }
-
-    /// Whether [`expire_producers`](Self::expire_producers) would have anything to do at this time.
-    pub fn has_expired_producers(&self, now_ms: i64) -> bool {
-        self.producers.has_expired(now_ms, self.config.producer_id_expiration_ms)
     }
 
     /// The leader epochs and their start offsets, ascending.

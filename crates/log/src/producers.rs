@@ -26,11 +26,12 @@
 mod producer;
 mod restore;
 pub(crate) mod snapshot;
+mod table;
 mod transactions;
 mod verification;
 
-use std::collections::BTreeMap;
 use std::hint::black_box;
+use std::ops::RangeInclusive;
 
 use milena_records::layout::REGISTRY_PRODUCER_ID;
 use milena_records::{Batch, EndTransaction};
@@ -38,6 +39,7 @@ use milena_types::Offset;
 
 pub(crate) use producer::Producer;
 pub(crate) use restore::{RestoreSource, Restored, remove_snapshots, replay, restore, state_at, write_snapshot};
+pub use table::ProducerTable;
 use transactions::Transactions;
 use verification::Verifications;
 pub use verification::{VerificationGuard, VerificationStart};
@@ -46,6 +48,8 @@ use crate::aborted::AbortedTxn;
 use crate::fields::{Reader, Writer};
 use crate::scan::Header;
 
+/// The most producers that a task visits in one hold of the log's lock.
+pub(crate) const PAGE: usize = 1000;
 /// Maximum capacity of [`Producers::pending`] kept between appends.
 const MAX_PENDING_CAPACITY: usize = 32;
 
@@ -171,10 +175,32 @@ impl ProducerBatch {
     }
 }
 
+/// The state in a resume point. Unlike a snapshot, that has all retained batches, and the transactions with unreplicated
+/// markers.
+#[derive(Debug)]
+pub(crate) struct CapturedProducers {
+    all: ProducerTable,
+    ended: Writer,
+}
+
+impl CapturedProducers {
+    /// An estimate of the memory that it holds once all producers have written again, bytes.
+    pub(crate) fn size(&self) -> usize {
+        self.all.len() * size_of::<Producer>() + self.ended.0.len()
+    }
+
+    pub(crate) fn encode(&self) -> Writer {
+        let mut out = Writer::default();
+        self.all.encode(&mut out);
+        out.0.extend_from_slice(&self.ended.0);
+        out
+    }
+}
+
 /// The producers of one partition. Does not allocate while empty.
 #[derive(Debug, Default)]
 pub(crate) struct Producers {
-    all: BTreeMap<i64, Box<Producer>>,
+    all: ProducerTable,
     /// Producer state as it will be once the current append's batches are written.
     pending: Vec<(i64, Producer)>,
     transactions: Transactions,
@@ -184,7 +210,7 @@ pub(crate) struct Producers {
 impl Producers {
     /// Prefetches the first producer, often the only one, into the CPU caches.
     pub(crate) fn prefetch(&self) {
-        black_box(self.all.first_key_value().map(|(id, producer)| (*id, **producer)));
+        black_box(self.all.0.first().map(|(id, producer)| (*id, *producer)));
     }
 
     /// Resets the pending state before an append validates its batches.
@@ -204,7 +230,7 @@ impl Producers {
         guard: Option<VerificationGuard>,
     ) -> Result<(), ProducerAppendError> {
         let pending = self.pending.iter().find(|(id, _)| *id == batch.producer_id).map(|(_, producer)| producer);
-        let known = pending.or_else(|| self.all.get(&batch.producer_id).map(|producer| &**producer));
+        let known = pending.or_else(|| self.all.get(batch.producer_id));
         let producer = known.copied().unwrap_or_else(Producer::new);
 
         // Duplicates come first: a retry of a written batch would fail the checks below.
@@ -230,13 +256,13 @@ impl Producers {
         end: EndTransaction,
         transaction_version: i16,
     ) -> Result<(), ProducerAppendError> {
-        let Some(producer) = self.all.get(&producer_id) else { return Ok(()) };
+        let Some(producer) = self.all.get(producer_id) else { return Ok(()) };
         producer.validate_marker(epoch, end.coordinator_epoch, transaction_version)
     }
 
     /// Whether a producer has an open transaction in this epoch, which implies that the coordinator knows of it.
     pub(crate) fn has_open_transaction(&self, producer_id: i64, epoch: i16) -> bool {
-        self.all.get(&producer_id).is_some_and(|producer| producer.has_open_transaction(epoch))
+        self.all.get(producer_id).is_some_and(|producer| producer.has_open_transaction(epoch))
     }
 
     /// Starts a verification or joins the pending one; `None` if the transaction is already open.
@@ -244,7 +270,7 @@ impl Producers {
         &mut self,
         start: &VerificationStart,
     ) -> Result<Option<VerificationGuard>, ProducerAppendError> {
-        if self.all.get(&start.producer_id).is_some_and(|producer| producer.has_newer_epoch(start.epoch)) {
+        if self.all.get(start.producer_id).is_some_and(|producer| producer.has_newer_epoch(start.epoch)) {
             return Err(ProducerAppendError::InvalidProducerEpoch);
         }
         if self.has_open_transaction(start.producer_id, start.epoch) {
@@ -275,14 +301,17 @@ impl Producers {
         }
 
         // The batch is applied to a copy, because the write may still fail.
-        let mut producer = self.all.get(&batch.producer_id).map_or_else(Producer::new, |producer| **producer);
+        let mut producer = self.all.get(batch.producer_id).copied().unwrap_or_else(Producer::new);
         producer.apply(batch);
         self.pending.push((batch.producer_id, producer));
     }
 
     /// Applies a batch that is in the log. Returns the transaction index entry if it aborts a transaction.
     pub(crate) fn apply(&mut self, batch: &ProducerBatch) -> Option<AbortedTxn> {
-        let producer = self.all.entry(batch.producer_id).or_insert_with(|| Box::new(Producer::new()));
+        let producer = match self.all.0.get_mut(&batch.producer_id) {
+            Some(producer) => producer,
+            None => self.add(batch.producer_id),
+        };
         let open_before = producer.open_transaction();
         producer.apply(batch);
         let open_after = producer.open_transaction();
@@ -309,16 +338,40 @@ impl Producers {
         None
     }
 
-    /// Removes producers that have been idle for `expiration_ms` and have no open transaction.
-    pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
-        // The registry's sequence excludes concurrent writers, which must not depend on their clocks.
-        self.all.retain(|id, producer| *id == REGISTRY_PRODUCER_ID || !producer.is_expired(now_ms, expiration_ms));
-        self.verifications.expire(now_ms, expiration_ms);
+    #[cold]
+    fn add(&mut self, id: i64) -> &mut Producer {
+        self.all.0.insert_mut(id, Producer::new());
+        self.all.0.get_mut(&id).expect("it was just inserted")
     }
 
-    pub(crate) fn has_expired(&self, now_ms: i64, expiration_ms: i64) -> bool {
-        self.all.iter().any(|(id, producer)| *id != REGISTRY_PRODUCER_ID && producer.is_expired(now_ms, expiration_ms))
-            || self.verifications.has_expired(now_ms, expiration_ms)
+    /// The last id of the page that begins at `first`. A page has at most [`PAGE`] producers, and as many verifications.
+    pub(crate) fn page_end(&self, first: i64) -> i64 {
+        let next_producer = self.all.range(first..).nth(PAGE).map(|(id, _)| id);
+        let next_verification = self.verifications.ids_from(first).nth(PAGE);
+        next_producer.into_iter().chain(next_verification).min().map_or(i64::MAX, |next| next - 1)
+    }
+
+    /// Removes those of the producers `ids` that have been idle for `expiration_ms` and have no open transaction.
+    pub(crate) fn expire(&mut self, ids: RangeInclusive<i64>, now_ms: i64, expiration_ms: i64) {
+        let is_expired = |since_ms: i64| now_ms.saturating_sub(since_ms) >= expiration_ms;
+
+        let expired = Vec::from_iter(self.idle(ids.clone()).filter(|(_, since_ms)| is_expired(*since_ms)));
+        for (id, _) in expired {
+            self.all.0.remove_mut(&id);
+        }
+        self.verifications.expire(ids, is_expired);
+    }
+
+    /// The earliest time from which one of the producers `ids` or its verification ages, ms since 1970.
+    pub(crate) fn oldest_ms(&self, ids: RangeInclusive<i64>) -> Option<i64> {
+        self.idle(ids.clone()).map(|(_, since_ms)| since_ms).chain(self.verifications.oldest_ms(ids)).min()
+    }
+
+    /// Those of the producers `ids` that can expire, each with the time of its last write.
+    fn idle(&self, ids: RangeInclusive<i64>) -> impl Iterator<Item = (i64, i64)> {
+        // The registry's sequence excludes concurrent writers, which must not depend on their clocks.
+        let expirable = self.all.range(ids).filter(|(id, _)| *id != REGISTRY_PRODUCER_ID);
+        expirable.filter_map(|(id, producer)| Some((id, producer.idle_since_ms()?)))
     }
 
     /// Drops the completed transactions whose markers are below the high watermark.
@@ -339,15 +392,11 @@ impl Producers {
         self.all.len()
     }
 
-    /// Encodes the state for a resume point. Unlike a snapshot, that has all retained batches, and the transactions
-    /// with unreplicated markers.
-    pub(crate) fn encode(&self, out: &mut Writer) {
-        out.count(self.all.len());
-        for (id, producer) in &self.all {
-            out.numbers([*id]);
-            producer.encode(out);
-        }
-        self.transactions.encode_ended(out);
+    /// Captures the state for a resume point, without visiting the producers.
+    pub(crate) fn capture(&self) -> CapturedProducers {
+        let mut ended = Writer::default();
+        self.transactions.encode_ended(&mut ended);
+        CapturedProducers { all: self.all.clone(), ended }
     }
 
     pub(crate) fn decode(fields: &mut Reader<'_>) -> Option<Self> {
@@ -364,12 +413,16 @@ impl Producers {
         if let Some(first_offset) = producer.open_transaction() {
             self.transactions.begin(first_offset);
         }
-        self.all.insert(id, Box::new(producer));
+        self.all.0.insert_mut(id, producer);
     }
 
     /// Ordered by producer id.
     pub(crate) fn states(&self) -> impl Iterator<Item = ProducerState> {
-        self.all.iter().map(|(id, producer)| producer.state(*id))
+        self.all.states()
+    }
+
+    pub(crate) fn table(&self) -> &ProducerTable {
+        &self.all
     }
 
     pub(crate) fn from_states(states: impl Iterator<Item = ProducerState>) -> Self {

@@ -237,7 +237,7 @@ impl Scheduler {
         if self.expiry.is_due(now, expiry_interval) {
             let now_ms = self.storage.env().now_ms();
             for partition in self.replicas.active().iter() {
-                partition.log_mut().expire_producers(now_ms);
+                milena_log::expire_producers(&mut partition.log_mut(), now_ms);
             }
         }
 

@@ -53,7 +53,8 @@ impl Rollback {
         let highest_below = |limit: i64| {
             let ids = topics.partitions().filter_map(|partition| {
                 let limit = limit.min(own_ids_end(image, partition));
-                partition.log().producers().map(|it| it.producer_id).filter(|id| *id < limit).max()
+                let producers = partition.log().producer_table();
+                producers.states().map(|it| it.producer_id).filter(|id| *id < limit).max()
             });
             ids.max().filter(|id| *id >= image.next_producer_id())
         };

@@ -30,8 +30,9 @@ struct Row {
 impl Row {
     fn read(replica: &Partition, assigned: &milena_metadata::Partition, topic: &Labels, out: &Exposition) -> Self {
         let log = replica.try_log_until(lock_deadline(out));
-        let log = log
-            .map(|log| [log.size() as i64, log.segment_base_offsets().count() as i64, log.producers().count() as i64]);
+        let log = log.map(|log| {
+            [log.size() as i64, log.segment_base_offsets().count() as i64, log.producer_table().len() as i64]
+        });
         let (is_leader, replicas) = (replica.is_leader(), assigned.replicas.len());
         Self {
             labels: topic.with("partition", replica.index),

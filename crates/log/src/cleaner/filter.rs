@@ -1,7 +1,6 @@
 //! Decides whether each batch is kept, rewritten with its retained records, reduced to its header, or dropped. Follows
 //! Kafka's `Cleaner` and `MemoryRecords.filterTo`.
 
-use std::collections::HashMap;
 use std::ops::{Range, RangeInclusive};
 
 use milena_records::{
@@ -12,7 +11,7 @@ use milena_types::Offset;
 use super::offset_map::OffsetMap;
 use super::transactions::Transactions;
 use super::{CleanStats, RewriteError};
-use crate::log::LastWritten;
+use crate::producers::ProducerTable;
 
 /// The rules of one cleaning.
 #[derive(Debug)]
@@ -35,7 +34,7 @@ pub(super) struct Rules<'c> {
     /// Whether tombstones of formats 0 and 1 stay in this segment.
     pub(super) keeps_legacy_tombstones: bool,
     /// The producers that are still known, by their ids.
-    pub(super) producers: &'c HashMap<i64, LastWritten>,
+    pub(super) producers: &'c ProducerTable,
 }
 
 /// The output for a batch.
@@ -237,10 +236,10 @@ impl Rules<'_> {
 
     /// Whether the batch holds the last sequence, or else the last epoch, of a producer that is still known.
     fn is_last_of_producer(&self, batch: &Batch<'_>) -> bool {
-        let Some(last) = self.producers.get(&batch.producer_id()).filter(|_| batch.has_producer_id()) else {
+        let Some(last) = self.producers.state(batch.producer_id()).filter(|_| batch.has_producer_id()) else {
             return false;
         };
-        match last.data_offset {
+        match last.last_offset {
             Some(offset) => Offset(batch.last_offset()) == offset,
             None => batch.is_control() && batch.producer_epoch() == last.epoch,
         }
@@ -292,7 +291,7 @@ mod tests {
             has_absent_replica: false,
             follows_skipped: false,
             retained_end: None,
-            producers: &HashMap::new(),
+            producers: &ProducerTable::default(),
         };
         let (mut no_decompression, mut stats) = (Scratch::new(0), CleanStats::default());
         let mut filter = |batch| {

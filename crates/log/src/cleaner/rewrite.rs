@@ -159,7 +159,7 @@ impl Cleaner {
         group: &[SegmentSizes],
         mut target: Option<&mut Target>,
     ) -> Result<Filtered, CleanError> {
-        let producers = round.log.lock().last_written();
+        let producers = round.log.lock().producer_table();
         let mut filtered = Filtered::default();
         for segment in group {
             let mut source = round.source(segment.base_offset)?;

@@ -3,7 +3,6 @@
 mod source;
 mod target;
 
-use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -37,14 +36,6 @@ pub(crate) struct SegmentSizes {
     pub(crate) index: u64,
     /// Size of the `.timeindex` entries, bytes.
     pub(crate) time_index: u64,
-}
-
-/// A producer's last write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LastWritten {
-    /// Offset of its last record; `None` when its last batch is a marker.
-    pub(crate) data_offset: Option<Offset>,
-    pub(crate) epoch: i16,
 }
 
 /// The limits on a log's cleanable range.
@@ -196,14 +187,6 @@ impl Log {
         let file = self.files.disk.open(&path, OpenMode::Read).context("opening", &path)?;
         let offsets = base_offset..self.segments[at + 1].base_offset;
         Ok(Some(Source { file, path, position: 0, end: segment.size, offsets }))
-    }
-
-    /// The last write of each known producer.
-    pub(crate) fn last_written(&self) -> HashMap<i64, LastWritten> {
-        let last = |state: crate::ProducerState| {
-            (state.producer_id, LastWritten { data_offset: state.last_offset, epoch: state.epoch })
-        };
-        self.producers().map(last).collect()
     }
 
     /// Creates the files of a cleaned segment. `None` if the log was truncated or closed, or awaits a repair.

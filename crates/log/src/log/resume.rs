@@ -8,10 +8,9 @@ use milena_types::Offset;
 use super::Log;
 use super::flush::Shared;
 use crate::error::{LogError, Result};
-use crate::fields::Writer;
 use crate::index::{OffsetEntry, TimeEntry};
 use crate::names::{PartitionFiles, RESUME_POINT};
-use crate::producers::Producers;
+use crate::producers::{CapturedProducers, Producers};
 use crate::resume::{Boundary, ResumePoint};
 use crate::segment::{Segment, remove_if_exists};
 
@@ -28,14 +27,14 @@ pub struct PendingResumePoint {
     generation: u64,
     segment: Segment,
     end_offset: Offset,
-    producers: Writer,
+    producers: CapturedProducers,
 }
 
 impl PendingResumePoint {
     /// An estimate of the memory that the point holds, bytes.
     pub fn size(&self) -> usize {
         let entries = self.segment.indexes(&self.files).map_or(0, |indexes| indexes.offsets.pending());
-        size_of::<Self>() + entries * size_of::<(OffsetEntry, TimeEntry)>() + self.producers.0.len()
+        size_of::<Self>() + entries * size_of::<(OffsetEntry, TimeEntry)>() + self.producers.size()
     }
 
     /// Fsyncs the segment's index files, which a flush skips while it is active. A sync of the file system also
@@ -69,7 +68,7 @@ impl PendingResumePoint {
         let Some(last) = last.filter(|last| last.last_offset + 1 == self.end_offset) else { return Ok(()) };
 
         let cache_id = shared.cache_id.get_or_init(|| files.disk.cache_id(&files.dir).unwrap_or_default());
-        let content = ResumePoint::format(files, segment, &last, &self.producers, cache_id)?;
+        let content = ResumePoint::format(files, segment, &last, &self.producers.encode(), cache_id)?;
 
         // A truncation takes the gate before it removes the point, so it either supersedes this write or sees
         // its result.
@@ -118,8 +117,6 @@ impl Log {
         // Load the indexes under the lock. Later, their files may have the entries of further batches.
         let segment = self.active().clone();
         segment.indexes(&self.files)?;
-        let mut producers = Writer::default();
-        self.producers.encode(&mut producers);
 
         Ok(Some(PendingResumePoint {
             files: self.files.clone(),
@@ -127,7 +124,7 @@ impl Log {
             generation: self.flushes.generation(),
             segment,
             end_offset: self.log_end_offset,
-            producers,
+            producers: self.producers.capture(),
         }))
     }
 

@@ -180,8 +180,9 @@ impl Producer {
         }
     }
 
-    pub(crate) fn is_expired(&self, now_ms: i64, expiration_ms: i64) -> bool {
-        self.current_txn_first_offset.is_none() && now_ms.saturating_sub(self.last_timestamp) >= expiration_ms
+    /// The time of its last write, unless it has an open transaction.
+    pub(crate) fn idle_since_ms(&self) -> Option<i64> {
+        self.current_txn_first_offset.is_none().then_some(self.last_timestamp)
     }
 
     pub(crate) fn state(&self, producer_id: i64) -> ProducerState {

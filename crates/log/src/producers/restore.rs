@@ -5,7 +5,7 @@ use std::path::Path;
 use milena_io::{Disk, FileExt, OpenMode};
 use milena_types::Offset;
 
-use super::{ProducerBatch, Producers, snapshot};
+use super::{ProducerBatch, ProducerTable, Producers, snapshot};
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, LogError, Result};
 use crate::names::{PartitionFiles, SNAPSHOT, segment_offset};
@@ -96,7 +96,7 @@ fn read_state(
     }
 
     if let Some((now_ms, expiration_ms)) = source.expire {
-        restored.producers.expire(now_ms, expiration_ms);
+        restored.producers.expire(i64::MIN..=i64::MAX, now_ms, expiration_ms);
     }
 
     let first = source.segments.first().map_or(source.end, |first| first.base_offset);
@@ -177,7 +177,7 @@ fn replay_position(segment: &Segment, files: &PartitionFiles, from: Offset) -> R
 }
 
 /// Writes a snapshot at `offset` without an fsync. The checksum detects a torn file.
-pub(crate) fn write_snapshot(files: &PartitionFiles, offset: Offset, producers: &Producers) -> Result<()> {
+pub(crate) fn write_snapshot(files: &PartitionFiles, offset: Offset, producers: &ProducerTable) -> Result<()> {
     let path = files.segment_file(offset, SNAPSHOT);
     let file = files.disk.open(&path, OpenMode::Create).context("creating", &path)?;
     if file.len().context("checking the size of", &path)? > 0 {

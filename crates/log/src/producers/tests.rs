@@ -96,9 +96,9 @@ fn a_producer_expires_by_its_last_batch_unless_its_transaction_is_open() {
     let mut producers = Producers::default();
     producers.apply(&sent(0, 0, 1, 0));
     producers.apply(&ProducerBatch { producer_id: 8, content: Content::Transactional, ..sent(0, 0, 1, 1) });
-    producers.expire(1099, 100);
+    producers.expire(i64::MIN..=i64::MAX, 1099, 100);
     assert_eq!(producers.states().count(), 2);
-    producers.expire(1100, 100);
+    producers.expire(i64::MIN..=i64::MAX, 1100, 100);
     assert_eq!(producers.states().map(|state| state.producer_id).collect::<Vec<_>>(), [8]);
     assert_eq!(validated(&producers, &sent(0, 44, 1, 2)), Ok(()), "forgotten");
 }
@@ -107,7 +107,7 @@ fn a_producer_expires_by_its_last_batch_unless_its_transaction_is_open() {
 fn the_producer_of_the_schema_registry_never_expires() {
     let mut producers = Producers::default();
     producers.apply(&ProducerBatch { producer_id: REGISTRY_PRODUCER_ID, ..sent(0, 0, 1, 0) });
-    producers.expire(i64::MAX, 1);
+    producers.expire(i64::MIN..=i64::MAX, i64::MAX, 1);
     assert_eq!(producers.states().count(), 1);
 }
 
@@ -301,7 +301,7 @@ fn no_batch_overtakes_an_earlier_one_that_is_being_verified() {
         Ok(()),
         "a new epoch restarts the sequence"
     );
-    producers.expire(100, 100);
+    producers.expire(i64::MIN..=i64::MAX, 100, 100);
     assert_eq!(
         producers.validate(&in_transaction(7, 1, 9, 0), true, guard),
         Err(ProducerAppendError::InvalidTransactionState)
@@ -329,4 +329,30 @@ fn open_transactions_survive_in_a_snapshot() {
     assert_eq!(restored.states().collect::<Vec<_>>(), producers.states().collect::<Vec<_>>());
     assert_eq!((restored.first_unstable_offset(), restored.has_open_transaction(8, 0)), (Some(Offset(1)), true));
     assert_eq!(restored.validate_marker(7, 2, ended(3), 2), Err(ProducerAppendError::CoordinatorFenced));
+}
+
+#[test]
+fn a_page_has_a_bounded_number_of_producers_and_verifications() {
+    const COUNT: i64 = 3 * PAGE as i64;
+
+    // The ids of the producers and those of the verifications overlap in part.
+    let state = Producer::new().state(0);
+    let mut producers = Producers::from_states((0..COUNT).map(|producer_id| ProducerState { producer_id, ..state }));
+    for producer_id in COUNT / 2..2 * COUNT {
+        let start = VerificationStart { producer_id, epoch: 0, base_sequence: 0, epoch_bumps: false, now_ms: 0 };
+        producers.verify(&start).unwrap();
+    }
+
+    let counts = |producers: &Producers| [producers.len(), producers.verifications.ids_from(i64::MIN).count()];
+    let mut first = Some(i64::MIN);
+    while let Some(id) = first {
+        let before = counts(&producers);
+        let last = producers.page_end(id);
+        producers.expire(id..=last, 100, 100);
+
+        let after = counts(&producers);
+        assert!(before[0] - after[0] <= PAGE && before[1] - after[1] <= PAGE, "{before:?} became {after:?}");
+        first = last.checked_add(1);
+    }
+    assert_eq!(counts(&producers), [0, 0]);
 }

@@ -12,6 +12,7 @@
 //! matches, so the batch is rejected. At offset 21 it would have opened a transaction that no marker ends.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A unique token for one verification.
@@ -112,11 +113,17 @@ impl Verifications {
         }
     }
 
-    pub(super) fn has_expired(&self, now_ms: i64, expiration_ms: i64) -> bool {
-        self.0.values().any(|verification| now_ms.saturating_sub(verification.begun_ms) >= expiration_ms)
+    pub(super) fn ids_from(&self, first: i64) -> impl Iterator<Item = i64> {
+        self.0.range(first..).map(|(id, _)| *id)
     }
 
-    pub(super) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
-        self.0.retain(|_, verification| now_ms.saturating_sub(verification.begun_ms) < expiration_ms);
+    /// When the oldest verification of the producers `ids` began, ms since 1970.
+    pub(super) fn oldest_ms(&self, ids: RangeInclusive<i64>) -> Option<i64> {
+        self.0.range(ids).map(|(_, verification)| verification.begun_ms).min()
+    }
+
+    /// `is_expired` gets the time at which a verification began.
+    pub(super) fn expire(&mut self, ids: RangeInclusive<i64>, is_expired: impl Fn(i64) -> bool) {
+        self.0.extract_if(ids, |_, verification| is_expired(verification.begun_ms)).for_each(drop);
     }
 }

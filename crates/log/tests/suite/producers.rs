@@ -1,5 +1,7 @@
 //! Idempotent producers and their snapshots across appends, rolls, truncations and restarts.
 
+mod many;
+
 use crate::common::*;
 use milena_io::{Disk, Fault, FaultKind, SimDisk, StepKind};
 use milena_log::{Log, LogConfig, OpenParams, ProducerAppendError};

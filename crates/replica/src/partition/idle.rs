@@ -1,6 +1,6 @@
 //! Decides for how long no periodic task has work in a partition, by applying the tasks' own rules to a later time.
 
-use milena_log::{DueSegments, Log, LogView};
+use milena_log::{DueSegments, Log, LogView, first_producer_expiry};
 use milena_types::Condition;
 use parking_lot::MutexGuard;
 
@@ -13,13 +13,14 @@ impl Partition {
     /// Makes the partition [idle](crate::activity) if it has no work now or soon, and returns whether it has. May block on
     /// disk I/O.
     pub(crate) fn rest(&self, now_ms: i64, flushes_in_background: bool) -> bool {
-        self.log.rest(|log| {
+        self.log.rest(|mut log| {
             if !self.is_settled(&log) || (flushes_in_background && self.needs_background_flush(&log)) {
                 return None;
             }
 
             let times = IDLE_MINUTES.map(|minutes| now_ms.saturating_add(minutes * 60_000));
-            let unexpired = times.partition_point(|time| !log.has_expired_producers(*time));
+            let expiry_ms = first_producer_expiry(&mut log);
+            let unexpired = times.partition_point(|time| expiry_ms.is_none_or(|expiry_ms| *time < expiry_ms));
             let view = log.view_of_all();
             drop(log);
 

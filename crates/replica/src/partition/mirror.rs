@@ -172,7 +172,10 @@ impl MirrorView<'_> {
         if log.first_unstable_offset().is_none() {
             return Vec::new();
         }
-        log.producers().filter_map(|it| Some((it.producer_id, it.current_txn_first_offset?))).collect()
+
+        let producers = log.producer_table();
+        drop(log);
+        producers.states().filter_map(|it| Some((it.producer_id, it.current_txn_first_offset?))).collect()
     }
 
     /// Where the copied records end, if `epoch` may be one of the source's. It is for consumers, who bring their epochs

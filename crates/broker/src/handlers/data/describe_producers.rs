@@ -71,7 +71,8 @@ fn describe(partition: &Partition, response: &mut PartitionResponse<'_>) {
         response.error_code = ErrorCode::KAFKA_STORAGE_ERROR.0;
         response.error_message = Some(reason.into());
     } else {
-        response.active_producers = partition.log().producers().map(producer).collect();
+        let producers = partition.log().producer_table();
+        response.active_producers = producers.states().map(producer).collect();
     }
 }
 

@@ -34,9 +34,10 @@ impl Log {
             return Ok(None);
         }
         // The snapshot of a roll may be the only record of the producers, so it is left to a close, which replaces it.
+        // So is a large one, for which the next append would wait.
         let has_snapshot = self.lacks_end_snapshot();
         let must_write_snapshot = has_snapshot && self.written_snapshot != Some(self.log_end_offset);
-        if must_write_snapshot && self.active().size == 0 {
+        if must_write_snapshot && (self.active().size == 0 || self.has_many_producers()) {
             return Ok(None);
         }
 
@@ -56,7 +57,7 @@ impl Log {
 
         // As in a roll, the snapshot needs no temporary file, because its checksum shows whether it is torn.
         if must_write_snapshot {
-            write_snapshot(&self.files, self.log_end_offset, &self.producers)?;
+            write_snapshot(&self.files, self.log_end_offset, self.producers.table())?;
         }
 
         self.release_files();

@@ -21,13 +21,15 @@ use crate::scan::Step;
 pub fn may_hold_marker(log: &Mutex<Log>, lost: &Range<Offset>, host: &dyn RepairHost) -> Result<bool> {
     let locked = log.lock();
     let bases = Vec::from_iter(locked.segment_base_offsets());
+    let producers = locked.producer_table();
+    drop(locked);
+
     // A transaction that began before the range and is still open has no marker in it.
-    let ongoing = locked
-        .producers()
+    let ongoing = producers
+        .states()
         .filter(|state| state.current_txn_first_offset.is_some_and(|first| first < lost.start))
         .map(|state| state.producer_id)
         .collect_set();
-    drop(locked);
 
     // The producers whose last batch before the range is in a transaction that has not been seen to end.
     let mut open = BTreeSet::new();

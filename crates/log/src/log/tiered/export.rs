@@ -104,7 +104,12 @@ pub fn export_segment(log: &Mutex<Log>, base_offset: Offset) -> Result<SegmentEx
 /// # Errors
 /// [`LogError::Interrupted`] if no segment starts there any more, or [`LogError::Io`].
 pub fn repair_snapshot(log: &Mutex<Log>, base_offset: Offset) -> Result<Vec<u8>> {
-    let files = log.lock().files.clone();
+    let locked = log.lock();
+    let files = locked.files.clone();
+    let shared = Arc::clone(&locked.shared);
+    drop(locked);
+
+    shared.write_snapshots()?;
     if let Some(producers) = read_snapshot(&files, base_offset)? {
         return Ok(snapshot::format(producers.states()));
     }
@@ -113,7 +118,7 @@ pub fn repair_snapshot(log: &Mutex<Log>, base_offset: Offset) -> Result<Vec<u8>>
     let producers = producers?;
     log.writable()?;
     log.flushes.names_changed();
-    write_snapshot(&log.files, base_offset, &producers)?;
+    write_snapshot(&log.files, base_offset, producers.table())?;
     Ok(snapshot::format(producers.states()))
 }
 
