@@ -18,6 +18,8 @@ use usage::Usage;
 
 /// Limit on the accounts in use, because clients choose their ids. Further clients share one account per limit.
 const MAX_ACCOUNTS: usize = 100_000;
+/// The accounts that a sweep or a scrape visits in one hold of their lock, which network threads take.
+const PAGE: usize = 256;
 
 pub(crate) struct Quotas {
     is_any_set: AtomicBool,
@@ -48,7 +50,30 @@ struct Accounts {
     samples: BTreeMap<u64, Arc<Mutex<Samples>>>,
     /// The accounts that the metrics report.
     usage: BTreeMap<u64, Arc<Usage>>,
+    /// When the last sweep began.
     swept_at: Option<Instant>,
+    /// The account at which an unfinished sweep continues.
+    sweep_from: Option<u64>,
+}
+
+impl Accounts {
+    /// Drops the idle accounts of the next page, if a sweep is due or unfinished.
+    fn sweep_page(&mut self, windows: Windows, now: Instant) {
+        if self.sweep_from.is_none() && self.swept_at.is_none_or(|at| windows.has_expired(at, now)) {
+            self.swept_at = Some(now);
+            self.sweep_from = Some(0);
+        }
+        let Some(first) = self.sweep_from else { return };
+
+        self.sweep_from = self.samples.range(first..).nth(PAGE).map(|(next, _)| *next);
+        let last = self.sweep_from.map_or(u64::MAX, |next| next - 1);
+
+        let is_recent = |samples: &Samples| samples.back().is_some_and(|last| !windows.has_expired(last.0, now));
+        let is_idle = |_: &u64, it: &mut Arc<Mutex<Samples>>| Arc::strong_count(it) == 1 && !is_recent(&it.lock());
+        for (account, _) in self.samples.extract_if(first..=last, is_idle) {
+            self.usage.remove(&account);
+        }
+    }
 }
 
 impl Quotas {
@@ -76,16 +101,13 @@ impl Quotas {
 
     /// The meter of a quota. Its usage outlives connections and changes of the limit.
     pub(crate) fn meter(&self, Quota { limit, account }: Quota, now: Instant) -> Meter {
-        let (windows, Accounts { samples, usage, swept_at }) = (self.windows, &mut *self.accounts.lock());
-        if swept_at.is_none_or(|at| windows.has_expired(at, now)) {
-            *swept_at = Some(now);
-            let is_recent = |samples: &Samples| samples.back().is_some_and(|last| !windows.has_expired(last.0, now));
-            samples.retain(|_, samples| Arc::strong_count(samples) > 1 || is_recent(&samples.lock()));
-            usage.retain(|account, _| samples.contains_key(account));
-        }
+        let mut accounts = self.accounts.lock();
+        accounts.sweep_page(self.windows, now);
+
+        let samples = &mut accounts.samples;
         let fits = samples.len() < MAX_ACCOUNTS || samples.contains_key(&account);
         let samples = samples.entry(if fits { account } else { limit.to_bits() }).or_default();
-        Meter { limit, windows, samples: Arc::clone(samples), usage: None }
+        Meter { limit, windows: self.windows, samples: Arc::clone(samples), usage: None }
     }
 
     /// Counts a new connection, or returns its throttle time if its address has exceeded its rate.
@@ -208,7 +230,23 @@ mod tests {
         let (quotas, now) = (quotas(), Instant::now());
         (0..MAX_ACCOUNTS as u64 + 9).for_each(|account| drop(quotas.meter(Quota { account, ..QUOTA }, now)));
         assert_eq!(quotas.accounts.lock().samples.len(), MAX_ACCOUNTS + 1);
-        quotas.meter(QUOTA, now + Duration::from_secs(11));
-        assert_eq!(quotas.accounts.lock().samples.len(), 1);
+
+        // Each new meter sweeps one page.
+        let count = || quotas.accounts.lock().samples.len();
+        for _ in 0..=MAX_ACCOUNTS / PAGE {
+            let before = count();
+            quotas.meter(QUOTA, now + Duration::from_secs(11));
+            assert!(before - count() <= PAGE, "{before} accounts became {}", count());
+        }
+        assert_eq!(count(), 1);
+    }
+
+    #[test]
+    fn a_scrape_reads_the_accounts_in_pages() {
+        let (quotas, now) = (quotas(), Instant::now());
+        let meter = |account| quotas.reported_meter(Quota { account, ..QUOTA }, "Produce", [Some("alice"), None], now);
+        let _meters = Vec::from_iter((0..2 * PAGE as u64 + 9).map(meter));
+
+        assert_eq!(Vec::from_iter(quotas.reported_pages().map(|page| page.len())), [PAGE, PAGE, 9]);
     }
 }

@@ -7,7 +7,7 @@ use milena_metrics::{Counter, Exposition, Labels, Window};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Accounts, Meter, Quotas};
+use super::{Accounts, Meter, PAGE, Quotas, Samples};
 
 /// Limits on the reported accounts and on their names, because clients choose their ids.
 const MAX_REPORTED: usize = 3000;
@@ -34,10 +34,11 @@ impl Quotas {
     /// A [`meter`](Self::meter) that the metrics report under its `owner`: a user and a client id.
     pub(crate) fn reported_meter(&self, quota: Quota, resource: &str, owner: [Option<&str>; 2], now: Instant) -> Meter {
         let (meter, [user, client_id]) = (self.meter(quota, now), owner.map(Option::unwrap_or_default));
-        let reported = &mut self.accounts.lock().usage;
+        let Accounts { samples, usage: reported, .. } = &mut *self.accounts.lock();
+        // A sweep finds the usage by its samples, which a client that shares an account lacks.
+        let fits = reported.len() < MAX_REPORTED && samples.contains_key(&quota.account);
         // An empty client id would have the labels of the user's own quota.
-        if reported.len() < MAX_REPORTED && user.len() + client_id.len() <= MAX_NAME_BYTES && !owner.contains(&Some(""))
-        {
+        if fits && user.len() + client_id.len() <= MAX_NAME_BYTES && !owner.contains(&Some("")) {
             reported.entry(quota.account).or_insert_with(|| {
                 let labels = Labels::new("resource", resource).with("user", user).with("clientId", client_id);
                 Arc::new(Usage { labels, is_time: resource == "Request", ..Usage::default() })
@@ -46,12 +47,23 @@ impl Quotas {
         Meter { usage: reported.get(&quota.account).cloned(), ..meter }
     }
 
-    pub(crate) fn collect(&self, out: &mut Exposition) {
-        let accounts: Vec<_> = {
+    /// The reported accounts. Each page takes the lock anew.
+    pub(super) fn reported_pages(&self) -> impl Iterator<Item = Vec<(Arc<Usage>, Arc<Mutex<Samples>>)>> {
+        let mut next = Some(0);
+        std::iter::from_fn(move || {
+            let first = next?;
             let Accounts { samples, usage, .. } = &*self.accounts.lock();
-            usage.iter().filter_map(|(id, usage)| Some((Arc::clone(usage), Arc::clone(samples.get(id)?)))).collect()
-        };
-        for (usage, samples) in accounts {
+            let mut accounts = usage.range(first..);
+
+            let page = accounts.by_ref().take(PAGE);
+            let page = page.filter_map(|(id, usage)| Some((Arc::clone(usage), Arc::clone(samples.get(id)?)))).collect();
+            next = accounts.next().map(|(id, _)| *id);
+            Some(page)
+        })
+    }
+
+    pub(crate) fn collect(&self, out: &mut Exposition) {
+        for (usage, samples) in self.reported_pages().flatten() {
             let (used, span) = self.windows.measure(&mut samples.lock(), Instant::now());
             let mut rate = match usage.is_time {
                 true => out.gauge("kafka_server_quota_request_time", "Percent of a thread used under a quota."),
