@@ -179,7 +179,7 @@ impl HostedShare {
     }
 
     /// Releases a member's records, and leaves the write to the background task.
-    pub(super) fn release_member(&self, member: &str) {
+    pub(super) fn release_member(&self, member: &Arc<str>) {
         if let Ok(Some(engine)) = &mut self.lock().engine {
             engine.release_member(member);
             if engine.needs_write() {

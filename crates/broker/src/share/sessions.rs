@@ -1,7 +1,8 @@
 //! The sessions and share partitions of each group. One lock guards the maps. It is taken before a share partition's
-//! lock, and is never held for a read or a write.
+//! lock, and is never held for a read or a write, nor for all partitions of a group.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -23,6 +24,9 @@ const MAX_SESSION_PARTITIONS: usize = 1_000_000;
 /// Limit on a session's partitions that do not exist, so that no client can use up the limit of all sessions with them.
 const MAX_UNKNOWN_PARTITIONS: usize = 250;
 
+/// The share partitions that one step of closing a session visits.
+const CLOSE_PAGE: usize = 256;
+
 /// A topic id and a partition index.
 pub(crate) type TopicIdPartition = (Uuid, i32);
 
@@ -37,6 +41,7 @@ pub(crate) struct SessionRequest<'r> {
 /// A member for the duration of one session.
 pub(crate) struct SessionMember {
     pub(super) group: Arc<str>,
+    /// Its address marks the records that this session has acquired, or one that it has replaced.
     pub(super) id: Arc<str>,
     connection: u64,
     is_closed: AtomicBool,
@@ -63,7 +68,8 @@ type ConnectionKey = (u64, Option<(Arc<str>, Arc<str>)>);
 struct ShareSession {
     member: Arc<SessionMember>,
     next_epoch: i32,
-    partitions: BTreeSet<TopicIdPartition>,
+    /// Shared, so that a fetch lists them without the lock.
+    partitions: Arc<BTreeSet<TopicIdPartition>>,
 }
 
 #[derive(Default)]
@@ -79,6 +85,8 @@ struct SessionCache {
     by_connection: BTreeMap<ConnectionKey, Arc<SessionMember>>,
     /// The number of partitions in all sessions.
     partitions: usize,
+    /// The number of closed sessions whose records are still being released. They count towards the limit on sessions.
+    closing: usize,
 }
 
 impl SessionCache {
@@ -88,29 +96,29 @@ impl SessionCache {
 
     /// Opens a session. If it replaces one, the member keeps its records.
     fn open(&mut self, request: &SessionRequest<'_>) {
-        self.remove(request.group.name(), request.member);
+        let replaced = self.remove(request.group.name(), request.member);
         let entry = self.groups.entry(request.group.name().into());
         let (group_id, group) = (Arc::clone(entry.key()), entry.or_default());
         let member = Arc::new(SessionMember {
             group: group_id,
-            id: request.member.into(),
+            id: replaced.map_or_else(|| request.member.into(), |session| Arc::clone(&session.member.id)),
             connection: request.connection,
             is_closed: AtomicBool::new(false),
             last_served: Mutex::new((Uuid::ZERO, -1)),
             group_changed: Arc::clone(&group.changed),
         });
         self.by_connection.insert(member.connection_key(), Arc::clone(&member));
-        let session = ShareSession { member, next_epoch: INITIAL_EPOCH, partitions: BTreeSet::new() };
+        let session = ShareSession { member, next_epoch: INITIAL_EPOCH, partitions: Arc::default() };
         group.sessions.insert(Arc::clone(&session.member.id), session);
     }
 
-    fn remove(&mut self, group: &str, member: &str) {
-        if let Some(session) = self.groups.get_mut(group).and_then(|group| group.sessions.remove(member)) {
-            self.by_connection.remove(&session.member.connection_key());
-            self.partitions -= session.partitions.len();
-            session.member.is_closed.store(true, Ordering::Release);
-            session.member.group_changed.notify_waiters();
-        }
+    fn remove(&mut self, group: &str, member: &str) -> Option<ShareSession> {
+        let session = self.groups.get_mut(group)?.sessions.remove(member)?;
+        self.by_connection.remove(&session.member.connection_key());
+        self.partitions -= session.partitions.len();
+        session.member.is_closed.store(true, Ordering::Release);
+        session.member.group_changed.notify_waiters();
+        Some(session)
     }
 
     /// Removes those of a group's share partitions `ids` that are closed or unused, and the group if nothing is left.
@@ -155,7 +163,8 @@ impl ShareSessions {
         forgotten: &[TopicIdPartition],
     ) -> Result<Arc<SessionMember>, ErrorCode> {
         let mut cache = self.cache.lock();
-        let (sessions, free) = (cache.by_connection.len() as i64, MAX_SESSION_PARTITIONS - cache.partitions);
+        let (sessions, free) =
+            ((cache.by_connection.len() + cache.closing) as i64, MAX_SESSION_PARTITIONS - cache.partitions);
         let max_sessions = || i64::from(self.context.metadata.config().group_share_max_share_sessions());
         let none = BTreeSet::new();
         let kept = match (cache.session(request), request.epoch) {
@@ -165,7 +174,7 @@ impl ShareSessions {
             (_, INITIAL_EPOCH) => &none,
             (None, _) => return Err(ErrorCode::SHARE_SESSION_NOT_FOUND),
             (Some(session), FINAL_EPOCH) => return Ok(Arc::clone(&session.member)),
-            (Some(session), epoch) if epoch == session.next_epoch => &session.partitions,
+            (Some(session), epoch) if epoch == session.next_epoch => &*session.partitions,
             (Some(_), _) => return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
         };
         let new: Vec<_> = added.iter().filter(|id| !kept.contains(id)).copied().collect();
@@ -177,9 +186,9 @@ impl ShareSessions {
         }
         new.iter().filter_map(|id| cache.groups[request.group.name()].shares.get(id)).for_each(|it| it.request_check());
         let session = cache.session(request).expect("the session was found or opened");
-        session.partitions.extend(&new);
-        let removed =
-            forgotten.iter().filter(|id| request.epoch != INITIAL_EPOCH && session.partitions.remove(id)).count();
+        let partitions = Arc::make_mut(&mut session.partitions);
+        partitions.extend(&new);
+        let removed = forgotten.iter().filter(|id| request.epoch != INITIAL_EPOCH && partitions.remove(id)).count();
         session.next_epoch = request.epoch.checked_add(1).unwrap_or(1);
         let member = Arc::clone(&session.member);
         cache.partitions = cache.partitions + new.len() - removed;
@@ -196,9 +205,13 @@ impl ShareSessions {
 
     /// The partitions of a member's session, in the order in which to serve them.
     pub(crate) fn partitions(&self, member: &SessionMember) -> Vec<TopicIdPartition> {
-        let (last_served, cache) = (*member.last_served.lock(), self.cache.lock());
+        let cache = self.cache.lock();
         let session = cache.groups.get(&member.group).and_then(|group| group.sessions.get(&member.id));
-        let mut ids = session.map_or_else(Vec::new, |session| session.partitions.iter().copied().collect());
+        let Some(partitions) = session.map(|session| Arc::clone(&session.partitions)) else { return Vec::new() };
+        drop(cache);
+
+        let last_served = *member.last_served.lock();
+        let mut ids = Vec::from_iter(partitions.iter().copied());
         let served = ids.partition_point(|id| *id <= last_served);
         ids.rotate_left(served);
         ids
@@ -234,22 +247,47 @@ impl ShareSessions {
         Ok(share)
     }
 
-    /// Ends a session and releases the member's records.
-    pub(crate) fn close(&self, member: &SessionMember) {
+    /// Ends a session and releases the member's records. In a group with many share partitions, a task releases most.
+    pub(crate) fn close(self: &Arc<Self>, member: &SessionMember) {
         let mut cache = self.cache.lock();
         if member.is_closed() {
             return;
         }
-        cache.remove(&member.group, &member.id);
-        let shares = &cache.groups[&member.group].shares;
-        // Under the lock, so that the member's next session does not lose records that it has just acquired.
-        shares.values().for_each(|share| share.release_member(&member.id));
-        let ids: Vec<_> = shares.keys().copied().collect();
-        cache.evict(&member.group, &ids);
+        let Some(ShareSession { member, .. }) = cache.remove(&member.group, &member.id) else { return };
+        drop(cache);
+
+        let Some(mut last) = self.release_page(&member, Bound::Unbounded) else { return };
+
+        self.cache.lock().closing += 1;
+        let sessions = Arc::clone(self);
+        let release_others = async move {
+            while let Some(next) = sessions.release_page(&member, Bound::Excluded(last)) {
+                last = next;
+                tokio::task::yield_now().await;
+            }
+            sessions.cache.lock().closing -= 1;
+        };
+        self.context.coordinators.persister().spawn_with(Box::new(move || Box::pin(release_others)));
+    }
+
+    /// Releases a closed session's records in a page of its group's share partitions, and evicts those that are unused.
+    /// Returns the last of them if more may follow.
+    fn release_page(&self, member: &SessionMember, start: Bound<TopicIdPartition>) -> Option<TopicIdPartition> {
+        let cache = self.cache.lock();
+        let page = cache.groups.get(&member.group)?.shares.range((start, Bound::Unbounded)).take(CLOSE_PAGE);
+        let (ids, shares): (Vec<_>, Vec<_>) = page.map(|(id, share)| (*id, Arc::clone(share))).unzip();
+        drop(cache);
+
+        for share in shares {
+            share.release_member(&member.id);
+        }
+
+        self.cache.lock().evict(&member.group, &ids);
+        ids.get(CLOSE_PAGE - 1).copied()
     }
 
     /// Closes the sessions that a connection has opened.
-    pub(crate) fn disconnected(&self, connection: u64) {
+    pub(crate) fn disconnected(self: &Arc<Self>, connection: u64) {
         let keys = (connection, None)..(connection + 1, None);
         let members: Vec<_> = self.cache.lock().by_connection.range(keys).map(|(_, it)| Arc::clone(it)).collect();
         members.iter().for_each(|member| self.close(member));

@@ -313,3 +313,36 @@ fn a_session_can_not_collect_partitions_that_do_not_exist() {
     });
     assert_eq!(errors, [0, 133]);
 }
+
+#[test]
+fn closing_a_session_releases_its_records_in_more_partitions_than_one_step_visits() {
+    const PARTITIONS: i32 = 300;
+    const LAST: i32 = PARTITIONS - 1;
+
+    let node = Node::start_with(&[
+        "share.coordinator.state.topic.num.partitions=1",
+        "group.share.max.record.lock.duration.ms=3600000",
+        "group.share.record.lock.duration.ms=3600000",
+    ]);
+    let mut client = node.client();
+    let topic_id = create_topic(&mut client, "t", PARTITIONS, &[("retention.ms", "-1")]);
+    await_share_coordinator(&mut client, "g", &topic_id);
+    let states = Vec::from_iter((0..PARTITIONS).map(|index| json!({"partition": index, "startOffset": 0})));
+    let request = json!({"groupId": "g", "topics": [{"topicId": topic_id, "partitions": states}]});
+    client.call("InitializeShareGroupState", 0, &request).unwrap();
+    assert_eq!(produce(&mut client, "t", LAST, &Batch::of(3, 0).build())["errorCode"], 0);
+
+    let [mut first, mut second] = ["a", "b"].map(|id| ShareMember::new(node.client(), id, &topic_id));
+    first.request["topics"][0]["partitions"] = (0..PARTITIONS).map(|index| json!({"partitionIndex": index})).collect();
+    second.request["topics"][0]["partitions"][0]["partitionIndex"] = LAST.into();
+    let response = first.fetch();
+    assert_eq!(response["responses"][0]["partitions"][LAST as usize]["acquiredRecords"][0]["lastOffset"], 2);
+
+    // Another session keeps the share partitions loaded, so only the release can free the records.
+    second.request["maxWaitMs"] = 0.into();
+    assert!(acquired(&second.fetch()).is_empty());
+    drop(first);
+
+    second.request["maxWaitMs"] = 600_000.into();
+    assert_eq!(acquired(&second.fetch()), [[0, 2, 2]]);
+}

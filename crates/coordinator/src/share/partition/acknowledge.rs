@@ -1,6 +1,7 @@
 //! The ways in which an acquisition ends: an acknowledgement, a lock timeout, or the end of the member's session.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use milena_protocol::ErrorCode;
 use milena_types::Offset;
@@ -140,9 +141,10 @@ impl SharePartition {
         Ok(())
     }
 
-    /// Releases all records of a member.
-    pub fn release_member(&mut self, member: &str) {
-        self.release_if(&mut |holder, _| holder == member);
+    /// Releases the records that were acquired with this very `Arc`. Those of the member's next session, which has another
+    /// one, stay acquired.
+    pub fn release_member(&mut self, member: &Arc<str>) {
+        self.release_if(&mut |holder, _| std::ptr::eq(holder, &**member));
     }
 
     /// Releases the records whose locks have expired, and returns when the next lock expires.

@@ -1,10 +1,18 @@
 //! Compares the share partition with a model that keeps a state for each offset, under failed writes and reloads.
 
+use std::sync::LazyLock;
+
 use super::acknowledge::{ACCEPT, GAP, REJECT, RELEASE, RENEW};
 use super::*;
 
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 const MAX_BATCH: i64 = 8;
+
+/// The id of a member's only session.
+fn session(member: &str) -> &'static Arc<str> {
+    static SESSIONS: LazyLock<[Arc<str>; 3]> = LazyLock::new(|| MEMBERS.map(Arc::from));
+    SESSIONS.iter().find(|id| ***id == *member).unwrap()
+}
 
 #[derive(Debug, Clone, Default)]
 struct ModelRecord {
@@ -89,7 +97,7 @@ impl Model {
         let batches = self.log.iter().filter(|it| it.offsets.end > wanted.start).take(self.rng.usize(1..9));
         let batches: Vec<_> = batches.cloned().collect();
         let mut count = 0;
-        for range in self.partition.acquire(&member.into(), limits, &batches, self.now_ms) {
+        for range in self.partition.acquire(session(member), limits, &batches, self.now_ms) {
             assert!(batches[0].offsets.start.0 <= range.first_offset && range.first_offset <= range.last_offset);
             assert!(range.last_offset < batches.last().unwrap().offsets.end.0);
             for offset in range.first_offset..=range.last_offset {
@@ -185,7 +193,7 @@ impl Model {
                 self.release_if(|lock| lock.1 <= now_ms);
             }
             94..97 => {
-                self.partition.release_member(member);
+                self.partition.release_member(session(member));
                 self.release_if(|lock| lock.0 == member);
             }
             97 if self.log.len() > 1 => _ = self.log.remove(self.rng.usize(..self.log.len() - 1)),
@@ -253,4 +261,21 @@ fn individual_acknowledgements_cost_one_span_and_a_huge_batch_is_split() {
         .acknowledge("a", &[Acknowledgement { first_offset: 0, last_offset, types: &[ACCEPT; 10_001] }], 0)
         .unwrap();
     assert_eq!((partition.spans.len(), partition.take_write().unwrap().batches.len()), (1, 1));
+}
+
+#[test]
+fn the_late_release_of_a_closed_session_leaves_the_records_of_the_next() {
+    let mut partition = Model::new(0).partition;
+    let limits = AcquireLimits { max_records: 1, batch_size: 1, is_strict: true };
+    let [closed, next] = ["a"; 2].map(Arc::from);
+    for (offset, session) in [(0, &closed), (1, &next)] {
+        let batch = LogBatch { offsets: Offset(offset)..Offset(offset + 1), bytes: 0..0, is_aborted: false };
+        assert_eq!(partition.acquire(session, limits, &[batch], 0).len(), 1);
+    }
+
+    partition.release_member(&closed);
+
+    let accept = |offset| [Acknowledgement { first_offset: offset, last_offset: offset, types: &[ACCEPT] }];
+    assert!(partition.acknowledge("a", &accept(0), 0).is_err());
+    assert!(partition.acknowledge("a", &accept(1), 0).is_ok());
 }
