@@ -1,6 +1,7 @@
 //! The broker's fetch sessions. They are sharded by their random ids, so that two fetches rarely take the same lock. The
-//! limit and the eviction apply to all shards together.
+//! limit applies to all shards together, and so does the eviction unless the cache is large.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -17,6 +18,8 @@ use crate::guarded::GuardedTopics;
 
 /// Several for each core of a large machine.
 pub(super) const SHARDS: usize = 256;
+/// A new session that finds the cache full compares about this many, on its network thread. The default cache is smaller.
+pub(super) const EVICTION_CANDIDATES: usize = 2048;
 
 /// A cached fetch session.
 pub(super) struct FetchSession {
@@ -179,6 +182,13 @@ impl FetchSessions {
         Ok(partitions)
     }
 
+    /// An id in each of the shards that one eviction searches. A large cache has other ones each time.
+    pub(super) fn eviction_shards(&self) -> Range<i32> {
+        let count = (SHARDS * EVICTION_CANDIDATES).div_ceil(self.max_sessions.max(EVICTION_CANDIDATES));
+        let first = if count < SHARDS { self.ids.lock().below(SHARDS as u64) as i32 } else { 0 };
+        first..first + count as i32
+    }
+
     /// Evicts a session in favour of a new one with `size` partitions, which takes its place in the count. Returns false if
     /// none may be evicted.
     fn evict_one(&self, is_followers: bool, size: usize, now: Instant) -> bool {
@@ -191,8 +201,8 @@ impl FetchSessions {
                 .then_some(Evictable::Outranked { is_followers: session.is_followers, size: session.size })
         };
 
-        let lowest = |shard: &Shard| shard.0.lock().iter().filter_map(|(id, it)| Some((evictable(it)?, *id))).min();
-        while let Some((_, id)) = self.shards.iter().filter_map(lowest).min() {
+        let lowest = |shard| self.shard_of(shard).iter().filter_map(|(id, it)| Some((evictable(it)?, *id))).min();
+        while let Some((_, id)) = self.eviction_shards().filter_map(lowest).min() {
             // Another reactor may have removed it since the scan.
             if self.remove(id).is_some() {
                 return true;

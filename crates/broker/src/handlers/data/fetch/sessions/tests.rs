@@ -207,3 +207,22 @@ fn concurrent_reactors_do_not_exceed_the_limit() {
     });
     assert_eq!(sessions.counts(), (50, 50));
 }
+
+#[test]
+fn an_eviction_searches_a_part_of_a_large_cache() {
+    const SLOTS: usize = 10 * cache::EVICTION_CANDIDATES;
+    let sessions = FetchSessions::new(SLOTS, Duration::from_secs(120), 0);
+    let (owner, partitions, now) = (Arc::default(), Arc::default(), Instant::now());
+    let begin = |now| sessions.begin(&owner, &partitions, 1, true, false, now);
+    for _ in 0..SLOTS {
+        begin(now);
+    }
+
+    let searched: usize = sessions.eviction_shards().map(|shard| sessions.shard_of(shard).len()).sum();
+    assert!(searched < 2 * cache::EVICTION_CANDIDATES, "{searched}");
+
+    // More than one part has, so the searches must move on.
+    for _ in 0..searched + 200 {
+        assert_ne!(begin(now + Duration::from_secs(121)), 0);
+    }
+}
