@@ -4,6 +4,7 @@
 //! makes it *idle* once it has no work for some time. It is active again at the end of that time at the latest.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -18,6 +19,9 @@ use crate::journal::Journal;
 const ACTIVE: i64 = i64::MIN;
 /// Its value while [`TrackedLog::rest`] decides whether the partition becomes idle.
 const EXAMINED: i64 = i64::MAX;
+
+/// The partitions that a task visits in one hold of the lock, for which an append may wait.
+const PAGE: usize = 256;
 
 /// The activity of a broker's partitions. No other lock is taken while its own is held.
 #[derive(Default)]
@@ -48,19 +52,39 @@ impl Lists {
         self.idle.insert((until, id));
         self.rested.push(id);
     }
+
+    /// Activates a page of the partitions whose time has ended. Returns whether more may be due.
+    fn wake_page(&mut self, now_ms: i64) -> bool {
+        for _ in 0..PAGE {
+            let Some(&(_, id)) = self.idle.first().filter(|(until, _)| *until <= now_ms) else { return false };
+            self.idle.pop_first();
+            self.activate(id);
+        }
+        true
+    }
+
+    /// Continues a list of the active partitions by a page. Returns whether more may follow.
+    fn list_page(&self, ids: &mut Vec<PartitionId>) -> bool {
+        let before = ids.len();
+        let start = ids.last().copied().map_or(Bound::Unbounded, Bound::Excluded);
+        ids.extend(self.active.range((start, Bound::Unbounded)).take(PAGE));
+        ids.len() == before + PAGE
+    }
 }
 
 impl Activity {
     /// The active partitions, in order. Some may have been removed.
     pub(crate) fn active(&self) -> Vec<PartitionId> {
-        self.0.lock().active.iter().copied().collect()
+        let mut ids = Vec::new();
+        self.in_pages(|lists| lists.list_page(&mut ids));
+        ids
     }
 
     /// The partitions that were active at any time since the last call with this counter, unless that is too long ago.
     pub(crate) fn active_since(&self, rests: &mut usize) -> Option<Vec<PartitionId>> {
-        let lists = self.0.lock();
-        let mut ids = Vec::from_iter(lists.rested.since(rests)?.chain(&lists.active).copied());
-        drop(lists);
+        // The journal is read last, so that it has a partition that became idle before its page.
+        let mut ids = self.active();
+        ids.extend(self.0.lock().rested.since(rests)?);
 
         ids.sort_indirect();
         ids.dedup();
@@ -81,10 +105,14 @@ impl Activity {
 
     /// Activates the partitions whose time has ended.
     pub(crate) fn wake_due(&self, now_ms: i64) {
+        self.in_pages(|lists| lists.wake_page(now_ms));
+    }
+
+    /// Repeats `page` while it returns true. Waiting threads get the lock in between.
+    fn in_pages(&self, mut page: impl FnMut(&mut Lists) -> bool) {
         let mut lists = self.0.lock();
-        while let Some(&(_, id)) = lists.idle.first().filter(|(until, _)| *until <= now_ms) {
-            lists.idle.pop_first();
-            lists.activate(id);
+        while page(&mut lists) {
+            MutexGuard::bump(&mut lists);
         }
     }
 
@@ -185,5 +213,30 @@ impl TrackedLog {
             lists.rest(*id, until);
         }
         is_idle
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn partitions_are_woken_and_listed_in_pages() {
+        let ids = Vec::from_iter((0..3 * PAGE as i32).map(|index| (Uuid::ZERO, index)));
+        let activity = Activity::default();
+        for id in &ids {
+            activity.0.lock().rest(*id, 10);
+        }
+
+        assert!(activity.0.lock().wake_page(10));
+        assert_eq!(activity.active(), ids[..PAGE]);
+        activity.wake_due(10);
+        assert_eq!(activity.active(), ids);
+
+        let mut page = Vec::new();
+        assert!(activity.0.lock().list_page(&mut page));
+        assert_eq!(page, ids[..PAGE]);
     }
 }
