@@ -127,7 +127,7 @@ impl Catalog {
 
     /// The ready partitions that have a segment in any state, including those of deleted topics.
     pub fn partitions(&self) -> Vec<TopicIdPartition> {
-        let state = self.0.state.read();
+        let state = self.copy_state();
         let ready = state.shards.iter().filter(|shard| shard.position.is_ready).flat_map(|shard| &shard.partitions);
         ready.filter(|(_, segments)| !segments.is_empty()).map(|(partition, _)| partition.clone()).collect()
     }
@@ -235,6 +235,11 @@ impl Catalog {
             sleep(backoff).await;
             backoff = MAX_BACKOFF.min(2 * backoff);
         }
+    }
+
+    /// For work on all partitions, which must not hold the lock that fetches take. Its cost does not grow with them.
+    fn copy_state(&self) -> State {
+        self.0.state.read().clone()
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {

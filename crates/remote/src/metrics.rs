@@ -8,6 +8,7 @@ use milena_metrics::{Collector, Counter, Distribution, Exposition, Histogram, La
 use milena_ordered::CollectOrdered;
 use milena_replica::metrics::collect_purgatory;
 use parking_lot::Mutex;
+use rpds::RedBlackTreeMapSync;
 use tokio::time::Instant;
 
 use crate::segment::TopicIdPartition;
@@ -161,7 +162,8 @@ pub struct RemoteMetrics {
 #[derive(Default, Clone)]
 struct Counts {
     total: [u64; METERS.len()],
-    by_topic: BTreeMap<Box<str>, [u64; METERS.len()]>,
+    /// Persistent, because fetches wait while a scrape copies it.
+    by_topic: RedBlackTreeMapSync<Box<str>, [u64; METERS.len()]>,
 }
 
 /// The growth of a total per second, from the first scrape on.
@@ -229,12 +231,18 @@ impl RemoteMetrics {
     pub fn count(&self, topic: &str, meter: Meter, count: u64) {
         let mut counts = self.counts.lock();
         counts.total[meter as usize] += count;
-        counts.by_topic.entry(topic.into()).or_default()[meter as usize] += count;
+        if !counts.by_topic.contains_key(topic) {
+            counts.by_topic.insert_mut(topic.into(), Default::default());
+        }
+        counts.by_topic.get_mut(topic).expect("it exists or was just inserted")[meter as usize] += count;
     }
 
     /// Drops the meters of deleted topics. Their counts stay in the totals.
     pub fn retain_topics(&self, exists: impl Fn(&str) -> bool) {
-        self.counts.lock().by_topic.retain(|topic, _| exists(topic));
+        let by_topic = self.counts.lock().by_topic.clone();
+        for topic in by_topic.keys().filter(|topic| !exists(topic)) {
+            self.counts.lock().by_topic.remove_mut(topic);
+        }
     }
 
     /// Starts an activity.
@@ -398,5 +406,20 @@ pub(crate) mod tests {
         let _read = metrics.begin(Activity::Read);
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(sample(&metrics, "readeravgidlepercent"), Some(0.75));
+    }
+
+    #[test]
+    fn deleted_topics_are_found_without_the_lock_that_fetches_take() {
+        let metrics = RemoteMetrics::default();
+        metrics.count("kept", Meter::FetchBytes, 1);
+        metrics.count("deleted", Meter::FetchBytes, 2);
+
+        metrics.retain_topics(|topic| {
+            assert!(!metrics.counts.is_locked());
+            topic == "kept"
+        });
+
+        assert_eq!(sample(&metrics, r#"remotefetchbytes_total{topic="kept"}"#), Some(1.0));
+        assert_eq!(sample(&metrics, r#"remotefetchbytes_total{topic="deleted"}"#), None);
     }
 }

@@ -24,7 +24,7 @@ impl Catalog {
 
     /// The number of segments of all partitions.
     pub fn segment_count(&self) -> usize {
-        self.0.state.read().shards.iter().flat_map(|shard| shard.partitions.values()).map(|it| it.len()).sum()
+        self.copy_state().shards.iter().flat_map(|shard| shard.partitions.values()).map(|it| it.len()).sum()
     }
 
     /// Applies the batches, if any, that the leader of `leader_epoch` has returned for the position. The partition
@@ -57,8 +57,16 @@ impl Catalog {
 
     /// Drops the highest offsets of the deleted topics' partitions, once those have no segments.
     pub fn forget_deleted(&self, exists: impl Fn(Uuid) -> bool) {
-        for shard in &mut self.0.state.write().shards {
-            shard.partitions.retain(|partition, segments| !segments.is_empty() || exists(partition.topic_id));
+        for (index, copy) in self.copy_state().shards.iter().enumerate() {
+            let empty = copy.partitions.iter().filter(|(_, segments)| segments.is_empty());
+            for (partition, _) in empty.filter(|(partition, _)| !exists(partition.topic_id)) {
+                // It may have got a segment since the copy.
+                if let Some(shard) = self.0.state.write().shards.get_mut(index)
+                    && shard.partitions.get(partition).is_some_and(|segments| segments.is_empty())
+                {
+                    shard.partitions.remove_mut(partition);
+                }
+            }
         }
     }
 }

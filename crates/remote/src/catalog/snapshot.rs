@@ -47,7 +47,7 @@ impl Catalog {
     /// # Errors
     /// When the file can't be written. The previous one stays valid.
     pub fn save(&self, disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
-        let state = self.0.state.read().clone();
+        let state = self.copy_state();
         replace_file(disk, &directory.join(FILE_NAME), &encode(&state).expect("names and records were decoded before"))
     }
 }
@@ -62,7 +62,7 @@ pub(super) fn encode(state: &State) -> Result<Vec<u8>, EncodeError> {
         writer.i32(LeaderEpoch::to_wire(shard.position.last_epoch));
         writer.uvarint(shard.skipped_records);
         writer.uvarint(shard.losses);
-        writer.uvarint(shard.partitions.len() as u32);
+        writer.uvarint(shard.partitions.size() as u32);
         for (partition, segments) in &shard.partitions {
             writer.uuid(partition.topic_id);
             writer.i32(partition.partition);

@@ -1,17 +1,17 @@
 //! The result of replaying the metadata topic. It does no I/O.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_protocol::Uuid;
 use milena_records::{Batch, BatchError, Decompressor, batches};
 use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
 use milena_types::{LeaderEpoch, Offset};
+use rpds::RedBlackTreeMapSync;
 
 use super::EndOffset;
 use super::record::{self, Event, InvalidRecord, metadata_partition};
 use super::{Segments, TOPIC};
-use crate::segment::{SegmentState, TopicIdPartition};
+use crate::segment::{RemoteSegment, SegmentState, TopicIdPartition};
 
 /// How far a partition of the metadata topic is replayed.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,8 @@ pub(super) struct Shard {
     pub position: Position,
     /// The last leader that has accepted the position.
     pub validated_in: Option<LeaderEpoch>,
-    pub partitions: BTreeMap<TopicIdPartition, Arc<Segments>>,
+    /// Persistent, so that a scan can use a copy instead of the lock.
+    pub partitions: RedBlackTreeMapSync<TopicIdPartition, Arc<Segments>>,
     pub skipped_records: u32,
     pub losses: u32,
 }
@@ -130,20 +131,18 @@ impl State {
         if expected != index {
             return Err(InvalidRecord::Misplaced(expected));
         }
-        let partitions = &mut self.shards[index as usize].partitions;
+        let shard = &mut self.shards[index as usize];
         match event {
             Event::Segment(segment) if segment.state != SegmentState::CopyStarted => {
                 return Err(InvalidRecord::Field("state"));
             }
-            Event::Segment(segment) => {
-                Arc::make_mut(partitions.entry(segment.partition.clone()).or_default()).add(segment)
-            }
+            Event::Segment(segment) => shard.add(segment),
             Event::Update(partition, update) => {
-                if let Some(segments) = partitions.get_mut(&partition) {
+                if let Some(segments) = shard.partitions.get_mut(&partition) {
                     Arc::make_mut(segments).update(update);
                 }
             }
-            Event::PartitionDeletion { partition, is_finished: true } => drop(partitions.remove(&partition)),
+            Event::PartitionDeletion { partition, is_finished: true } => _ = shard.partitions.remove_mut(&partition),
             Event::PartitionDeletion { .. } => {}
         }
         Ok(())
@@ -151,6 +150,14 @@ impl State {
 }
 
 impl Shard {
+    pub(super) fn add(&mut self, segment: RemoteSegment) {
+        if !self.partitions.contains_key(&segment.partition) {
+            self.partitions.insert_mut(segment.partition.clone(), Arc::default());
+        }
+        let segments = self.partitions.get_mut(&segment.partition).expect("it exists or was just inserted");
+        Arc::make_mut(segments).add(segment);
+    }
+
     /// Rises whenever a segment may have gone missing.
     pub(super) fn incidents(&self) -> u32 {
         self.losses.saturating_add(self.skipped_records)

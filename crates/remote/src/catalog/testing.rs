@@ -67,7 +67,6 @@ impl Catalog {
 
     /// Adds a segment in any state.
     pub(crate) fn insert(&self, segment: RemoteSegment) {
-        let partition = segment.partition.clone();
-        self.change(|state| Arc::make_mut(state.shards[0].partitions.entry(partition).or_default()).add(segment));
+        self.change(|state| state.shards[0].add(segment));
     }
 }

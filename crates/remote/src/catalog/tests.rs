@@ -219,7 +219,10 @@ fn a_deleted_topic_is_forgotten_after_its_last_segment() {
     feed(&catalog, &values(&segment(1, 0, 9), &STATES[2..]));
     catalog.forget_deleted(|_| true);
     assert_eq!(highest(), Some(Offset(9)));
-    catalog.forget_deleted(|_| false);
+    catalog.forget_deleted(|_| {
+        assert!(!catalog.0.state.is_locked(), "fetches wait for the scan");
+        false
+    });
     assert_eq!(highest(), None);
 }
 
