@@ -171,6 +171,11 @@ impl Metadata for Cluster {
         Some(TopicInfo { id: topic.id, racks })
     }
 
+    fn partitions(&self, name: &str) -> Option<(Uuid, i32)> {
+        let topic = self.image.topics().get(name)?;
+        Some((topic.id, i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)))
+    }
+
     fn name(&self, id: Uuid) -> Option<String> {
         self.image.topics().get_by_id(id).map(|topic| topic.name.to_string())
     }
@@ -181,6 +186,11 @@ impl Metadata for Cluster {
 
     fn names(&self) -> Vec<String> {
         self.image.topics().iter().map(|topic: &Arc<Topic>| topic.name.to_string()).collect()
+    }
+
+    fn names_after<'n>(&'n self, name: &'n str) -> Box<dyn Iterator<Item = Arc<str>> + 'n> {
+        let names = self.image.topics().iter_from(name).map(|topic| Arc::clone(&topic.name));
+        Box::new(names.skip_while(move |first| **first == *name))
     }
 
     fn regex_refresh_interval_ms(&self) -> Option<i64> {

@@ -3,19 +3,24 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
-use arc_swap::ArcSwapOption;
 use milena_metadata::{Delta, Image};
 use milena_types::{BrokerId, Offset};
+use parking_lot::Mutex;
 
-/// Limit on the remembered changes. A group that has missed more examines all of its topics.
-const MAX_CHANGES: usize = 256;
+/// The history has one change for each topic of the cluster, and this many more. A group that has missed even more
+/// examines all topics, which costs no more than the changes would.
+const EXTRA_CHANGES: usize = 256;
 
-/// Versions are offsets in the metadata log. It is empty until the first update.
-#[derive(Default)]
-pub(super) struct TopicChanges(ArcSwapOption<History>);
+/// Versions are offsets in the metadata log.
+pub(super) struct TopicChanges {
+    /// The last version of `history`. Each request reads it, so it needs no lock.
+    last: AtomicI64,
+    /// `None` until the first update.
+    history: Mutex<Option<History>>,
+}
 
-#[derive(Clone)]
 struct History {
     /// All changes after this version are in `changes`.
     start: i64,
@@ -23,36 +28,44 @@ struct History {
     changes: VecDeque<(i64, Arc<str>)>,
 }
 
+impl Default for TopicChanges {
+    fn default() -> Self {
+        Self { last: i64::MAX.into(), history: Mutex::default() }
+    }
+}
+
 impl TopicChanges {
     /// The version of a visible image.
     pub(super) fn version(&self, image: &Image) -> i64 {
-        let last = self.0.load().as_ref().map(|it| it.changes.back().map_or(it.start, |(version, _)| *version));
         // The last change may be in an image that is not visible yet.
-        last.unwrap_or(i64::MAX).min(last_offset(image))
+        self.last.load(Ordering::Acquire).min(last_offset(image))
     }
 
     /// The topics that have changed after `version`, if they are known.
     pub(super) fn since(&self, version: i64) -> Option<Vec<Arc<str>>> {
-        let history = self.0.load_full().filter(|history| history.start <= version)?;
+        let history = self.history.lock();
+        let history = history.as_ref().filter(|history| history.start <= version)?;
         let later = history.changes.iter().rev().take_while(|(changed_in, _)| *changed_in > version);
         Some(later.map(|(_, name)| Arc::clone(name)).collect())
     }
 
     /// Records the changes from `old` to `new`. Only the thread that applies metadata calls this.
     pub(super) fn record(&self, old: &Image, new: &Image, delta: &Delta) {
-        let starting_at = |image| Arc::new(History { start: last_offset(image), changes: VecDeque::new() });
+        let starting_at = |image| History { start: last_offset(image), changes: VecDeque::new() };
+        let mut history = self.history.lock();
+        let history = history.get_or_insert_with(|| starting_at(old));
+
         if delta.brokers.iter().any(|id| rack(old, *id) != rack(new, *id)) {
-            return self.0.store(Some(starting_at(new)));
+            *history = starting_at(new);
+        } else {
+            history.changes.extend(changed_topics(old, new, delta).map(|name| (last_offset(new), Arc::clone(name))));
         }
-        let mut history = self.0.load_full().unwrap_or_else(|| starting_at(old));
-        for name in changed_topics(old, new, delta) {
-            let History { start, changes } = Arc::make_mut(&mut history);
-            if changes.len() == MAX_CHANGES {
-                *start = changes.pop_front().expect("it is full").0;
-            }
-            changes.push_back((last_offset(new), Arc::clone(name)));
+        while history.changes.len() > new.topics().len() + EXTRA_CHANGES {
+            history.start = history.changes.pop_front().expect("it is over the limit").0;
         }
-        self.0.store(Some(history));
+
+        let last = history.changes.back().map_or(history.start, |(version, _)| *version);
+        self.last.store(last, Ordering::Release);
     }
 }
 
@@ -79,10 +92,13 @@ fn last_offset(image: &Image) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use milena_protocol::messages::{PartitionChangeRecord, RegisterBrokerRecord, RemoveTopicRecord};
+    use milena_protocol::Uuid;
+    use milena_protocol::messages::{
+        PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
+    };
     use milena_replica::testing::image::{broker, id, topic};
 
-    use super::MAX_CHANGES;
+    use super::EXTRA_CHANGES;
     use crate::coordinators::testing::TestCluster;
 
     /// The names of the topics that groups see changed after `change`.
@@ -120,8 +136,37 @@ mod tests {
         TestCluster::run(async |cluster| {
             let mut topics = [8, 9].into_iter().cycle().map(|last| topic("u", last, &[&[2]]));
             let mut replace = |times| topics.by_ref().take(times).for_each(|records| cluster.apply(&records));
-            assert_eq!(changed_by(&cluster, || replace(MAX_CHANGES)), Some("u".repeat(MAX_CHANGES)));
-            assert_eq!(changed_by(&cluster, || replace(MAX_CHANGES + 1)), None);
+            replace(1);
+            let limit = cluster.coordinators.shared.metadata.image().topics().len() + EXTRA_CHANGES;
+            assert_eq!(changed_by(&cluster, || replace(limit)), Some("u".repeat(limit)));
+            assert_eq!(changed_by(&cluster, || replace(limit + 1)), None);
+        });
+    }
+
+    #[test]
+    fn topics_that_are_created_one_by_one_are_all_known_and_can_be_listed_from_any_name() {
+        TestCluster::run(async |cluster| {
+            let names = Vec::from_iter((0..2 * EXTRA_CHANGES).map(|number| format!("u{number:03}")));
+            let create = || {
+                for (number, name) in (1_000_u128..).zip(&names) {
+                    let topic_id = Uuid::from_bytes(number.to_be_bytes());
+                    let partition = PartitionRecord {
+                        topic_id,
+                        partition_id: 0,
+                        replicas: vec![2].into(),
+                        isr: vec![2].into(),
+                        leader: 2,
+                        directories: vec![id(102)].into(),
+                        ..Default::default()
+                    };
+                    cluster.apply(&[TopicRecord { name: name.clone().into(), topic_id }.into(), partition.into()]);
+                }
+            };
+            assert_eq!(changed_by(&cluster, create), Some(names.iter().rev().cloned().collect()));
+
+            let metadata = cluster.coordinators.groups().settings().metadata;
+            let next = |name| metadata.names_after(name).next();
+            assert_eq!([next("u"), next("u000"), next("u511")], [Some("u000".into()), Some("u001".into()), None]);
         });
     }
 }
