@@ -80,15 +80,20 @@ fn send_consumer_heartbeat(harness: &mut Group, request: &ConsumerGroupHeartbeat
         return harness.send(heartbeat());
     }
 
-    let log = TestLog { batches: harness.log.batches.clone(), now: harness.log.now, ..TestLog::new() };
-    let end_offset = log.end_offset();
-    let mut loaded = Harness::<Groups>::load(log, harness.settings.clone());
-    assert!(!loaded.is_cheap(&heartbeat()));
-    let expected = loaded.call(heartbeat());
-
+    let end_offset = harness.log.end_offset();
     let ticket = harness.send(heartbeat());
-    assert_eq!([harness.log.end_offset(), loaded.log.end_offset()], [end_offset; 2], "{request:?}");
-    assert!(harness.replies.get(&ticket).is_none_or(|reply| *reply == expected), "{request:?}");
+    assert_eq!(harness.log.end_offset(), end_offset, "{request:?}");
+
+    // Loading the log for each heartbeat would take most of the simulation's time.
+    if ticket.0.is_multiple_of(11) {
+        let log = TestLog { batches: harness.log.batches.clone(), now: harness.log.now, ..TestLog::new() };
+        let mut loaded = Harness::<Groups>::load(log, harness.settings.clone());
+        assert!(!loaded.is_cheap(&heartbeat()));
+
+        let expected = loaded.call(heartbeat());
+        assert_eq!(loaded.log.end_offset(), end_offset, "{request:?}");
+        assert!(harness.replies.get(&ticket).is_none_or(|reply| *reply == expected), "{request:?}");
+    }
     ticket
 }
 
