@@ -7,6 +7,7 @@ mod decode;
 mod encode;
 mod json;
 mod names;
+mod owned;
 mod reuse;
 mod schema;
 mod structs;

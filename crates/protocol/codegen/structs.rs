@@ -1,7 +1,7 @@
 //! A message's module: its structs, their defaults, and the traits.
 
 use crate::codegen::schema::{Field, Message, Struct, Type};
-use crate::codegen::{decode, encode, names, reuse, types};
+use crate::codegen::{decode, encode, names, owned, reuse, types};
 
 /// The messages whose codecs are compiled in the crates that use them, which may be optimized for speed. An optimized build
 /// compiles the others once, in this crate.
@@ -37,6 +37,7 @@ pub(super) fn module(message: &Message) -> String {
     for s in &message.structs {
         out += &definition(message, s);
         out += &default(s);
+        out += &owned::function(message, s);
         out += &format!("impl<'a> Wire<'a> for {} {{\n", types::struct_name(s));
         out += &format!("const MIN_SIZE: usize = {};\n", types::min_size(message, s));
         out += &decode::function(message, s);
