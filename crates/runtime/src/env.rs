@@ -13,7 +13,9 @@ use parking_lot::Mutex;
 
 use crate::fatal::FatalErrors;
 use crate::network::Network;
+use crate::simulated_pools::{Scheduler, SimulatedPools};
 use crate::task::{Shutdown, Start, Task};
+use crate::task_pool::TaskPool;
 use crate::thread_pool::ThreadPool;
 
 /// One node's clock, disk, network, random numbers and executors. Clones share them.
@@ -29,8 +31,8 @@ pub struct Env {
     object_store: Option<Arc<dyn ObjectStore>>,
     rng: EnvRng,
     security: Arc<NodeSecurity>,
-    /// Whether tasks and jobs run on the caller's thread.
-    simulated: bool,
+    /// `Some` if tasks and jobs run on the caller's thread.
+    simulated: Option<SimulatedPools>,
 }
 
 impl Env {
@@ -52,14 +54,14 @@ impl Env {
             object_store: None,
             rng: EnvRng(None),
             security,
-            simulated: false,
+            simulated: None,
         }
     }
 
     /// Runs every task and job as a local task of the calling thread's tokio runtime, with seeded random numbers.
     pub fn simulated(clock: Arc<dyn Clock>, disk: Arc<dyn Disk>, seed: u64) -> Self {
         let rng = EnvRng(Some(Arc::new(Mutex::new(SimRng::new(seed)))));
-        Self { rng, simulated: true, ..Self::threaded(clock, disk) }
+        Self { rng, simulated: Some(SimulatedPools::default()), ..Self::threaded(clock, disk) }
     }
 
     /// Replaces the operating system's sockets with a simulated network.
@@ -181,12 +183,17 @@ impl Env {
 
     /// Whether everything runs on one thread, so that a task must not block for time to pass or start threads.
     pub fn is_simulated(&self) -> bool {
-        self.simulated
+        self.simulated.is_some()
+    }
+
+    /// The pools of a simulated node.
+    pub fn simulated_pools(&self) -> Option<&SimulatedPools> {
+        self.simulated.as_ref()
     }
 
     /// How many threads can run at once.
     pub fn cores(&self) -> usize {
-        if self.simulated { 1 } else { std::thread::available_parallelism().map_or(1, usize::from) }
+        if self.is_simulated() { 1 } else { std::thread::available_parallelism().map_or(1, usize::from) }
     }
 
     /// Starts a background loop on a thread of its own, where it may block on the disk. A panic in it is fatal to the
@@ -227,12 +234,21 @@ impl Env {
     {
         let guard = self.fatal.guard(name.to_owned());
         let run: Start<F::Output> = Box::new(|shutdown| Box::pin(run(shutdown)));
-        if self.simulated { Ok(Task::local(guard, run)) } else { Task::thread(name, networked, guard, run) }
+        if self.is_simulated() { Ok(Task::local(guard, run)) } else { Task::thread(name, networked, guard, run) }
     }
 
     /// A pool of up to `max_threads` threads with this name, for jobs that block.
     pub fn pool(&self, name: &'static str, max_threads: usize) -> ThreadPool {
-        ThreadPool::new(name, max_threads, self.simulated.then(|| SimRng::new(self.rng().next_u64())))
+        ThreadPool::new(name, max_threads, self.scheduler(name))
+    }
+
+    /// A pool of up to `max_threads` threads with this name, for async tasks that compute.
+    pub fn task_pool(&self, name: &'static str, max_threads: usize) -> TaskPool {
+        TaskPool::new(name, max_threads, self.clone(), self.scheduler(name))
+    }
+
+    fn scheduler(&self, pool: &'static str) -> Option<Scheduler> {
+        self.simulated.as_ref().map(|pools| pools.scheduler(pool, self.rng().next_u64()))
     }
 }
 

@@ -9,11 +9,15 @@
 mod env;
 mod fatal;
 mod network;
+mod simulated_pools;
 mod task;
+mod task_pool;
 mod thread_pool;
 
 pub use env::{Env, EnvRng};
 pub use fatal::{Fatal, FatalErrors, PanicGuard};
 pub use network::{Accepting, Network, SimListener, SimStream};
+pub use simulated_pools::SimulatedPools;
 pub use task::{Shutdown, Task, block_on};
+pub use task_pool::TaskPool;
 pub use thread_pool::ThreadPool;

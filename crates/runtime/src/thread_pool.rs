@@ -6,15 +6,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_io::{Rng, SimRng};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
+use crate::simulated_pools::Scheduler;
+
 /// How long an idle thread waits before it exits.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The longest time that a job waits for its turn in the simulator, in microseconds.
-const MAX_SIMULATED_DELAY_US: u64 = 5_000;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -40,13 +38,13 @@ struct State {
     max_threads: usize,
     is_resident: bool,
     stopping: bool,
-    /// In the simulator there are no threads: each job runs as a local task, after a delay drawn from here.
-    simulated: Option<SimRng>,
+    /// `Some` in the simulator, which has no threads.
+    simulated: Option<Scheduler>,
 }
 
 impl ThreadPool {
     /// Up to `max_threads` threads of this name, at least one.
-    pub(crate) fn new(name: &'static str, max_threads: usize, simulated: Option<SimRng>) -> Self {
+    pub(crate) fn new(name: &'static str, max_threads: usize, simulated: Option<Scheduler>) -> Self {
         let state = State {
             jobs: VecDeque::new(),
             threads: 0,
@@ -86,10 +84,10 @@ impl ThreadPool {
             return;
         }
         state.jobs.push_back(job);
-        if let Some(rng) = &mut state.simulated {
-            let (shared, delay) = (Arc::clone(&self.shared), Duration::from_micros(rng.below(MAX_SIMULATED_DELAY_US)));
+        if let Some(scheduler) = &state.simulated {
+            let (shared, turn) = (Arc::clone(&self.shared), scheduler.turn());
             tokio::task::spawn_local(async move {
-                tokio::time::sleep(delay).await;
+                turn.await;
                 let job = shared.state.lock().jobs.pop_front();
                 job.into_iter().for_each(|job| job());
             });
