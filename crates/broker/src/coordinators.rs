@@ -1,11 +1,12 @@
-//! This broker's coordinators: one engine for each partition of an internal topic that it leads. A request runs on the reactor
-//! that received it, under the engine's lock. The `coordinator` thread fires timers, and the `txn-sender` thread
-//! sends requests to other brokers.
+//! This broker's coordinators: one engine for each partition of an internal topic that it leads. A cheap request runs on the
+//! reactor that received it, under the shard's lock. Other requests and all timers run in the pool `shard`. The
+//! `coordinator` thread keeps the time, and the `txn-sender` thread sends requests to other brokers.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `coordinator` | all engines of one topic: routing by key, loading, unloading |
 //! | `shard` | one engine with its partition: requests, writes, responses |
+//! | `queued` | copies of the requests that wait for an engine |
 //! | `response` | a response that may come later |
 //! | `listing` | listings and scrapes, in pages |
 //! | `load` | replaying a partition into an engine |
@@ -28,6 +29,7 @@ mod markers;
 mod metrics;
 mod mirrored;
 mod persister;
+mod queued;
 mod response;
 mod shard;
 mod share_states;
@@ -55,9 +57,9 @@ use milena_peers::topic_client::{OffsetSpec, PartitionRef, Route, TopicClient};
 use milena_protocol::ErrorCode;
 use milena_remote::backup::shutdown::LastState;
 use milena_replica::replicas::{Replicas, Topics};
-use milena_runtime::{Env, Shutdown, Task};
+use milena_runtime::{Env, Shutdown, Task, ThreadPool};
 use milena_types::Offset;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use crate::failover::Failover;
 use alarm::Alarm;
@@ -89,7 +91,7 @@ trait HostedCoordinator: Send + Sync {
     /// Notifies the engines of the topics that the newly visible image deletes, and starts the loads that waited for it.
     fn published(&self, deleted: &[DeletedTopic]);
 
-    /// Fires the timers that are due and returns the next deadline, in ticks.
+    /// Has the timers fired that are due, and returns the next deadline, in ticks.
     fn fire(&self) -> Option<i64>;
 
     /// Stops all engines.
@@ -102,6 +104,10 @@ pub(crate) struct Shared {
     failover: Arc<Failover>,
     env: Env,
     alarm: Alarm,
+    /// Runs the events for which an engine is lent.
+    pool: ThreadPool,
+    /// Held for reading while a scrape may borrow an engine.
+    inspections: RwLock<()>,
     topic_changes: Arc<TopicChanges>,
     /// Of the engines that have ended, by topic and partition.
     last_states: Mutex<BTreeMap<(&'static str, i32), LastState>>,
@@ -110,7 +116,10 @@ pub(crate) struct Shared {
 
 impl Shared {
     fn new(metadata: Arc<MetadataCache>, failover: Arc<Failover>, env: Env) -> Arc<Self> {
+        let threads = usize::try_from(metadata.config().group_coordinator_threads()).unwrap_or(1);
         Arc::new(Self {
+            pool: env.pool("shard", threads),
+            inspections: RwLock::default(),
             metadata,
             failover,
             env,
@@ -156,7 +165,8 @@ impl Coordinators {
         let groups = Arc::new(Coordinator::new(Arc::clone(&shared), groups::perform(Arc::clone(&persister))));
         let share_lag = TopicClient::new(env, &shared.metadata, "share-lag", Route::Direct(Arc::clone(&replicas)));
         let dead_letters = TopicClient::new(env, &shared.metadata, "dead-letter", Route::Listener);
-        let markers = Arc::new(MarkerWriter::new(Arc::clone(&shared), replicas, Arc::clone(&groups)));
+        let markers =
+            Arc::new(MarkerWriter::new(Arc::clone(&shared), replicas, Arc::clone(&groups), Arc::clone(&persister)));
         let aborts = Arc::<PendingAborts>::default();
         let perform = transactions::perform(Arc::clone(&markers), Arc::clone(&aborts));
         let transactions = Coordinator::new(Arc::clone(&shared), perform);
@@ -353,6 +363,10 @@ impl Coordinators {
     /// Stops all engines for good. Pending requests get NOT_COORDINATOR.
     pub(crate) fn stop(&self) {
         self.all().into_iter().for_each(HostedCoordinator::stop);
+
+        // An engine that is lent leaves its last state when it returns.
+        self.shared.pool.stop();
+        drop(self.shared.inspections.write());
     }
 }
 

@@ -15,6 +15,7 @@ use milena_runtime::ThreadPool;
 use milena_types::BrokerId;
 use parking_lot::Mutex;
 
+use super::queued::Queueable;
 use super::shard::Shard;
 use super::{CoordinatorResponse, HostedCoordinator, Shared, load};
 use milena_replica::partition::Partition;
@@ -34,7 +35,7 @@ pub(crate) struct CommitTimeout {
 
 /// An engine as the broker hosts it.
 pub(crate) trait CoordinatorEngine:
-    Engine<Reply: Send, Timer: Send, After: Send, Effect: Send> + Send + 'static
+    Engine<Reply: Send, Timer: Send, After: Send, Effect: Send> + Queueable + Send + 'static
 {
     /// The internal topic that stores the engine's state.
     const TOPIC: &'static str;

@@ -19,7 +19,7 @@ use milena_types::BrokerId;
 
 use super::coordinator::{Coordinator, CoordinatorEngine};
 use super::shard::Shard;
-use super::{Shared, marker_error};
+use super::{CoordinatorResponse, Persister, Shared, marker_error};
 use peer::PeerMarkers;
 
 /// Writes the markers that end transactions.
@@ -27,6 +27,8 @@ pub(crate) struct MarkerWriter {
     shared: Arc<Shared>,
     replicas: Arc<Replicas>,
     groups: Arc<Coordinator<Groups>>,
+    /// Its thread waits for the markers that a group coordinator has queued.
+    persister: Arc<Persister>,
     /// The markers for other brokers.
     pub(super) queues: BrokerQueues<PeerMarkers>,
 }
@@ -36,36 +38,61 @@ enum Dispatch {
     /// It is committed, has failed, or is not needed.
     Finished(ErrorCode),
     Uncommitted(Arc<Partition>, CommitTicket),
+    /// It waits for a group coordinator.
+    Queued(MarkerAppend),
     Peer(BrokerId),
 }
 
+/// The append of a marker to a partition that this broker leads. Only a group coordinator may make it wait.
+pub(crate) struct MarkerAppend {
+    partition: Arc<Partition>,
+    ticket: CoordinatorResponse<CommitTicket>,
+}
+
+impl MarkerAppend {
+    /// Waits until the marker is in the log.
+    ///
+    /// # Errors
+    /// The error code for the WriteTxnMarkers response.
+    pub(crate) async fn get(self) -> Result<(Arc<Partition>, CommitTicket), ErrorCode> {
+        match self.ticket.get().await {
+            Ok(ticket) => Ok((self.partition, ticket)),
+            // The shard has ended before the marker's turn.
+            Err(ErrorCode::NOT_COORDINATOR) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            Err(error) => Err(error),
+        }
+    }
+}
+
 impl MarkerWriter {
-    pub(super) fn new(shared: Arc<Shared>, replicas: Arc<Replicas>, groups: Arc<Coordinator<Groups>>) -> Self {
-        Self { shared, replicas, groups, queues: BrokerQueues::new("txn-marker") }
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        replicas: Arc<Replicas>,
+        groups: Arc<Coordinator<Groups>>,
+        persister: Arc<Persister>,
+    ) -> Self {
+        Self { shared, replicas, groups, persister, queues: BrokerQueues::new("txn-marker") }
     }
 
     /// Appends the marker that ends a transaction to a partition that this broker leads.
     ///
     /// # Errors
     /// The error code for the WriteTxnMarkers response.
-    pub(crate) fn append(
-        &self,
-        topic: &str,
-        partition: i32,
-        marker: TxnMarker,
-    ) -> Result<(Arc<Partition>, CommitTicket), ErrorCode> {
+    pub(crate) fn append(&self, topic: &str, partition: i32, marker: TxnMarker) -> Result<MarkerAppend, ErrorCode> {
         let topics = self.replicas.topics();
         let hosted = topics.by_name(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let to = hosted.leader(partition)?;
         let log_append_time = to.settings().records.timestamp_type == TimestampType::LogAppendTime;
-        let (marker, now_ms) = (TxnMarker { log_append_time, ..marker }, self.shared.env.now_ms());
+        let marker = TxnMarker { log_append_time, ..marker };
+
         let ticket = if topic == Groups::TOPIC {
             let shard = self.groups.shard_at(partition).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-            shard.append_marker(&marker, now_ms)?
+            shard.append_marker(&marker)
         } else {
-            to.append_marker(&marker, None, now_ms).map_err(|error| to.append_error(&error))?.map_err(marker_error)?
+            let appended = to.append_marker(&marker, None, self.shared.env.now_ms());
+            CoordinatorResponse::Now(appended.map_err(|error| to.append_error(&error))?.map_err(marker_error))
         };
-        Ok((Arc::clone(to), ticket))
+        Ok(MarkerAppend { partition: Arc::clone(to), ticket })
     }
 
     /// Starts writing a transaction's markers.
@@ -86,6 +113,7 @@ impl MarkerWriter {
                 }
                 Dispatch::Finished(error) => finished.push((topic.into(), index, error)),
                 Dispatch::Uncommitted(partition, ticket) => MarkerWait::start(transaction.clone(), &partition, ticket),
+                Dispatch::Queued(append) => self.persister.spawn(transaction.clone().await_append(append)),
                 Dispatch::Peer(leader) => remote.entry(leader).or_default().push((topic, index)),
             }
         }
@@ -97,13 +125,14 @@ impl MarkerWriter {
 
     fn dispatch(&self, topic: &str, index: i32, marker: TxnMarker) -> Dispatch {
         let error = match self.append(topic, index, marker) {
-            Ok((partition, ticket)) => {
+            Ok(MarkerAppend { partition, ticket: CoordinatorResponse::Now(Ok(ticket)) }) => {
                 return match partition.commit_status(ticket) {
                     Some(outcome) => Dispatch::Finished(outcome.err().unwrap_or(ErrorCode::NONE)),
                     None => Dispatch::Uncommitted(partition, ticket),
                 };
             }
-            Err(error) => error,
+            Ok(MarkerAppend { ticket: CoordinatorResponse::Now(Err(error)), .. }) | Err(error) => error,
+            Ok(queued) => return Dispatch::Queued(queued),
         };
         let image = self.shared.metadata.image();
         match image.topics().get(topic).and_then(|topic| topic.partition(index)).map(|partition| partition.leader) {
@@ -127,6 +156,14 @@ impl EndingTransaction {
     /// Whether this broker is still the coordinator that decided the transaction. A successor sends its own markers.
     fn is_current(&self) -> bool {
         self.shard.upgrade().is_some_and(|shard| shard.is_current())
+    }
+
+    async fn await_append(self, append: MarkerAppend) {
+        let index = append.partition.index;
+        match append.get().await {
+            Ok((partition, ticket)) => MarkerWait::start(self, &partition, ticket),
+            Err(error) => self.report([(Groups::TOPIC.into(), index, error)]),
+        }
     }
 
     /// Reports the results of markers to the coordinator.

@@ -1,25 +1,34 @@
-//! One engine with its partition. Requests, timers and commits are serialized by one lock. Callers wait for responses
-//! without holding it.
+//! One engine with its partition. The shard's lock is taken by reactors, so only cheap events run under it: those that
+//! the engine knows to be small. Any other event is queued, and the engine is lent to a pool for it (`lending`). Callers
+//! wait for responses without holding the lock.
+//!
+//! | state | a request |
+//! |---|---|
+//! | loading | gets COORDINATOR_LOAD_IN_PROGRESS |
+//! | running, with the engine here and no event queued | runs at once if it is cheap, and is queued otherwise |
+//! | running, with the engine lent or events queued | is queued, so that it overtakes nothing |
+//! | ended | gets NOT_COORDINATOR |
 
-use std::collections::BTreeMap;
+mod active;
+mod lending;
+
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-use milena_coordinator::{DeletedTopic, Input, Loader, Now, Runtime, Ticket};
-use milena_io::Rng;
-use milena_log::{LogError, TxnMarker, VerificationGuard};
+use milena_coordinator::{DeletedTopic, Loader, Ticket};
+use milena_log::{TxnMarker, VerificationGuard};
 use milena_protocol::ErrorCode;
 use milena_remote::backup::CommittedEnd;
 use milena_remote::backup::shutdown::LastState;
-use milena_replica::partition::{AppendError, CommitListener, CommitTicket, Partition};
+use milena_replica::partition::{CommitListener, CommitTicket, Partition};
 use milena_types::{LeaderEpoch, Offset};
-use parking_lot::Mutex;
-use rustc_hash::FxHashMap;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-use super::coordinator::{CommitTimeout, CoordinatorEngine, Perform};
-use super::{CoordinatorResponse, Shared, marker_error};
-use crate::failover::{Doubt, POLL_INTERVAL};
+use super::coordinator::{CoordinatorEngine, Perform};
+use super::{CoordinatorResponse, Shared};
+use active::Active;
+use lending::{Event, Running};
 
 /// One engine with its partition, for one leader epoch.
 pub(super) struct Shard<E: CoordinatorEngine> {
@@ -30,6 +39,8 @@ pub(super) struct Shard<E: CoordinatorEngine> {
     /// Performs the engine's effects. Called with no lock held.
     perform: Perform<E>,
     state: Mutex<State<E>>,
+    /// Signalled when a lent engine returns, or the shard ends.
+    returned: Condvar,
     me: Weak<Self>,
 }
 
@@ -38,8 +49,8 @@ struct ShardListener<E: CoordinatorEngine>(Weak<Shard<E>>);
 
 enum State<E: CoordinatorEngine> {
     Loading(Loading<E>),
-    Active(Box<Active<E>>),
-    /// The leadership has ended, or the partition can't be read or written.
+    Running(Running<E>),
+    /// The leadership has ended, or the partition can't be read or written. The engine may still be lent.
     Ended,
 }
 
@@ -52,61 +63,20 @@ struct Loading<E: CoordinatorEngine> {
     retry_at: Option<i64>,
 }
 
-struct Active<E: CoordinatorEngine> {
-    runtime: Runtime<E>,
-    waiting: FxHashMap<Ticket, Waiter<E::Reply>>,
-    /// Request deadlines, in ticks. The value is the offset that must be committed to avoid the timeout.
-    deadlines: BTreeMap<(i64, Ticket), Offset>,
-    tickets: u64,
-    held: Vec<Held<E::Reply>>,
-}
-
-/// A reply that waits because this broker may have been replaced.
-struct Held<R> {
-    response: oneshot::Sender<Result<R, ErrorCode>>,
-    reply: R,
-    doubt: Doubt,
-}
-
-/// A request that has no response yet.
-struct Waiter<R> {
-    response: oneshot::Sender<Result<R, ErrorCode>>,
-    timeout: CommitTimeout,
-    /// The request's most recent deadline, in ticks.
-    deadline: Option<i64>,
-    /// The log end offset at its arrival. A commit beyond it proves that this broker still led afterwards.
-    arrived_at: Offset,
-}
-
-impl<E: CoordinatorEngine> Active<E> {
-    /// Fails requests that have waited too long for a commit and returns the next deadline. The engine is not notified:
-    /// the records are in the log and take effect when they are committed.
-    fn time_out(&mut self, ticks_ms: i64, high_watermark: Offset) -> Option<i64> {
-        let waited = self.waiting.len();
-        while let Some(first) = self.deadlines.first_entry()
-            && (first.key().0 <= ticks_ms || *first.get() <= high_watermark)
-        {
-            let ((_, ticket), end_offset) = first.remove_entry();
-            if end_offset > high_watermark
-                && let Some(waiter) = self.waiting.remove(&ticket)
-            {
-                // The caller's connection may have closed.
-                let _ = waiter.response.send(Err(waiter.timeout.error));
-            }
-        }
-        if self.waiting.len() < waited {
-            self.runtime.retain_replies(|ticket| self.waiting.contains_key(&ticket));
-        }
-        self.deadlines.keys().next().map(|(ticks_ms, _)| *ticks_ms)
-    }
-}
-
 impl<E: CoordinatorEngine> Shard<E> {
     /// Creates a shard in the loading state, for the partition's current leader epoch.
     pub(super) fn new(partition: Arc<Partition>, shared: Arc<Shared>, perform: Perform<E>) -> Arc<Self> {
         let state = Mutex::new(State::Loading(Loading { deleted: Vec::new(), replayed: None, retry_at: None }));
         let leader_epoch = partition.leader_epoch();
-        Arc::new_cyclic(|me| Self { partition, leader_epoch, shared, perform, state, me: Weak::clone(me) })
+        Arc::new_cyclic(|me| Self {
+            partition,
+            leader_epoch,
+            shared,
+            perform,
+            state,
+            returned: Condvar::new(),
+            me: Weak::clone(me),
+        })
     }
 
     /// Whether the leadership that this shard belongs to still lasts.
@@ -157,57 +127,88 @@ impl<E: CoordinatorEngine> Shard<E> {
         let mut state = self.state.lock();
         let end = match &*state {
             State::Loading(Loading { replayed: Some(replayed), .. }) => replayed.1,
-            State::Active(active) => active.runtime.end_offset(),
-            State::Loading(_) | State::Ended => return,
+            State::Running(Running { active: Some(active), .. }) => active.runtime.end_offset(),
+            // The borrower of an engine calls this when it has returned it.
+            State::Loading(_) | State::Running(_) | State::Ended => return,
         };
-        let effects = match (self.commit_status(end), &mut *state) {
-            (Some(Err(_)), _) => return self.retire(&mut state),
-            (_, State::Active(active)) if active.runtime.next_commit().is_none_or(|at| at > self.high_watermark()) => {
-                return;
+
+        match (self.commit_status(end), &mut *state) {
+            (Some(Err(_)), _) => self.end_locked(state),
+            (Some(Ok(())), State::Loading(_)) => self.activate(state),
+            (_, State::Running(running)) => {
+                let high_watermark = self.high_watermark();
+                let is_due =
+                    |active: &&mut Active<E>| active.runtime.next_commit().is_some_and(|at| at <= high_watermark);
+                let Some(active) = running.idle().filter(is_due) else { return };
+                if !active.runtime.is_cheap_to_commit(high_watermark) {
+                    return self.enqueue(state, Event::Commit);
+                }
+
+                self.advance(active, |_, _| {});
+                let effects = active.runtime.take_effects();
+                drop(state);
+                self.perform(effects);
             }
-            (_, State::Active(active)) => self.step(active, None, |_, _| {}, |_, reply| Some(reply)),
-            (Some(Ok(())), State::Loading(loading)) => {
-                let (active, effects) = self.activate(loading);
-                *state = State::Active(active);
-                effects
-            }
-            _ => return,
+            _ => {}
+        }
+    }
+
+    /// Starts the engine of a shard whose replayed records are committed. Until that is done, it counts as lent.
+    fn activate(&self, mut state: MutexGuard<'_, State<E>>) {
+        let State::Loading(loading) = std::mem::replace(&mut *state, State::Running(Running::lent())) else {
+            unreachable!("a shard is activated once");
         };
         drop(state);
-        self.perform(effects);
-    }
 
-    fn activate(&self, loading: &mut Loading<E>) -> (Box<Active<E>>, Vec<E::Effect>) {
-        let (deleted, (loader, _)) = (&loading.deleted, *loading.replayed.take().expect("the log was replayed"));
-        let runtime = self.with_input(|input| loader.finish(input));
-        let mut active = Box::new(Active {
-            runtime,
-            waiting: FxHashMap::default(),
-            deadlines: BTreeMap::new(),
-            tickets: 0,
-            held: Vec::new(),
-        });
-        // Runs before any request, because a request may refer to a new topic with a deleted topic's name.
-        let catch_up = |runtime: &mut Runtime<E>, input: &mut Input<'_, E::Settings>| {
-            if !deleted.is_empty()
-                && let Some(request) = E::topics_deleted(deleted)
-            {
-                runtime.request(input, Ticket(0), request);
-            }
+        let (loader, end) = *loading.replayed.expect("the log was replayed");
+        let shard = self.strong();
+        let start = move || {
+            let _essential = shard.shared.env.fatal().guard("coordinator");
+            let mut active = Active::new(shard.with_input(&shard.moment(), |input| loader.finish(input)));
+            // Runs before any request, because a request may refer to a new topic with a deleted topic's name.
+            shard.advance(&mut active, |runtime, input| {
+                if !loading.deleted.is_empty()
+                    && let Some(request) = E::topics_deleted(&loading.deleted)
+                {
+                    runtime.request(input, Ticket(0), request);
+                }
+            });
+            shard.take_back(active);
         };
-        let effects = self.step(&mut active, None, catch_up, |_, reply| Some(reply));
-        (active, effects)
+
+        // The start sets a timer for each member and transaction, and a new partition has none.
+        if end == Offset::ZERO { start() } else { self.shared.pool.run(start) }
     }
 
-    /// Stops the engine. Pending requests get NOT_COORDINATOR.
+    fn strong(&self) -> Arc<Self> {
+        self.me.upgrade().expect("a shard is called through its `Arc`")
+    }
+
+    /// Stops the engine, without waiting for one that is lent. Pending requests get NOT_COORDINATOR.
     pub(super) fn end(&self) {
-        self.retire(&mut self.state.lock());
+        self.end_locked(self.state.lock());
     }
 
-    /// Drops the engine, and leaves its last state for the broker's shutdown snapshot.
     #[cold]
-    fn retire(&self, state: &mut State<E>) {
-        let State::Active(active) = std::mem::replace(state, State::Ended) else { return };
+    fn end_locked(&self, mut state: MutexGuard<'_, State<E>>) {
+        let mut before = std::mem::replace(&mut *state, State::Ended);
+        if let State::Running(Running { active: Some(active), .. }) = &mut before {
+            self.retire(active);
+        }
+        self.returned.notify_all();
+        drop(state);
+
+        // Freeing a large engine takes milliseconds.
+        if let State::Running(Running { active: Some(active), .. }) = before {
+            self.shared.pool.run(move || drop(active));
+        }
+    }
+
+    /// Fails the requests that wait for an engine that has ended, and leaves its last state for the broker's shutdown
+    /// snapshot.
+    #[cold]
+    fn retire(&self, active: &mut Active<E>) {
+        active.drop_waiters();
         let Partition { topic, index, .. } = &*self.partition;
 
         let offset = active.runtime.end_offset().0;
@@ -216,24 +217,18 @@ impl<E: CoordinatorEngine> Shard<E> {
         let commits = keeps_commits.then(|| active.runtime.engine().commits(&self.shared));
 
         let last = LastState { topic: E::TOPIC.to_owned(), partition: *index, end, commits };
-        self.shared.last_states.lock().insert((E::TOPIC, *index), last);
+        let mut last_states = self.shared.last_states.lock();
+        // A lent engine may return after its successor has ended.
+        let is_outdated =
+            |known: &LastState| known.end.topic_id == topic.id && known.end.leader_epoch > self.leader_epoch.0;
+        if !last_states.get(&(E::TOPIC, *index)).is_some_and(is_outdated) {
+            last_states.insert((E::TOPIC, *index), last);
+        }
     }
 
     /// The size of each read while loading the partition, in bytes.
     pub(super) fn load_buffer_bytes(&self) -> i32 {
         E::load_buffer_bytes(&self.shared.metadata.config())
-    }
-
-    /// Shows the engine to `read` if it is active, and returns the name of its state. One whose write hangs until
-    /// `deadline` is active, and is not shown.
-    pub(super) fn inspect(&self, deadline: std::time::Instant, read: &mut dyn FnMut(&E)) -> &'static str {
-        match self.state.try_lock_until(deadline).as_deref() {
-            Some(State::Active(active)) => read(active.runtime.engine()),
-            Some(State::Ended) => return "failed",
-            Some(_) => return "loading",
-            None => {}
-        }
-        "active"
     }
 
     /// Whether the engine has been stopped.
@@ -256,113 +251,67 @@ impl<E: CoordinatorEngine> Shard<E> {
         if !self.is_current() {
             return CoordinatorResponse::Now(Err(ErrorCode::NOT_COORDINATOR));
         }
-        let active = match &mut *state {
-            State::Active(active) => active,
+        let running = match &mut *state {
+            State::Running(running) => running,
             State::Loading(_) => return CoordinatorResponse::Now(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
             State::Ended => return CoordinatorResponse::Now(Err(ErrorCode::NOT_COORDINATOR)),
         };
-        active.tickets += 1;
-        let ticket = Ticket(active.tickets);
-        let timeout = active.runtime.engine().commit_timeout(&request, &self.shared.metadata.config());
-        let arrived_at = self.partition.log_end_offset();
-        let mut own = None;
-        let effects = self.step(
-            active,
-            guard,
-            |runtime, input| runtime.request(input, ticket, request),
-            |replied, reply| {
-                if replied == ticket {
-                    own = Some(reply);
-                    return None;
-                }
-                Some(reply)
-            },
-        );
-        let response = match own {
-            Some(reply) if self.has_led_since(arrived_at) => CoordinatorResponse::Now(Ok(reply)),
-            Some(reply) => {
+
+        let moment = self.moment();
+        let Some(active) = running.idle().filter(|active| self.is_cheap(active, &moment, &request)) else {
+            drop(state);
+            return self.queue_request(request, guard);
+        };
+        let response = match self.handle(active, &moment, request, guard) {
+            Ok(reply) => CoordinatorResponse::Now(Ok(reply)),
+            Err(unanswered) => {
                 let (response, receive) = oneshot::channel();
-                self.hold(&mut active.held, response, reply);
-                CoordinatorResponse::Later(receive)
-            }
-            None => {
-                let (response, receive) = oneshot::channel();
-                active.waiting.insert(ticket, Waiter { response, timeout, deadline: None, arrived_at });
-                self.set_deadline(active, ticket);
+                self.answer_later(active, unanswered, response);
                 CoordinatorResponse::Later(receive)
             }
         };
+
+        let effects = active.runtime.take_effects();
         drop(state);
         self.perform(effects);
         response
     }
 
-    /// Whether this broker is known to have had no successor when the log ended at `offset`.
-    fn has_led_since(&self, offset: Offset) -> bool {
-        !self.partition.has_followers()
-            || self.high_watermark() > offset
-            || self.shared.failover.has_lease(self.shared.env.monotonic())
-    }
-
+    /// Copies a request into the queue. The copy is made without the lock, because it may be large.
     #[cold]
-    fn hold(
+    fn queue_request(
         &self,
-        held: &mut Vec<Held<E::Reply>>,
-        response: oneshot::Sender<Result<E::Reply, ErrorCode>>,
-        reply: E::Reply,
-    ) {
-        held.push(Held { response, reply, doubt: self.shared.failover.doubt(self.shared.env.monotonic()) });
-        if held.len() == 1 {
-            self.shared.alarm.ring(self.shared.ticks_ms());
-        }
+        request: E::Request<'_>,
+        guard: Option<VerificationGuard>,
+    ) -> CoordinatorResponse<E::Reply> {
+        let (response, receive) = oneshot::channel();
+        let event = Event::Request { request: E::to_queued(request), guard, response };
+        self.enqueue(self.state.lock(), event);
+        CoordinatorResponse::Later(receive)
     }
 
-    /// Sends the held replies whose wait is over, and returns when to check the others, in ticks.
-    fn release(&self, held: &mut Vec<Held<E::Reply>>, ticks_ms: i64) -> Option<i64> {
-        let Shared { failover, env, .. } = &*self.shared;
-        for it in held.extract_if(.., |it| failover.is_resolved(&mut it.doubt, &self.partition, &**env.clock())) {
-            let leads = self.partition.check_leader(Some(self.leader_epoch)).is_ok();
-            // The caller's connection may have closed.
-            let _ = it.response.send(if leads { Ok(it.reply) } else { Err(ErrorCode::NOT_COORDINATOR) });
-        }
-        (!held.is_empty()).then_some(ticks_ms + POLL_INTERVAL.as_millis() as i64)
-    }
-
-    /// Makes a pending request time out unless all records written so far are committed in time.
-    fn set_deadline(&self, active: &mut Active<E>, ticket: Ticket) {
-        let end_offset = active.runtime.end_offset();
-        if end_offset > self.high_watermark()
-            && let Some(waiter) = active.waiting.get_mut(&ticket)
-        {
-            let ticks_ms = self.shared.ticks_ms().saturating_add(waiter.timeout.ms.into());
-            if let Some(earlier) = waiter.deadline.replace(ticks_ms) {
-                active.deadlines.remove(&(earlier, ticket));
-            }
-            active.deadlines.insert((ticks_ms, ticket), end_offset);
-            self.shared.alarm.ring(ticks_ms);
-        }
-    }
-
-    /// Appends a transaction marker to the partition and notifies the engine.
-    ///
-    /// # Errors
-    /// The error code for the WriteTxnMarkers response. During the load it is NOT_LEADER_OR_FOLLOWER, which Kafka's
-    /// coordinators retry.
-    pub(super) fn append_marker(&self, marker: &TxnMarker, now_ms: i64) -> Result<CommitTicket, ErrorCode> {
+    /// Appends a transaction marker to the partition and notifies the engine. An error is the code for the WriteTxnMarkers
+    /// response. During the load it is NOT_LEADER_OR_FOLLOWER, which Kafka's coordinators retry.
+    pub(super) fn append_marker(&self, marker: &TxnMarker) -> CoordinatorResponse<CommitTicket> {
         let mut state = self.state.lock();
-        if matches!(*state, State::Loading(_)) {
-            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        let running = match &mut *state {
+            State::Running(running) => running,
+            State::Loading(_) => return CoordinatorResponse::Now(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)),
+            State::Ended => return CoordinatorResponse::Now(self.write_marker(None, marker)),
+        };
+
+        if let Some(active) = running.idle().filter(|it| it.runtime.engine().is_cheap_to_end(marker.producer_id)) {
+            return CoordinatorResponse::Now(self.write_marker(Some(active), marker));
         }
-        let appended = self.partition.append_marker(marker, Some(self.leader_epoch), now_ms);
-        let ticket = appended.map_err(|error| self.partition.append_error(&error))?.map_err(marker_error)?;
-        if let State::Active(active) = &mut *state {
-            active.runtime.transaction_ended(marker.producer_id, marker.end.committed, ticket.end_offset);
-        }
-        Ok(ticket)
+        let (response, receive) = oneshot::channel();
+        self.enqueue(state, Event::Marker { marker: *marker, response });
+        CoordinatorResponse::Later(receive)
     }
 
     fn perform(&self, effects: Vec<E::Effect>) {
-        effects.into_iter().for_each(|effect| (self.perform)(self, effect));
+        for effect in effects {
+            (self.perform)(self, effect);
+        }
     }
 
     /// Notifies the engine of deleted topics.
@@ -376,95 +325,24 @@ impl<E: CoordinatorEngine> Shard<E> {
         }
     }
 
-    /// Fires the timers that are due and returns the next deadline.
+    /// Has the timers fired that are due. Returns the next deadline, unless the pool will ring the alarm for it.
     pub(super) fn fire(&self) -> Option<i64> {
-        loop {
-            let mut state = self.state.lock();
-            let active = match &mut *state {
-                State::Active(active) => active,
-                State::Loading(loading) => return loading.retry_at,
-                State::Ended => return None,
-            };
+        let mut state = self.state.lock();
+        let running = match &mut *state {
+            State::Running(running) => running,
+            State::Loading(loading) => return loading.retry_at,
+            State::Ended => return None,
+        };
+
+        if let Some(active) = running.idle() {
             let ticks_ms = self.shared.ticks_ms();
-            let timeout = active.time_out(ticks_ms, self.high_watermark());
-            let release = self.release(&mut active.held, ticks_ms);
-            let next = active.runtime.next_deadline().into_iter().chain(timeout).chain(release).min()?;
+            let next = self.end_waits(active, ticks_ms)?;
             if next > ticks_ms {
                 return Some(next);
             }
-            let fire = |runtime: &mut Runtime<E>, input: &mut Input<'_, E::Settings>| {
-                runtime.fire(input);
-            };
-            let effects = self.step(active, None, fire, |_, reply| Some(reply));
-            drop(state);
-            self.perform(effects);
         }
-    }
-
-    /// Runs an event through the engine, appends its writes and delivers its replies. A reply that `take` returns goes
-    /// to its waiter. Returns the engine's effects.
-    fn step(
-        &self,
-        active: &mut Active<E>,
-        guard: Option<VerificationGuard>,
-        event: impl FnOnce(&mut Runtime<E>, &mut Input<'_, E::Settings>),
-        mut take: impl FnMut(Ticket, E::Reply) -> Option<E::Reply>,
-    ) -> Vec<E::Effect> {
-        let runtime = &mut active.runtime;
-        let now_ms = self.shared.env.now_ms();
-        self.with_input(|input| {
-            event(runtime, input);
-            runtime.committed(input, self.high_watermark());
-            while let Some(batch) = runtime.next_write() {
-                let outcome = self.append(batch, guard, now_ms);
-                runtime.written(input, outcome);
-                runtime.committed(input, self.high_watermark());
-            }
-        });
-        for (ticket, reply) in runtime.take_replies() {
-            if let Some(reply) = take(ticket, reply)
-                && let Some(waiter) = active.waiting.remove(&ticket)
-            {
-                if self.has_led_since(waiter.arrived_at) {
-                    // The caller's connection may have closed.
-                    let _ = waiter.response.send(Ok(reply));
-                } else {
-                    self.hold(&mut active.held, waiter.response, reply);
-                }
-                if let Some(ticks_ms) = waiter.deadline {
-                    active.deadlines.remove(&(ticks_ms, ticket));
-                }
-            }
-        }
-        if let Some(at) = runtime.next_deadline() {
-            self.shared.alarm.ring(at);
-        }
-        for ticket in runtime.take_awaiting() {
-            self.set_deadline(active, ticket);
-        }
-        active.runtime.take_effects()
-    }
-
-    fn append(&self, batch: &mut [u8], guard: Option<VerificationGuard>, now_ms: i64) -> Result<(), ErrorCode> {
-        match self.partition.append_as_coordinator(batch, guard, self.leader_epoch, now_ms) {
-            Ok((appended, _)) => appended.rejected.first().map_or(Ok(()), |(_, why)| Err(marker_error(*why))),
-            Err(_) if !self.is_current() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-            Err(AppendError::Log(LogError::BatchTooLarge { .. })) => Err(ErrorCode::RECORD_LIST_TOO_LARGE),
-            Err(error) => Err(self.partition.append_error(&error)),
-        }
-    }
-
-    fn with_input<R>(&self, run: impl FnOnce(&mut Input<'_, E::Settings>) -> R) -> R {
-        let config = self.shared.metadata.config();
-        let settings = E::settings(&self.shared);
-        let now = Now { wall_ms: self.shared.env.now_ms(), ticks_ms: self.shared.ticks_ms() };
-        run(&mut Input {
-            now,
-            settings: &settings,
-            compression: E::compression(&config),
-            max_batch_bytes: self.partition.settings().records.max_batch_bytes,
-            random: &mut |bytes| self.shared.env.rng().fill(bytes),
-        })
+        self.enqueue(state, Event::Timer);
+        None
     }
 }
 

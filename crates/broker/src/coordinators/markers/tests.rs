@@ -106,8 +106,16 @@ fn a_silent_broker_is_given_up_when_it_is_fenced() {
         let (_silent, started) = (cluster.request_to(2).await, Instant::now());
         cluster.commit("d", &[3]).await;
         cluster.apply(&[elect(T, 3, 3), FenceBrokerRecord { id: 2, epoch: 5 }.into()]);
-        let request = cluster.request_to(3).await;
-        assert_eq!((markers(&request).len(), started.elapsed() < Duration::from_secs(1)), (2, true));
+
+        // Each retry has its own timer, so the second marker may miss the first request.
+        let mut retried = Vec::new();
+        while retried.len() < 2 {
+            let request = cluster.request_to(3).await;
+            retried.extend(markers(&request));
+            respond(request, ErrorCode::NONE);
+        }
+        assert_eq!(retried, ["b", "d"].map(|id| (producer(id, 1).id, vec![3])));
+        assert!(started.elapsed() < Duration::from_secs(1));
     });
 }
 

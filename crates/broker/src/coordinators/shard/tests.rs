@@ -1,3 +1,4 @@
+mod lending;
 mod transactions;
 
 use std::time::Duration;
@@ -17,7 +18,7 @@ use milena_replica::testing::partitions::{EPOCH, led_by, settings, topic_on};
 use milena_runtime::Env;
 use milena_types::Offset;
 
-use super::{Arc, CoordinatorEngine, CoordinatorResponse, ErrorCode, Perform, Shard, Shared};
+use super::{Arc, CoordinatorEngine, CoordinatorResponse, ErrorCode, Perform, Shard, Shared, State};
 use crate::coordinators::load::load;
 
 /// An engine on a simulated disk and clock, in a cluster whose topic `t` has the id 1.
@@ -55,7 +56,30 @@ impl<E: CoordinatorEngine> World<E> {
     /// Advances the clock, fires due timers and returns the next deadline.
     fn advance(&self, ms: u64) -> Option<i64> {
         self.clock.advance(Duration::from_millis(ms));
-        self.shard.fire()
+        // Every engine has a periodic timer, so no deadline means that the pool fires a timer.
+        loop {
+            self.await_pool();
+            if let Some(next) = self.shard.fire() {
+                return Some(next);
+            }
+        }
+    }
+
+    /// Waits until no event is queued and the engine is back.
+    fn await_pool(&self) {
+        let mut state = self.shard.state.lock();
+        while let State::Running(running) = &mut *state
+            && running.idle().is_none()
+        {
+            self.shard.returned.wait(&mut state);
+        }
+    }
+
+    /// Sends a request, and waits until the engine has handled it.
+    fn request(&self, request: E::Request<'_>) -> CoordinatorResponse<E::Reply> {
+        let response = self.shard.request(request);
+        self.await_pool();
+        response
     }
 }
 
@@ -75,7 +99,7 @@ impl World<Groups> {
         };
         let join =
             Join { request, client_id: "c", client_host: "/", requires_member_id: false, skips_assignment: false };
-        self.shard.request(Request::Join(join))
+        self.request(Request::Join(join))
     }
 
     /// Sends the leader's SyncGroup, which assigns `a` to every member.
@@ -84,7 +108,7 @@ impl World<Groups> {
             member_id: member.member_id.clone(),
             assignment: b"a"[..].into(),
         });
-        self.shard.request(Request::Sync(SyncGroupRequest {
+        self.request(Request::Sync(SyncGroupRequest {
             group_id: "g".into(),
             generation_id: joined.generation_id,
             member_id: joined.member_id.clone(),
@@ -97,12 +121,12 @@ impl World<Groups> {
         let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
         let topics = vec![OffsetCommitRequestTopic { name: "t".into(), topic_id, partitions }];
         let request = OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() };
-        self.shard.request(Request::Commit { request, version: 9 })
+        self.request(Request::Commit { request, version: 9 })
     }
 
     fn fetch(&self) -> CoordinatorResponse<Reply> {
         let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
-        self.shard.request(Request::Fetch { group, require_stable: false, max_bytes: usize::MAX })
+        self.request(Request::Fetch { group, require_stable: false, max_bytes: usize::MAX })
     }
 
     fn offset(&self) -> Result<Option<i64>, ErrorCode> {

@@ -93,7 +93,7 @@ async fn append<'r>(
     let mut topics = Vec::with_capacity(requested.topics.len());
     // No batch can have such a producer.
     let lacks_producer = requested.producer_id == i64::from(NO_PRODUCER) || requested.producer_epoch == NO_PRODUCER;
-    let append = |topic: &str, index: i32| {
+    let append = async |topic: &str, index: i32| {
         if lacks_producer {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         }
@@ -101,7 +101,7 @@ async fn append<'r>(
             replicas.topics().by_name(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.leader(index)?;
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         }
-        coordinators.markers().append(topic, index, marker)
+        coordinators.markers().append(topic, index, marker)?.get().await
     };
     let mut seen: HashMap<&str, HashSet<i32>> = HashMap::new();
     for topic in requested.topics.iter().filter(|topic| !topic.partition_indexes.is_empty()) {
@@ -109,7 +109,7 @@ async fn append<'r>(
         let mut appended = Vec::new();
         for index in topic.partition_indexes.iter().copied().filter(|&index| seen.insert(index)) {
             budget.tick().await;
-            appended.push((index, append(&topic.name, index)));
+            appended.push((index, append(&topic.name, index).await));
         }
         if !appended.is_empty() {
             topics.push((&*topic.name, appended));

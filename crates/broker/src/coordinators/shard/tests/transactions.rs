@@ -20,21 +20,21 @@ impl World<Transactions> {
     }
 
     fn init(&self, id: &str, timeout_ms: i32) -> CoordinatorResponse<Reply> {
-        self.shard.request(Request::Init(Init { id, timeout_ms, expected: None, fresh_id: Some(PRODUCER.id) }))
+        self.request(Request::Init(Init { id, timeout_ms, expected: None, fresh_id: Some(PRODUCER.id) }))
     }
 
     fn add(&self) -> CoordinatorResponse<Reply> {
         let partitions = &[("t".into(), 0)];
-        self.shard.request(Request::Add { id: "x", producer: PRODUCER, partitions, client_version: 0 })
+        self.request(Request::Add { id: "x", producer: PRODUCER, partitions, client_version: 0 })
     }
 
     fn verify(&self) -> CoordinatorResponse<Reply> {
-        self.shard.request(Request::Verify { id: "x", producer: PRODUCER, partitions: &[("t".into(), 0)] })
+        self.request(Request::Verify { id: "x", producer: PRODUCER, partitions: &[("t".into(), 0)] })
     }
 
     fn end(&self, committed: bool) -> CoordinatorResponse<Reply> {
         let end = End { id: "x", producer: PRODUCER, committed, client_version: 0, fresh_id: None };
-        self.shard.request(Request::End(end))
+        self.request(Request::End(end))
     }
 
     #[track_caller]
@@ -49,7 +49,7 @@ impl World<Transactions> {
     /// The state of `x` when all is committed.
     fn synced(&self) -> String {
         self.disk.release(StepKind::Sync);
-        let Ok(Reply::Described(x)) = get(self.shard.request(Request::Describe("x"))) else { panic!("another answer") };
+        let Ok(Reply::Described(x)) = get(self.request(Request::Describe("x"))) else { panic!("another answer") };
         x.transaction_state.into()
     }
 }
@@ -96,7 +96,7 @@ fn an_end_txn_that_timed_out_gets_its_markers_after_the_fsync() {
     assert_eq!(effects.try_recv().ok(), None);
     assert_eq!(world.synced(), "PrepareCommit");
     assert!(matches!(effects.recv(), Ok(Effect::WriteMarkers(ended)) if ended.committed));
-    world.shard.request(Request::Marked { id: "x", producer: PRODUCER, partitions: &[("t".into(), 0)] });
+    world.request(Request::Marked { id: "x", producer: PRODUCER, partitions: &[("t".into(), 0)] });
     assert_eq!(world.synced(), "CompleteCommit");
     assert_eq!(get(world.end(true)), Ok(Reply::Producer(Ok(PRODUCER))));
 }
