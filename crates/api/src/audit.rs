@@ -5,8 +5,8 @@ use std::sync::Arc;
 use milena_audit::{Actor, AuditedRequest, is_audited};
 use milena_net::Replies;
 use milena_protocol::{ApiKey, ErrorCode};
-use milena_runtime::ThreadPool;
 
+use crate::cost::Pool;
 use crate::error::RequestError;
 use crate::handler::{HandlerFuture, defer, timed};
 use crate::header::Header;
@@ -15,25 +15,29 @@ use crate::request::{Call, OwnedRequest};
 use crate::session::Session;
 
 /// The handler of an API on a node with an audit log.
-pub(crate) fn wrap(key: ApiKey, handler: Box<dyn Serve>) -> Box<dyn Serve> {
-    if key == ApiKey::API_VERSIONS || is_audited(key) { Box::new(Audited(handler)) } else { handler }
+pub(crate) fn wrap(key: ApiKey, handler: Arc<dyn Serve>) -> Arc<dyn Serve> {
+    if key == ApiKey::API_VERSIONS || is_audited(key) { Arc::new(Audited(handler)) } else { handler }
 }
 
-struct Audited(Box<dyn Serve>);
+struct Audited(Arc<dyn Serve>);
 
 impl Serve for Audited {
-    fn serve(&self, call: &Call<'_>, workers: &ThreadPool, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+    fn cost(&self, call: &Call<'_>) -> (usize, Pool) {
+        self.0.cost(call)
+    }
+
+    fn serve(&self, call: &Call<'_>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
         let actor = call.session.actor.as_ref().expect("with an audit log, every connection has an actor");
         let Header { key, version, client_id, .. } = &call.header;
         if *key == ApiKey::API_VERSIONS {
             actor.present(client_id.as_deref().unwrap_or_default());
-            return self.0.serve(call, workers, replies);
+            return self.0.serve(call, replies);
         }
         let audited = AuditedRequest::new(actor, (*key, *version), client_id.as_deref(), call.body);
         let claim = replies.claim(call.body.len());
         actor.set_in_audited_request(true);
         let response = self.0.call(OwnedRequest::new(call, replies)).expect("audited APIs are asynchronous");
-        let response = record(timed(response, Arc::clone(call.session)), audited, Arc::clone(actor), workers.clone());
+        let response = record(timed(response, Arc::clone(call.session)), audited, Arc::clone(actor));
         // In a task of its own, so that a client cannot hide the outcome by closing its connection.
         let task = tokio::task::spawn_local(async move {
             let _of_the_copy = claim;
@@ -59,12 +63,7 @@ impl Serve for Audited {
     }
 }
 
-fn record(
-    response: HandlerFuture,
-    mut audited: AuditedRequest,
-    actor: Arc<Actor>,
-    workers: ThreadPool,
-) -> HandlerFuture {
+fn record(response: HandlerFuture, mut audited: AuditedRequest, actor: Arc<Actor>) -> HandlerFuture {
     Box::pin(async move {
         let response = response.await;
         actor.set_in_audited_request(false);
@@ -74,8 +73,8 @@ fn record(
             Err(RequestError::Abandoned | RequestError::Encode(_)) => Err(ErrorCode::NETWORK_EXCEPTION),
             Err(_) => Err(ErrorCode::INVALID_REQUEST),
         };
-        // A request may have thousands of lines.
-        workers.call(move || drop(audited)).await;
+        // The lines precede the response. There may be thousands, but no audited API runs on a reactor.
+        drop(audited);
         response
     })
 }

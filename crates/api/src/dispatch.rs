@@ -1,27 +1,30 @@
 //! Routes frames to handlers: looks up the API, and checks the version, the access rule and the quotas.
+//! A request that [costs](crate::cost) too much for a reactor goes to a pool.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use milena_metadata::error_response;
 use milena_net::{
-    BoundServer, ConnectionEvent, Connections, Frames, NetError, Outgoing, Peer, Replies, ReplyErrors, Server, Service,
-    Stall,
+    BoundServer, ConnectionEvent, Connections, Frames, NetError, Outgoing, Peer, Pipelining, Replies, Reply,
+    ReplyErrors, Server, Service, Stall,
 };
 use milena_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
 use milena_protocol::{ApiKey, ErrorCode, reused};
-use milena_runtime::{Fatal, FatalErrors, ThreadPool};
+use milena_runtime::{Fatal, FatalErrors};
 use milena_security::NodeSecurity;
 
 use crate::access::Access;
 use crate::audit;
 use crate::authenticator::Authenticator;
+use crate::cost::{Cost, MAX_INLINE_ITEMS, Pool, Pools, record_items};
 use crate::error::RequestError;
 use crate::handler::{Handler, frame};
 use crate::header::{Header, key_and_version, write_response};
 use crate::metrics::ReactorMetrics;
 use crate::policies::Policies;
-use crate::registry::{ApiSpec, ListenerKind, Route, Serve};
+use crate::registry::{ApiSpec, Bound, ListenerKind, Route, Serve};
 use crate::request::{Call, OwnedRequest};
 use crate::request_log;
 use crate::session::{Principal, Session};
@@ -54,20 +57,24 @@ pub struct Dispatch {
     apis: Vec<Option<BoundApi>>,
     listener: ListenerKind,
     policies: Arc<Policies>,
-    on_disconnect: Box<dyn Fn(&Peer) + Send + Sync>,
+    on_disconnect: Arc<dyn Fn(&Peer) + Send + Sync>,
     security: Arc<NodeSecurity>,
     /// `None` without a listener.
     connections: Option<Arc<Connections>>,
-    /// For large requests.
-    workers: ThreadPool,
+    /// Rejects the requests that the access rule denies.
+    denial: Arc<dyn Serve>,
+    pools: Pools,
     fatal: FatalErrors,
 }
+
+/// Serves a request that owns its bytes.
+type MovedRequest = Box<dyn FnMut(&mut Replies<'_>) -> Result<(), RequestError> + Send>;
 
 struct BoundApi {
     /// Its versions include the unstable one if that is enabled.
     spec: ApiSpec,
     is_batched: bool,
-    handler: Box<dyn Serve>,
+    handler: Arc<dyn Serve>,
 }
 
 impl Dispatch {
@@ -81,7 +88,7 @@ impl Dispatch {
         services: &S,
         policies: Arc<Policies>,
         unstable: bool,
-        workers: ThreadPool,
+        pools: Pools,
         fatal: FatalErrors,
     ) -> Self {
         let mut apis: Vec<Option<BoundApi>> = Vec::new();
@@ -100,16 +107,17 @@ impl Dispatch {
             policies,
             security: Arc::default(),
             connections: None,
-            on_disconnect: Box::new(|_| {}),
-            workers,
+            on_disconnect: Arc::new(|_| {}),
+            denial: Arc::new(Bound { cost: Cost::Size, handler: Handler::Now(deny), state: () }),
+            pools,
             fatal,
         }
     }
 
-    /// Calls `hook` whenever a connection has ended.
+    /// Calls `hook` whenever a connection has ended, and again if a pool has served a request of it since.
     #[must_use]
     pub fn on_disconnect(self, hook: impl Fn(&Peer) + Send + Sync + 'static) -> Self {
-        Self { on_disconnect: Box::new(hook), ..self }
+        Self { on_disconnect: Arc::new(hook), ..self }
     }
 
     /// Starts serving the connections of `bound`.
@@ -201,16 +209,29 @@ impl Dispatch {
                 false => 0,
             };
             let mut throttle_ms = charge(frame);
+            let mut bytes = frame.len();
             taken.push(frame);
             while throttle_ms == 0
                 && taken.len() < MAX_BATCHED_REQUESTS
-                && frames.peek().and_then(key_and_version).is_some_and(is_same)
+                && let Some(next) = frames.peek()
+                && key_and_version(next).is_some_and(is_same)
+                && record_items(bytes + next.len()) <= MAX_INLINE_ITEMS
             {
+                bytes += next.len();
                 taken.extend(frames.take().inspect(|frame| throttle_ms = charge(frame)));
             }
             let metrics = metrics.of(api.spec.key, session);
             let started = metrics.begin(taken.len() as u64);
-            let mut serve = || api.handler.serve_batch(&mut taken, session, throttle_ms, replies);
+            let mut serve = || match record_items(bytes) {
+                items @ ..=MAX_INLINE_ITEMS => {
+                    replies.charge(items);
+                    api.handler.serve_batch(&mut taken, session, throttle_ms, replies)
+                }
+                _ => {
+                    self.move_records(&api.handler, taken[0], session, throttle_ms, replies);
+                    Ok(())
+                }
+            };
             if HAS_QUOTAS {
                 session.throttle.timed(serve)?
             } else {
@@ -240,12 +261,10 @@ impl Dispatch {
         let started = metrics.of(call.header.key, session).begin(1);
         match admitted.expect("a header has a key and a version") {
             Ok(api) if call.header.throttle_ms.is_some() => {
-                session.throttle.timed(|| api.handler.serve(&call, &self.workers, replies))
+                session.throttle.timed(|| self.serve_call(&api.handler, &call, replies))
             }
-            Ok(api) => api.handler.serve(&call, &self.workers, replies),
-            Err(RequestError::Denied(_)) => {
-                session.throttle.timed(|| (Handler::Now(deny), ()).serve(&call, &self.workers, replies))
-            }
+            Ok(api) => self.serve_call(&api.handler, &call, replies),
+            Err(RequestError::Denied(_)) => session.throttle.timed(|| self.serve_call(&self.denial, &call, replies)),
             Err(error) => match self.find(call.header.key).filter(|api| api.spec.key == ApiKey::API_VERSIONS) {
                 Some(api) => return replies.try_ready(|out| unsupported_api_versions(&call, &api.spec, out)),
                 None => Err(error),
@@ -253,6 +272,76 @@ impl Dispatch {
         }?;
         metrics.of(call.header.key, session).end(call.header.version, 1, started, replies);
         Ok(())
+    }
+
+    /// Serves a request on this reactor if it is cheap, and otherwise in its pool.
+    #[inline]
+    fn serve_call(
+        &self,
+        handler: &Arc<dyn Serve>,
+        call: &Call<'_>,
+        replies: &mut Replies<'_>,
+    ) -> Result<(), RequestError> {
+        let (items, pool) = handler.cost(call);
+        if items > MAX_INLINE_ITEMS {
+            self.move_call(handler, pool, call, replies);
+            return Ok(());
+        }
+
+        replies.charge(items);
+        handler.serve(call, replies)
+    }
+
+    #[cold]
+    fn move_call(&self, handler: &Arc<dyn Serve>, pool: Pool, call: &Call<'_>, replies: &mut Replies<'_>) {
+        let handler = Arc::clone(handler);
+        let mut request = Some(OwnedRequest::new(call, replies));
+        let serve = Box::new(move |replies: &mut Replies<'_>| handler.serve_owned(&mut request, replies));
+        self.move_to(pool, call.session, serve, replies);
+    }
+
+    /// Moves one large request of a batched API.
+    #[cold]
+    fn move_records(
+        &self,
+        handler: &Arc<dyn Serve>,
+        frame: &[u8],
+        session: &Arc<Session>,
+        throttle_ms: i32,
+        replies: &mut Replies<'_>,
+    ) {
+        let (handler, client) = (Arc::clone(handler), Arc::clone(session));
+        let mut copy = Some((frame.to_vec(), replies.claim(frame.len())));
+        let serve = Box::new(move |replies: &mut Replies<'_>| {
+            // The records are not kept while they wait for their commit.
+            let (mut frame, _claim) = copy.take().expect("a request is served once");
+            handler.serve_batch(&mut [&mut frame], &client, throttle_ms, replies)
+        });
+        self.move_to(Pool::Request, session, serve, replies);
+    }
+
+    /// Runs `serve` in a pool. The connection's later requests wait for its reply, so they cannot overtake it.
+    fn move_to(&self, pool: Pool, session: &Arc<Session>, mut serve: MovedRequest, replies: &mut Replies<'_>) {
+        let (session, detached) = (Arc::clone(session), replies.detach());
+        let (policies, on_disconnect) = (Arc::clone(&self.policies), Arc::clone(&self.on_disconnect));
+
+        // `serve` lives as long as the task, so that the request's memory stays claimed while it waits.
+        let reply = self.pools.get(pool).call(async move || {
+            let reply = detached.collect(|replies| {
+                if let Err(error) = session.throttle.timed(|| serve(replies)) {
+                    policies.requests.rejected.add(1);
+                    replies.close(error.to_string());
+                }
+                // The handler may have left state for a connection whose cleanup has already run.
+                if session.has_ended.load(SeqCst) {
+                    on_disconnect(&session.peer);
+                }
+            });
+            reply.await
+        });
+
+        let abandoned = || Reply::close(RequestError::Abandoned.to_string());
+        replies.later(async move { reply.await.map_or_else(abandoned, Reply::from) }, Pipelining::Hold);
     }
 
     #[cold]
@@ -374,6 +463,7 @@ impl Service for Dispatch {
         if let Some(sasl) = sasl {
             sasl.on_disconnect(&session);
         }
+        session.has_ended.store(true, SeqCst);
         (self.on_disconnect)(&session.peer);
     }
 
@@ -397,17 +487,17 @@ mod tests {
         let policies = Policies::new(&milena_config::BrokerConfig::load(&settings).unwrap(), None);
         let route = |key, access| {
             let handler = Handler::Later(|_, ()| Box::pin(async { Ok(Outgoing::new()) }));
-            Api::new(key, 1..=1, ListenerKind::Broker, access, handler).route()
+            Api::new(key, 1..=1, ListenerKind::Broker, access, Cost::Size, handler).route()
         };
         let batched = Handler::Batched(|_, _, _, (), _| Ok(()));
         let routes = vec![
-            Api::per_resource(ApiKey::PRODUCE, 1..=1, ListenerKind::Broker, batched).route(),
+            Api::per_resource(ApiKey::PRODUCE, 1..=1, ListenerKind::Broker, Cost::Records, batched).route(),
             route(ApiKey::API_VERSIONS, Access::PreAuth),
             route(ApiKey::DESCRIBE_LOG_DIRS, Access::Cluster(Operation::Describe)),
             route(ApiKey::ALTER_REPLICA_LOG_DIRS, Access::Cluster(Operation::Alter)),
         ];
         let env = Env::real();
-        Dispatch::new(ListenerKind::Broker, routes, &(), policies, false, env.pool("worker", 1), env.fatal().clone())
+        Dispatch::new(ListenerKind::Broker, routes, &(), policies, false, Pools::new(&env), env.fatal().clone())
     }
 
     /// Which of the four APIs a principal is admitted to.

@@ -12,17 +12,16 @@ use crate::error::RequestError;
 use crate::request::{Call, OwnedRequest};
 use crate::session::Session;
 
-/// The future of an asynchronous handler, with the response frame. It stays on its reactor.
+/// The future of an asynchronous handler, with the response frame. It stays on its thread.
 pub type HandlerFuture = Pin<Box<dyn Future<Output = Result<Outgoing, RequestError>>>>;
 
 type Respond<C> = fn(&Call<'_>, &C, &mut Outgoing) -> Result<(), RequestError>;
 type BoundRespond = Box<dyn FnOnce(&Call<'_>, &mut Outgoing) -> Result<(), RequestError> + Send>;
 type ServeBatch<C> = fn(&mut [&mut [u8]], &Arc<Session>, i32, &C, &mut Replies<'_>) -> Result<(), RequestError>;
 
-/// How an API is served. `C` is the state that the handler uses.
+/// How an API is served, on its reactor or in a pool as its [`Cost`](crate::Cost) decides. `C` is the state that the handler uses.
 pub enum Handler<C> {
-    /// Responds immediately from memory, reading the frame in the receive buffer. A large request runs on a `worker`
-    /// thread.
+    /// Responds immediately from memory, reading the frame in the receive buffer.
     Now(Respond<C>),
     /// Asynchronous, with its own copy of the frame. Later requests on the connection wait.
     Later(fn(OwnedRequest, C) -> HandlerFuture),
@@ -70,7 +69,7 @@ pub(crate) fn timed(mut response: HandlerFuture, session: Arc<Session>) -> Handl
     Box::pin(poll_fn(move |cx| session.throttle.timed(|| response.as_mut().poll(cx))))
 }
 
-/// Runs a handler on one of `threads`, for a request that reads files, takes many locks or is large.
+/// Runs a handler on one of `threads`, for a request that may block.
 pub fn run_on<C: Clone + Send + 'static>(
     threads: &ThreadPool,
     request: OwnedRequest,

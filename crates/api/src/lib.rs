@@ -1,10 +1,11 @@
-//! What broker and controller listeners share: the API registry, access rules, quotas, and the dispatch of requests to
+//! What broker and controller listeners share: the API registry, access rules, costs, quotas, and the dispatch of requests to
 //! handlers.
 
 mod access;
 mod audit;
 mod authenticator;
 mod budget;
+mod cost;
 mod dispatch;
 mod error;
 mod handler;
@@ -23,6 +24,7 @@ mod throttle;
 
 pub use access::{Access, Guarded};
 pub use budget::{ResponseBudget, YieldBudget};
+pub use cost::{Cost, MAX_INLINE_ITEMS, Pool, Pools};
 pub use dispatch::Dispatch;
 pub use error::RequestError;
 pub use handler::{FromServices, Handler, HandlerFuture, defer, frame, later, run_on};

@@ -14,7 +14,7 @@ use milena_security::{ListenerSpec, NodeSecurity, Properties, Protocol};
 use tracing::field::Field;
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
-use crate::{Api, Dispatch, Handler, ListenerKind, Policies};
+use crate::{Api, Cost, Dispatch, Handler, ListenerKind, Policies, Pools};
 
 static WARNINGS: Mutex<String> = Mutex::new(String::new());
 
@@ -63,10 +63,10 @@ fn start() -> (Env, Server) {
             Ok(Outgoing::new())
         })
     });
-    let routes = vec![Api::per_resource(ApiKey::LIST_GROUPS, 0..=0, ListenerKind::Broker, blocks).route()];
+    let routes = vec![Api::per_resource(ApiKey::LIST_GROUPS, 0..=0, ListenerKind::Broker, Cost::Size, blocks).route()];
     let policies = Policies::new(&milena_config::BrokerConfig::load(&milena_config::Settings::new()).unwrap(), None);
-    let workers = env.pool("worker", 1);
-    let dispatch = Dispatch::new(ListenerKind::Broker, routes, &(), policies, false, workers, env.fatal().clone());
+    let pools = Pools::new(&env);
+    let dispatch = Dispatch::new(ListenerKind::Broker, routes, &(), policies, false, pools, env.fatal().clone());
 
     let listeners = vec![ListenerConfig { name: "SASL".into(), host: "127.0.0.1".into(), port: 0 }];
     let bound = BoundServer::bind(NetConfig { listeners, reactors: Some(1), ..NetConfig::default() }, &env).unwrap();

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use milena_net::Replies;
 use milena_protocol::ApiKey;
-use milena_runtime::ThreadPool;
 
 use crate::access::{Access, Guarded};
+use crate::cost::{Cost, Pool};
 use crate::error::RequestError;
-use crate::handler::{FromServices, Handler, HandlerFuture, defer, run_on, timed};
+use crate::handler::{FromServices, Handler, HandlerFuture, defer, timed};
 use crate::request::{Call, OwnedRequest};
 use crate::session::Session;
 
@@ -51,6 +51,7 @@ impl ApiSpec {
 pub struct Api<C> {
     /// The API.
     pub spec: ApiSpec,
+    cost: Cost<C>,
     handler: Handler<C>,
 }
 
@@ -65,6 +66,7 @@ impl<C> Api<C> {
         versions: RangeInclusive<i16>,
         listener: ListenerKind,
         access: Access,
+        cost: Cost<C>,
         handler: Handler<C>,
     ) -> Self {
         let is_complete = match access {
@@ -73,7 +75,7 @@ impl<C> Api<C> {
             Access::PerResource | Access::Forwarded => false,
         };
         assert!(is_complete, "use `Api::per_resource` or `Api::forwarded`");
-        Self::with_access(key, versions, listener, access, handler)
+        Self::with_access(key, versions, listener, access, cost, handler)
     }
 
     /// An API whose handler authorizes each resource of a request.
@@ -82,32 +84,35 @@ impl<C> Api<C> {
     /// # use {milena_api::*, milena_protocol::ApiKey};
     /// struct Topics;
     /// impl Guarded for Topics {}
-    /// Api::<Topics>::per_resource(ApiKey::METADATA, 0..=0, ListenerKind::Broker, Handler::Now(|_, _, _| Ok(())));
+    /// let handler = Handler::Now(|_, _, _| Ok(()));
+    /// Api::<Topics>::per_resource(ApiKey::METADATA, 0..=0, ListenerKind::Broker, Cost::Size, handler);
     /// ```
     ///
     /// ```compile_fail
     /// # use {milena_api::*, milena_protocol::ApiKey};
     /// struct Topics;
-    /// Api::<Topics>::per_resource(ApiKey::METADATA, 0..=0, ListenerKind::Broker, Handler::Now(|_, _, _| Ok(())));
+    /// let handler = Handler::Now(|_, _, _| Ok(()));
+    /// Api::<Topics>::per_resource(ApiKey::METADATA, 0..=0, ListenerKind::Broker, Cost::Size, handler);
     /// ```
     pub const fn per_resource(
         key: ApiKey,
         versions: RangeInclusive<i16>,
         listener: ListenerKind,
+        cost: Cost<C>,
         handler: Handler<C>,
     ) -> Self
     where
         C: Guarded,
     {
-        Self::with_access(key, versions, listener, Access::PerResource, handler)
+        Self::with_access(key, versions, listener, Access::PerResource, cost, handler)
     }
 
-    /// A broker's API that the controller authorizes.
+    /// A broker's API that the controller authorizes. Its cost is [`Cost::Admin`].
     pub const fn forwarded(key: ApiKey, versions: RangeInclusive<i16>, handler: Handler<C>) -> Self
     where
         C: Guarded,
     {
-        Self::with_access(key, versions, ListenerKind::Broker, Access::Forwarded, handler)
+        Self::with_access(key, versions, ListenerKind::Broker, Access::Forwarded, Cost::Admin, handler)
     }
 
     /// All served versions are stable and advertised.
@@ -116,10 +121,11 @@ impl<C> Api<C> {
         versions: RangeInclusive<i16>,
         listener: ListenerKind,
         access: Access,
+        cost: Cost<C>,
         handler: Handler<C>,
     ) -> Self {
         let advertised_min = *versions.start();
-        Self { spec: ApiSpec { key, versions, unstable: None, advertised_min, listener, access }, handler }
+        Self { spec: ApiSpec { key, versions, unstable: None, advertised_min, listener, access }, cost, handler }
     }
 
     /// The same API with an unstable newest version.
@@ -139,13 +145,14 @@ impl<C> Api<C> {
     where
         C: FromServices<S>,
     {
-        let Self { spec, handler } = self;
+        let Self { spec, cost, handler } = self;
         let is_batched = matches!(handler, Handler::Batched(_));
-        Route { spec, is_batched, bind: Box::new(|services| Box::new((handler, C::from_services(services)))) }
+        let bind: Bind<S> = Box::new(|services| Arc::new(Bound { cost, handler, state: C::from_services(services) }));
+        Route { spec, is_batched, bind }
     }
 }
 
-type Bind<S> = Box<dyn FnOnce(&S) -> Box<dyn Serve>>;
+type Bind<S> = Box<dyn FnOnce(&S) -> Arc<dyn Serve>>;
 
 /// One line of a registry.
 pub struct Route<S> {
@@ -157,8 +164,16 @@ pub struct Route<S> {
 
 /// A handler together with its state.
 pub(crate) trait Serve: Send + Sync {
+    /// The items of a request, and its pool if they are too many.
+    fn cost(&self, call: &Call<'_>) -> (usize, Pool);
+
     /// Serves one request of a connection.
-    fn serve(&self, call: &Call<'_>, workers: &ThreadPool, replies: &mut Replies<'_>) -> Result<(), RequestError>;
+    fn serve(&self, call: &Call<'_>, replies: &mut Replies<'_>) -> Result<(), RequestError>;
+
+    /// Like [`serve`](Self::serve), for a request that has been copied already. It is taken if the handler needs a copy.
+    fn serve_owned(&self, request: &mut Option<OwnedRequest>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+        self.serve(&request.as_ref().expect("a request is served once").call(), replies)
+    }
 
     /// Serves consecutive requests of a batched API.
     fn serve_batch(
@@ -173,21 +188,50 @@ pub(crate) trait Serve: Send + Sync {
     fn call(&self, request: OwnedRequest) -> Option<HandlerFuture>;
 }
 
-impl<C: Clone + Send + Sync + 'static> Serve for (Handler<C>, C) {
-    fn serve(&self, call: &Call<'_>, workers: &ThreadPool, replies: &mut Replies<'_>) -> Result<(), RequestError> {
-        let (handler, state) = self;
-        let response = match *handler {
-            Handler::Now(respond) if !call.is_long() => return replies.try_ready(|out| respond(call, state, out)),
-            Handler::MaybeDeferred(serve) => return serve(call, state, replies),
-            Handler::Now(respond) => run_on(workers, OwnedRequest::new(call, replies), state, respond),
-            Handler::Later(serve) if call.header.throttle_ms.is_some() => {
-                timed(serve(OwnedRequest::new(call, replies), state.clone()), Arc::clone(call.session))
+/// An API's cost and handler, with their state.
+pub(crate) struct Bound<C> {
+    pub(crate) cost: Cost<C>,
+    pub(crate) handler: Handler<C>,
+    pub(crate) state: C,
+}
+
+impl<C: Clone> Bound<C> {
+    #[inline]
+    fn start(&self, serve: fn(OwnedRequest, C) -> HandlerFuture, request: OwnedRequest, replies: &mut Replies<'_>) {
+        let metered = request.metered_session();
+        let response = serve(request, self.state.clone());
+        match metered {
+            Some(session) => defer(timed(response, session), replies),
+            None => defer(response, replies),
+        }
+    }
+}
+
+impl<C: Clone + Send + Sync + 'static> Serve for Bound<C> {
+    fn cost(&self, call: &Call<'_>) -> (usize, Pool) {
+        self.cost.of(call, &self.state)
+    }
+
+    fn serve(&self, call: &Call<'_>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+        match self.handler {
+            Handler::Now(respond) => replies.try_ready(|out| respond(call, &self.state, out)),
+            Handler::MaybeDeferred(serve) => serve(call, &self.state, replies),
+            Handler::Later(serve) => {
+                self.start(serve, OwnedRequest::new(call, replies), replies);
+                Ok(())
             }
-            Handler::Later(serve) => serve(OwnedRequest::new(call, replies), state.clone()),
             Handler::Batched(_) => unreachable!("dispatch passes the requests of a batched API together"),
-        };
-        defer(response, replies);
-        Ok(())
+        }
+    }
+
+    fn serve_owned(&self, request: &mut Option<OwnedRequest>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+        if let Handler::Later(serve) = self.handler
+            && let Some(request) = request.take()
+        {
+            self.start(serve, request, replies);
+            return Ok(());
+        }
+        self.serve(&request.as_ref().expect("a request is served once").call(), replies)
     }
 
     fn serve_batch(
@@ -197,13 +241,13 @@ impl<C: Clone + Send + Sync + 'static> Serve for (Handler<C>, C) {
         throttle_ms: i32,
         replies: &mut Replies<'_>,
     ) -> Result<(), RequestError> {
-        let (Handler::Batched(serve), state) = self else { unreachable!("the API is not batched") };
-        serve(frames, session, throttle_ms, state, replies)
+        let Handler::Batched(serve) = self.handler else { unreachable!("the API is not batched") };
+        serve(frames, session, throttle_ms, &self.state, replies)
     }
 
     fn call(&self, request: OwnedRequest) -> Option<HandlerFuture> {
-        match self {
-            (Handler::Later(serve), state) => Some(serve(request, state.clone())),
+        match self.handler {
+            Handler::Later(serve) => Some(serve(request, self.state.clone())),
             _ => None,
         }
     }

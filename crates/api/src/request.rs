@@ -26,13 +26,6 @@ pub struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// Whether the request is large enough that handling it on the reactor could stall other connections.
-    #[inline]
-    pub fn is_long(&self) -> bool {
-        const LONG_BODY_BYTES: usize = 256 << 10;
-        self.body.len() > LONG_BODY_BYTES
-    }
-
     /// Decodes the body.
     ///
     /// # Errors
@@ -121,6 +114,12 @@ impl OwnedRequest {
             session: &self.session,
             claim: self.claim.as_ref(),
         }
+    }
+
+    /// The request's connection, if its time counts against a quota.
+    #[inline]
+    pub(crate) fn metered_session(&self) -> Option<Arc<Session>> {
+        self.header.throttle_ms.map(|_| Arc::clone(&self.session))
     }
 
     /// Takes the body, and leaves an empty one. The memory stays claimed.

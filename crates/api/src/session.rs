@@ -25,6 +25,8 @@ pub struct Session {
     pub throttle: Throttle,
     /// Whether the last Fetch request came from a replica. Only the metrics use it.
     pub is_replica: AtomicBool,
+    /// Whether the connection has ended. A request in a pool may outlast it.
+    pub(crate) has_ended: AtomicBool,
     /// The client's software name and version, from ApiVersions.
     pub software: OnceLock<[Box<str>; 2]>,
     /// The client in the audit log. `None` if that is off, and for the client in an Envelope, which its broker records.
@@ -48,8 +50,8 @@ impl Session {
     /// A session whose requests `authorizer` decides. Without one, as in Kafka, a principal may do everything.
     pub fn new(peer: Peer, principal: Option<Principal>, authorizer: Option<Arc<Authorizer>>) -> Self {
         let caller = caller(authorizer.as_ref(), principal.as_ref(), peer.remote.ip());
-        let (throttle, is_replica, software) = Default::default();
-        Self { peer, principal, caller, throttle, is_replica, software, actor: None, authorizer }
+        let (throttle, is_replica, has_ended, software) = Default::default();
+        Self { peer, principal, caller, throttle, is_replica, has_ended, software, actor: None, authorizer }
     }
 
     /// Has the session recorded as `client` with the session's principal.

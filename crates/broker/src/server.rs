@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use milena_api::{Dispatch, ListenerKind, Policies};
+use milena_api::{Dispatch, ListenerKind, Policies, Pools};
 use milena_audit::{Actor, Via};
 use milena_config::BrokerConfig;
 use milena_log::LogError;
@@ -42,7 +42,7 @@ use crate::coordinators::Coordinators;
 use crate::failover::Failover;
 use crate::forwarder::Forwarder;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
-use crate::handlers::{self, Checkpoints, ClientMetrics, Readers, Schemas, Services};
+use crate::handlers::{self, Checkpoints, ClientMetrics, DirectoryReaders, Readers, Schemas, Services, Workers};
 use crate::isr_changes::IsrChanges;
 use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, Rollback, explain};
 use crate::listeners::Listeners;
@@ -144,7 +144,9 @@ struct Components {
     coordinators: Arc<Coordinators>,
     schemas: Schemas,
     readers: ThreadPool,
-    workers: ThreadPool,
+    directory_readers: ThreadPool,
+    workers: Workers,
+    pools: Pools,
     fetchers: Arc<Fetchers>,
     mirrors: Arc<Mirrors>,
     cleaner: Option<LogCleaner>,
@@ -256,7 +258,12 @@ impl Broker {
             coordinators,
             schemas: Schemas(setup.schemas),
             readers: env.pool("reader", 1),
-            workers: env.pool("worker", bound.reactors()),
+            directory_readers: env.pool("log-dirs", 2),
+            workers: Workers {
+                validators: env.pool("worker", bound.reactors()),
+                compressors: env.pool("compressor", bound.reactors()),
+            },
+            pools: Pools::new(&env),
             fetchers: fetchers(&storage, &replicas, &metadata, &channel),
             mirrors: Arc::default(),
             cleaner: None,
@@ -444,13 +451,14 @@ impl Components {
             relay: self.tiering.as_ref().map(|tiering| Arc::clone(&tiering.relay)),
             mirrors: Arc::clone(&self.mirrors),
             telemetry: ClientMetrics(Telemetry::new(&self.env, Arc::clone(&self.metadata))),
+            directory_readers: DirectoryReaders(self.directory_readers.clone()),
             workers: self.workers.clone(),
             env: GuardedEnv::new(self.env.clone()),
         };
         let unstable = config.unstable_api_versions_enable();
         let fatal = self.env.fatal().clone();
         let dispatch =
-            Dispatch::new(ListenerKind::Broker, routes, &services, policies, unstable, self.workers.clone(), fatal);
+            Dispatch::new(ListenerKind::Broker, routes, &services, policies, unstable, self.pools.clone(), fatal);
         let dispatch = dispatch.on_disconnect(move |peer| services.share_sessions.disconnected(peer.id));
         self.env.metrics().register(Arc::clone(&self.coordinators));
         bound.report_load();
@@ -523,12 +531,15 @@ impl Components {
         self.mirrors.stop().await;
         self.fetchers.stop().await;
         // No marker may follow the relay's last uploads.
-        self.workers.stop();
+        self.pools.stop().await;
+        self.workers.validators.stop();
+        self.workers.compressors.stop();
         self.coordinators.stop();
         if let Some(tiering) = self.tiering.take() {
             tiering.stop(self.coordinators.take_last_states()).await;
         }
         self.readers.stop();
+        self.directory_readers.stop();
         if let Some(cleaner) = self.cleaner.take() {
             cleaner.stop().await;
         }

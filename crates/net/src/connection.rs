@@ -226,7 +226,8 @@ impl<S: Service> Connection<S> {
             let gate = Gate::default();
             let mut frames = Frames::new(self.client.received.bytes_mut(), max_frame_bytes, &gate);
             let memory = &self.reactor.shared.memory;
-            let mut replies = Replies::new(&mut self.queue, &gate, memory, &self.client.admission, &self.entry, limits);
+            let connection = Some((&*self.client.admission, &self.entry));
+            let mut replies = Replies::new(&mut self.queue, &gate, memory, connection, limits);
             self.client.session.service.serve(session, &mut frames, &mut replies);
             *cost = cost.saturating_add(replies.cost());
             let taken = frames.taken();

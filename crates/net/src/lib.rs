@@ -15,6 +15,8 @@ mod close_reason;
 mod config;
 /// The task that runs one connection.
 mod connection;
+/// Replies that are built on another thread.
+mod detached;
 /// Server startup errors.
 mod error;
 /// The complete frames at the front of a receive buffer.
@@ -68,6 +70,7 @@ mod stream;
 mod unauthenticated;
 
 pub use config::{ConnectionLimits, ListenerConfig, ListenerLimits, NetConfig};
+pub use detached::{DetachedReplies, DetachedReply};
 pub use error::NetError;
 pub use frames::Frames;
 pub use limits::{Claim, Connections};

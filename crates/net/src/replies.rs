@@ -13,7 +13,7 @@ use crate::limits::{Claim, ReceiveMemory};
 use crate::outgoing::TooLong;
 use crate::queue::{ReplyLimits, ReplyQueue};
 use crate::state::ConnectionEntry;
-use crate::{Outgoing, Pipelining, Reply, ReplyTimer, later};
+use crate::{DetachedReplies, Outgoing, Pipelining, Reply, ReplyTimer, later};
 
 /// The cost at which a connection's turn ends, in items such as partitions. It is about a millisecond of work.
 pub const MAX_TURN_COST: usize = 1024;
@@ -23,8 +23,8 @@ pub struct Replies<'a> {
     queue: &'a mut ReplyQueue,
     gate: &'a Gate,
     memory: &'a Arc<ReceiveMemory>,
-    admission: &'a Admission,
-    entry: &'a Rc<ConnectionEntry>,
+    /// `None` away from the connection's reactor.
+    connection: Option<(&'a Admission, &'a Rc<ConnectionEntry>)>,
     limits: ReplyLimits,
     count: usize,
     charged: usize,
@@ -35,11 +35,10 @@ impl<'a> Replies<'a> {
         queue: &'a mut ReplyQueue,
         gate: &'a Gate,
         memory: &'a Arc<ReceiveMemory>,
-        admission: &'a Admission,
-        entry: &'a Rc<ConnectionEntry>,
+        connection: Option<(&'a Admission, &'a Rc<ConnectionEntry>)>,
         limits: ReplyLimits,
     ) -> Self {
-        Self { queue, gate, memory, admission, entry, limits, count: 0, charged: 0 }
+        Self { queue, gate, memory, connection, limits, count: 0, charged: 0 }
     }
 
     /// Adds `items` to the cost of this call of the service, which is at least one for each frame. Once a turn's calls
@@ -65,6 +64,11 @@ impl<'a> Replies<'a> {
     /// with the copy. At the limit, connections that need more memory are not read.
     pub fn claim(&self, bytes: usize) -> Claim {
         Claim::new(self.memory, bytes as u64)
+    }
+
+    /// A stand-in with which another thread can serve a frame. Pass its result to [`Self::later`].
+    pub fn detach(&self) -> DetachedReplies {
+        DetachedReplies { memory: Arc::clone(self.memory) }
     }
 
     /// An immediate reply. `write` appends it to the connection's buffer, without a length prefix.
@@ -135,8 +139,9 @@ impl<'a> Replies<'a> {
         step: impl FnOnce() -> R + Send + 'static,
     ) -> oneshot::Receiver<R> {
         let (sender, receiver) = oneshot::channel();
-        let queue = Arc::clone(&self.admission.sasl);
-        let entry = Rc::clone(self.entry);
+        let (admission, entry) = self.connection.expect("a login is served on its reactor");
+        let queue = Arc::clone(&admission.sasl);
+        let entry = Rc::clone(entry);
         entry.waits_for_login.set(true);
         self.hold_until(async move {
             let ticket = if is_first { Some(queue.ticket(address).await) } else { None };

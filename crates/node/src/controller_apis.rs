@@ -10,8 +10,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use milena_api::{
-    Access, Api, ApiSpec, Dispatch, FromServices, Handler, HandlerFuture, ListenerKind, Operation, OwnedRequest,
-    Policies, Principal, RequestError, Route, Session, frame,
+    Access, Api, ApiSpec, Cost, Dispatch, FromServices, Handler, HandlerFuture, ListenerKind, Operation, OwnedRequest,
+    Policies, Pools, Principal, RequestError, Route, Session, frame,
 };
 use milena_broker::shared::{
     controller_security_routes, describe_acls, describe_tokens, describe_user_scram_credentials, reject_token_change,
@@ -22,7 +22,7 @@ use milena_controller::authorizes_resources;
 use milena_net::{Outgoing, Peer};
 use milena_protocol::messages::{self, DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse};
 use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, api_info, extended, framing};
-use milena_runtime::{Env, ThreadPool};
+use milena_runtime::Env;
 use milena_types::BrokerId;
 
 use crate::controller::{ControllerError, ControllerHandle, HeartbeatConnections, top_level_error};
@@ -82,13 +82,14 @@ const _: () = {
 
 /// A client's request, forwarded by a broker (KIP-590).
 const ENVELOPE: Api<Forwardable> =
-    Api::new(ApiKey::ENVELOPE, 0..=0, ListenerKind::Controller, CLUSTER_ACTION, Handler::Later(envelope));
+    Api::new(ApiKey::ENVELOPE, 0..=0, ListenerKind::Controller, CLUSTER_ACTION, Cost::Admin, Handler::Later(envelope));
 
 const DESCRIBE_USER_SCRAM_CREDENTIALS: Api<ControllerHandle> = Api::new(
     ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS,
     0..=0,
     ListenerKind::Controller,
     DESCRIBE,
+    Cost::Admin,
     Handler::Now(|call, controller, out| describe_user_scram_credentials(call, &controller.committed().image, out)),
 );
 
@@ -97,6 +98,7 @@ const DESCRIBE_ACLS: Api<ControllerApis> = Api::new(
     1..=3,
     ListenerKind::Controller,
     DESCRIBE,
+    Cost::Admin,
     Handler::Now(|call, apis, out| describe_acls(call, &apis.controller.committed().image, &apis.config, out)),
 );
 
@@ -104,6 +106,7 @@ const DESCRIBE_DELEGATION_TOKEN: Api<GuardedController> = Api::per_resource(
     ApiKey::DESCRIBE_DELEGATION_TOKEN,
     1..=3,
     ListenerKind::Controller,
+    Cost::Admin,
     Handler::Now(|call, controller, out| {
         describe_tokens(call, &controller.image(call), controller.static_config(), out)
     }),
@@ -119,20 +122,37 @@ pub(crate) struct ControllerApis {
     cluster_id: Arc<str>,
     /// Without the dynamic settings.
     config: Arc<BrokerConfig>,
-    workers: ThreadPool,
+    pools: Pools,
     env: Env,
 }
 
 impl ControllerApis {
     pub(crate) fn new(quorum: &Quorum, config: &BrokerConfig, cluster_id: &str, env: &Env) -> Self {
         let (controller, leader, policies) = (quorum.controller(), quorum.leader(), quorum.policies());
-        let (node_id, config, workers) = (config.node_id(), Arc::new(config.clone()), env.pool("worker", 1));
-        Self { controller, leader, policies, node_id, cluster_id: cluster_id.into(), config, workers, env: env.clone() }
+        let (node_id, config) = (config.node_id(), Arc::new(config.clone()));
+        Self {
+            controller,
+            leader,
+            policies,
+            node_id,
+            cluster_id: cluster_id.into(),
+            config,
+            pools: Pools::new(env),
+            env: env.clone(),
+        }
     }
 
     fn dispatch(&self, routes: Vec<Route<Self>>) -> Dispatch {
-        let (workers, fatal) = (self.workers.clone(), self.env.fatal().clone());
-        Dispatch::new(ListenerKind::Controller, routes, self, Arc::clone(&self.policies), false, workers, fatal)
+        let fatal = self.env.fatal().clone();
+        Dispatch::new(
+            ListenerKind::Controller,
+            routes,
+            self,
+            Arc::clone(&self.policies),
+            false,
+            self.pools.clone(),
+            fatal,
+        )
     }
 }
 
@@ -141,7 +161,7 @@ fn routes() -> Vec<Route<ControllerApis>> {
     let direct = submitted().map(|route| match route.spec {
         ApiSpec {
             key: key @ (ApiKey::ALTER_CONFIGS | ApiKey::INCREMENTAL_ALTER_CONFIGS), versions, listener, ..
-        } => Api::per_resource(key, versions, listener, Handler::Later(configs::alter)).route(),
+        } => Api::per_resource(key, versions, listener, Cost::Admin, Handler::Later(configs::alter)).route(),
         _ => route,
     });
     let local = [
@@ -160,9 +180,9 @@ fn routes() -> Vec<Route<ControllerApis>> {
 fn submitted() -> impl Iterator<Item = Route<ControllerApis>> {
     APIS.iter().map(|&(key, min, max, access)| match access {
         Access::PerResource => {
-            Api::per_resource(key, min..=max, ListenerKind::Controller, Handler::Later(submit)).route()
+            Api::per_resource(key, min..=max, ListenerKind::Controller, Cost::Size, Handler::Later(submit)).route()
         }
-        _ => Api::new(key, min..=max, ListenerKind::Controller, access, Handler::Later(submit)).route(),
+        _ => Api::new(key, min..=max, ListenerKind::Controller, access, Cost::Size, Handler::Later(submit)).route(),
     })
 }
 

@@ -113,6 +113,23 @@ impl<'c> GuardedImage<'c> {
         self.caller.topic(operation, &topic.name).map(|_| topic)
     }
 
+    /// The number of topics. Like the next two, it checks no rights, and only serves to estimate a request's cost.
+    pub(crate) fn topic_count(&self) -> usize {
+        self.image.topics().len()
+    }
+
+    /// The number of partitions of each topic.
+    pub(crate) fn partition_counts(&self) -> impl Iterator<Item = usize> {
+        self.image.topics().iter().map(|topic| topic.partitions.len())
+    }
+
+    /// The number of partitions of the topic with this id, or else with this name.
+    pub(crate) fn partition_count(&self, name: Option<&str>, id: Uuid) -> usize {
+        let topics = self.image.topics();
+        let topic = if id == Uuid::ZERO { name.and_then(|name| topics.get(name)) } else { topics.get_by_id(id) };
+        topic.map_or(0, |topic| topic.partitions.len())
+    }
+
     /// The topics that the client may describe, by name, starting at `from`.
     pub(crate) fn visible_topics<'i>(&'i self, from: &'i str) -> impl Iterator<Item = &'i Arc<Topic>> {
         self.image.topics().iter_from(from).filter(|topic| self.caller.may_describe_topic(&topic.name))

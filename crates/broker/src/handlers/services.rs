@@ -30,6 +30,21 @@ pub(crate) struct Readers(pub ThreadPool);
 
 impl Guarded for Readers {}
 
+/// Threads for DescribeLogDirs, which may wait for a disk. It must delay neither fetches nor other listings.
+#[derive(Clone)]
+pub(crate) struct DirectoryReaders(pub ThreadPool);
+
+/// Threads that continue the appends of Produce requests.
+#[derive(Clone)]
+pub(crate) struct Workers {
+    /// For batches that decompress to a large size or need a schema, and for requests with many partitions.
+    pub validators: ThreadPool,
+    /// For topics that set a codec, because compressing can take a thousand times longer than validating.
+    pub compressors: ThreadPool,
+}
+
+impl Guarded for Workers {}
+
 /// Reads tiered storage, if the broker has it. It needs a `Partition`, which only a guard gives out.
 #[derive(Clone, Default)]
 pub(crate) struct RemoteReader(pub Option<Arc<milena_remote::read::Reader>>);
@@ -147,8 +162,8 @@ services! {
     remote: Option<Arc<RemoteLogManager>>,
     relay: Option<Arc<Relay>>,
     mirrors: Arc<Mirrors>,
-    // Threads for computations that would stall a reactor's other connections.
-    workers: ThreadPool,
+    directory_readers: DirectoryReaders,
+    workers: Workers,
     telemetry: ClientMetrics,
     env: GuardedEnv,
     apis: Arc<[ApiSpec]>,

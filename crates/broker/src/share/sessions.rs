@@ -195,6 +195,12 @@ impl ShareSessions {
         Ok(member)
     }
 
+    /// The number of partitions in a member's session. It checks no rights, and only serves to estimate a request's cost.
+    pub(crate) fn partition_count(&self, group: &str, member: &str) -> usize {
+        let cache = self.cache.lock();
+        cache.groups.get(group).and_then(|it| it.sessions.get(member)).map_or(0, |session| session.partitions.len())
+    }
+
     fn has_too_many_unknown(&self, kept: &BTreeSet<TopicIdPartition>, new: &[TopicIdPartition]) -> bool {
         let image = self.context.metadata.image();
         let is_unknown =

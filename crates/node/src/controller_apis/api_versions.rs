@@ -1,6 +1,6 @@
 //! ApiVersions on a controller listener. Kafka's nodes send no request that it does not list.
 
-use milena_api::{Access, Api, ApiSpec, Call, Handler, ListenerKind, RequestError};
+use milena_api::{Access, Api, ApiSpec, Call, Cost, Handler, ListenerKind, RequestError};
 use milena_broker::{api_versions_response, check_api_versions};
 use milena_net::Outgoing;
 use milena_protocol::ApiKey;
@@ -10,7 +10,7 @@ use milena_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use super::ControllerApis;
 
 pub(super) const API: Api<ControllerApis> =
-    Api::new(ApiKey::API_VERSIONS, 0..=5, ListenerKind::Controller, Access::PreAuth, Handler::Now(handle));
+    Api::new(ApiKey::API_VERSIONS, 0..=5, ListenerKind::Controller, Access::PreAuth, Cost::Size, Handler::Now(handle));
 
 fn handle(call: &Call<'_>, apis: &ControllerApis, out: &mut Outgoing) -> Result<(), RequestError> {
     let (request, version): (ApiVersionsRequest<'_>, _) = (call.request()?, call.header.version);

@@ -1,6 +1,6 @@
 //! DescribeCluster on a controller listener, with which an admin client finds the active controller (KIP-919).
 
-use milena_api::{Api, Call, Handler, ListenerKind, RequestError};
+use milena_api::{Api, Call, Cost, Handler, ListenerKind, RequestError};
 use milena_net::Outgoing;
 use milena_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use milena_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
@@ -9,7 +9,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 use super::{ALTER, ControllerApis};
 
 pub(super) const API: Api<ControllerApis> =
-    Api::new(ApiKey::DESCRIBE_CLUSTER, 0..=2, ListenerKind::Controller, ALTER, Handler::Now(handle));
+    Api::new(ApiKey::DESCRIBE_CLUSTER, 0..=2, ListenerKind::Controller, ALTER, Cost::Size, Handler::Now(handle));
 
 /// The values of `EndpointType`.
 const BROKERS: i8 = 1;

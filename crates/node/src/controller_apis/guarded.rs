@@ -6,7 +6,6 @@ use milena_api::{Call, FromServices, Guarded};
 use milena_broker::shared::GuardedImage;
 use milena_config::BrokerConfig;
 use milena_controller::{Sender, with_overrides};
-use milena_runtime::ThreadPool;
 
 use super::ControllerApis;
 use crate::controller::{ControllerError, HeartbeatConnections};
@@ -37,10 +36,6 @@ impl GuardedController {
         let image = self.0.controller.committed().image;
         let config = with_overrides(&self.0.config, &image);
         (GuardedImage::new(image, &call.session.caller), config)
-    }
-
-    pub(super) fn workers(&self) -> &ThreadPool {
-        &self.0.workers
     }
 
     pub(super) fn connections(&self) -> &HeartbeatConnections {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use milena_acl::{Acl, AclFilter, Operation};
 use milena_api::{
-    Access, Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, RequestError, ResponseBudget, run_on,
+    Access, Api, Call, Cost, Handler, HandlerFuture, ListenerKind, OwnedRequest, RequestError, ResponseBudget,
 };
 use milena_config::BrokerConfig;
 use milena_metadata::Image;
@@ -18,17 +18,14 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use super::forwarded::forward_response;
 use crate::forwarder::{Forwarder, RequestKind};
-use crate::handlers::services::Readers;
 
-/// Runs off the reactor, because it scans all ACLs.
-pub(in crate::handlers) const DESCRIBE: Api<(Arc<MetadataCache>, Readers)> = Api::new(
+pub(in crate::handlers) const DESCRIBE: Api<Arc<MetadataCache>> = Api::new(
     ApiKey::DESCRIBE_ACLS,
     1..=3,
     ListenerKind::Broker,
     Access::Cluster(Operation::Describe),
-    Handler::Later(|request, (metadata, Readers(readers))| {
-        run_on(&readers, request, &metadata, |call, it, out| describe_acls(call, &it.image(), &it.config(), out))
-    }),
+    Cost::Admin,
+    Handler::Now(|call, metadata, out| describe_acls(call, &metadata.image(), &metadata.config(), out)),
 );
 pub(in crate::handlers) const CREATE: Api<Arc<Forwarder>> =
     Api::forwarded(ApiKey::CREATE_ACLS, 1..=3, Handler::Later(create));

@@ -14,7 +14,7 @@ use crate::publisher::PublisherHandle;
 use milena_api::OwnedRequest;
 use milena_api::frame;
 use milena_api::{Access, ListenerKind, Operation};
-use milena_api::{Api, Handler, HandlerFuture};
+use milena_api::{Api, Cost, Handler, HandlerFuture};
 use milena_replica::storage::MoveRequest;
 
 /// Moves replicas between this broker's log directories.
@@ -23,6 +23,7 @@ pub(in crate::handlers) const API: Api<PublisherHandle> = Api::new(
     1..=2,
     ListenerKind::Broker,
     Access::Cluster(Operation::Alter),
+    Cost::Admin,
     Handler::Later(handle),
 );
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use milena_acl::Operation;
 use milena_api::{Access, ListenerKind};
-use milena_api::{Api, ApiSpec, Handler};
+use milena_api::{Api, ApiSpec, Cost, Handler};
 use milena_api::{Call, RequestError};
 use milena_metadata::{Image, KRAFT_VERSION, features};
 use milena_net::Outgoing;
@@ -27,7 +27,7 @@ type State = (Arc<MetadataCache>, Arc<Forwarder>, Arc<[ApiSpec]>, Arc<Failover>)
 
 /// Lists the supported API versions and features.
 pub(in crate::handlers) const API: Api<State> =
-    Api::new(ApiKey::API_VERSIONS, 0..=5, ListenerKind::Broker, Access::PreAuth, Handler::Now(handle));
+    Api::new(ApiKey::API_VERSIONS, 0..=5, ListenerKind::Broker, Access::PreAuth, Cost::Size, Handler::Now(handle));
 
 /// First version with the client's software name and version.
 const FIRST_SOFTWARE_VERSION: i16 = 3;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use milena_acl::{Operation, ResourceType};
 use milena_api::{
-    Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, Principal, RequestError, ResponseBudget,
+    Api, Call, Cost, Handler, HandlerFuture, ListenerKind, OwnedRequest, Principal, RequestError, ResponseBudget,
     TokenSecret, frame,
 };
 use milena_config::BrokerConfig;
@@ -34,6 +34,7 @@ pub(in crate::handlers) const DESCRIBE: Api<GuardedMetadata> = Api::per_resource
     ApiKey::DESCRIBE_DELEGATION_TOKEN,
     1..=3,
     ListenerKind::Broker,
+    Cost::Admin,
     Handler::Now(|call, metadata, out| {
         describe_tokens(call, &metadata.image(&call.session.caller), &metadata.config(), out)
     }),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use milena_api::{Access, Api, Call, Handler, ListenerKind, Operation, RequestError};
+use milena_api::{Access, Api, Call, Cost, Handler, ListenerKind, Operation, RequestError};
 use milena_metadata::{ApiError, QuotaEntity};
 use milena_net::Outgoing;
 use milena_peers::metadata_cache::MetadataCache;
@@ -18,6 +18,7 @@ pub(in crate::handlers) const API: Api<Arc<MetadataCache>> = Api::new(
     0..=1,
     ListenerKind::Broker,
     Access::Cluster(Operation::DescribeConfigs),
+    Cost::Admin,
     Handler::Now(handle),
 );
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, RequestError};
 use milena_net::Outgoing;
 use milena_peers::metadata_cache::NodeIdentity;
@@ -17,7 +17,7 @@ use crate::guarded::{GuardedImage, GuardedMetadata};
 
 /// Returns the cluster id, the controller id and the brokers.
 pub(in crate::handlers) const API: Api<GuardedMetadata> =
-    Api::per_resource(ApiKey::DESCRIBE_CLUSTER, 0..=2, ListenerKind::Broker, Handler::Now(handle));
+    Api::per_resource(ApiKey::DESCRIBE_CLUSTER, 0..=2, ListenerKind::Broker, Cost::Size, Handler::Now(handle));
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;

@@ -4,13 +4,12 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use milena_acl::Operation;
-use milena_api::{defer, run_on};
 use milena_config::describe::{self, Entry, Options, Source, Synonym};
 use milena_config::policy::UNENFORCING_NODES_KEY;
 use milena_config::{BrokerConfig, Overrides};
 use milena_metadata::{ApiError, POLICY_VERSION, validate_topic_name};
 use milena_metadata::{ConfigResource, ConfigResourceType};
-use milena_net::{Outgoing, Replies};
+use milena_net::Outgoing;
 use milena_ordered::CollectOrdered;
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use milena_protocol::messages::describe_configs_response::{
@@ -19,37 +18,18 @@ use milena_protocol::messages::describe_configs_response::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::guarded::{GuardedImage, GuardedMetadata};
-use crate::handlers::services::Readers;
 use crate::log_levels;
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
-use milena_api::{Call, OwnedRequest, RequestError, ResponseBudget};
+use milena_api::{Api, Cost, Handler};
+use milena_api::{Call, RequestError, ResponseBudget};
 use milena_types::BrokerId;
 
-type State = (GuardedMetadata, Readers);
-
 /// Returns the configs of topics, brokers, loggers, groups and client metrics subscriptions.
-pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::DESCRIBE_CONFIGS, 1..=4, ListenerKind::Broker, Handler::MaybeDeferred(serve));
-
-/// Maximum number of resources described inline, on the reactor.
-const MAX_AT_ONCE: usize = 16;
-
-/// Serves small requests inline. Larger ones go to a reader thread: a resource costs far more time than its size
-/// suggests, and would stall other connections.
-fn serve(call: &Call<'_>, (metadata, readers): &State, replies: &mut Replies<'_>) -> Result<(), RequestError> {
-    let request: DescribeConfigsRequest<'_> = call.request()?;
-    if request.resources.len() <= MAX_AT_ONCE {
-        return replies
-            .try_ready(|out| respond(call, &request, &metadata.image(&call.session.caller), &metadata.config(), out));
-    }
-    let request = OwnedRequest::new(call, replies);
-    defer(run_on(&readers.0, request, metadata, handle), replies);
-    Ok(())
-}
+pub(in crate::handlers) const API: Api<GuardedMetadata> =
+    Api::per_resource(ApiKey::DESCRIBE_CONFIGS, 1..=4, ListenerKind::Broker, Cost::Admin, Handler::Now(handle));
 
 fn handle(call: &Call<'_>, metadata: &GuardedMetadata, out: &mut Outgoing) -> Result<(), RequestError> {
-    respond(call, &call.request()?, &metadata.image(&call.session.caller), &metadata.config(), out)
+    describe_configs(call, &metadata.image(&call.session.caller), &metadata.config(), out)
 }
 
 /// Responds to DescribeConfigs on the node with `config`, which includes the dynamic settings.
@@ -62,18 +42,9 @@ pub fn describe_configs(
     config: &BrokerConfig,
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
-    respond(call, &call.request()?, image, config, out)
-}
-
-fn respond(
-    call: &Call<'_>,
-    request: &DescribeConfigsRequest<'_>,
-    image: &GuardedImage<'_>,
-    config: &BrokerConfig,
-    out: &mut Outgoing,
-) -> Result<(), RequestError> {
+    let request: DescribeConfigsRequest<'_> = call.request()?;
     let described = Described { image, config, node: config.node_id() };
-    call.respond(out, &response(request, &described, ResponseBudget::default())?)
+    call.respond(out, &response(&request, &described, ResponseBudget::default())?)
 }
 
 /// Response budget charged per resource on top of its entries, because selecting the requested entries also takes time.

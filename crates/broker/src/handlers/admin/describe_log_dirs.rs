@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use milena_api::{Access, ListenerKind, Operation};
-use milena_api::{Api, Handler, HandlerFuture};
+use milena_api::{Api, Cost, Handler, HandlerFuture};
 use milena_api::{Call, OwnedRequest, RequestError};
 use milena_api::{frame, run_on};
 use milena_io::Disk;
@@ -31,11 +31,11 @@ use milena_replica::partition::Partition;
 use milena_replica::replicas::Topics;
 use rustc_hash::FxHashSet;
 
-use crate::handlers::services::{Readers, Reporters};
+use crate::handlers::services::{DirectoryReaders, Reporters};
 
-type State = (Readers, Reporters);
+type State = (DirectoryReaders, Reporters);
 
-/// A request for a report is at most this long, so decoding it on the reactor is cheap.
+/// A request for a report is at most this long, so a longer one is not decoded twice.
 const MAX_REPORT_REQUEST_BYTES: usize = 512;
 
 /// Reports each log directory's space and the sizes of its replicas.
@@ -44,6 +44,7 @@ pub(in crate::handlers) const API: Api<State> = Api::new(
     1..=5,
     ListenerKind::Broker,
     Access::Cluster(Operation::Describe),
+    Cost::Admin,
     Handler::Later(serve),
 );
 
@@ -87,18 +88,18 @@ impl Query {
     }
 }
 
-fn serve(request: OwnedRequest, (Readers(readers), reporters): State) -> HandlerFuture {
+fn serve(request: OwnedRequest, (DirectoryReaders(threads), reporters): State) -> HandlerFuture {
     let query = Query::decode(&request.call(), &reporters);
     match query {
-        Query::Relay { topic } => run_on(&readers, request, &(reporters, topic), relay::respond),
-        Query::Mirrors(query) => run_on(&readers, request, &(reporters.mirrors, query), report_mirrors),
+        Query::Relay { topic } => run_on(&threads, request, &(reporters, topic), relay::respond),
+        Query::Mirrors(query) => run_on(&threads, request, &(reporters.mirrors, query), report_mirrors),
         Query::Remote(manager, query) => Box::pin(remote::serve(request, query, reporters.replicas, manager)),
-        // This report needs no reader thread, so it is served while a disk hangs.
+        // This report needs no `log-dirs` thread, so it is served while a disk hangs.
         Query::Recovery => {
             let response = recovery::report(&reporters);
             Box::pin(std::future::ready(frame(|out| request.call().respond(out, &response))))
         }
-        Query::Directories => run_on(&readers, request, &reporters, describe_directories),
+        Query::Directories => run_on(&threads, request, &reporters, describe_directories),
     }
 }
 

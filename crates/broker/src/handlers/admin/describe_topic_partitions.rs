@@ -21,13 +21,18 @@ use super::metadata::missing;
 use crate::cluster_view::ClusterView;
 use crate::guarded::{GuardedImage, GuardedMetadata};
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, RequestError};
 use milena_types::BrokerId;
 
 /// Describes topics and their partitions, one page at a time.
-pub(in crate::handlers) const API: Api<GuardedMetadata> =
-    Api::per_resource(ApiKey::DESCRIBE_TOPIC_PARTITIONS, 0..=0, ListenerKind::Broker, Handler::Now(handle));
+pub(in crate::handlers) const API: Api<GuardedMetadata> = Api::per_resource(
+    ApiKey::DESCRIBE_TOPIC_PARTITIONS,
+    0..=0,
+    ListenerKind::Broker,
+    Cost::Admin,
+    Handler::Now(handle),
+);
 
 fn handle(call: &Call<'_>, metadata: &GuardedMetadata, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeTopicPartitionsRequest<'_> = call.request()?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use milena_api::{Access, Api, Call, Handler, ListenerKind, Operation, RequestError, ResponseBudget};
+use milena_api::{Access, Api, Call, Cost, Handler, ListenerKind, Operation, RequestError, ResponseBudget};
 use milena_metadata::{ApiError, Image};
 use milena_net::Outgoing;
 use milena_peers::metadata_cache::MetadataCache;
@@ -19,6 +19,7 @@ pub(in crate::handlers) const API: Api<Arc<MetadataCache>> = Api::new(
     0..=0,
     ListenerKind::Broker,
     Access::Cluster(Operation::Describe),
+    Cost::Admin,
     Handler::Now(|call, metadata, out| describe_user_scram_credentials(call, &metadata.image(), out)),
 );
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use milena_api::{Access, ListenerKind, Operation};
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, RequestError};
 use milena_metadata::{ConfigResourceType, Image};
 use milena_net::Outgoing;
@@ -19,6 +19,7 @@ pub(in crate::handlers) const API: Api<Arc<MetadataCache>> = Api::new(
     0..=1,
     ListenerKind::Broker,
     Access::Cluster(Operation::DescribeConfigs),
+    Cost::Admin,
     Handler::Now(handle),
 );
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use milena_acl::{Authorized, Caller, Operation, ResourceType, kind};
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler, MAX_INLINE_ITEMS, Pool};
 use milena_api::{Call, RequestError};
 use milena_metadata::{Partition, Topic};
 use milena_metadata::{is_internal, validate_topic_name};
@@ -21,7 +21,7 @@ use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataReque
 use milena_protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use milena_protocol::{ApiKey, EncodeError, ErrorCode, Structs, Uuid};
+use milena_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode, Message, Reader, Structs, Uuid};
 use milena_types::BrokerId;
 
 use crate::auto_topics::AutoTopics;
@@ -31,15 +31,60 @@ use crate::guarded::{GuardedImage, GuardedMetadata};
 type State = (GuardedMetadata, Arc<AutoTopics>);
 
 /// Returns brokers, topics and partition leaders, and may auto-create topics.
-pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::METADATA, 0..=13, ListenerKind::Broker, Handler::Now(handle));
+pub(in crate::handlers) const API: Api<State> = Api::per_resource(
+    ApiKey::METADATA,
+    0..=13,
+    ListenerKind::Broker,
+    Cost::Counted(Pool::Admin, cost),
+    Handler::Now(handle),
+);
 
 /// First version in which an empty list requests no topics.
 const FIRST_NULL_IS_ALL_VERSION: i16 = 1;
 /// First version that distinguishes a missing listener from a missing leader.
 const FIRST_LISTENER_ERROR_VERSION: i16 = 6;
+/// First version whose requested topics have a field for the id.
+const FIRST_ID_FIELD_VERSION: i16 = 10;
 /// First version that may name topics by id.
 const FIRST_TOPIC_ID_VERSION: i16 = 12;
+
+/// The partitions that count as one item. Most are copied from the image's encoded form.
+const PARTITIONS_PER_ITEM: usize = 4;
+
+/// The topics and partitions of the response, as far as they decide where the request runs.
+fn cost(call: &Call<'_>, (metadata, _): &State) -> usize {
+    if call.size_in_items() > MAX_INLINE_ITEMS {
+        return call.size_in_items();
+    }
+
+    // The handler rejects a malformed request.
+    count_items(call, &metadata.image(&call.session.caller)).unwrap_or(0)
+}
+
+/// Reads the requested topics in place. Decoding the request a second time would allocate.
+fn count_items(call: &Call<'_>, image: &GuardedImage<'_>) -> Result<usize, DecodeError> {
+    let version = call.header.version;
+    let is_flexible = version >= MetadataRequest::FLEXIBLE_FROM;
+    let items = |partitions: usize| 1 + partitions / PARTITIONS_PER_ITEM;
+
+    let mut reader = Reader::new(call.body);
+    let count = if is_flexible { (reader.uvarint()? as i32).wrapping_sub(1) } else { reader.i32()? };
+    if count < 0 || (count == 0 && version < FIRST_NULL_IS_ALL_VERSION) {
+        let topics = image.topic_count();
+        return Ok(if topics > MAX_INLINE_ITEMS { topics } else { image.partition_counts().map(items).sum() });
+    }
+
+    let mut total = 0;
+    for _ in 0..count {
+        let id = if version >= FIRST_ID_FIELD_VERSION { reader.uuid()? } else { Uuid::ZERO };
+        total += items(image.partition_count(reader.opt_string(is_flexible)?.as_deref(), id));
+        // No version has a tagged field here, so such a request may take the slow way.
+        if is_flexible && reader.uvarint()? != 0 {
+            return Ok(usize::MAX);
+        }
+    }
+    Ok(total)
+}
 
 fn handle(call: &Call<'_>, (metadata, auto_topics): &State, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: MetadataRequest<'_> = call.request()?;

@@ -1,6 +1,6 @@
 //! SASL requests on a connection that does not expect them.
 
-use milena_api::{Access, Api, Call, Handler, ListenerKind, RequestError, Route};
+use milena_api::{Access, Api, Call, Cost, Handler, ListenerKind, RequestError, Route};
 use milena_net::Outgoing;
 use milena_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -8,11 +8,23 @@ use milena_protocol::messages::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 /// SaslHandshake. Fails with ILLEGAL_SASL_STATE.
-pub(in crate::handlers) const SASL_HANDSHAKE: Api<()> =
-    Api::new(ApiKey::SASL_HANDSHAKE, 0..=1, ListenerKind::Broker, Access::PreAuth, Handler::Now(sasl_handshake));
+pub(in crate::handlers) const SASL_HANDSHAKE: Api<()> = Api::new(
+    ApiKey::SASL_HANDSHAKE,
+    0..=1,
+    ListenerKind::Broker,
+    Access::PreAuth,
+    Cost::Size,
+    Handler::Now(sasl_handshake),
+);
 /// SaslAuthenticate. Fails with ILLEGAL_SASL_STATE.
-pub(in crate::handlers) const SASL_AUTHENTICATE: Api<()> =
-    Api::new(ApiKey::SASL_AUTHENTICATE, 0..=2, ListenerKind::Broker, Access::PreAuth, Handler::Now(sasl_authenticate));
+pub(in crate::handlers) const SASL_AUTHENTICATE: Api<()> = Api::new(
+    ApiKey::SASL_AUTHENTICATE,
+    0..=2,
+    ListenerKind::Broker,
+    Access::PreAuth,
+    Cost::Size,
+    Handler::Now(sasl_authenticate),
+);
 
 /// The same APIs for the clients of a controller listener.
 pub fn controller_security_routes<S>() -> impl Iterator<Item = Route<S>> {

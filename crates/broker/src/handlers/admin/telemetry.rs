@@ -1,6 +1,6 @@
 //! GetTelemetrySubscriptions and PushTelemetry (KIP-714), each with one version. Any authenticated client may use them.
 
-use milena_api::{Api, Handler, HandlerFuture, ListenerKind, OwnedRequest, run_on};
+use milena_api::{Api, Cost, Handler, HandlerFuture, ListenerKind, OwnedRequest, run_on};
 use milena_protocol::ApiKey;
 use milena_protocol::messages::{
     GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, PushTelemetryResponse,
@@ -9,12 +9,17 @@ use milena_protocol::messages::{
 use crate::handlers::services::ClientMetrics;
 
 /// Returns the metrics that a client should push, and how often.
-pub(in crate::handlers) const GET_SUBSCRIPTIONS: Api<ClientMetrics> =
-    Api::per_resource(ApiKey::GET_TELEMETRY_SUBSCRIPTIONS, 0..=0, ListenerKind::Broker, Handler::Later(subscribe));
+pub(in crate::handlers) const GET_SUBSCRIPTIONS: Api<ClientMetrics> = Api::per_resource(
+    ApiKey::GET_TELEMETRY_SUBSCRIPTIONS,
+    0..=0,
+    ListenerKind::Broker,
+    Cost::Size,
+    Handler::Later(subscribe),
+);
 
 /// Replaces a client's metrics.
 pub(in crate::handlers) const PUSH: Api<ClientMetrics> =
-    Api::per_resource(ApiKey::PUSH_TELEMETRY, 0..=0, ListenerKind::Broker, Handler::Later(push));
+    Api::per_resource(ApiKey::PUSH_TELEMETRY, 0..=0, ListenerKind::Broker, Cost::Size, Handler::Later(push));
 
 fn subscribe(request: OwnedRequest, ClientMetrics(telemetry): ClientMetrics) -> HandlerFuture {
     run_on(&telemetry.thread, request, &telemetry, |call, telemetry, out| {

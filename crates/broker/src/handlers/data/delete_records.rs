@@ -16,7 +16,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 use milena_api::ListenerKind;
 use milena_api::OwnedRequest;
 use milena_api::frame;
-use milena_api::{Api, Handler, HandlerFuture};
+use milena_api::{Api, Cost, Handler, HandlerFuture};
 use milena_replica::millis::millis;
 use milena_replica::partition::{DelayedOperation, Deletion, DeletionError, Partition};
 use milena_types::{BrokerId, Offset};
@@ -30,7 +30,7 @@ type State = (GuardedReplicas, Checkpoints, GuardedMetadata, Backups);
 
 /// Advances the log start offset of partitions.
 pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::DELETE_RECORDS, 0..=2, ListenerKind::Broker, Handler::Later(handle));
+    Api::per_resource(ApiKey::DELETE_RECORDS, 0..=2, ListenerKind::Broker, Cost::Admin, Handler::Later(handle));
 
 /// Stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;

@@ -16,14 +16,14 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::guarded::{GuardedReplicas, GuardedTopics};
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, RequestError, ResponseBudget};
 use milena_replica::partition::Partition;
 use milena_types::Offset;
 
 /// Lists the active producers of partitions.
 pub(in crate::handlers) const API: Api<GuardedReplicas> =
-    Api::per_resource(ApiKey::DESCRIBE_PRODUCERS, 0..=0, ListenerKind::Broker, Handler::Now(handle));
+    Api::per_resource(ApiKey::DESCRIBE_PRODUCERS, 0..=0, ListenerKind::Broker, Cost::Admin, Handler::Now(handle));
 
 fn handle(call: &Call<'_>, replicas: &GuardedReplicas, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeProducersRequest<'_> = call.request()?;

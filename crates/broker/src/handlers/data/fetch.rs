@@ -26,18 +26,17 @@ mod success;
 mod tests;
 mod wait;
 
-use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
-use milena_api::{Api, Call, Handler, ListenerKind, OwnedRequest, RequestError, later};
+use milena_api::{Api, Call, Cost, Handler, ListenerKind, MAX_INLINE_ITEMS, Pool, RequestError};
 use milena_io::Clock;
 use milena_isr::ReplicationQuota;
 use milena_log::TailBudget;
 use milena_metrics::{Collector, Exposition};
-use milena_net::{Outgoing, Pipelining, Replies, Reply};
+use milena_net::{Pipelining, Replies, Reply};
 use milena_protocol::ApiKey;
 use milena_runtime::ThreadPool;
 
@@ -49,11 +48,18 @@ use context::Fetch;
 use sessions::FetchSessions;
 
 /// Reads records from partitions.
-pub(in crate::handlers) const API: Api<Arc<FetchState>> =
-    Api::per_resource(ApiKey::FETCH, 4..=18, ListenerKind::Broker, Handler::MaybeDeferred(serve));
+pub(in crate::handlers) const API: Api<Arc<FetchState>> = Api::per_resource(
+    ApiKey::FETCH,
+    4..=18,
+    ListenerKind::Broker,
+    Cost::Counted(Pool::Fetch, cost),
+    Handler::MaybeDeferred(serve),
+);
 
 /// How long a fetch session must be idle before a new one may evict it. Not configurable in Kafka either.
 const SESSION_EVICTION: Duration = Duration::from_secs(120);
+/// The usual size of a partition in a request.
+const PARTITION_BYTES: usize = 32;
 /// The memory for the tail caches of all logs.
 const MAX_TAIL_CACHE_BYTES: usize = 8 << 20;
 
@@ -70,24 +76,15 @@ pub(in crate::handlers) struct FetchState {
     clock: Arc<dyn Clock>,
     readers: ThreadPool,
     remote: RemoteReader,
-    workers: ThreadPool,
 }
 
-type Components = (
-    GuardedReplicas,
-    GuardedMetadata,
-    (Arc<IsrChanges>, Arc<Failover>),
-    (Readers, RemoteReader),
-    ThreadPool,
-    GuardedEnv,
-);
+type Components =
+    (GuardedReplicas, GuardedMetadata, (Arc<IsrChanges>, Arc<Failover>), (Readers, RemoteReader), GuardedEnv);
 
 guarded_state!(FetchState, Components);
 
 impl FetchState {
-    fn new(
-        (replicas, metadata, (isr_changes, failover), (Readers(readers), remote), workers, env): Components,
-    ) -> Arc<Self> {
+    fn new((replicas, metadata, (isr_changes, failover), (Readers(readers), remote), env): Components) -> Arc<Self> {
         let slots = usize::try_from(metadata.config().max_incremental_fetch_session_cache_slots()).unwrap_or(0);
         let sessions = FetchSessions::new(slots, SESSION_EVICTION, env.random_seed());
         let quota = ReplicationQuota::default();
@@ -105,7 +102,6 @@ impl FetchState {
             clock,
             readers,
             remote,
-            workers,
         })
     }
 }
@@ -122,16 +118,21 @@ impl Collector for FetchState {
     }
 }
 
+/// The partitions that a request makes the broker visit: its own, and those of its session that are not parked.
+fn cost(call: &Call<'_>, state: &Arc<FetchState>) -> usize {
+    let named = call.body.len() / PARTITION_BYTES;
+    // Few brokers have a session that is worth the lookup.
+    if state.sessions.largest() <= MAX_INLINE_ITEMS {
+        return named;
+    }
+    named.max(context::session_id(call).map_or(0, |id| state.sessions.unparked_count(id)))
+}
+
 /// Serves one request. The response is deferred if there is not enough data yet or the read needs the disk.
 ///
 /// # Errors
 /// If the request is malformed or the response is too large to encode.
 fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
-    if call.is_long() {
-        later(serve_long(OwnedRequest::new(call, replies), Arc::clone(state)), replies);
-        return Ok(());
-    }
-
     let fetch = open(call, state)?;
     if fetch.has_invalid_isolation() {
         return replies.try_ready(|out| reply::reject_isolation(call, out));
@@ -159,28 +160,4 @@ fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, RequestError> {
     call.session.is_replica.store(fetch.follower.is_some(), Ordering::Relaxed);
     follower::record_progress(&mut fetch, state, &config);
     Ok(fetch)
-}
-
-/// Serves a large request on a `worker` thread, up to the point where it has to wait.
-async fn serve_long(request: OwnedRequest, state: Arc<FetchState>) -> Result<Reply, RequestError> {
-    let shared = Arc::clone(&state);
-    let served = state.workers.call(move || {
-        let call = request.call();
-        let fetch = open(&call, &shared)?;
-        if fetch.has_invalid_isolation() {
-            let mut out = Outgoing::new();
-            return reply::reject_isolation(&call, &mut out).map(|()| Break(out));
-        }
-
-        match wait::respond_from_disk(&fetch, &shared, false)? {
-            Some(response) => Ok(Break(response)),
-            None => Ok(Continue(fetch)),
-        }
-    });
-
-    let served = served.await.ok_or(RequestError::Abandoned)??;
-    match served {
-        Break(response) => Ok(Reply::frame(response)),
-        Continue(fetch) => wait::respond_later(fetch, state).await,
-    }
 }

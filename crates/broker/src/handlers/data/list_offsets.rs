@@ -27,7 +27,7 @@ use crate::failover::{Failover, POLL_INTERVAL};
 use crate::guarded::{GuardedEnv, GuardedReplicas, GuardedTopics};
 use crate::handlers::services::{Readers, RemoteReader};
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, OwnedRequest, RequestError};
 use milena_replica::partition::Partition;
 
@@ -35,7 +35,7 @@ type State = (GuardedReplicas, Readers, RemoteReader, Arc<Failover>, GuardedEnv)
 
 /// Looks up a partition's offset by timestamp, or its earliest or latest offset.
 pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::LIST_OFFSETS, 1..=11, ListenerKind::Broker, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::LIST_OFFSETS, 1..=11, ListenerKind::Broker, Cost::Size, Handler::MaybeDeferred(serve));
 
 /// First version that returns leader epochs.
 const FIRST_LEADER_EPOCH_VERSION: i16 = 4;

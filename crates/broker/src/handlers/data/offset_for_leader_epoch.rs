@@ -16,13 +16,13 @@ use milena_types::LeaderEpoch;
 
 use crate::guarded::{GuardedReplicas, GuardedTopics};
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, RequestError};
 use milena_replica::replicas::HostedTopic;
 
 /// Returns the end offset of a leader epoch.
 pub(in crate::handlers) const API: Api<GuardedReplicas> =
-    Api::per_resource(ApiKey::OFFSET_FOR_LEADER_EPOCH, 2..=4, ListenerKind::Broker, Handler::Now(handle));
+    Api::per_resource(ApiKey::OFFSET_FOR_LEADER_EPOCH, 2..=4, ListenerKind::Broker, Cost::Size, Handler::Now(handle));
 
 /// The client does not know the current leader epoch.
 const NO_EPOCH: i32 = -1;

@@ -7,7 +7,8 @@
 //! 1. `check` decodes each request in the receive buffer, and validates the headers of its batches.
 //! 2. `verify` asks the transaction coordinator about each batch that opens a transaction.
 //! 3. `append` validates the records, and appends all batches of a partition in one write. Decompressed bytes are
-//!    limited per request. When they exceed the reactor's budget, a `worker` thread continues the append.
+//!    limited per request. A worker continues the append when they or the writes exceed the reactor's budget, and when
+//!    a batch needs another codec.
 //! 4. `reply` responds in request order. With acks=all, `wait` first waits until the records are committed.
 //!
 //! # Where features branch off
@@ -42,23 +43,23 @@ mod wait;
 use std::sync::Arc;
 
 use milena_acl::Operation;
-use milena_api::{Api, Handler, Header, ListenerKind, RequestError, Session, request_log};
+use milena_api::{Api, Cost, Handler, Header, ListenerKind, RequestError, Session, request_log};
 use milena_io::Clock;
 use milena_net::Replies;
 use milena_protocol::ApiKey;
-use milena_runtime::ThreadPool;
 
 use crate::failover::Failover;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas, GuardedTopics};
 use crate::handlers::data::leader_hints::LeaderLookup;
-use crate::handlers::services::{Schemas, guarded_state};
+use crate::handlers::services::{Schemas, Workers, guarded_state};
 use plan::Plan;
 use records::ValidationBudget;
 use schemas::RegistryView;
 
 /// Appends record batches to partitions.
 pub(in crate::handlers) const API: Api<Arc<ProduceState>> =
-    Api::per_resource(ApiKey::PRODUCE, 3..=13, ListenerKind::Broker, Handler::Batched(serve)).advertised_from(0);
+    Api::per_resource(ApiKey::PRODUCE, 3..=13, ListenerKind::Broker, Cost::Records, Handler::Batched(serve))
+        .advertised_from(0);
 
 /// What Produce requests use.
 pub(in crate::handlers) struct ProduceState {
@@ -67,12 +68,12 @@ pub(in crate::handlers) struct ProduceState {
     coordinators: Arc<GuardedCoordinators>,
     failover: Arc<Failover>,
     schemas: Schemas,
-    workers: ThreadPool,
+    workers: Workers,
     clock: Arc<dyn Clock>,
 }
 
 type Components =
-    ((GuardedReplicas, Arc<Failover>), GuardedMetadata, Arc<GuardedCoordinators>, Schemas, ThreadPool, GuardedEnv);
+    ((GuardedReplicas, Arc<Failover>), GuardedMetadata, Arc<GuardedCoordinators>, Schemas, Workers, GuardedEnv);
 
 guarded_state!(ProduceState, Components);
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_acl::Operation;
-use milena_api::{Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
+use milena_api::{Api, Call, Cost, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
 use milena_coordinator::group::{GroupError, PartitionChange, Reply, Request};
 use milena_ordered::CollectOrdered;
 use milena_protocol::messages::alter_share_group_offsets_response::{
@@ -20,8 +20,13 @@ use crate::guarded::{GuardedCoordinators, GuardedMetadata};
 type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Sets the start offsets of an empty share group, and discards its in-flight state.
-pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::ALTER_SHARE_GROUP_OFFSETS, 0..=0, ListenerKind::Broker, Handler::Later(handle));
+pub(in crate::handlers) const API: Api<State> = Api::per_resource(
+    ApiKey::ALTER_SHARE_GROUP_OFFSETS,
+    0..=0,
+    ListenerKind::Broker,
+    Cost::Admin,
+    Handler::Later(handle),
+);
 
 fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
     Box::pin(async move {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use milena_api::{Api, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
+use milena_api::{Api, Cost, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
 use milena_coordinator::group::{GroupError, Reply, Request};
 use milena_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup};
 use milena_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
@@ -13,8 +13,13 @@ use crate::coordinators::GroupProtocol;
 use crate::guarded::GuardedCoordinators;
 
 /// Describes groups that use the consumer protocol.
-pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
-    Api::per_resource(ApiKey::CONSUMER_GROUP_DESCRIBE, 0..=1, ListenerKind::Broker, Handler::Later(handle));
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> = Api::per_resource(
+    ApiKey::CONSUMER_GROUP_DESCRIBE,
+    0..=1,
+    ListenerKind::Broker,
+    Cost::Admin,
+    Handler::Later(handle),
+);
 
 fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {

@@ -12,12 +12,17 @@ use super::common::{authorize, client_host};
 use crate::coordinators::{CoordinatorResponse, GroupProtocol};
 use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Joins, stays in or leaves a group that uses the consumer protocol.
-pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
-    Api::per_resource(ApiKey::CONSUMER_GROUP_HEARTBEAT, 0..=1, ListenerKind::Broker, Handler::MaybeDeferred(serve));
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> = Api::per_resource(
+    ApiKey::CONSUMER_GROUP_HEARTBEAT,
+    0..=1,
+    ListenerKind::Broker,
+    Cost::Size,
+    Handler::MaybeDeferred(serve),
+);
 
 /// First version in which the client generates the member id.
 const FIRST_OWN_ID_VERSION: i16 = 1;

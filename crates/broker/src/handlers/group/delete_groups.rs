@@ -13,12 +13,12 @@ use super::common::rejection;
 use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::frame;
-use milena_api::{Api, Handler, HandlerFuture};
+use milena_api::{Api, Cost, Handler, HandlerFuture};
 use milena_api::{OwnedRequest, YieldBudget};
 
 /// Deletes groups. A group that is named twice gets one result.
 pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
-    Api::per_resource(ApiKey::DELETE_GROUPS, 0..=3, ListenerKind::Broker, Handler::Later(handle));
+    Api::per_resource(ApiKey::DELETE_GROUPS, 0..=3, ListenerKind::Broker, Cost::Admin, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use milena_acl::Operation;
-use milena_api::{Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
+use milena_api::{Api, Call, Cost, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
 use milena_coordinator::group::{GroupError, Reply, Request};
 use milena_ordered::CollectOrdered;
 use milena_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as TopicResult;
@@ -17,8 +17,13 @@ use crate::guarded::{GuardedCoordinators, GuardedMetadata};
 type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Deletes an empty share group's state of topics.
-pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::DELETE_SHARE_GROUP_OFFSETS, 0..=0, ListenerKind::Broker, Handler::Later(handle));
+pub(in crate::handlers) const API: Api<State> = Api::per_resource(
+    ApiKey::DELETE_SHARE_GROUP_OFFSETS,
+    0..=0,
+    ListenerKind::Broker,
+    Cost::Admin,
+    Handler::Later(handle),
+);
 
 fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
     Box::pin(async move {

@@ -15,12 +15,12 @@ use milena_protocol::{ApiKey, ErrorCode, Str};
 use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::frame;
-use milena_api::{Api, Handler, HandlerFuture};
+use milena_api::{Api, Cost, Handler, HandlerFuture};
 use milena_api::{OwnedRequest, ResponseBudget, YieldBudget};
 
 /// Describes groups and their members.
 pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
-    Api::per_resource(ApiKey::DESCRIBE_GROUPS, 0..=6, ListenerKind::Broker, Handler::Later(handle));
+    Api::per_resource(ApiKey::DESCRIBE_GROUPS, 0..=6, ListenerKind::Broker, Cost::Admin, Handler::Later(handle));
 
 /// First version in which a group that does not exist is an error.
 const FIRST_NOT_FOUND_VERSION: i16 = 6;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use milena_acl::{Authorized, Operation, kind};
-use milena_api::{Api, Handler, HandlerFuture, ListenerKind, OwnedRequest, ResponseBudget, YieldBudget, frame};
+use milena_api::{Api, Cost, Handler, HandlerFuture, ListenerKind, OwnedRequest, ResponseBudget, YieldBudget, frame};
 use milena_coordinator::group::{GroupError, Reply, Request};
 use milena_metadata::Topic;
 use milena_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic as RequestedTopic;
@@ -31,8 +31,13 @@ struct PendingGroup<'r> {
 }
 
 /// Returns the start offset and the lag of share partitions.
-pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::DESCRIBE_SHARE_GROUP_OFFSETS, 0..=1, ListenerKind::Broker, Handler::Later(handle));
+pub(in crate::handlers) const API: Api<State> = Api::per_resource(
+    ApiKey::DESCRIBE_SHARE_GROUP_OFFSETS,
+    0..=1,
+    ListenerKind::Broker,
+    Cost::Admin,
+    Handler::Later(handle),
+);
 
 /// Limit on the partitions of one request that are looked up at a time.
 const MAX_IN_FLIGHT: usize = 500;

@@ -19,7 +19,7 @@ use crate::cluster_view::ClusterView;
 use crate::coordinators::{GROUPS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
 use crate::guarded::{CoordinatorKey, GuardedImage, GuardedMetadata};
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, RequestError};
 use milena_types::BrokerId;
 
@@ -27,7 +27,7 @@ type State = (GuardedMetadata, Arc<AutoTopics>);
 
 /// Locates the coordinator of a group, transactional id or share partition.
 pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::FIND_COORDINATOR, 0..=6, ListenerKind::Broker, Handler::Now(handle));
+    Api::per_resource(ApiKey::FIND_COORDINATOR, 0..=6, ListenerKind::Broker, Cost::Size, Handler::Now(handle));
 
 /// First version with a list of keys.
 const FIRST_KEYS_VERSION: i16 = 4;

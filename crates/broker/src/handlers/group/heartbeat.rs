@@ -11,12 +11,12 @@ use milena_protocol::{ApiKey, ErrorCode};
 use crate::coordinators::CoordinatorResponse;
 use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Keeps a classic group member's session alive.
 pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
-    Api::per_resource(ApiKey::HEARTBEAT, 0..=4, ListenerKind::Broker, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::HEARTBEAT, 0..=4, ListenerKind::Broker, Cost::Size, Handler::MaybeDeferred(serve));
 
 fn serve(
     call: &Call<'_>,

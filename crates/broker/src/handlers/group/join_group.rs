@@ -12,12 +12,12 @@ use milena_protocol::{ApiKey, ErrorCode};
 use crate::coordinators::CoordinatorResponse;
 use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Joins a classic group.
 pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
-    Api::per_resource(ApiKey::JOIN_GROUP, 0..=9, ListenerKind::Broker, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::JOIN_GROUP, 0..=9, ListenerKind::Broker, Cost::Size, Handler::MaybeDeferred(serve));
 
 /// First version with a rebalance timeout.
 const FIRST_REBALANCE_TIMEOUT_VERSION: i16 = 1;

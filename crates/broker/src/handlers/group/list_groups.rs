@@ -12,11 +12,11 @@ use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::OwnedRequest;
 use milena_api::frame;
-use milena_api::{Api, Handler, HandlerFuture};
+use milena_api::{Api, Cost, Handler, HandlerFuture};
 
 /// Lists the groups that this broker coordinates.
 pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
-    Api::per_resource(ApiKey::LIST_GROUPS, 0..=5, ListenerKind::Broker, Handler::Later(handle));
+    Api::per_resource(ApiKey::LIST_GROUPS, 0..=5, ListenerKind::Broker, Cost::Admin, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {

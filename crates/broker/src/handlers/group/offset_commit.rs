@@ -20,14 +20,14 @@ use milena_protocol::{ApiKey, ErrorCode, Uuid};
 use crate::coordinators::CoordinatorResponse;
 use crate::guarded::{GuardedCoordinators, GuardedImage, GuardedMetadata};
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Commits a group's offsets.
 pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::OFFSET_COMMIT, 2..=10, ListenerKind::Broker, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::OFFSET_COMMIT, 2..=10, ListenerKind::Broker, Cost::Size, Handler::MaybeDeferred(serve));
 
 /// First version that names topics by id.
 const FIRST_TOPIC_ID_VERSION: i16 = 10;

@@ -15,14 +15,14 @@ use milena_protocol::{ApiKey, ErrorCode};
 use crate::coordinators::CoordinatorResponse;
 use crate::guarded::{GuardedCoordinators, GuardedMetadata};
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Deletes a group's committed offsets.
 pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::OFFSET_DELETE, 0..=0, ListenerKind::Broker, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::OFFSET_DELETE, 0..=0, ListenerKind::Broker, Cost::Admin, Handler::MaybeDeferred(serve));
 
 fn serve(call: &Call<'_>, (coordinators, metadata): &State, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let mut request: OffsetDeleteRequest<'_> = call.request()?;

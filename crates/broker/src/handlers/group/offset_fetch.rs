@@ -18,14 +18,19 @@ use crate::failover::Failover;
 use crate::guarded::{GuardedCoordinators, GuardedImage, GuardedMetadata};
 use milena_api::ListenerKind;
 use milena_api::frame;
-use milena_api::{Api, Handler, HandlerFuture};
-use milena_api::{OwnedRequest, RequestError, ResponseBudget, Session, YieldBudget};
+use milena_api::{Api, Cost, Handler, HandlerFuture, Pool};
+use milena_api::{Call, MAX_INLINE_ITEMS, OwnedRequest, RequestError, ResponseBudget, Session, YieldBudget};
 
 type State = (Arc<GuardedCoordinators>, GuardedMetadata, Arc<Failover>);
 
 /// Returns the committed offsets of groups.
-pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::OFFSET_FETCH, 1..=10, ListenerKind::Broker, Handler::Later(handle));
+pub(in crate::handlers) const API: Api<State> = Api::per_resource(
+    ApiKey::OFFSET_FETCH,
+    1..=10,
+    ListenerKind::Broker,
+    Cost::Counted(Pool::Admin, cost),
+    Handler::Later(handle),
+);
 
 /// First version with a top-level error.
 const FIRST_ERROR_VERSION: i16 = 2;
@@ -33,6 +38,15 @@ const FIRST_ERROR_VERSION: i16 = 2;
 const FIRST_GROUPS_VERSION: i16 = 8;
 /// First version that names topics by id.
 const FIRST_TOPIC_ID_VERSION: i16 = 10;
+
+/// A request for all offsets of a group is a listing. Consumers name their partitions.
+fn cost(call: &Call<'_>, _: &State) -> usize {
+    let lists = |request| in_groups(request, call.header.version).iter().any(|group| group.topics.is_none());
+    match call.size_in_items() {
+        ..=MAX_INLINE_ITEMS if call.request().is_ok_and(lists) => usize::MAX,
+        items => items,
+    }
+}
 
 fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
     Box::pin(async move {

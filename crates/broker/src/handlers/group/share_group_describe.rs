@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use milena_api::{Api, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
+use milena_api::{Api, Cost, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
 use milena_coordinator::group::{GroupError, Reply, Request};
 use milena_protocol::messages::share_group_describe_response::DescribedGroup;
 use milena_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
@@ -14,7 +14,7 @@ use crate::guarded::GuardedCoordinators;
 
 /// Describes share groups.
 pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
-    Api::per_resource(ApiKey::SHARE_GROUP_DESCRIBE, 1..=1, ListenerKind::Broker, Handler::Later(handle));
+    Api::per_resource(ApiKey::SHARE_GROUP_DESCRIBE, 1..=1, ListenerKind::Broker, Cost::Admin, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use milena_acl::Operation;
-use milena_api::{Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
+use milena_api::{Api, Call, Cost, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
 use milena_coordinator::group::{GroupError, Reply, Request, ShareHeartbeat};
 use milena_protocol::ApiKey;
 use milena_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
@@ -14,7 +14,7 @@ use crate::guarded::GuardedCoordinators;
 
 /// Joins, stays in or leaves a share group.
 pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
-    Api::per_resource(ApiKey::SHARE_GROUP_HEARTBEAT, 1..=1, ListenerKind::Broker, Handler::Later(handle));
+    Api::per_resource(ApiKey::SHARE_GROUP_HEARTBEAT, 1..=1, ListenerKind::Broker, Cost::Size, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {

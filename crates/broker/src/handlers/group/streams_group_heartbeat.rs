@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use milena_acl::Operation;
-use milena_api::{Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
+use milena_api::{Api, Call, Cost, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
 use milena_coordinator::group::{GroupError, Reply, Request, StreamsHeartbeat, StreamsReply};
 use milena_metadata::{is_internal, validate_topic_name};
 use milena_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
@@ -18,7 +18,7 @@ type State = (Arc<GuardedCoordinators>, Arc<AutoTopics>);
 
 /// Joins, stays in or leaves a Streams group, and creates its internal topics.
 pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::STREAMS_GROUP_HEARTBEAT, 0..=1, ListenerKind::Broker, Handler::Later(handle));
+    Api::per_resource(ApiKey::STREAMS_GROUP_HEARTBEAT, 0..=1, ListenerKind::Broker, Cost::Size, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
     Box::pin(async move {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use milena_acl::Operation;
-use milena_api::{Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
+use milena_api::{Api, Call, Cost, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
 use milena_coordinator::group::{DescriptionUpdate, GroupError, Reply, Request};
 use milena_protocol::ApiKey;
 use milena_protocol::messages::{
@@ -19,6 +19,7 @@ pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> = Api::per_reso
     ApiKey::STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE,
     0..=0,
     ListenerKind::Broker,
+    Cost::Size,
     Handler::Later(handle),
 );
 

@@ -12,12 +12,12 @@ use milena_protocol::{ApiKey, ErrorCode};
 use crate::coordinators::CoordinatorResponse;
 use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Distributes the leader's assignment to the members of a classic group.
 pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
-    Api::per_resource(ApiKey::SYNC_GROUP, 0..=5, ListenerKind::Broker, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::SYNC_GROUP, 0..=5, ListenerKind::Broker, Cost::Size, Handler::MaybeDeferred(serve));
 
 /// First version that must name the protocol.
 const FIRST_PROTOCOL_VERSION: i16 = 5;

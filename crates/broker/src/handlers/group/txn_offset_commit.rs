@@ -20,14 +20,14 @@ use super::offset_commit::{TopicResults, empty_results, merge_results, sort};
 use crate::coordinators::TransactionSupportedOperation;
 use crate::guarded::{GuardedCoordinators, GuardedMetadata};
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler, HandlerFuture, OwnedRequest, frame};
+use milena_api::{Api, Cost, Handler, HandlerFuture, OwnedRequest, frame};
 use milena_api::{Header, RequestError, write_response};
 
 type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Commits a group's offsets as part of a transaction.
 pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::TXN_OFFSET_COMMIT, 0..=6, ListenerKind::Broker, Handler::Later(handle));
+    Api::per_resource(ApiKey::TXN_OFFSET_COMMIT, 0..=6, ListenerKind::Broker, Cost::Size, Handler::Later(handle));
 
 /// First version that names members.
 const FIRST_MEMBER_VERSION: i16 = 3;

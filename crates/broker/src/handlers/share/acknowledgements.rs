@@ -17,7 +17,7 @@ pub(in crate::handlers) type State = (Arc<ShareSessions>, GuardedReplicas, Guard
 
 /// Kafka's limit on the length of a member id: that of a UUID.
 const MAX_MEMBER_ID_CHARS: usize = 36;
-/// Limit on the partitions that a request names, because it runs on a reactor.
+/// Limit on the partitions that a request names.
 const MAX_REQUEST_PARTITIONS: usize = 50_000;
 /// The approximate memory of a partition in a waiting request.
 pub(super) const PARTITION_BYTES: usize = 256;
@@ -43,6 +43,15 @@ macro_rules! requested_partitions {
     }};
 }
 pub(super) use requested_partitions;
+
+/// The size of a request and of its session. Both requests begin with the group and the member.
+pub(super) fn cost(call: &Call<'_>, (sessions, ..): &State) -> usize {
+    let mut reader = milena_protocol::Reader::new(call.body);
+    let (Ok(Some(group)), Ok(Some(member))) = (reader.opt_string(true), reader.opt_string(true)) else {
+        return call.size_in_items();
+    };
+    call.size_in_items().max(sessions.partition_count(&group, &member))
+}
 
 /// Checks the feature level, the group, the member and the number of partitions, in Kafka's order.
 pub(super) fn admit<'r>(

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use milena_acl::Operation;
-use milena_api::{Api, Call, Handler, ListenerKind, RequestError, defer, frame, write_response};
+use milena_api::{Api, Call, Cost, Handler, ListenerKind, Pool, RequestError, defer, frame, write_response};
 use milena_net::Replies;
 use milena_protocol::messages::ShareAcknowledgeRequest;
 use milena_protocol::messages::share_acknowledge_response::{
@@ -13,13 +13,18 @@ use milena_protocol::messages::share_acknowledge_response::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use super::acknowledgements::{
-    PARTITION_BYTES, PendingAcknowledgements, State, admit, leader_hints, requested_partitions,
+    PARTITION_BYTES, PendingAcknowledgements, State, admit, cost, leader_hints, requested_partitions,
 };
 use crate::share::{FINAL_EPOCH, INITIAL_EPOCH};
 
 /// Acknowledges acquired records, or closes a share session.
-pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::SHARE_ACKNOWLEDGE, 1..=2, ListenerKind::Broker, Handler::MaybeDeferred(serve));
+pub(in crate::handlers) const API: Api<State> = Api::per_resource(
+    ApiKey::SHARE_ACKNOWLEDGE,
+    1..=2,
+    ListenerKind::Broker,
+    Cost::Counted(Pool::Fetch, cost),
+    Handler::MaybeDeferred(serve),
+);
 
 fn serve(call: &Call<'_>, state: &State, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let (pending, acquisition_lock_timeout_ms) = match start(call, &call.request()?, state) {

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_acl::Operation;
-use milena_api::{Api, Call, Handler, Header, ListenerKind, RequestError, Session, defer, frame, write_response};
+use milena_api::{
+    Api, Call, Cost, Handler, Header, ListenerKind, Pool, RequestError, Session, defer, frame, write_response,
+};
 use milena_coordinator::share::AcquireLimits;
 use milena_net::{FileRange, Outgoing, Replies};
 use milena_protocol::messages::ShareFetchRequest;
@@ -20,15 +22,20 @@ use milena_replica::millis::millis;
 use tokio::time::Instant;
 
 use super::acknowledgements::{
-    PARTITION_BYTES, PendingAcknowledgements, State, admit, leader_hints, requested_partitions,
+    PARTITION_BYTES, PendingAcknowledgements, State, admit, cost, leader_hints, requested_partitions,
 };
 use crate::handlers::services::Readers;
 use crate::share::{AcquiredSlice, FINAL_EPOCH, INITIAL_EPOCH, ShareRead, TopicIdPartition};
 use wait::{FetchTarget, ShareFetch};
 
 /// Acknowledges records and acquires more.
-pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::SHARE_FETCH, 1..=2, ListenerKind::Broker, Handler::MaybeDeferred(serve));
+pub(in crate::handlers) const API: Api<State> = Api::per_resource(
+    ApiKey::SHARE_FETCH,
+    1..=2,
+    ListenerKind::Broker,
+    Cost::Counted(Pool::Fetch, cost),
+    Handler::MaybeDeferred(serve),
+);
 
 const BATCH_OPTIMIZED: i8 = 0;
 const RECORD_LIMIT: i8 = 1;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use milena_acl::Operation;
-use milena_api::{Access, Api, Handler, ListenerKind, RequestError, ResponseBudget, YieldBudget, frame};
+use milena_api::{Access, Api, Cost, Handler, ListenerKind, RequestError, ResponseBudget, YieldBudget, frame};
 use milena_coordinator::convert_state_batches;
 use milena_coordinator::share::{ShareError, ShareKey, ShareState, StateBatch, StateOperation, StateResult};
 use milena_protocol::messages::{
@@ -30,7 +30,7 @@ macro_rules! state_api {
             $versions,
             ListenerKind::Broker,
             Access::Cluster(Operation::ClusterAction),
-            Handler::Later(|request, coordinators| Box::pin(async move {
+            Cost::Size, Handler::Later(|request, coordinators| Box::pin(async move {
                 let call = request.call();
                 let messages::$request { group_id, mut topics } = call.request()?;
                 // Kafka returns no result at all for these requests.

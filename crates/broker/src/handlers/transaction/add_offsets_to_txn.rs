@@ -14,12 +14,17 @@ use super::end_txn::{FIRST_FENCED_VERSION, fenced};
 use crate::coordinators::CoordinatorResponse;
 use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
+use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Lets a transaction commit a group's offsets.
-pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
-    Api::per_resource(ApiKey::ADD_OFFSETS_TO_TXN, 0..=4, ListenerKind::Broker, Handler::MaybeDeferred(serve));
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> = Api::per_resource(
+    ApiKey::ADD_OFFSETS_TO_TXN,
+    0..=4,
+    ListenerKind::Broker,
+    Cost::Size,
+    Handler::MaybeDeferred(serve),
+);
 
 fn serve(
     call: &Call<'_>,

@@ -13,12 +13,12 @@ use milena_protocol::{ApiKey, ErrorCode};
 use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::frame;
-use milena_api::{Api, Handler, HandlerFuture};
+use milena_api::{Api, Cost, Handler, HandlerFuture};
 use milena_api::{OwnedRequest, ResponseBudget, YieldBudget};
 
 /// Returns the transaction state of transactional ids.
 pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
-    Api::per_resource(ApiKey::DESCRIBE_TRANSACTIONS, 0..=0, ListenerKind::Broker, Handler::Later(handle));
+    Api::per_resource(ApiKey::DESCRIBE_TRANSACTIONS, 0..=0, ListenerKind::Broker, Cost::Admin, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {

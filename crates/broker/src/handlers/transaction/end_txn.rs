@@ -12,11 +12,11 @@ use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::OwnedRequest;
 use milena_api::frame;
-use milena_api::{Api, Handler, HandlerFuture};
+use milena_api::{Api, Cost, Handler, HandlerFuture};
 
 /// Commits or aborts a transaction.
 pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
-    Api::per_resource(ApiKey::END_TXN, 0..=5, ListenerKind::Broker, Handler::Later(handle));
+    Api::per_resource(ApiKey::END_TXN, 0..=5, ListenerKind::Broker, Cost::Size, Handler::Later(handle));
 
 /// First version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn with PRODUCER_FENCED.
 pub(super) const FIRST_FENCED_VERSION: i16 = 2;

@@ -13,13 +13,14 @@ use crate::guarded::{GuardedCoordinators, GuardedMetadata};
 use milena_api::ListenerKind;
 use milena_api::OwnedRequest;
 use milena_api::frame;
-use milena_api::{Api, Handler, HandlerFuture};
+use milena_api::{Api, Cost, Handler, HandlerFuture};
 
 type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Gives an idempotent or transactional producer its id and epoch.
 pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::INIT_PRODUCER_ID, 0..=5, ListenerKind::Broker, Handler::Later(handle)).unstable(6);
+    Api::per_resource(ApiKey::INIT_PRODUCER_ID, 0..=5, ListenerKind::Broker, Cost::Size, Handler::Later(handle))
+        .unstable(6);
 
 /// First version with PRODUCER_FENCED.
 const FIRST_FENCED_VERSION: i16 = 4;

@@ -191,6 +191,17 @@ impl RemoteUse {
 /// A requested topic, and the hosted topic that it resolves to.
 type RequestedTopic<'r> = (&'r FetchTopic<'r>, Result<&'r Arc<HostedTopic>, ErrorCode>);
 
+/// The session id of a request, which is read without decoding the rest.
+pub(super) fn session_id(call: &Call<'_>) -> Option<i32> {
+    // The replica id precedes the wait, the two limits on bytes and the isolation level.
+    let position = match call.header.version {
+        ..FIRST_SESSION_VERSION => return None,
+        FIRST_SESSION_VERSION..FIRST_REPLICA_STATE_VERSION => 17,
+        FIRST_REPLICA_STATE_VERSION.. => 13,
+    };
+    call.body.get(position..)?.first_chunk().copied().map(i32::from_be_bytes)
+}
+
 /// Decodes a request and opens its session.
 ///
 /// # Errors

@@ -1,5 +1,7 @@
 //! Fetches of a replicated topic, from the encoded request to the decoded response.
 
+use milena_api::OwnedRequest;
+use milena_net::Outgoing;
 use milena_replica::partition::Deletion;
 use std::pin::pin;
 use std::task::{Context, Waker};
@@ -49,7 +51,6 @@ pub(super) fn state(replicas: Replicas, overrides: &[&str]) -> Arc<FetchState> {
         clock: Arc::clone(env.clock()),
         readers: env.pool("reader", 1),
         remote: RemoteReader::default(),
-        workers: env.pool("worker", 1),
     })
 }
 

@@ -15,6 +15,9 @@ use super::records::{self, Accepted, Rejection, ValidationBudget, Validator};
 use super::schemas::RegistryView;
 use super::trace::AppendTrace;
 
+/// Limit on the partitions that a reactor writes to for requests processed together. Each takes a system call.
+const MAX_INLINE_WRITES: usize = 256;
+
 const DISK_FULL: &str = "The leader's disk is full: it has no free space above milena.log.min.free.bytes. Writes resume when space is freed";
 
 /// A batch that is about to be appended.
@@ -57,7 +60,11 @@ pub(super) fn append(
         validator.begin(budget, received, parts.iter().map(|part| part.rejected.len()).sum());
 
         let mut rest = &mut due[..];
-        while let [first, others @ ..] = rest {
+        let mut writes_left = if budget == ValidationBudget::Short { MAX_INLINE_WRITES } else { usize::MAX };
+        while let [first, others @ ..] = rest
+            && writes_left > 0
+        {
+            writes_left -= 1;
             let key = parts[first.part].partition_key();
             let len = 1 + others.iter().take_while(|batch| parts[batch.part].partition_key() == key).count();
             let (group, after) = rest.split_at_mut(len);

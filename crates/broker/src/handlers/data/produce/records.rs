@@ -20,7 +20,7 @@ const MAX_REJECTED_RECORDS: usize = 10_000;
 /// Maximum ratio of decompressed to received bytes.
 const MAX_RATIO: usize = 32;
 /// Maximum bytes that a reactor decompresses for requests processed together, while its other connections wait.
-const MAX_INLINE_DECOMPRESSED_BYTES: u64 = 16 << 20;
+const MAX_INLINE_DECOMPRESSED_BYTES: u64 = 4 << 20;
 /// The timestamp of a record that has none.
 const NO_TIMESTAMP: i64 = -1;
 
@@ -189,6 +189,10 @@ pub(super) fn accept(
     let Ok(batch) = Batch::parse(bytes) else { return Err(Rejection::of_batch(ErrorCode::INVALID_RECORD)) };
     let source = batch.compression().ok_or(Rejection::of_batch(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE))?;
     let target = rules.codec.unwrap_or(source);
+    // At a high level, even a small batch takes milliseconds to compress.
+    if source != target && validator.budget == ValidationBudget::Short {
+        return Err(Rejection::DEFERRED);
+    }
 
     let newest = if source == target && trusted(&batch, rules, now) {
         batch.max_timestamp()

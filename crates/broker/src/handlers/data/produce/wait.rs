@@ -178,8 +178,11 @@ impl Job {
     /// Queues the requests one by one, so that other jobs can run. No worker waits for the registry.
     async fn append_on_worker(mut self) {
         let state = Arc::clone(&self.state);
-        while let Some(Some(unfinished)) = state.workers.call(move || self.append_next()).await {
+        loop {
+            let pool = if self.may_recompress() { &state.workers.compressors } else { &state.workers.validators };
+            let Some(Some(unfinished)) = pool.call(move || self.append_next()).await else { return };
             self = unfinished;
+
             if self.catch_up == CatchUp::Needed {
                 self.catch_up = match &state.schemas.0 {
                     Some(lookup) if lookup.catch_up().await => CatchUp::Done,
@@ -187,6 +190,12 @@ impl Job {
                 };
             }
         }
+    }
+
+    /// Whether a pending batch is for a topic that sets a codec.
+    fn may_recompress(&self) -> bool {
+        let pending = self.plan.parts.iter().filter(|part| part.is_pending());
+        pending.flat_map(|part| &part.partition).any(|partition| partition.settings().records.codec.is_some())
     }
 
     /// Appends one request. Returns the job if batches are still pending.

@@ -62,6 +62,8 @@ pub(crate) struct FetchSessions {
     shards: Box<[Shard]>,
     /// The number of sessions, including those that are being added.
     count: AtomicUsize,
+    /// The most partitions that a session has had.
+    largest: AtomicUsize,
     /// Draws session ids.
     ids: Mutex<SimRng>,
 }
@@ -72,7 +74,14 @@ impl FetchSessions {
     /// by a new one with more partitions.
     pub(crate) fn new(max_sessions: usize, eviction: Duration, seed: u64) -> Self {
         let shards = (0..SHARDS).map(|_| Shard::default()).collect();
-        Self { max_sessions, eviction, shards, count: AtomicUsize::new(0), ids: Mutex::new(SimRng::new(seed)) }
+        Self {
+            max_sessions,
+            eviction,
+            shards,
+            count: AtomicUsize::new(0),
+            largest: AtomicUsize::new(0),
+            ids: Mutex::new(SimRng::new(seed)),
+        }
     }
 
     pub(super) fn shard_of(&self, id: i32) -> MutexGuard<'_, FxHashMap<i32, FetchSession>> {
@@ -83,6 +92,18 @@ impl FetchSessions {
     pub(crate) fn counts(&self) -> (usize, usize) {
         let partitions = |shard: &Shard| shard.0.lock().values().map(|session| session.size).sum::<usize>();
         (self.count.load(Relaxed), self.shards.iter().map(partitions).sum())
+    }
+
+    /// The most partitions that a session has had.
+    pub(crate) fn largest(&self) -> usize {
+        self.largest.load(Relaxed)
+    }
+
+    /// How many partitions the next request of a session visits. While another request uses them, all count.
+    pub(crate) fn unparked_count(&self, id: i32) -> usize {
+        let sessions = self.shard_of(id);
+        let Some(session) = sessions.get(&id) else { return 0 };
+        session.partitions.try_lock().map_or(session.size, |partitions| partitions.unparked_count())
     }
 
     /// Creates a session over `partitions`, whose count is `size`. Returns its id, or 0 when the cache is full. A
@@ -101,6 +122,8 @@ impl FetchSessions {
         if self.count.fetch_update(Relaxed, Relaxed, add).is_err() && !self.evict_one(is_followers, size, now) {
             return 0;
         }
+
+        self.largest.fetch_max(size, Relaxed);
 
         // Ids start at 1, because 0 means no session. The shard stays locked until the id is taken.
         let (id, mut sessions) = loop {
@@ -122,6 +145,7 @@ impl FetchSessions {
 
     /// Updates a session's partition count.
     pub(crate) fn resized(&self, id: i32, size: usize) {
+        self.largest.fetch_max(size, Relaxed);
         if let Some(session) = self.shard_of(id).get_mut(&id) {
             session.size = size;
         }

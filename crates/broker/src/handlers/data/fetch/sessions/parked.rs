@@ -97,6 +97,11 @@ impl FetchPartitions {
         self.drop_forgotten(KEPT_CAPACITY);
     }
 
+    /// The number of slots, with the parked ones that have changed and are about to return.
+    pub(super) fn unparked_count(&self) -> usize {
+        self.slots.len() + self.parked.woken.as_ref().map_or(0, |woken| woken.keys.lock().len())
+    }
+
     /// Ready when a parked partition has changed and is back in the slots. Only the task that polled last is woken.
     pub(crate) fn poll_unparked(&mut self, cx: &Context<'_>) -> Poll<()> {
         while self.parked.woken.as_ref().is_some_and(|woken| woken.signal.poll(cx).is_ready()) {
