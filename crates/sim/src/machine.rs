@@ -12,7 +12,7 @@ use milena_io::{Clock, Disk, FileExt, OpenMode, SimDisk, SimRng};
 use milena_metadata::MetadataVersion;
 use milena_node::{Monitor, Node, NodeError};
 use milena_objects::MemoryStore;
-use milena_runtime::Env;
+use milena_runtime::{Env, SimulatedPools};
 use tokio::sync::Notify;
 
 use crate::clock::HostClock;
@@ -46,6 +46,8 @@ pub(crate) struct Machine {
     pub(crate) registry: Registry,
     /// The current process's.
     pub(crate) monitor: RefCell<Option<Monitor>>,
+    /// The current process's.
+    pub(crate) pools: RefCell<SimulatedPools>,
     pub(crate) state: Cell<NodeState>,
     /// The current process's SIGTERM.
     pub(crate) stop: RefCell<Rc<Notify>>,
@@ -79,6 +81,7 @@ impl Machine {
             store,
             registry: Registry::default(),
             monitor: RefCell::default(),
+            pools: RefCell::default(),
             state: Cell::new(NodeState::Down),
             stop: RefCell::default(),
             may_fail: Cell::new(false),
@@ -139,6 +142,7 @@ impl Machine {
 
     async fn run_node(&self, seed: u64) -> Result<(), NodeError> {
         let env = Env::simulated(self.clock.clone(), Arc::new(self.disk.clone()), seed);
+        self.pools.replace(env.simulated_pools().expect("the environment is simulated").clone());
         let env = env.with_network(self.interface.clone()).with_connector(self.interface.clone());
         let env = env.with_object_store(Arc::new(self.store.clone()));
         let env = self.monitor.borrow_mut().insert(Monitor::new(&self.config)).attach(env);

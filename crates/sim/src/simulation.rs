@@ -167,6 +167,11 @@ impl Simulation {
         &self.machines[name].disk
     }
 
+    /// The thread pools of a node's current process.
+    pub fn pools(&self, name: &str) -> milena_runtime::SimulatedPools {
+        self.machines[name].pools.borrow().clone()
+    }
+
     /// A broker's schema registry. Each process starts it at the first request.
     pub fn registry(&self, name: &str) -> Registry {
         self.machines[name].registry.clone()

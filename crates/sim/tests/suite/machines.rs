@@ -5,6 +5,7 @@ mod false_alarms;
 mod followers;
 mod idle;
 mod leaders;
+mod neighbours;
 mod returns;
 mod unreplicated;
 
