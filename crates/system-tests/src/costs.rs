@@ -1,5 +1,6 @@
 //! Counts what a request costs the server.
 
+mod growth;
 mod instructions;
 mod syscalls;
 mod turns;
@@ -17,5 +18,8 @@ pub(crate) fn tests() -> Vec<Test> {
         Test::new("syscalls", Part::Default, &[Strace], syscalls::run),
         count("instructions", Build::Release),
         count("dist-counts", Build::Packages(Arch::HOST)),
+        Test::new("growth/cases", Part::Default, &[], growth::check_cases),
+        Test::new("growth/counts", Part::Packages, &[Valgrind], |_| growth::check_counts(Build::Release.binary()))
+            .on(Build::Release),
     ]
 }
