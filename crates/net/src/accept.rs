@@ -50,7 +50,7 @@ pub(crate) async fn run(
     let admission = Arc::new(Admission::new(&shared.config, &shared.admission_pools));
     let mut exhausted = false;
     loop {
-        // At the limit of handshakes, new connections wait in the backlog.
+        // At the limit of handshakes, new connections wait in the backlog. Silent peers make way.
         drop(admission.handshakes.acquire().await);
         match socket.accept().await {
             Ok((AcceptedSocket::Tcp(_), _))

@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::NetConfig;
 use crate::limits::lock;
+use crate::silent::SilentPeers;
 
 /// A listener's first steps in a pool, for each thread. They keep the thread busy while a reactor brings the next.
 const TICKETS_PER_THREAD: usize = 16;
@@ -38,8 +39,8 @@ impl AdmissionPools {
 pub(crate) struct Admission {
     /// A permit for each TLS handshake in progress. The listener accepts only while one is free.
     pub(crate) handshakes: Semaphore,
-    /// A permit for each handshake whose peer is overdue. They are fewer, so silent peers cannot stop the listener.
-    pub(crate) overdue: Semaphore,
+    max_handshakes: usize,
+    silent: SilentPeers,
     pub(crate) tls: Arc<AdmissionQueue>,
     pub(crate) sasl: Arc<AdmissionQueue>,
 }
@@ -52,10 +53,20 @@ impl Admission {
         let tickets = pools.threads * TICKETS_PER_THREAD;
         Self {
             handshakes: Semaphore::new(handshakes),
-            overdue: Semaphore::new(handshakes / 2),
+            max_handshakes: handshakes,
+            silent: SilentPeers::default(),
             tls: AdmissionQueue::new(pools.handshake.clone(), tickets),
             sasl: AdmissionQueue::new(pools.login.clone(), tickets),
         }
+    }
+
+    /// Counts a handshake as waiting for its peer, and completes if it must make way.
+    ///
+    /// One makes way whenever no permit is free and most wait for their peer. So the listener pauses only for the
+    /// server's own work, and never for silence.
+    pub(crate) async fn until_evicted(&self, address: IpAddr) {
+        let are_too_many = |silent| self.handshakes.available_permits() == 0 && silent > self.max_handshakes / 2;
+        self.silent.until_evicted(address, are_too_many).await;
     }
 }
 

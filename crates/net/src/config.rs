@@ -88,7 +88,8 @@ pub struct NetConfig {
     /// The time that a peer has for each of its flights in the TLS handshake, and then again to authenticate. Waiting
     /// for the server's threads does not count.
     pub authentication_timeout: Duration,
-    /// Maximum TLS handshakes in progress on one listener. Further connections wait in the backlog.
+    /// Maximum TLS handshakes in progress on one listener. At the limit, new connections wait in the backlog, unless
+    /// most handshakes wait for their peer. Then one of those is closed.
     pub max_handshakes: usize,
     /// Initial connection limits. Change them through [`BoundServer::limits`](crate::BoundServer::limits).
     pub connections: ConnectionLimits,

@@ -1,26 +1,23 @@
 //! The TLS handshakes of one reactor. Their public-key operations take up to milliseconds, so they run on `handshake`
 //! threads and do not delay established connections.
 //!
-//! A handshake is closed only for the time that it has waited for its peer. Closing one that waits for a thread would
-//! only bring its client back, with the same work to do again.
+//! A handshake is closed only while it waits for its peer. Closing one that waits for a thread would only
+//! bring its client back, with the same work to do again.
 
 use std::io;
-use std::pin::pin;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use milena_security::ServerTls;
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use crate::accept::Accepted;
+use crate::admission::Admission;
 use crate::metrics::ConnectionEvent;
 use crate::service::Service;
 use crate::stream::{Stream, TlsStream};
-
-/// A peer is overdue once its handshake has waited this long for one flight of messages.
-const OVERDUE_AFTER: Duration = Duration::from_secs(3);
 
 /// A connection that is ready for requests, with the user of its certificate.
 pub(crate) type Established = (Accepted<Stream>, Option<String>);
@@ -66,8 +63,9 @@ impl Handshakes {
 
 async fn run(accepted: Accepted<Stream>, tls: Arc<ServerTls>, timeout: Duration) -> io::Result<Established> {
     let Accepted { socket, peer, mut permit, removal, admission } = accepted;
+    let address = peer.remote.ip();
     let in_progress = admission.handshakes.acquire().await;
-    let mut peer_time = PeerTime { used: Duration::ZERO, limit: timeout, overdue: &admission.overdue };
+    let mut peer_time = PeerTime { used: Duration::ZERO, limit: timeout, admission: &admission, address };
     let mut stream = Box::new(TlsStream::new(socket, Arc::clone(&tls.config))?);
     let mut has_responded = false;
 
@@ -79,7 +77,7 @@ async fn run(accepted: Accepted<Stream>, tls: Arc<ServerTls>, timeout: Duration)
         if !has_responded {
             tokio::select! {
                 biased;
-                granted = admission.tls.ticket(peer.remote.ip()) => ticket = Some(granted),
+                granted = admission.tls.ticket(address) => ticket = Some(granted),
                 error = stream.peer_has_left() => return Err(error),
             }
         }
@@ -113,21 +111,20 @@ async fn run(accepted: Accepted<Stream>, tls: Arc<ServerTls>, timeout: Duration)
 struct PeerTime<'a> {
     used: Duration,
     limit: Duration,
-    overdue: &'a Semaphore,
+    admission: &'a Admission,
+    address: IpAddr,
 }
 
 impl PeerTime<'_> {
-    /// Waits for `transfer`, unless the time runs out, or the peer becomes overdue while too many others are.
+    /// Waits for `transfer`, unless the time runs out, or the handshake must make way.
     async fn wait(&mut self, transfer: impl Future<Output = io::Result<()>>) -> io::Result<()> {
         let started = Instant::now();
         let tolerated = async {
-            let mut transfer = pin!(transfer);
-            if let Ok(result) = timeout(OVERDUE_AFTER.saturating_sub(self.used), &mut transfer).await {
-                return result;
+            tokio::select! {
+                biased;
+                result = transfer => result,
+                () = self.admission.until_evicted(self.address) => Err(io::Error::other("too many peers are silent")),
             }
-
-            let _overdue = self.overdue.try_acquire().map_err(|_| io::Error::other("too many peers are silent"))?;
-            transfer.await
         };
         let result = timeout(self.limit.saturating_sub(self.used), tolerated).await;
         self.used += started.elapsed();

@@ -58,6 +58,8 @@ mod round;
 mod server;
 /// The contract between this crate and the broker.
 mod service;
+/// The handshakes that wait for their peer.
+mod silent;
 /// Per-thread reuse of allocations between requests.
 pub mod spare;
 /// Long turns of connections.

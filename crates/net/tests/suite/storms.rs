@@ -250,6 +250,39 @@ fn silent_peers_that_keep_arriving_lock_no_client_out() {
 }
 
 #[test]
+fn more_silent_peers_than_the_limit_neither_stop_the_listener_nor_close_the_slow_peer_of_another_address() {
+    for sends_hello in [false, true] {
+        simulate(NetConfig { max_handshakes: 20, ..NetConfig::default() }, async |world| {
+            let mut slow = world.connect(CLIENTS, 2);
+            let mut silent = Vec::new();
+            for _ in 0..100 {
+                silent.push(if sends_hello { world.hello(CLIENTS, 1).await } else { world.connect(CLIENTS, 1) });
+                sleep(Duration::from_millis(10)).await;
+            }
+            assert_eq!(world.network.backlog(CLIENTS), 0);
+            assert!(world.server.connections() <= 20, "{}", world.server.connections());
+
+            slow.send().await.unwrap();
+            let _sockets = tokio::try_join!(slow.finish(), world.hello(CLIENTS, 1).await.finish()).unwrap();
+            sleep(Duration::from_secs(1)).await;
+            assert_eq!(world.connected(), 2);
+        });
+    }
+}
+
+#[test]
+fn below_the_limit_no_slow_peer_is_closed() {
+    simulate(NetConfig { max_handshakes: 20, ..NetConfig::default() }, async |world| {
+        let slow = Vec::from_iter((0..19).map(|_| world.connect(CLIENTS, 1)));
+        sleep(Duration::from_secs(20)).await;
+        for mut handshake in slow {
+            handshake.send().await.unwrap();
+            handshake.finish().await.unwrap();
+        }
+    });
+}
+
+#[test]
 fn a_few_slow_peers_have_the_whole_timeout_for_each_flight() {
     simulate(NetConfig::default(), async |world| {
         let mut slow = world.connect(CLIENTS, 1);
