@@ -1,6 +1,8 @@
 //! One connection, run as one task. Each wake-up polls deferred replies, serves buffered frames, sends ready replies
 //! and reads once, and repeats until it would block.
 
+mod login;
+
 use std::borrow::Cow;
 use std::future::poll_fn;
 use std::io;
@@ -19,7 +21,6 @@ use crate::replies::{MAX_TURN_COST, Replies};
 use crate::reserve::{Allowance, Grant, HEAD_BYTES, Reservation};
 use crate::round::{BRIEF_BYTES, Schedule, Turn, yield_turn};
 use crate::state::{ConnectionEntry, Eviction, ReactorState, Registration};
-use crate::unauthenticated::MAX_WAITING_BYTES;
 use crate::{Peer, Service, Stall};
 
 /// Bytes sent per turn before yielding to other connections.
@@ -98,23 +99,6 @@ impl<S: Service> Connection<S> {
             && !self.move_queues[destination].is_closed()
     }
 
-    /// Lifts the deadline and the lower frame limit once the peer has authenticated.
-    #[cold]
-    fn check_authentication(&mut self) {
-        let limit = self
-            .client
-            .session
-            .state
-            .as_ref()
-            .and_then(|session| self.client.session.service.unauthenticated_frame_limit(session));
-        self.max_frame_bytes = limit.unwrap_or(usize::MAX).min(self.reactor.shared.config.max_frame_bytes);
-        self.is_authenticated = limit.is_none();
-        if self.is_authenticated {
-            self.entry.unauthenticated_since.set(None);
-            self.reactor.claim_unauthenticated(self.client.session.peer.id, &self.entry, 0);
-        }
-    }
-
     fn limits(&self) -> ReplyLimits {
         let config = &self.reactor.shared.config;
         // Deferred replies cannot move, and a client that pipelines might never be without one.
@@ -163,7 +147,7 @@ impl<S: Service> Connection<S> {
             }
             let allowance = self.allowance(cx);
             if allowance == Allowance::Nothing {
-                return Poll::Pending;
+                return if self.entry.waits_for_login_turn.get() { self.poll_departure(cx) } else { Poll::Pending };
             }
             if buffer_was_full {
                 // More data may be available, but other connections go first.
@@ -398,22 +382,6 @@ impl<S: Service> Connection<S> {
         let has_grant = matches!(self.reservation, Reservation::Reading(_));
         let received = Some(self.client.received.held()).filter(|held| *held > HEAD_BYTES as u64 || has_grant);
         self.reactor.claim(&self.entry, received.unwrap_or(0) + self.held_by_replies());
-    }
-
-    /// Counts the buffer of a peer that has not authenticated against the limit for all such peers.
-    #[cold]
-    fn claim_unauthenticated(&mut self) {
-        let received = &mut self.client.received;
-        let bytes = match received.head(self.max_frame_bytes) {
-            // The announced size counts, because the reserve sets it aside.
-            FrameState::Partial(announced) => received.held().max(announced as u64),
-            _ if self.entry.waits_for_login.get() && received.len() <= MAX_WAITING_BYTES => {
-                received.stash(&mut self.reactor.pool.borrow_mut(), &[]);
-                0
-            }
-            _ => received.held(),
-        };
-        self.reactor.claim_unauthenticated(self.client.session.peer.id, &self.entry, bytes);
     }
 
     /// Memory held by replies if it exceeds the per-connection allowance, otherwise 0.

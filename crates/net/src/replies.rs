@@ -130,8 +130,10 @@ impl<'a> Replies<'a> {
     }
 
     /// [Holds](Self::hold_until) the connection while a `login` thread runs one `step` of its login, and stops its
-    /// deadlines. A first step waits for the turn of the peer's `address`. At the next call of the service, the receiver
-    /// has the result, unless the step has panicked.
+    /// deadlines. A first step waits for the turn of the peer's `address`, and the connection closes if the peer leaves
+    /// before that. At the next call of the service, the receiver has the result, unless the step has panicked.
+    ///
+    /// The step's frame must not be taken yet: its size counts against the memory of the logins that wait.
     pub fn hold_for_login<R: Send + 'static>(
         &mut self,
         address: IpAddr,
@@ -144,7 +146,10 @@ impl<'a> Replies<'a> {
         let entry = Rc::clone(entry);
         entry.waits_for_login.set(true);
         self.hold_until(async move {
+            entry.waits_for_login_turn.set(true);
             let ticket = if is_first { Some(queue.ticket(address).await) } else { None };
+            entry.waits_for_login_turn.set(false);
+
             let job = move || {
                 drop(sender.send(step()));
                 drop(ticket);

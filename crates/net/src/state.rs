@@ -25,7 +25,7 @@ use crate::placement::{Balancer, Placement};
 use crate::pool::{BufferPool, READ_BUFFER_BYTES};
 use crate::reserve::Reserves;
 use crate::stall::StallReports;
-use crate::unauthenticated::UnauthenticatedMemory;
+use crate::unauthenticated::{Needs, UnauthenticatedMemory};
 
 /// Shortest and longest time between two sweeps.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
@@ -44,6 +44,7 @@ pub(crate) struct ServerState {
     /// The longest delay of a reactor between two of its sweeps.
     delays: Histogram,
     stall_reports: Mutex<StallReports>,
+    reactors: usize,
     pub(crate) placement: Placement,
     pub(crate) next_connection_id: AtomicU64,
     pub(crate) security: Arc<NodeSecurity>,
@@ -59,6 +60,7 @@ impl ServerState {
         let security = Arc::clone(env.security());
         let reactors = config.reactors.unwrap_or_else(|| env.cores()).max(1);
         Self {
+            reactors,
             placement: Placement::new(reactors, config.spread_load.filter(|_| !env.is_simulated())),
             config,
             connections: env.metrics().register(connections),
@@ -156,8 +158,10 @@ pub(crate) struct ConnectionEntry {
     pub(crate) unauthenticated_since: Cell<Option<Duration>>,
     /// A step of its login waits for a thread, so its deadlines do not run.
     pub(crate) waits_for_login: Cell<bool>,
-    /// Its part of the memory limit before authentication.
-    unauthenticated_bytes: Cell<u64>,
+    /// That step is not in the pool yet, and is dropped if the peer leaves.
+    pub(crate) waits_for_login_turn: Cell<bool>,
+    /// Its part of the memory limits before authentication.
+    unauthenticated_needs: Cell<Needs>,
     removal: Option<Removal>,
     eviction: Cell<Option<Eviction>>,
     waker: RefCell<Option<Waker>>,
@@ -209,6 +213,7 @@ impl Drop for Registration {
 
 impl ReactorState {
     pub(crate) fn new(shared: Arc<ServerState>, index: usize, runtime: Option<RuntimeMetrics>) -> Self {
+        let receive_bytes = shared.memory.limit() / shared.reactors as u64;
         Self {
             runtime,
             balancer: Balancer::new(&shared.placement, Instant::now()).filter(|_| index == 0).map(RefCell::new),
@@ -219,7 +224,7 @@ impl ReactorState {
             shortage_since: Cell::default(),
             next_ticket: Cell::default(),
             entries: RefCell::default(),
-            unauthenticated: RefCell::default(),
+            unauthenticated: RefCell::new(UnauthenticatedMemory::new(receive_bytes)),
             stopping: Cell::new(false),
             empty: Notify::new(),
         }
@@ -238,7 +243,7 @@ impl ReactorState {
     fn unregister(&self, id: u64) {
         let entry = self.entries.borrow_mut().remove(&id).expect("a registration has an entry");
         self.claim(&entry, 0);
-        self.claim_unauthenticated(id, &entry, 0);
+        self.claim_unauthenticated(id, &entry, Needs::default());
         self.stop_waiting(id, &entry);
         if self.entries.borrow().is_empty() {
             self.empty.notify_one();
@@ -303,11 +308,11 @@ impl ReactorState {
 
     /// Records the memory that an unauthenticated connection needs, and closes one if they need too much.
     #[cold]
-    pub(crate) fn claim_unauthenticated(&self, id: u64, entry: &ConnectionEntry, bytes: u64) {
-        let before = entry.unauthenticated_bytes.replace(bytes);
-        if let Some(largest) = self.unauthenticated.borrow_mut().change(id, before, bytes)
-            && let Some(entry) = self.entries.borrow().get(&largest)
-        {
+    pub(crate) fn claim_unauthenticated(&self, id: u64, entry: &ConnectionEntry, needs: Needs) {
+        let before = entry.unauthenticated_needs.replace(needs);
+        let largest = self.unauthenticated.borrow_mut().change(id, before, needs);
+        let entries = self.entries.borrow();
+        for entry in largest.iter().flatten().filter_map(|id| entries.get(id)) {
             entry.evict(Eviction::Unauthenticated);
         }
     }

@@ -331,6 +331,51 @@ fn logins_that_wait_for_a_thread_are_closed_for_their_memory_only_if_they_are_ov
 }
 
 #[test]
+fn logins_that_wait_have_a_part_of_the_memory_and_the_largest_are_closed() {
+    simulate(NetConfig { max_receive_memory_bytes: 64 << 20, ..NetConfig::default() }, async |world| {
+        let large = world.login_storm(1000, 8000);
+        let small = world.login_storm(100, 100);
+
+        let served = 1000 - failures(&large.join_all().await);
+        assert!((500..600).contains(&served), "{served} are not about 4 MiB");
+        assert_eq!(failures(&small.join_all().await), 0);
+    });
+}
+
+#[test]
+fn a_peer_that_leaves_while_its_login_waits_is_not_evaluated() {
+    simulate(NetConfig::default(), async |world| {
+        let mut sockets = Vec::new();
+        for _ in 0..100 {
+            let mut socket = world.network.connect(PLAINTEXT, 1);
+            socket.write_all(&framed(&[0])).await.unwrap();
+            socket.shutdown().await.unwrap();
+            sockets.push(socket);
+        }
+
+        let mut replies = 0;
+        for mut socket in sockets {
+            replies += socket.read(&mut [0]).await.unwrap();
+        }
+        assert_eq!(replies, 16, "those that found a thread free");
+    });
+}
+
+#[test]
+fn a_frame_that_arrives_while_a_login_waits_is_served_after_it() {
+    simulate(NetConfig::default(), async |world| {
+        let _storm = world.login_storm(500, 1);
+        let mut socket = world.network.connect(PLAINTEXT, 1);
+        let _later = world.login_storm(500, 1);
+        for _ in 0..2 {
+            socket.write_all(&framed(&[0])).await.unwrap();
+            sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(socket.read_u64().await.unwrap(), 0, "two empty replies");
+    });
+}
+
+#[test]
 fn a_login_from_another_address_does_not_wait_for_a_storm() {
     simulate(NetConfig::default(), async |world| {
         let mut earlier = world.login_storm(500, 1);
