@@ -25,6 +25,8 @@ use crate::bench::{Args, JVM, named_cells, temp_dir};
 const HEAP_MIB: u32 = 2048;
 /// The window of a neighbour's uncounted run on Apache Kafka, in seconds.
 const REHEARSAL_S: f64 = 4.0;
+/// A run fails if it takes this much longer than its window, in seconds. A stalled cluster could hold it for minutes.
+const RUN_TIMEOUT_S: f64 = 120.0;
 /// The longest wait for the work that a neighbour has left behind.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -118,7 +120,7 @@ fn configure(node: Options, certificates: &Path) -> Options {
 }
 
 impl Shared<'_> {
-    fn beside(&self, neighbour: &Neighbour, options: &str) -> Result<Value> {
+    fn beside(&self, neighbour: &Neighbour, options: &str, timeout_s: f64) -> Result<Value> {
         let scale = self.bench.args.fill_scale;
         let listener = self.cluster.node(1).listener("SSL")?;
         let authority = self.fixtures.dir().join("ca.crt");
@@ -126,14 +128,18 @@ impl Shared<'_> {
         let arguments = format!("beside {0} --cell {0} --replicas 3 --scale {scale} {storm} {options}", neighbour.name);
 
         let started = Instant::now();
-        let run = self.bench.kbench(&self.cluster, &arguments, LONG_TIMEOUT_S, None)?;
+        let run = self.bench.kbench(&self.cluster, &arguments, timeout_s, None)?;
         eprintln!("  {} {} {options} took {:.0?}", self.cluster.name(), neighbour.name, started.elapsed());
         Ok(run)
     }
 
+    fn window(&self, neighbour: &Neighbour, seconds: f64, flag: &str) -> Result<Value> {
+        self.beside(neighbour, &format!("--duration {seconds}{flag}"), seconds + RUN_TIMEOUT_S)
+    }
+
     fn set_up(&self, neighbours: &[&Neighbour]) -> Result<()> {
         for neighbour in neighbours {
-            self.beside(neighbour, "--set-up")?;
+            self.beside(neighbour, "--set-up", LONG_TIMEOUT_S)?;
         }
         Ok(())
     }
@@ -146,7 +152,7 @@ impl Shared<'_> {
 
         // A new kind of request invalidates compiled code, so the neighbours come first.
         for neighbour in neighbours {
-            if let Err(error) = self.beside(neighbour, &format!("--duration {REHEARSAL_S}")) {
+            if let Err(error) = self.window(neighbour, REHEARSAL_S, "") {
                 eprintln!("  warm-up {}: {error:#}", neighbour.name);
             }
         }
@@ -160,7 +166,7 @@ impl Shared<'_> {
             }
         }
 
-        let minute = || Ok(without_jit(&self.beside(&NONE, &format!("--duration {MINUTE_S}"))?, "/server_cores"));
+        let minute = || Ok(without_jit(&self.window(&NONE, MINUTE_S, "")?, "/server_cores"));
         until_warm(self.bench.args, minute)
     }
 
@@ -187,7 +193,7 @@ impl Shared<'_> {
             _ => "",
         };
         wait_for_quiet_within(QUIET_TIMEOUT)?;
-        let mut run = self.beside(neighbour, &format!("--duration {}{flag}", self.bench.args.cluster_args.duration))?;
+        let mut run = self.window(neighbour, self.bench.args.cluster_args.duration, flag)?;
 
         run["variant"] = json!(variant);
         run["session"] = json!(self.bench.session);
