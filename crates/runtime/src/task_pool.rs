@@ -31,23 +31,31 @@ struct Shared {
 }
 
 struct PoolThread {
-    starts: mpsc::UnboundedSender<(Start, Busy)>,
-    /// The tasks that have not started or are being polled. Those that wait cost nothing.
-    load: Arc<AtomicUsize>,
+    starts: mpsc::UnboundedSender<(Start, Counted, Counted)>,
+    /// The tasks that have not started or are being polled.
+    busy: Arc<AtomicUsize>,
+    /// All unfinished tasks. One that waits will compute again, and cannot move to another thread then.
+    tasks: Arc<AtomicUsize>,
     task: Task,
 }
 
-/// Counts in a thread's load while it lives.
-struct Busy(Arc<AtomicUsize>);
-
-impl Busy {
-    fn new(load: &Arc<AtomicUsize>) -> Self {
-        load.fetch_add(1, Relaxed);
-        Self(Arc::clone(load))
+impl PoolThread {
+    fn load(&self) -> (usize, usize) {
+        (self.busy.load(Relaxed), self.tasks.load(Relaxed))
     }
 }
 
-impl Drop for Busy {
+/// Adds one to a count while it lives.
+struct Counted(Arc<AtomicUsize>);
+
+impl Counted {
+    fn new(count: &Arc<AtomicUsize>) -> Self {
+        count.fetch_add(1, Relaxed);
+        Self(Arc::clone(count))
+    }
+}
+
+impl Drop for Counted {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }
@@ -94,27 +102,27 @@ impl TaskPool {
             return;
         }
 
-        if threads.len() < self.0.max_threads && threads.iter().all(|thread| thread.load.load(Relaxed) > 0) {
+        if threads.len() < self.0.max_threads && threads.iter().all(|thread| thread.load() != (0, 0)) {
             match self.start_thread() {
                 Ok(thread) => threads.push(thread),
                 Err(error) => tracing::warn!(pool = self.0.name, %error, "no further thread can be started"),
             }
         }
-        match threads.iter().min_by_key(|thread| thread.load.load(Relaxed)) {
+        match threads.iter().min_by_key(|thread| thread.load()) {
             // A thread that has ended drops the task, which its caller sees.
-            Some(thread) => drop(thread.starts.send((start, Busy::new(&thread.load)))),
+            Some(thread) => drop(thread.starts.send((start, Counted::new(&thread.busy), Counted::new(&thread.tasks)))),
             None => drop(tokio::task::spawn_local(start())),
         }
     }
 
     fn start_thread(&self) -> std::io::Result<PoolThread> {
-        let (starts, mut queued) = mpsc::unbounded_channel::<(Start, Busy)>();
+        let (starts, mut queued) = mpsc::unbounded_channel::<(Start, Counted, Counted)>();
         let task = self.0.env.spawn(self.0.name, |shutdown| async move {
-            while let Some(Some((start, unstarted))) = shutdown.unless_requested(queued.recv()).await {
-                tokio::task::spawn_local(run(start, unstarted));
+            while let Some(Some((start, unstarted, unfinished))) = shutdown.unless_requested(queued.recv()).await {
+                tokio::task::spawn_local(run(start, unstarted, unfinished));
             }
         })?;
-        Ok(PoolThread { starts, load: Arc::default(), task })
+        Ok(PoolThread { starts, busy: Arc::default(), tasks: Arc::default(), task })
     }
 
     /// Drops the tasks at their next wait, and accepts no new ones. Returns when all threads have exited.
@@ -126,13 +134,13 @@ impl TaskPool {
     }
 }
 
-/// Runs a task, and counts each of its polls in its thread's load.
-async fn run(start: Start, unstarted: Busy) {
-    let load = Arc::clone(&unstarted.0);
+/// Runs a task, and counts its thread as busy during each poll.
+async fn run(start: Start, unstarted: Counted, _unfinished: Counted) {
+    let busy = Arc::clone(&unstarted.0);
     let mut unstarted = Some(unstarted);
     let mut task = pin!(start());
     poll_fn(|cx| {
-        let _busy = unstarted.take().unwrap_or_else(|| Busy::new(&load));
+        let _busy = unstarted.take().unwrap_or_else(|| Counted::new(&busy));
         task.as_mut().poll(cx)
     })
     .await;
@@ -178,6 +186,25 @@ mod tests {
 
             drop(waits);
             assert!(dropped.await.is_err());
+        });
+    }
+
+    #[test]
+    fn tasks_that_wait_are_spread_over_the_threads() {
+        let pool = pool(2);
+        block_on(|| async {
+            let mut threads = Vec::new();
+            let mut waiting = Vec::new();
+            for _ in 0..2 {
+                let (started, thread) = oneshot::channel();
+                waiting.push(pool.call(|| async {
+                    // After the first poll, in which the thread is busy.
+                    tokio::spawn(async { started.send(std::thread::current().id()) });
+                    std::future::pending::<()>().await;
+                }));
+                threads.push(thread.await.unwrap());
+            }
+            assert_ne!(threads[0], threads[1]);
         });
     }
 
