@@ -255,20 +255,28 @@ impl ShareSessions {
 
     /// Ends a session and releases the member's records. In a group with many share partitions, a task releases most.
     pub(crate) fn close(self: &Arc<Self>, member: &SessionMember) {
-        let mut cache = self.cache.lock();
-        if member.is_closed() {
-            return;
+        if let Some(member) = self.remove(member)
+            && let Some(last) = self.release_page(&member, Bound::Unbounded)
+        {
+            self.release_later(member, Bound::Excluded(last));
         }
-        let Some(ShareSession { member, .. }) = cache.remove(&member.group, &member.id) else { return };
+    }
+
+    /// Ends a session, unless it has ended.
+    fn remove(&self, member: &SessionMember) -> Option<Arc<SessionMember>> {
+        let mut cache = self.cache.lock();
+        let session = if member.is_closed() { None } else { cache.remove(&member.group, &member.id) };
         drop(cache);
+        session.map(|session| session.member)
+    }
 
-        let Some(mut last) = self.release_page(&member, Bound::Unbounded) else { return };
-
+    /// Releases a closed session's records in a task, from the share partition `start` on.
+    fn release_later(self: &Arc<Self>, member: Arc<SessionMember>, mut start: Bound<TopicIdPartition>) {
         self.cache.lock().closing += 1;
         let sessions = Arc::clone(self);
         let release_others = async move {
-            while let Some(next) = sessions.release_page(&member, Bound::Excluded(last)) {
-                last = next;
+            while let Some(last) = sessions.release_page(&member, start) {
+                start = Bound::Excluded(last);
                 tokio::task::yield_now().await;
             }
             sessions.cache.lock().closing -= 1;
@@ -296,6 +304,12 @@ impl ShareSessions {
     pub(crate) fn disconnected(self: &Arc<Self>, connection: u64) {
         let keys = (connection, None)..(connection + 1, None);
         let members: Vec<_> = self.cache.lock().by_connection.range(keys).map(|(_, it)| Arc::clone(it)).collect();
-        members.iter().for_each(|member| self.close(member));
+        let Some((first, others)) = members.split_first() else { return };
+        self.close(first);
+
+        // A client has one session on a connection. Nothing keeps it from opening thousands.
+        for member in others.iter().filter_map(|member| self.remove(member)) {
+            self.release_later(member, Bound::Unbounded);
+        }
     }
 }
