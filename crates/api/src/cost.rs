@@ -11,9 +11,6 @@ pub const MAX_INLINE_ITEMS: usize = milena_net::MAX_TURN_COST;
 
 /// The bytes of a request that count as an item. Few entries of a list are smaller.
 const BYTES_PER_ITEM: usize = 8;
-/// The same for record batches, which are checked and written in bulk. The largest request of a producer with default
-/// settings, 1 MiB, costs half the limit.
-const RECORD_BYTES_PER_ITEM: usize = 2048;
 
 /// Limit on the threads of each pool.
 const MAX_THREADS: usize = 8;
@@ -22,8 +19,6 @@ const MAX_THREADS: usize = 8;
 pub enum Cost<C> {
     /// With the size of the request, and nothing else. A coordinator's work does not count, because it has its own pool.
     Size,
-    /// With the size of the request's records.
-    Records,
     /// With the items that the function counts. Dispatch calls it before the handler, so its own work must be bounded.
     Counted(Pool, fn(&Call<'_>, &C) -> usize),
     /// With the cluster's state, or it waits for the controller. Such a request always runs in [`Pool::Admin`].
@@ -36,7 +31,6 @@ impl<C> Cost<C> {
     pub(crate) fn of(&self, call: &Call<'_>, state: &C) -> (usize, Pool) {
         match self {
             Self::Size => (call.size_in_items(), Pool::Request),
-            Self::Records => (record_items(call.body.len()), Pool::Request),
             Self::Counted(pool, count) => (count(call, state), *pool),
             Self::Admin => (usize::MAX, Pool::Admin),
         }
@@ -49,12 +43,6 @@ impl Call<'_> {
     pub fn size_in_items(&self) -> usize {
         self.body.len() / BYTES_PER_ITEM
     }
-}
-
-/// The cost of `bytes` of record batches.
-#[inline]
-pub(crate) fn record_items(bytes: usize) -> usize {
-    bytes / RECORD_BYTES_PER_ITEM
 }
 
 /// Where costly requests run. Each kind has its own threads, so that it never queues behind another.

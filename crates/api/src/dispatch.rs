@@ -18,7 +18,7 @@ use milena_security::NodeSecurity;
 use crate::access::Access;
 use crate::audit;
 use crate::authenticator::Authenticator;
-use crate::cost::{Cost, MAX_INLINE_ITEMS, Pool, Pools, record_items};
+use crate::cost::{Cost, MAX_INLINE_ITEMS, Pool, Pools};
 use crate::error::RequestError;
 use crate::handler::{Handler, frame};
 use crate::header::{Header, key_and_version, write_response};
@@ -32,6 +32,8 @@ use crate::stall::{self, ClientId};
 
 /// Limit on the requests that a batched handler gets together.
 const MAX_BATCHED_REQUESTS: usize = 256;
+/// The bytes of such requests that are too few to cost much, so that their cost is not counted.
+const UNCOUNTED_BATCH_BYTES: usize = 32 << 10;
 /// The APIs that replication and the quorum need to make progress. The requests that hold the receive memory may be
 /// waiting for them. Only the end of a Fetch request shows whether a replica sent it, so those of consumers count too.
 const REPLICATION_APIS: [ApiKey; 14] = [
@@ -68,7 +70,7 @@ pub struct Dispatch {
 }
 
 /// Serves a request that owns its bytes.
-type MovedRequest = Box<dyn FnMut(&mut Replies<'_>) -> Result<(), RequestError> + Send>;
+type MovedRequest = Box<dyn FnOnce(&mut Replies<'_>) -> Result<(), RequestError> + Send>;
 
 struct BoundApi {
     /// Its versions include the unstable one if that is enabled.
@@ -209,21 +211,26 @@ impl Dispatch {
                 false => 0,
             };
             let mut throttle_ms = charge(frame);
-            let mut bytes = frame.len();
+            let mut bytes = 0;
+            let mut cost = |frame: &[u8]| {
+                bytes += frame.len();
+                if bytes <= UNCOUNTED_BATCH_BYTES { 0 } else { frame_cost(&*api.handler, frame, session) }
+            };
+            let mut items = cost(frame);
             taken.push(frame);
             while throttle_ms == 0
                 && taken.len() < MAX_BATCHED_REQUESTS
                 && let Some(next) = frames.peek()
                 && key_and_version(next).is_some_and(is_same)
-                && record_items(bytes + next.len()) <= MAX_INLINE_ITEMS
+                && let total @ ..=MAX_INLINE_ITEMS = items.saturating_add(cost(next))
             {
-                bytes += next.len();
+                items = total;
                 taken.extend(frames.take().inspect(|frame| throttle_ms = charge(frame)));
             }
             let metrics = metrics.of(api.spec.key, session);
             let started = metrics.begin(taken.len() as u64);
-            let mut serve = || match record_items(bytes) {
-                items @ ..=MAX_INLINE_ITEMS => {
+            let mut serve = || match items {
+                ..=MAX_INLINE_ITEMS => {
                     replies.charge(items);
                     api.handler.serve_batch(&mut taken, session, throttle_ms, replies)
                 }
@@ -295,8 +302,8 @@ impl Dispatch {
     #[cold]
     fn move_call(&self, handler: &Arc<dyn Serve>, pool: Pool, call: &Call<'_>, replies: &mut Replies<'_>) {
         let handler = Arc::clone(handler);
-        let mut request = Some(OwnedRequest::new(call, replies));
-        let serve = Box::new(move |replies: &mut Replies<'_>| handler.serve_owned(&mut request, replies));
+        let request = OwnedRequest::new(call, replies);
+        let serve = Box::new(move |replies: &mut Replies<'_>| handler.serve_owned(request, replies));
         self.move_to(pool, call.session, serve, replies);
     }
 
@@ -311,21 +318,19 @@ impl Dispatch {
         replies: &mut Replies<'_>,
     ) {
         let (handler, client) = (Arc::clone(handler), Arc::clone(session));
-        let mut copy = Some((frame.to_vec(), replies.claim(frame.len())));
+        let (mut frame, claim) = (frame.to_vec(), replies.claim(frame.len()));
         let serve = Box::new(move |replies: &mut Replies<'_>| {
-            // The records are not kept while they wait for their commit.
-            let (mut frame, _claim) = copy.take().expect("a request is served once");
+            let _of_the_copy = claim;
             handler.serve_batch(&mut [&mut frame], &client, throttle_ms, replies)
         });
         self.move_to(Pool::Request, session, serve, replies);
     }
 
     /// Runs `serve` in a pool. The connection's later requests wait for its reply, so they cannot overtake it.
-    fn move_to(&self, pool: Pool, session: &Arc<Session>, mut serve: MovedRequest, replies: &mut Replies<'_>) {
+    fn move_to(&self, pool: Pool, session: &Arc<Session>, serve: MovedRequest, replies: &mut Replies<'_>) {
         let (session, detached) = (Arc::clone(session), replies.detach());
         let (policies, on_disconnect) = (Arc::clone(&self.policies), Arc::clone(&self.on_disconnect));
 
-        // `serve` lives as long as the task, so that the request's memory stays claimed while it waits.
         let reply = self.pools.get(pool).call(async move || {
             let reply = detached.collect(|replies| {
                 if let Err(error) = session.throttle.timed(|| serve(replies)) {
@@ -350,6 +355,12 @@ impl Dispatch {
             connections.count(&peer.listener, event);
         }
     }
+}
+
+/// The items of a request of a batched API. Its handler rejects a malformed header.
+fn frame_cost(handler: &dyn Serve, frame: &[u8], session: &Arc<Session>) -> usize {
+    let Ok((header, body_at)) = Header::parse(frame) else { return 0 };
+    handler.cost(&Call { header, body: &frame[body_at..], session, claim: None }).0
 }
 
 /// Fails a whole request with CLUSTER_AUTHORIZATION_FAILED.
@@ -491,7 +502,7 @@ mod tests {
         };
         let batched = Handler::Batched(|_, _, _, (), _| Ok(()));
         let routes = vec![
-            Api::per_resource(ApiKey::PRODUCE, 1..=1, ListenerKind::Broker, Cost::Records, batched).route(),
+            Api::per_resource(ApiKey::PRODUCE, 1..=1, ListenerKind::Broker, Cost::Size, batched).route(),
             route(ApiKey::API_VERSIONS, Access::PreAuth),
             route(ApiKey::DESCRIBE_LOG_DIRS, Access::Cluster(Operation::Describe)),
             route(ApiKey::ALTER_REPLICA_LOG_DIRS, Access::Cluster(Operation::Alter)),

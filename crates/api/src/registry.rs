@@ -170,9 +170,9 @@ pub(crate) trait Serve: Send + Sync {
     /// Serves one request of a connection.
     fn serve(&self, call: &Call<'_>, replies: &mut Replies<'_>) -> Result<(), RequestError>;
 
-    /// Like [`serve`](Self::serve), for a request that has been copied already. It is taken if the handler needs a copy.
-    fn serve_owned(&self, request: &mut Option<OwnedRequest>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
-        self.serve(&request.as_ref().expect("a request is served once").call(), replies)
+    /// Like [`serve`](Self::serve), for a request that has been copied already.
+    fn serve_owned(&self, request: OwnedRequest, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+        self.serve(&request.call(), replies)
     }
 
     /// Serves consecutive requests of a batched API.
@@ -224,14 +224,10 @@ impl<C: Clone + Send + Sync + 'static> Serve for Bound<C> {
         }
     }
 
-    fn serve_owned(&self, request: &mut Option<OwnedRequest>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
-        if let Handler::Later(serve) = self.handler
-            && let Some(request) = request.take()
-        {
-            self.start(serve, request, replies);
-            return Ok(());
-        }
-        self.serve(&request.as_ref().expect("a request is served once").call(), replies)
+    fn serve_owned(&self, request: OwnedRequest, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+        let Handler::Later(serve) = self.handler else { return self.serve(&request.call(), replies) };
+        self.start(serve, request, replies);
+        Ok(())
     }
 
     fn serve_batch(

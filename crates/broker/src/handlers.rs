@@ -3,6 +3,7 @@
 mod admin;
 mod data;
 mod group;
+mod scan;
 mod services;
 mod share;
 mod transaction;

@@ -27,6 +27,7 @@ use milena_types::BrokerId;
 use crate::auto_topics::AutoTopics;
 use crate::cluster_view::ClusterView;
 use crate::guarded::{GuardedImage, GuardedMetadata};
+use crate::handlers::scan::{array_len, has_tags};
 
 type State = (GuardedMetadata, Arc<AutoTopics>);
 
@@ -61,25 +62,23 @@ fn cost(call: &Call<'_>, (metadata, _): &State) -> usize {
     count_items(call, &metadata.image(&call.session.caller)).unwrap_or(0)
 }
 
-/// Reads the requested topics in place. Decoding the request a second time would allocate.
 fn count_items(call: &Call<'_>, image: &GuardedImage<'_>) -> Result<usize, DecodeError> {
     let version = call.header.version;
     let is_flexible = version >= MetadataRequest::FLEXIBLE_FROM;
     let items = |partitions: usize| 1 + partitions / PARTITIONS_PER_ITEM;
 
     let mut reader = Reader::new(call.body);
-    let count = if is_flexible { (reader.uvarint()? as i32).wrapping_sub(1) } else { reader.i32()? };
-    if count < 0 || (count == 0 && version < FIRST_NULL_IS_ALL_VERSION) {
+    let count = array_len(&mut reader, is_flexible)?.filter(|count| *count > 0 || version >= FIRST_NULL_IS_ALL_VERSION);
+    let Some(count) = count else {
         let topics = image.topic_count();
         return Ok(if topics > MAX_INLINE_ITEMS { topics } else { image.partition_counts().map(items).sum() });
-    }
+    };
 
     let mut total = 0;
     for _ in 0..count {
         let id = if version >= FIRST_ID_FIELD_VERSION { reader.uuid()? } else { Uuid::ZERO };
         total += items(image.partition_count(reader.opt_string(is_flexible)?.as_deref(), id));
-        // No version has a tagged field here, so such a request may take the slow way.
-        if is_flexible && reader.uvarint()? != 0 {
+        if has_tags(&mut reader, is_flexible)? {
             return Ok(usize::MAX);
         }
     }

@@ -44,7 +44,7 @@ use crate::failover::Failover;
 use crate::guarded::{GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::handlers::services::{Readers, RemoteReader, guarded_state};
 use crate::isr_changes::IsrChanges;
-use context::Fetch;
+use context::{Fetch, SessionUse};
 use sessions::FetchSessions;
 
 /// Reads records from partitions.
@@ -134,6 +134,10 @@ fn cost(call: &Call<'_>, state: &Arc<FetchState>) -> usize {
 /// If the request is malformed or the response is too large to encode.
 fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let fetch = open(call, state)?;
+    if matches!(fetch.session, SessionUse::Incremental { .. }) {
+        // A small request reads all partitions of its session.
+        replies.charge(fetch.partitions.lock().slots().len());
+    }
     if fetch.has_invalid_isolation() {
         return replies.try_ready(|out| reply::reject_isolation(call, out));
     }

@@ -26,6 +26,7 @@
 
 mod append;
 mod check;
+mod cost;
 mod failover;
 mod mirror;
 mod plan;
@@ -43,7 +44,7 @@ mod wait;
 use std::sync::Arc;
 
 use milena_acl::Operation;
-use milena_api::{Api, Cost, Handler, Header, ListenerKind, RequestError, Session, request_log};
+use milena_api::{Api, Cost, Handler, Header, ListenerKind, Pool, RequestError, Session, request_log};
 use milena_io::Clock;
 use milena_net::Replies;
 use milena_protocol::ApiKey;
@@ -57,9 +58,14 @@ use records::ValidationBudget;
 use schemas::RegistryView;
 
 /// Appends record batches to partitions.
-pub(in crate::handlers) const API: Api<Arc<ProduceState>> =
-    Api::per_resource(ApiKey::PRODUCE, 3..=13, ListenerKind::Broker, Cost::Records, Handler::Batched(serve))
-        .advertised_from(0);
+pub(in crate::handlers) const API: Api<Arc<ProduceState>> = Api::per_resource(
+    ApiKey::PRODUCE,
+    3..=13,
+    ListenerKind::Broker,
+    Cost::Counted(Pool::Request, cost::of_request),
+    Handler::Batched(serve),
+)
+.advertised_from(0);
 
 /// What Produce requests use.
 pub(in crate::handlers) struct ProduceState {
@@ -141,6 +147,8 @@ fn serve(
         last.throttle_ms = throttle_ms;
     }
 
+    replies.charge(plan.parts.len() / cost::ENTRIES_PER_ITEM);
+
     // A step that has to wait hands the plan to `wait`, which also runs the remaining steps.
     if !failover::admits(&plan, state) {
         wait::for_exemption(frames, plan, session, state, replies);
@@ -155,7 +163,9 @@ fn serve(
         check::transactional(frames, &mut plan);
     }
 
-    if !state.append(frames, &mut plan, ValidationBudget::Short, now_ms, &mut state.registry()) {
+    let is_done = state.append(frames, &mut plan, ValidationBudget::Short, now_ms, &mut state.registry());
+    replies.charge(plan.append_cost);
+    if !is_done {
         wait::for_worker(frames, plan, session, state, replies);
         return checked;
     }

@@ -142,7 +142,7 @@ fn authorized_operations_are_returned_on_request() {
 
 fn encoded(response: &MetadataResponse<'_>, version: i16) -> Vec<u8> {
     let mut writer = milena_protocol::Writer::new();
-    milena_protocol::Message::encode(response, &mut writer, version).unwrap();
+    response.encode(&mut writer, version).unwrap();
     writer.into_bytes()
 }
 

@@ -9,11 +9,11 @@ use milena_protocol::{ErrorCode, reused};
 use milena_replica::partition::{AppendError, CommitTicket, Partition};
 use milena_replica::settings::PartitionSettings;
 
-use super::mirror;
 use super::plan::{Plan, ProducePart};
 use super::records::{self, Accepted, Rejection, ValidationBudget, Validator};
 use super::schemas::RegistryView;
 use super::trace::AppendTrace;
+use super::{cost, mirror};
 
 /// Limit on the partitions that a reactor writes to for requests processed together. Each takes a system call.
 const MAX_INLINE_WRITES: usize = 256;
@@ -56,15 +56,16 @@ pub(super) fn append(
     // The batches of a partition become neighbours, and stay in the order of their requests.
     due.sort_unstable_by_key(|batch| (parts[batch.part].partition_key(), batch.part));
 
-    Validator::with(|validator| {
+    plan.append_cost = Validator::with(|validator| {
         validator.begin(budget, received, parts.iter().map(|part| part.rejected.len()).sum());
 
         let mut rest = &mut due[..];
-        let mut writes_left = if budget == ValidationBudget::Short { MAX_INLINE_WRITES } else { usize::MAX };
+        let mut writes = 0;
+        let max_writes = if budget == ValidationBudget::Short { MAX_INLINE_WRITES } else { usize::MAX };
         while let [first, others @ ..] = rest
-            && writes_left > 0
+            && writes < max_writes
         {
-            writes_left -= 1;
+            writes += 1;
             let key = parts[first.part].partition_key();
             let len = 1 + others.iter().take_while(|batch| parts[batch.part].partition_key() == key).count();
             let (group, after) = rest.split_at_mut(len);
@@ -75,6 +76,7 @@ pub(super) fn append(
             }
             rest = after;
         }
+        writes * cost::WRITE_ITEMS + validator.produced() as usize / cost::BYTES_PER_ITEM
     });
 
     !parts.iter().any(ProducePart::is_pending)
@@ -305,6 +307,24 @@ mod tests {
             let outcomes: Vec<_> = plan.parts.iter().map(|part| (part.error, part.base_offset)).collect();
             assert_eq!(outcomes, offsets.map(|offset| (ErrorCode::NONE, offset)));
         }
+    }
+
+    #[test]
+    fn a_reactor_stops_at_its_limit_of_writes_and_charges_them_with_the_decompressed_bytes() {
+        let replicas = test_partitions::topic(&vec![&[][..]; MAX_INLINE_WRITES + 1]);
+        let mut builder = BatchBuilder::new().compression(Compression::Zstd, 1);
+        builder.push(0, None, Some(&[0; 4 * cost::BYTES_PER_ITEM]), &[]);
+        let mut frames = vec![builder.build().unwrap(); MAX_INLINE_WRITES + 1];
+        let mut plan = Plan::default();
+        for (index, frame) in (0..).zip(&frames) {
+            let partition = replicas.topics().by_name("t").unwrap().leader(index).unwrap().clone();
+            plan.parts.push(ProducePart::new(plan.parts.len(), 0..frame.len(), index, Ok(partition)));
+        }
+
+        let mut frames = Vec::from_iter(frames.iter_mut().map(Vec::as_mut_slice));
+        assert!(!append(&mut frames, &mut plan, ValidationBudget::Short, 0, &mut RegistryView::default()));
+        assert_eq!(plan.parts.iter().filter(|part| part.is_pending()).count(), 1);
+        assert!(plan.append_cost >= MAX_INLINE_WRITES * (cost::WRITE_ITEMS + 4), "{}", plan.append_cost);
     }
 
     #[test]

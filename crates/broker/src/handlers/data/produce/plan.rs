@@ -25,6 +25,8 @@ pub(super) struct Plan {
     pub topics: Vec<Topic>,
     /// In the order of their frames, and of their bytes in each frame.
     pub parts: Vec<ProducePart>,
+    /// What the last append has decompressed and written, in items.
+    pub append_cost: usize,
 }
 
 thread_local!(static KEPT: Cell<Option<Plan>> = const { Cell::new(None) });
@@ -48,6 +50,7 @@ impl Plan {
         self.requests.clear();
         self.topics.clear();
         self.parts.clear();
+        self.append_cost = 0;
     }
 
     /// The bytes that the plan keeps when it is cleared.

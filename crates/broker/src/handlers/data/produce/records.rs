@@ -81,7 +81,8 @@ impl Validator {
         self.budget == ValidationBudget::Short && rejection.error == ErrorCode::MESSAGE_TOO_LARGE
     }
 
-    fn produced(&self) -> u64 {
+    /// The bytes that were decompressed since the budget was reset.
+    pub(super) fn produced(&self) -> u64 {
         self.decompressor.produced() - self.produced_before
     }
 

@@ -97,7 +97,7 @@ mod tests {
             ..ProducePart::new(0, 0..0, index, Err(ErrorCode::NONE))
         };
         let topics = vec![topic(0, "one", 0..1), topic(1, "many", 1..200)];
-        Plan { requests: Vec::new(), topics, parts: (0..200).map(part).collect() }
+        Plan { requests: Vec::new(), topics, parts: (0..200).map(part).collect(), append_cost: 0 }
     }
 
     fn request(version: i16) -> Request {

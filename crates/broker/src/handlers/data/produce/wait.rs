@@ -40,6 +40,7 @@ use std::sync::Arc;
 
 use milena_api::{RequestError, Session};
 use milena_net::{Claim, Pipelining, Replies, Reply, spare};
+use milena_records::Batch;
 use milena_replica::partition::DelayedOperation;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
@@ -179,7 +180,7 @@ impl Job {
     async fn append_on_worker(mut self) {
         let state = Arc::clone(&self.state);
         loop {
-            let pool = if self.may_recompress() { &state.workers.compressors } else { &state.workers.validators };
+            let pool = if self.must_recompress() { &state.workers.compressors } else { &state.workers.validators };
             let Some(Some(unfinished)) = pool.call(move || self.append_next()).await else { return };
             self = unfinished;
 
@@ -192,10 +193,13 @@ impl Job {
         }
     }
 
-    /// Whether a pending batch is for a topic that sets a codec.
-    fn may_recompress(&self) -> bool {
-        let pending = self.plan.parts.iter().filter(|part| part.is_pending());
-        pending.flat_map(|part| &part.partition).any(|partition| partition.settings().records.codec.is_some())
+    /// Whether a pending batch has another codec than its topic stores.
+    fn must_recompress(&self) -> bool {
+        self.plan.parts.iter().filter(|part| part.is_pending()).any(|part| {
+            let target = part.partition.as_ref().and_then(|partition| partition.settings().records.codec);
+            let source = || Batch::parse(&self.frames[part.frame][part.batch.clone()]).ok()?.compression();
+            target.is_some() && source() != target
+        })
     }
 
     /// Appends one request. Returns the job if batches are still pending.
