@@ -107,7 +107,7 @@ pub use view::{LogView, read_optimistically};
 /// - roll: *finish* (add the final time index entry, complete the index files, trim a preallocated file), *snapshot*
 ///   (producer snapshot at the new base offset), *create* (the new segment's files). Nothing is fsynced. The next flush
 ///   makes all of it durable except the snapshot, which has a checksum and can fall back to any older one. Until then
-///   the recovery point stays inside the rolled segment. A snapshot of many producers is also written by that flush.
+///   the recovery point stays inside the rolled segment.
 /// - flush: *spare* (free space reserved past the end of inactive segments), *data* (`.log` files from the recovery
 ///   point on, and of segments with unsynced indexes), *indexes* (of inactive segments), *epochs* (replace
 ///   `leader-epoch-checkpoint`), *names* (fsync the directory, and the parent of a new log). Then the recovery point

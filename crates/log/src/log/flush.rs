@@ -16,7 +16,6 @@ use state::FlushScope;
 pub(super) use state::FlushState;
 
 use super::Log;
-use super::producers::UnwrittenSnapshots;
 use crate::error::{IoContext, LogError, Result};
 use crate::names::EPOCHS;
 use crate::partition_metadata;
@@ -30,7 +29,6 @@ pub(super) struct Shared {
     pub(super) gate: Mutex<Gate>,
     /// The next segment's blanks are complete, with this many bytes reserved.
     pub(super) blanks: Mutex<Option<u64>>,
-    pub(super) unwritten: Mutex<UnwrittenSnapshots>,
     /// The resume point that is in its file. Its position is 0 if it should be replaced.
     pub(super) resume_point: Mutex<Option<Boundary>>,
     /// The directory's [cache id](Disk::cache_id); empty if it has none.
@@ -81,13 +79,13 @@ impl Flush {
         self.scope.end_offset
     }
 
-    /// Stages *spare*, *snapshot* if a roll has left it, *data*, *indexes*, *epochs* and *names*. The last also fsyncs a
-    /// new partition's topic id. Blocks on disk I/O.
+    /// Stages *spare*, *data*, *indexes*, *epochs* and *names*. The last also fsyncs a new partition's topic id. Blocks
+    /// on disk I/O.
     ///
     /// # Errors
     /// [`LogError::Io`]. A failed fsync cannot be retried, so it poisons the log. The next flush retries
-    /// instead if only *spare* or *snapshot* has failed, a file could not be opened for lack of descriptors, or the
-    /// epochs found no space.
+    /// instead if only *spare* has failed, a file could not be opened for lack of descriptors, or the epochs
+    /// found no space.
     pub fn sync(&self) -> Result<()> {
         self.sync_with(|file| file.sync_data())
     }
@@ -104,7 +102,6 @@ impl Flush {
 
     fn sync_with(&self, sync_data: fn(&dyn File) -> std::io::Result<()>) -> Result<()> {
         self.free_spare()?;
-        self.shared.write_snapshots()?;
 
         let result = self.sync_all(sync_data);
         if result.as_ref().is_err_and(|error| !is_retriable(error)) {
@@ -302,11 +299,6 @@ impl Log {
 
     /// Cancels the remaining writes of in-flight flushes, because the log is about to change under them.
     pub(super) fn supersede_flushes(&mut self) {
-        // Afterwards a snapshot could be wrong, or have another directory. A restore can do without it.
-        _ = self.shared.write_snapshots();
-
-        let mut gate = self.shared.gate.lock();
-        gate.generation = self.flushes.supersede();
-        self.shared.unwritten.lock().clear();
+        self.shared.gate.lock().generation = self.flushes.supersede();
     }
 }

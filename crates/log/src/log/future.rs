@@ -61,7 +61,7 @@ impl Log {
         if self.flushed_to() < source.flushes.durable_to() || self.config.tiered {
             self.flush()?;
         }
-        write_snapshot(&self.files, self.log_end_offset, source.producers.table())?;
+        write_snapshot(&self.files, self.log_end_offset, &source.producers)?;
 
         // Stages *leave*, *names* and *enter*. If one of the last two fails, the source gets its name back.
         let name = source.dir_name()?;

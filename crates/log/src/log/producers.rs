@@ -1,20 +1,12 @@
-//! The work that concerns all producers of a log. Appends wait for the log's lock, so no hold of it covers more than
-//! [`PAGE`] of them.
+//! The work that concerns all producers of a log. Appends wait for the log's lock, so it uses a copy, or holds the lock
+//! for [`PAGE`] of them at a time. Snapshots are the exception: a segment must not exist without its own.
 
-use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
-use milena_types::Offset;
 use parking_lot::MutexGuard;
 
 use super::Log;
-use super::flush::Shared;
-use crate::error::Result;
-use crate::names::PartitionFiles;
-use crate::producers::{PAGE, ProducerState, ProducerTable, write_snapshot};
-
-/// The snapshots that rolls have left to the next flush, oldest first.
-pub(super) type UnwrittenSnapshots = VecDeque<(PartitionFiles, Offset, ProducerTable)>;
+use crate::producers::{PAGE, ProducerState, ProducerTable};
 
 impl Log {
     /// The state of each idempotent producer, ordered by producer id. If the log is shared, iterate over the
@@ -34,7 +26,7 @@ impl Log {
         self.producers.expire(i64::MIN..=i64::MAX, now_ms, self.config.producer_id_expiration_ms);
     }
 
-    /// Whether a snapshot is too large to be written while appends wait.
+    /// Whether a snapshot is so large that appends should wait for it only if they must.
     pub(super) fn has_many_producers(&self) -> bool {
         self.producers.len() > PAGE
     }
@@ -62,27 +54,5 @@ fn for_each_page(log: &mut MutexGuard<'_, Log>, mut visit: impl FnMut(&mut Log, 
         let Some(next) = last.checked_add(1) else { return };
         first = next;
         MutexGuard::bump(log);
-    }
-}
-
-impl Shared {
-    /// Writes the snapshots that rolls have left, as far as the disk has space. Does not need the log's lock.
-    pub(super) fn write_snapshots(&self) -> Result<()> {
-        if self.unwritten.lock().is_empty() {
-            return Ok(());
-        }
-
-        // A snapshot stays listed until it is complete, so a removal waits here instead of fsyncing a part of it.
-        let _gate = self.gate.lock();
-        loop {
-            let Some((files, offset, producers)) = self.unwritten.lock().front().cloned() else { return Ok(()) };
-
-            match write_snapshot(&files, offset, &producers) {
-                Ok(()) => _ = self.unwritten.lock().pop_front(),
-                // Retention must be able to flush and free space. The next flush tries again.
-                Err(error) if error.is_disk_full() => return Ok(()),
-                Err(error) => return Err(error),
-            }
-        }
     }
 }

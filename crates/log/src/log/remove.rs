@@ -40,8 +40,6 @@ impl Removal {
         if let Some(flush) = &self.flush {
             flush.sync_in_background()?;
         }
-        // A flush succeeds also if its snapshot has found no space.
-        self.shared.write_snapshots()?;
 
         match self.disk.open(&self.snapshot, OpenMode::Write).and_then(|file| file.sync_data()) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),

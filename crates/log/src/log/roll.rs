@@ -178,12 +178,7 @@ impl Log {
         let files = &self.files;
         // Writing a durable snapshot again would leave it without an fsync.
         let has_snapshot = self.synced_snapshot == Some(base_offset);
-        let defers_snapshot = !has_snapshot && self.has_many_producers();
-        let snapshot = if has_snapshot || defers_snapshot {
-            Ok(())
-        } else {
-            write_snapshot(files, base_offset, self.producers.table())
-        };
+        let snapshot = if has_snapshot { Ok(()) } else { write_snapshot(files, base_offset, &self.producers) };
         self.flushes.names_changed();
         match snapshot.and_then(|()| Segment::create(files, base_offset, self.config.new_length())) {
             Ok(mut next) => {
@@ -197,10 +192,6 @@ impl Log {
                 }
                 return Err(error);
             }
-        }
-
-        if defers_snapshot {
-            self.shared.unwritten.lock().push_back((self.files.clone(), base_offset, self.producer_table()));
         }
 
         self.active_since_ms = now_ms;

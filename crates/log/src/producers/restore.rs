@@ -5,7 +5,7 @@ use std::path::Path;
 use milena_io::{Disk, FileExt, OpenMode};
 use milena_types::Offset;
 
-use super::{ProducerBatch, ProducerTable, Producers, snapshot};
+use super::{ProducerBatch, Producers, snapshot};
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, LogError, Result};
 use crate::names::{PartitionFiles, SNAPSHOT, segment_offset};
@@ -177,7 +177,7 @@ fn replay_position(segment: &Segment, files: &PartitionFiles, from: Offset) -> R
 }
 
 /// Writes a snapshot at `offset` without an fsync. The checksum detects a torn file.
-pub(crate) fn write_snapshot(files: &PartitionFiles, offset: Offset, producers: &ProducerTable) -> Result<()> {
+pub(crate) fn write_snapshot(files: &PartitionFiles, offset: Offset, producers: &Producers) -> Result<()> {
     let path = files.segment_file(offset, SNAPSHOT);
     let file = files.disk.open(&path, OpenMode::Create).context("creating", &path)?;
     if file.len().context("checking the size of", &path)? > 0 {

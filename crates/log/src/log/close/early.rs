@@ -57,7 +57,7 @@ impl Log {
 
         // As in a roll, the snapshot needs no temporary file, because its checksum shows whether it is torn.
         if must_write_snapshot {
-            write_snapshot(&self.files, self.log_end_offset, self.producers.table())?;
+            write_snapshot(&self.files, self.log_end_offset, &self.producers)?;
         }
 
         self.release_files();

@@ -59,8 +59,6 @@ pub fn replay_restored(log: &Mutex<Log>, restored: &Damage, is_compacted: bool, 
         offset = view.offsets.end;
         producers.replicated_to(offset.min(restored.offsets.start));
         let path = view.files.segment_file(offset, SNAPSHOT);
-        // Otherwise a flush could replace the corrected snapshot with that of the roll.
-        locked.shared.write_snapshots()?;
         let stored = read_file(&*view.files.disk, &path)?;
         let stored = stored.as_deref().and_then(snapshot::parse).map(Producers::from_states);
         if !stored.is_some_and(|stored| agree(&producers, &stored, &restored.offsets)) {

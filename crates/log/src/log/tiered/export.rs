@@ -104,12 +104,7 @@ pub fn export_segment(log: &Mutex<Log>, base_offset: Offset) -> Result<SegmentEx
 /// # Errors
 /// [`LogError::Interrupted`] if no segment starts there any more, or [`LogError::Io`].
 pub fn repair_snapshot(log: &Mutex<Log>, base_offset: Offset) -> Result<Vec<u8>> {
-    let locked = log.lock();
-    let files = locked.files.clone();
-    let shared = Arc::clone(&locked.shared);
-    drop(locked);
-
-    shared.write_snapshots()?;
+    let files = log.lock().files.clone();
     if let Some(producers) = read_snapshot(&files, base_offset)? {
         return Ok(snapshot::format(producers.states()));
     }
@@ -118,7 +113,7 @@ pub fn repair_snapshot(log: &Mutex<Log>, base_offset: Offset) -> Result<Vec<u8>>
     let producers = producers?;
     log.writable()?;
     log.flushes.names_changed();
-    write_snapshot(&log.files, base_offset, producers.table())?;
+    write_snapshot(&log.files, base_offset, &producers)?;
     Ok(snapshot::format(producers.states()))
 }
 
