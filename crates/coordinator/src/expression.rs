@@ -20,6 +20,7 @@ pub fn whole_match(expression: &str) -> Result<impl Fn(&str) -> bool + use<>, St
 }
 
 /// A compiled expression that matches entire names.
+#[derive(Debug)]
 pub(crate) struct Expression {
     regex: Regex,
     /// Upper bound on the compiled size, bytes.
@@ -44,6 +45,12 @@ impl Expression {
 
     pub(crate) fn matches(&self, name: &str) -> bool {
         self.regex.is_match(name)
+    }
+
+    /// Frees the memory that matching has used. With many capture groups it far exceeds the size limit.
+    pub(crate) fn without_cache(self) -> Self {
+        // A clone shares the compiled states, but not the cache.
+        Self { regex: self.regex.clone(), size: self.size }
     }
 
     /// Upper bound on the steps of matching a name. In the worst case each state takes a step for each character.

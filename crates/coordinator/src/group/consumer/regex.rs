@@ -21,8 +21,6 @@ const MIN_INTERVAL_MS: i64 = 10_000;
 const TURN_STEPS: usize = 1 << 19;
 /// The steps that compiling counts as, for each byte of an expression and for each of its states.
 const COMPILE_STEPS: usize = 32;
-/// The pause between turns, ms. Without one the next turn would be due together with this one.
-const PAUSE_MS: i64 = 1;
 
 /// Validates an expression.
 ///
@@ -45,8 +43,8 @@ pub(super) struct Resolution {
     changed: Option<BTreeSet<Arc<str>>>,
     /// The matching topics of each expression that was begun.
     found: BTreeMap<String, BTreeSet<String>>,
-    /// The last name that the last expression of `found` has examined, unless it has examined all.
-    last_name: Option<Arc<str>>,
+    /// The last expression of `found` and the last name that it has examined, unless it has examined all.
+    unfinished: Option<(Expression, Arc<str>)>,
 }
 
 impl Resolution {
@@ -54,10 +52,16 @@ impl Resolution {
     fn advance(&mut self, subscriptions: &Subscriptions, metadata: &dyn Metadata) -> bool {
         let mut steps = TURN_STEPS;
         while steps > 0 {
-            if self.last_name.is_none() {
+            if self.unfinished.is_none() {
                 let last = self.found.last_key_value().map_or("", |(expression, _)| expression);
                 let Some(next) = subscriptions.expressions_after(last).next() else { return true };
                 self.found.insert(next.clone(), BTreeSet::new());
+
+                // Expressions are validated on arrival, but one stored by another release may not compile. It matches
+                // nothing.
+                let Ok(expression) = Expression::new(next) else { continue };
+                steps = steps.saturating_sub(COMPILE_STEPS * (next.len() + expression.steps("")));
+                self.unfinished = Some((expression, Arc::default()));
             }
 
             let has_matched = self.match_names(&mut steps, metadata);
@@ -65,7 +69,7 @@ impl Resolution {
                 // The stored topics may be outdated, so start again with all names.
                 self.changed = None;
                 self.found.clear();
-                self.last_name = None;
+                self.unfinished = None;
             }
         }
         false
@@ -73,12 +77,8 @@ impl Resolution {
 
     /// Continues with the last expression of `found` until the names or the steps run out. Returns whether a name matched.
     fn match_names(&mut self, steps: &mut usize, metadata: &dyn Metadata) -> bool {
-        let (text, topics) = self.found.iter_mut().next_back().expect("the caller has begun an expression");
-        let after = self.last_name.take().unwrap_or_default();
-
-        // Expressions are validated on arrival, but one stored by another release may not compile. It matches nothing.
-        let Ok(expression) = Expression::new(text) else { return false };
-        *steps = steps.saturating_sub(COMPILE_STEPS * (text.len() + expression.steps("")));
+        let (expression, after) = self.unfinished.take().expect("the caller has begun an expression");
+        let topics = self.found.values_mut().next_back().expect("a begun expression has an entry");
 
         let names = match &self.changed {
             Some(changed) => Box::new(changed.range::<str, _>((Bound::Excluded(&*after), Bound::Unbounded)).cloned()),
@@ -95,7 +95,7 @@ impl Resolution {
 
             *steps = steps.saturating_sub(expression.steps(&name));
             if *steps == 0 {
-                self.last_name = Some(name);
+                self.unfinished = Some((expression.without_cache(), name));
                 break;
             }
         }
@@ -193,7 +193,7 @@ impl Groups {
         let changed = group.changed_topics(metadata, now_ms);
         let version = metadata.version();
         group.resolution =
-            Some(Box::new(Resolution { caller, version, changed, found: BTreeMap::new(), last_name: None }));
+            Some(Box::new(Resolution { caller, version, changed, found: BTreeMap::new(), unfinished: None }));
         self.continue_resolution(id, cx);
     }
 
@@ -205,7 +205,7 @@ impl Groups {
 
         if !resolution.advance(&group.subscriptions, metadata) {
             group.resolution = Some(resolution);
-            cx.set_timer(Timer::Resolution(Arc::clone(id)), PAUSE_MS);
+            cx.set_timer(Timer::Resolution(Arc::clone(id)), 0);
         } else if resolution.changed.is_some() {
             group.subscriptions.confirm_resolved(resolution.version);
         } else {

@@ -124,7 +124,7 @@ impl<'s> Step<'s> {
             self.writer.remove_regex(&before.regex);
         }
 
-        // An unresolved expression bumps the group epoch only later, if `Groups::resolve` finds topics for it.
+        // An unresolved expression bumps the group epoch only later, if its resolution finds topics for it.
         let is_resolved = subscriptions.resolved().contains_key(&after.regex) || after.regex.is_empty();
         let names_changed = before.names != after.names;
         let subscription_changed = names_changed || (expression_changed && is_resolved);

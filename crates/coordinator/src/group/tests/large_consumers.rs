@@ -287,13 +287,29 @@ fn an_event_matches_the_fewer_names_the_larger_the_expression_is() {
         let mut turns = 0;
         while beat(&mut harness, &mut member) == 0 {
             assert!(take(&topics.listed) <= max_names, "{regex}");
-            harness.advance(1);
+            harness.fire();
+            harness.drive();
             assert!(take(&topics.listed) <= max_names, "{regex}");
             turns += 1;
             assert!(turns < 100, "{regex}");
         }
         assert_eq!(beat(&mut harness, &mut member), 10);
     }
+}
+
+#[test]
+fn only_the_first_turn_compiles_an_expression_and_the_others_follow_without_a_pause() {
+    let (mut harness, topics) = with_topics(500, 1);
+    let mut member = member(0, &[], "(?:.?){500}t0049.");
+    harness.advance(0);
+    beat(&mut harness, &mut member);
+    let first = take(&topics.listed);
+
+    assert!(harness.fire(), "the second turn is not due");
+    assert!(take(&topics.listed) > first, "compiling has used up steps again");
+
+    harness.advance(0);
+    assert!(kinds(&harness).concat().contains(&16), "the result was not stored");
 }
 
 #[test]
