@@ -1,7 +1,7 @@
 //! Listings and scrapes of all engines. They take one page at a time, so that other requests get in between.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use milena_coordinator::Page;
@@ -9,6 +9,9 @@ use milena_protocol::ErrorCode;
 
 use super::shard::Shard;
 use super::{Coordinator, CoordinatorEngine};
+
+/// How long a scrape waits at least for an engine that has just shown it a page.
+const PAGE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl<E: CoordinatorEngine> Coordinator<E> {
     /// Returns the entries of each hosted engine. `request` asks for the page that starts at a key, and `page` takes it
@@ -34,24 +37,29 @@ impl<E: CoordinatorEngine> Coordinator<E> {
         page: impl Fn(&E, &K) -> Page<T, K>,
         mut visit: impl FnMut(T),
     ) -> [(&'static str, usize); 3] {
-        let mut states = Vec::new();
-        for shard in self.hosted() {
-            let mut from = K::default();
-            loop {
-                let mut read = Page::whole([]);
-                let state = shard.inspect(deadline, &mut |engine| read = page(engine, &from));
-                for entry in read.entries {
-                    visit(entry);
-                }
-
-                let Some(next) = read.next else {
-                    states.push(state);
-                    break;
-                };
-                from = next;
-            }
-        }
+        let states = Vec::from_iter(self.hosted().iter().map(|it| inspect_shard(it, deadline, &page, &mut visit)));
         ["active", "failed", "loading"].map(|name| (name, states.iter().filter(|state| **state == name).count()))
+    }
+}
+
+/// Returns the name of the shard's state. The deadline is meant for a hung write, so each page that is read extends it.
+pub(super) fn inspect_shard<E: CoordinatorEngine, T, K: Default>(
+    shard: &Shard<E>,
+    mut deadline: Instant,
+    page: impl Fn(&E, &K) -> Page<T, K>,
+    mut visit: impl FnMut(T),
+) -> &'static str {
+    let mut from = K::default();
+    loop {
+        let mut read = Page::whole([]);
+        let state = shard.inspect(deadline, &mut |engine| read = page(engine, &from));
+        for entry in read.entries {
+            visit(entry);
+        }
+
+        let Some(next) = read.next else { return state };
+        from = next;
+        deadline = deadline.max(tokio::time::Instant::now().into_std() + PAGE_TIMEOUT);
     }
 }
 

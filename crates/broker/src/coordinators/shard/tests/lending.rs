@@ -1,11 +1,13 @@
 //! What happens while another thread has the engine. The test itself is that thread.
 
+use milena_coordinator::Page;
 use milena_coordinator::transaction::Producer;
 use milena_log::{TxnMarker, VerificationStart};
 use milena_records::EndTransaction;
 
 use super::super::active::{Active, Unanswered};
 use super::*;
+use crate::coordinators::listing::inspect_shard;
 
 impl World<Groups> {
     fn borrow(&self) -> Box<Active<Groups>> {
@@ -109,4 +111,24 @@ fn a_scrape_reads_the_engine_without_the_lock() {
     let mut queued = None;
     world.shard.inspect(deadline, &mut |_| queued = Some(world.shard.request(fetch_request())));
     assert!(matches!(get(queued.unwrap()), Ok(Reply::Fetch(_))));
+}
+
+#[test]
+fn a_scrape_reads_all_pages_of_a_busy_engine_after_its_deadline() {
+    let world = World::new(&[]);
+    world.await_pool();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    let _entered = runtime.enter();
+    let deadline = tokio::time::Instant::now().into_std();
+    // The waits are in real time. With the clock so far ahead, no page's own wait ends on a slow machine.
+    runtime.block_on(tokio::time::advance(Duration::from_secs(3600)));
+
+    // Each page leaves a queued request, for which the next one must wait.
+    let page = |_: &Groups, number: &usize| {
+        world.shard.request(fetch_request());
+        Page { entries: vec![*number], next: (*number < 99).then_some(number + 1) }
+    };
+    let mut pages = 0;
+    inspect_shard(&world.shard, deadline, page, |_| pages += 1);
+    assert_eq!(pages, 100);
 }
