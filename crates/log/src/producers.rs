@@ -210,7 +210,7 @@ pub(crate) struct Producers {
 impl Producers {
     /// Prefetches the first producer, often the only one, into the CPU caches.
     pub(crate) fn prefetch(&self) {
-        black_box(self.all.0.first().map(|(id, producer)| (*id, *producer)));
+        black_box(self.all.iter().next().copied());
     }
 
     /// Resets the pending state before an append validates its batches.
@@ -308,7 +308,7 @@ impl Producers {
 
     /// Applies a batch that is in the log. Returns the transaction index entry if it aborts a transaction.
     pub(crate) fn apply(&mut self, batch: &ProducerBatch) -> Option<AbortedTxn> {
-        let producer = match self.all.0.get_mut(&batch.producer_id) {
+        let producer = match self.all.get_mut(batch.producer_id) {
             Some(producer) => producer,
             None => self.add(batch.producer_id),
         };
@@ -340,13 +340,13 @@ impl Producers {
 
     #[cold]
     fn add(&mut self, id: i64) -> &mut Producer {
-        self.all.0.insert_mut(id, Producer::new());
-        self.all.0.get_mut(&id).expect("it was just inserted")
+        self.all.insert(id, Producer::new());
+        self.all.get_mut(id).expect("it was just inserted")
     }
 
     /// The last id of the page that begins at `first`. A page has at most [`PAGE`] producers, and as many verifications.
     pub(crate) fn page_end(&self, first: i64) -> i64 {
-        let next_producer = self.all.range(first..).nth(PAGE).map(|(id, _)| id);
+        let next_producer = self.all.range(first..=i64::MAX).nth(PAGE).map(|(id, _)| id);
         let next_verification = self.verifications.ids_from(first).nth(PAGE);
         next_producer.into_iter().chain(next_verification).min().map_or(i64::MAX, |next| next - 1)
     }
@@ -355,10 +355,8 @@ impl Producers {
     pub(crate) fn expire(&mut self, ids: RangeInclusive<i64>, now_ms: i64, expiration_ms: i64) {
         let is_expired = |since_ms: i64| now_ms.saturating_sub(since_ms) >= expiration_ms;
 
-        let expired = Vec::from_iter(self.idle(ids.clone()).filter(|(_, since_ms)| is_expired(*since_ms)));
-        for (id, _) in expired {
-            self.all.0.remove_mut(&id);
-        }
+        let expired = Vec::from_iter(self.idle(ids.clone()).filter_map(|(id, ms)| is_expired(ms).then_some(id)));
+        self.all.remove(&expired);
         self.verifications.expire(ids, is_expired);
     }
 
@@ -392,7 +390,7 @@ impl Producers {
         self.all.len()
     }
 
-    /// Captures the state for a resume point, without visiting the producers.
+    /// Captures the state for a resume point, without visiting each producer.
     pub(crate) fn capture(&self) -> CapturedProducers {
         let mut ended = Writer::default();
         self.transactions.encode_ended(&mut ended);
@@ -413,7 +411,7 @@ impl Producers {
         if let Some(first_offset) = producer.open_transaction() {
             self.transactions.begin(first_offset);
         }
-        self.all.0.insert_mut(id, producer);
+        self.all.insert(id, producer);
     }
 
     /// Ordered by producer id.
