@@ -337,8 +337,8 @@ fn a_resolution_follows_the_changes_between_its_turns() {
 /// The metadata hash in the last record of the group epoch.
 fn stored_hash(harness: &Group) -> Option<i64> {
     let batches = harness.log.batches.iter().map(|batch| Batch::parse(batch).unwrap());
-    let records = batches.flat_map(|batch| Vec::from_iter(batch.plain_records().unwrap().map(Result::unwrap)));
-    let last = records.filter(|record| record.key.unwrap().starts_with(&[0, 3])).last()?;
+    let mut records = batches.flat_map(|batch| Vec::from_iter(batch.plain_records().unwrap().map(Result::unwrap)));
+    let last = records.rfind(|record| record.key.unwrap().starts_with(&[0, 3]))?;
     Some(decode::<ConsumerGroupMetadataValue>(&last.value?[2..], 0).unwrap().metadata_hash)
 }
 
