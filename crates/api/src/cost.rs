@@ -43,6 +43,12 @@ impl Call<'_> {
     pub fn size_in_items(&self) -> usize {
         self.body.len() / BYTES_PER_ITEM
     }
+
+    /// The same for a request whose entries are bare partition indexes.
+    #[inline]
+    pub fn size_in_indexes(&self) -> usize {
+        self.body.len() / size_of::<i32>()
+    }
 }
 
 /// Where costly requests run. Each kind has its own threads, so that it never queues behind another.

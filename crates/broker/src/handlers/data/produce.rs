@@ -147,7 +147,7 @@ fn serve(
         last.throttle_ms = throttle_ms;
     }
 
-    replies.charge(plan.parts.len() / cost::ENTRIES_PER_ITEM);
+    replies.charge(plan.parts.len());
 
     // A step that has to wait hands the plan to `wait`, which also runs the remaining steps.
     if !failover::admits(&plan, state) {

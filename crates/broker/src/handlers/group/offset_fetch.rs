@@ -42,7 +42,7 @@ const FIRST_TOPIC_ID_VERSION: i16 = 10;
 /// A request for all offsets of a group is a listing. Consumers name their partitions.
 fn cost(call: &Call<'_>, _: &State) -> usize {
     let lists = |request| in_groups(request, call.header.version).iter().any(|group| group.topics.is_none());
-    match call.size_in_items() {
+    match call.size_in_indexes() {
         ..=MAX_INLINE_ITEMS if call.request().is_ok_and(lists) => usize::MAX,
         items => items,
     }

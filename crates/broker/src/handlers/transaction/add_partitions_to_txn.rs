@@ -21,15 +21,20 @@ use crate::coordinators::{CoordinatorResponse, partition_errors};
 use crate::guarded::{GuardedCoordinators, GuardedImage, GuardedMetadata};
 use milena_api::ListenerKind;
 use milena_api::frame;
-use milena_api::{Api, Cost, Handler, HandlerFuture};
+use milena_api::{Api, Cost, Handler, HandlerFuture, Pool};
 use milena_api::{OwnedRequest, YieldBudget};
 use milena_metadata::is_internal;
 
 type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Adds partitions to a transaction, or verifies that they are part of it.
-pub(in crate::handlers) const API: Api<State> =
-    Api::per_resource(ApiKey::ADD_PARTITIONS_TO_TXN, 0..=5, ListenerKind::Broker, Cost::Size, Handler::Later(handle));
+pub(in crate::handlers) const API: Api<State> = Api::per_resource(
+    ApiKey::ADD_PARTITIONS_TO_TXN,
+    0..=5,
+    ListenerKind::Broker,
+    Cost::Counted(Pool::Request, |call, _| call.size_in_indexes()),
+    Handler::Later(handle),
+);
 
 /// First version that brokers use. Clients use the earlier ones.
 const FIRST_BROKER_VERSION: i16 = 4;

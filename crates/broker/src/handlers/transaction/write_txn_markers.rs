@@ -18,7 +18,7 @@ use crate::coordinators::Coordinators;
 use crate::purgatory::await_commit;
 use milena_api::frame;
 use milena_api::{Access, ListenerKind};
-use milena_api::{Api, Cost, Handler, HandlerFuture};
+use milena_api::{Api, Cost, Handler, HandlerFuture, Pool};
 use milena_api::{OwnedRequest, YieldBudget};
 use milena_replica::partition::{CommitTicket, Partition};
 use milena_replica::replicas::Replicas;
@@ -37,7 +37,7 @@ pub(in crate::handlers) const API: Api<State> = Api::new(
     1..=2,
     ListenerKind::Broker,
     Access::ClusterActionOrAlter,
-    Cost::Size,
+    Cost::Counted(Pool::Request, |call, _| call.size_in_indexes()),
     Handler::Later(handle),
 );
 

@@ -271,7 +271,7 @@ fn wide_and_large_requests_run_in_their_own_pools() {
         let waiting = [
             ("admin", cluster.get_stuck(node, async move |link| _ = call!(link, repeated, 12).brokers.len())),
             ("fetch", cluster.get_stuck(node, async move |link| _ = link.fetch("wide", 0, (session, 1)).await)),
-            ("worker", cluster.get_stuck(node, async |link| _ = link.produce("wide", WIDE, 1).await)),
+            ("worker", cluster.get_stuck(node, async |link| _ = link.produce("wide", 300, 1).await)),
             ("request", cluster.get_stuck(node, async |link| _ = link.produce("large", 1, 3 << 20).await)),
         ];
         for (pool, host) in waiting {

@@ -13,22 +13,20 @@ use crate::handlers::scan::{array_len, has_tags};
 /// The bytes of records that count as an item. The largest request of a producer with default settings, 1 MiB, costs half
 /// the limit.
 pub(super) const BYTES_PER_ITEM: usize = 2048;
-/// The topics and partitions that count as an item.
-pub(super) const ENTRIES_PER_ITEM: usize = 4;
 /// The items of a write to a log.
 pub(super) const WRITE_ITEMS: usize = 4;
 
-/// The items of a request's bytes, or of its topics and partitions if those are more.
+/// The items of a request's bytes, or one for each topic and partition if those are more.
 pub(super) fn of_request(call: &Call<'_>, _: &Arc<ProduceState>) -> usize {
     // The handler decodes a malformed request up to the same error.
     let mut entries = 0;
     let _ = count_entries(call.body, call.header.version, &mut entries);
-    (call.body.len() / BYTES_PER_ITEM).max(entries / ENTRIES_PER_ITEM)
+    (call.body.len() / BYTES_PER_ITEM).max(entries)
 }
 
 /// Counts the topics and partitions, until they are too many for a reactor.
 fn count_entries(body: &[u8], version: i16, entries: &mut usize) -> Result<(), DecodeError> {
-    const TOO_MANY: usize = (MAX_INLINE_ITEMS + 1) * ENTRIES_PER_ITEM;
+    const TOO_MANY: usize = MAX_INLINE_ITEMS + 1;
 
     let is_flexible = version >= ProduceRequest::FLEXIBLE_FROM;
     let mut reader = Reader::new(body);
@@ -91,7 +89,7 @@ mod tests {
     #[test]
     fn the_entries_of_each_version_are_counted_up_to_the_limit() {
         for version in 3..=ProduceRequest::MAX_VERSION {
-            assert_eq!([counted(3, 5, version), counted(10_000, 0, version)], [18, 4100], "version {version}");
+            assert_eq!([counted(3, 5, version), counted(10_000, 0, version)], [18, 1025], "version {version}");
         }
     }
 }

@@ -21,6 +21,10 @@ const MAX_REJECTED_RECORDS: usize = 10_000;
 const MAX_RATIO: usize = 32;
 /// Maximum bytes that a reactor decompresses for requests processed together, while its other connections wait.
 const MAX_INLINE_DECOMPRESSED_BYTES: u64 = 4 << 20;
+/// The same for one batch. A worker begins a larger one again, so this also limits the work that is wasted.
+const MAX_INLINE_BATCH_BYTES: u64 = 1 << 20;
+/// Both limits are divided by this for gzip, which takes that much longer than the other codecs.
+const GZIP_SLOWDOWN: u64 = 4;
 /// The timestamp of a record that has none.
 const NO_TIMESTAMP: i64 = -1;
 
@@ -88,14 +92,17 @@ impl Validator {
 
     /// Decompression limit for the next batch. On a worker, the first batch gets the topic's full limit. Other batches
     /// share the remaining budget.
-    fn limit(&self, rules: &RecordRules) -> usize {
-        let limit_bytes = rules.max_decompressed_bytes();
-        match self.produced() {
-            0 if self.budget == ValidationBudget::Long => limit_bytes,
-            produced => {
-                limit_bytes.min(usize::try_from(self.max_bytes.saturating_sub(produced)).unwrap_or(limit_bytes))
+    fn limit(&self, batch: &Batch<'_>, rules: &RecordRules) -> usize {
+        let topic_limit = rules.max_decompressed_bytes();
+        let left = match (self.budget, self.produced()) {
+            (ValidationBudget::Long, 0) => return topic_limit,
+            (ValidationBudget::Long, produced) => self.max_bytes.saturating_sub(produced),
+            (ValidationBudget::Short, produced) => {
+                let slowdown = if batch.compression() == Some(Compression::Gzip) { GZIP_SLOWDOWN } else { 1 };
+                (self.max_bytes / slowdown).saturating_sub(produced).min(MAX_INLINE_BATCH_BYTES / slowdown)
             }
-        }
+        };
+        topic_limit.min(usize::try_from(left).unwrap_or(topic_limit))
     }
 
     /// Runs `work` with this thread's validator.
@@ -230,7 +237,7 @@ fn check(
     validator: &mut Validator,
     registry: &mut RegistryView<'_>,
 ) -> Result<i64, Rejection> {
-    let limit = validator.limit(rules);
+    let limit = validator.limit(batch, rules);
     let decompressor = &mut validator.decompressor;
     decompressor.set_limit(limit);
     decompressor.set_max_record_size(rules.max_record_bytes);
