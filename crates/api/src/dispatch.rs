@@ -193,6 +193,7 @@ impl Dispatch {
         frames: &mut Frames<'_>,
         session: &Arc<Session>,
         metrics: &ReactorMetrics,
+        id: &mut ClientId,
         replies: &mut Replies<'_>,
     ) -> Result<(), RequestError> {
         if HAS_QUOTAS && let Some(deadline) = session.throttle.muted_until() {
@@ -200,6 +201,7 @@ impl Dispatch {
             return Ok(());
         }
         let Some(frame) = frames.take() else { return Ok(()) };
+        id.note_request(frame, replies);
         let admitted = key_and_version(frame).map(|(key, version)| self.admit(key, version, session));
         if let Some(Ok(api)) = admitted
             && api.is_batched
@@ -446,11 +448,9 @@ impl Service for Dispatch {
             self.count(&session.peer, sasl.outcome(had_principal));
             served
         } else if self.policies.quotas.is_any_set() {
-            id.note_request(frames, replies);
-            self.serve_next::<true>(frames, session, metrics, replies)
+            self.serve_next::<true>(frames, session, metrics, id, replies)
         } else {
-            id.note_request(frames, replies);
-            self.serve_next::<false>(frames, session, metrics, replies)
+            self.serve_next::<false>(frames, session, metrics, id, replies)
         };
         if let Err(error) = served {
             self.policies.requests.rejected.add(1);

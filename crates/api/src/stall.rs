@@ -1,6 +1,6 @@
 //! The warning for a connection that has stalled its reactor, and the names that it needs.
 
-use milena_net::{Frames, Replies, Stall};
+use milena_net::{Replies, Stall};
 use milena_protocol::ApiKey;
 
 use crate::header::{Header, key_and_version};
@@ -15,10 +15,9 @@ const MAX_CLIENT_ID_CHARS: usize = 200;
 pub(crate) struct ClientId(Option<Box<str>>);
 
 impl ClientId {
-    /// Notes the API and the client of the next frame, which must not be a SASL token: that could be a password.
+    /// Notes the API and the client of a frame, which must not be a SASL token: that could be a password.
     #[inline]
-    pub(crate) fn note_request(&mut self, frames: &Frames<'_>, replies: &mut Replies<'_>) {
-        let Some(frame) = frames.peek() else { return };
+    pub(crate) fn note_request(&mut self, frame: &[u8], replies: &mut Replies<'_>) {
         if let Some((key, _)) = key_and_version(frame) {
             replies.set_request_type(key.0 as u8);
         }

@@ -154,11 +154,8 @@ impl<E: CoordinatorEngine> Shard<E> {
     /// The lease returns once the partitions have their new roles, and does not wait for a lent engine. So it vouches only
     /// for a shard that is still current after it was checked.
     fn has_led_since(&self, offset: Offset) -> bool {
-        if self.high_watermark() > offset {
-            return true;
-        }
         let has_lease = !self.partition.has_followers() || self.shared.failover.has_lease(self.shared.env.monotonic());
-        has_lease && self.is_current()
+        (has_lease && self.is_current()) || self.high_watermark() > offset
     }
 
     #[cold]

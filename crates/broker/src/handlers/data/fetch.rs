@@ -134,8 +134,8 @@ fn cost(call: &Call<'_>, state: &Arc<FetchState>) -> usize {
 /// If the request is malformed or the response is too large to encode.
 fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let fetch = open(call, state)?;
-    if matches!(fetch.session, SessionUse::Incremental { .. }) {
-        // A small request reads all partitions of its session.
+    if fetch.follower.is_none() && matches!(fetch.session, SessionUse::Incremental { .. }) {
+        // A small request reads all partitions of its session. A follower sends one request at a time.
         replies.charge(fetch.partitions.lock().slots().len());
     }
     if fetch.has_invalid_isolation() {
