@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use milena_metadata::error_response;
 use milena_net::{
-    BoundServer, ConnectionEvent, Connections, Frames, NetError, Outgoing, Peer, Pipelining, Replies, Reply,
-    ReplyErrors, Server, Service, Stall,
+    BoundServer, ConnectionEvent, Connections, DetachedReplies, Frames, NetError, Outgoing, Peer, Pipelining, Replies,
+    Reply, ReplyErrors, Server, Service, Stall,
 };
 use milena_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
 use milena_protocol::{ApiKey, ErrorCode, reused};
@@ -330,7 +330,7 @@ impl Dispatch {
 
     /// Runs `serve` in a pool. The connection's later requests wait for its reply, so they cannot overtake it.
     fn move_to(&self, pool: Pool, session: &Arc<Session>, serve: MovedRequest, replies: &mut Replies<'_>) {
-        let (session, detached) = (Arc::clone(session), replies.detach());
+        let (session, detached) = (Arc::clone(session), DetachedReplies::new(replies));
         let (policies, on_disconnect) = (Arc::clone(&self.policies), Arc::clone(&self.on_disconnect));
 
         let reply = self.pools.get(pool).call(async move || {

@@ -11,7 +11,7 @@ mod transaction;
 use milena_api::{ApiSpec, Route};
 
 pub use admin::api_versions::{api_versions_response, check_api_versions};
-pub(crate) use services::{Checkpoints, ClientMetrics, DirectoryReaders, Readers, Schemas, Services, Workers};
+pub(crate) use services::{Checkpoints, ClientMetrics, Readers, Schemas, Services};
 
 /// The handlers that a controller listener has in common with a broker listener.
 pub mod shared {

@@ -18,6 +18,7 @@ mod monitor;
 mod publisher;
 mod purgatory;
 mod remote_batches;
+mod request_threads;
 mod schema_lookup;
 mod server;
 mod settings;

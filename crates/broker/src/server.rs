@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use milena_api::{Dispatch, ListenerKind, Policies, Pools};
+use milena_api::{Dispatch, ListenerKind, Policies};
 use milena_audit::{Actor, Via};
 use milena_config::BrokerConfig;
 use milena_log::LogError;
@@ -42,7 +42,7 @@ use crate::coordinators::Coordinators;
 use crate::failover::Failover;
 use crate::forwarder::Forwarder;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
-use crate::handlers::{self, Checkpoints, ClientMetrics, DirectoryReaders, Readers, Schemas, Services, Workers};
+use crate::handlers::{self, Checkpoints, ClientMetrics, Readers, Schemas, Services};
 use crate::isr_changes::IsrChanges;
 use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, Rollback, explain};
 use crate::listeners::Listeners;
@@ -50,6 +50,7 @@ use crate::log_progress::LogProgress;
 use crate::monitor::{BrokerMonitor, BrokerState};
 use crate::publisher::{Publisher, PublisherHandle, PublisherQueue, RecoveredLeaders};
 use crate::remote_batches::remote_batches;
+use crate::request_threads::RequestThreads;
 use crate::schema_lookup::SchemaLookup;
 use crate::share::{ShareContext, ShareSessions};
 use crate::withdrawal::Withdrawal;
@@ -144,9 +145,7 @@ struct Components {
     coordinators: Arc<Coordinators>,
     schemas: Schemas,
     readers: ThreadPool,
-    directory_readers: ThreadPool,
-    workers: Workers,
-    pools: Pools,
+    threads: RequestThreads,
     fetchers: Arc<Fetchers>,
     mirrors: Arc<Mirrors>,
     cleaner: Option<LogCleaner>,
@@ -258,12 +257,7 @@ impl Broker {
             coordinators,
             schemas: Schemas(setup.schemas),
             readers: env.pool("reader", 1),
-            directory_readers: env.pool("log-dirs", 2),
-            workers: Workers {
-                validators: env.pool("worker", bound.reactors()),
-                compressors: env.pool("compressor", bound.reactors()),
-            },
-            pools: Pools::new(&env),
+            threads: RequestThreads::new(&env, bound.reactors()),
             fetchers: fetchers(&storage, &replicas, &metadata, &channel),
             mirrors: Arc::default(),
             cleaner: None,
@@ -451,15 +445,11 @@ impl Components {
             relay: self.tiering.as_ref().map(|tiering| Arc::clone(&tiering.relay)),
             mirrors: Arc::clone(&self.mirrors),
             telemetry: ClientMetrics(Telemetry::new(&self.env, Arc::clone(&self.metadata))),
-            directory_readers: DirectoryReaders(self.directory_readers.clone()),
-            workers: self.workers.clone(),
+            directory_readers: self.threads.directory_readers.clone(),
+            workers: self.threads.workers.clone(),
             env: GuardedEnv::new(self.env.clone()),
         };
-        let unstable = config.unstable_api_versions_enable();
-        let fatal = self.env.fatal().clone();
-        let dispatch =
-            Dispatch::new(ListenerKind::Broker, routes, &services, policies, unstable, self.pools.clone(), fatal);
-        let dispatch = dispatch.on_disconnect(move |peer| services.share_sessions.disconnected(peer.id));
+        let dispatch = self.dispatch(routes, services, policies, config.unstable_api_versions_enable());
         self.env.metrics().register(Arc::clone(&self.coordinators));
         bound.report_load();
         let schemas = self.schemas_log();
@@ -469,6 +459,19 @@ impl Components {
         self.tiering.iter().for_each(Tiering::on_listening);
         self.monitor.set_state(BrokerState::Running);
         Ok((server, opened))
+    }
+
+    fn dispatch(
+        &self,
+        routes: Vec<milena_api::Route<Services>>,
+        services: Services,
+        policies: Arc<Policies>,
+        unstable: bool,
+    ) -> Dispatch {
+        let pools = self.threads.pools.clone();
+        let fatal = self.env.fatal().clone();
+        let dispatch = Dispatch::new(ListenerKind::Broker, routes, &services, policies, unstable, pools, fatal);
+        dispatch.on_disconnect(move |peer| services.share_sessions.disconnected(peer.id))
     }
 
     fn schemas_log(&self) -> SinglePartition {
@@ -531,15 +534,12 @@ impl Components {
         self.mirrors.stop().await;
         self.fetchers.stop().await;
         // No marker may follow the relay's last uploads.
-        self.pools.stop().await;
-        self.workers.validators.stop();
-        self.workers.compressors.stop();
+        self.threads.stop().await;
         self.coordinators.stop();
         if let Some(tiering) = self.tiering.take() {
             tiering.stop(self.coordinators.take_last_states()).await;
         }
         self.readers.stop();
-        self.directory_readers.stop();
         if let Some(cleaner) = self.cleaner.take() {
             cleaner.stop().await;
         }

@@ -15,7 +15,7 @@ const NO_LIMITS: ReplyLimits = ReplyLimits { max_in_flight: usize::MAX, max_unse
 
 /// Stands in for a connection's [`Replies`] on another thread, for one frame.
 pub struct DetachedReplies {
-    pub(crate) memory: Arc<ReceiveMemory>,
+    memory: Arc<ReceiveMemory>,
 }
 
 /// A finished reply on its way back to the connection's thread.
@@ -26,6 +26,11 @@ pub struct DetachedReply {
 }
 
 impl DetachedReplies {
+    /// A stand-in for `replies`. Pass its result to [`Replies::later`].
+    pub fn new(replies: &Replies<'_>) -> Self {
+        Self { memory: Arc::clone(replies.memory()) }
+    }
+
     /// Lets `serve` reply to one frame, and waits until that reply is complete.
     pub async fn collect(self, serve: impl FnOnce(&mut Replies<'_>)) -> DetachedReply {
         let mut queue = ReplyQueue::new();

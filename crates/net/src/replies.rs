@@ -13,7 +13,7 @@ use crate::limits::{Claim, ReceiveMemory};
 use crate::outgoing::TooLong;
 use crate::queue::{ReplyLimits, ReplyQueue};
 use crate::state::ConnectionEntry;
-use crate::{DetachedReplies, Outgoing, Pipelining, Reply, ReplyTimer, later};
+use crate::{Outgoing, Pipelining, Reply, ReplyTimer, later};
 
 /// The cost at which a connection's turn ends, in items such as partitions. It is about a millisecond of work.
 pub const MAX_TURN_COST: usize = 1024;
@@ -66,9 +66,8 @@ impl<'a> Replies<'a> {
         Claim::new(self.memory, bytes as u64)
     }
 
-    /// A stand-in with which another thread can serve a frame. Pass its result to [`Self::later`].
-    pub fn detach(&self) -> DetachedReplies {
-        DetachedReplies { memory: Arc::clone(self.memory) }
+    pub(crate) fn memory(&self) -> &Arc<ReceiveMemory> {
+        self.memory
     }
 
     /// An immediate reply. `write` appends it to the connection's buffer, without a length prefix.

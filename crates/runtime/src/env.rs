@@ -244,7 +244,7 @@ impl Env {
 
     /// A pool of up to `max_threads` threads with this name, for async tasks that compute.
     pub fn task_pool(&self, name: &'static str, max_threads: usize) -> TaskPool {
-        TaskPool::new(name, max_threads, self.clone(), self.scheduler(name))
+        TaskPool::new(name, max_threads, self.fatal.clone(), self.scheduler(name))
     }
 
     fn scheduler(&self, pool: &'static str) -> Option<Scheduler> {

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::env::Env;
+use crate::fatal::FatalErrors;
 use crate::simulated_pools::Scheduler;
-use crate::task::Task;
+use crate::task::{Shutdown, Task};
 
 /// Creates a task on the thread that runs it.
 type Start = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
@@ -23,7 +23,7 @@ pub struct TaskPool(Arc<Shared>);
 struct Shared {
     name: &'static str,
     max_threads: usize,
-    env: Env,
+    fatal: FatalErrors,
     /// `None` once the pool has stopped.
     threads: Mutex<Option<Vec<PoolThread>>>,
     /// `Some` in the simulator, which has no threads.
@@ -62,8 +62,13 @@ impl Drop for Counted {
 }
 
 impl TaskPool {
-    pub(crate) fn new(name: &'static str, max_threads: usize, env: Env, simulated: Option<Scheduler>) -> Self {
-        Self(Arc::new(Shared { name, max_threads, env, threads: Mutex::new(Some(Vec::new())), simulated }))
+    pub(crate) fn new(
+        name: &'static str,
+        max_threads: usize,
+        fatal: FatalErrors,
+        simulated: Option<Scheduler>,
+    ) -> Self {
+        Self(Arc::new(Shared { name, max_threads, fatal, threads: Mutex::new(Some(Vec::new())), simulated }))
     }
 
     /// Runs the future of `start` on the least busy thread. The result is `None` if it panics or the pool stops.
@@ -117,11 +122,14 @@ impl TaskPool {
 
     fn start_thread(&self) -> std::io::Result<PoolThread> {
         let (starts, mut queued) = mpsc::unbounded_channel::<(Start, Counted, Counted)>();
-        let task = self.0.env.spawn(self.0.name, |shutdown| async move {
+        let serve = |shutdown: Shutdown| async move {
             while let Some(Some((start, unstarted, unfinished))) = shutdown.unless_requested(queued.recv()).await {
                 tokio::task::spawn_local(run(start, unstarted, unfinished));
             }
-        })?;
+        };
+
+        let Shared { name, fatal, .. } = &*self.0;
+        let task = Task::thread(name, false, fatal.guard(*name), Box::new(|shutdown| Box::pin(serve(shutdown))))?;
         Ok(PoolThread { starts, busy: Arc::default(), tasks: Arc::default(), task })
     }
 
@@ -151,7 +159,7 @@ mod tests {
     use std::sync::mpsc::sync_channel;
 
     use super::*;
-    use crate::block_on;
+    use crate::{Env, block_on};
 
     fn pool(max_threads: usize) -> TaskPool {
         milena_testkit::wait::arm_watchdog();

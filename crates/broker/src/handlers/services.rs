@@ -21,6 +21,7 @@ use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedRe
 use crate::isr_changes::IsrChanges;
 use crate::log_progress::LogProgress;
 use crate::publisher::PublisherHandle;
+use crate::request_threads::{DirectoryReaders, Workers};
 use crate::schema_lookup::SchemaLookup;
 use crate::share::ShareSessions;
 
@@ -29,20 +30,6 @@ use crate::share::ShareSessions;
 pub(crate) struct Readers(pub ThreadPool);
 
 impl Guarded for Readers {}
-
-/// Threads for DescribeLogDirs, which may wait for a disk. It must delay neither fetches nor other listings.
-#[derive(Clone)]
-pub(crate) struct DirectoryReaders(pub ThreadPool);
-
-/// Threads that continue the appends of Produce requests.
-#[derive(Clone)]
-pub(crate) struct Workers {
-    /// For batches that decompress to a large size or need a schema, and for requests with many partitions.
-    pub validators: ThreadPool,
-    /// For topics that set a codec, because compressing can take a thousand times longer than validating.
-    pub compressors: ThreadPool,
-}
-
 impl Guarded for Workers {}
 
 /// Reads tiered storage, if the broker has it. It needs a `Partition`, which only a guard gives out.

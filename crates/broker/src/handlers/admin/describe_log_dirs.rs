@@ -31,7 +31,8 @@ use milena_replica::partition::Partition;
 use milena_replica::replicas::Topics;
 use rustc_hash::FxHashSet;
 
-use crate::handlers::services::{DirectoryReaders, Reporters};
+use crate::handlers::services::Reporters;
+use crate::request_threads::DirectoryReaders;
 
 type State = (DirectoryReaders, Reporters);
 
