@@ -16,6 +16,11 @@ use super::source::Source;
 /// The code that matches every resource type, pattern type, operation or permission.
 const ANY: i8 = 1;
 const CLUSTER: i8 = 4;
+const ALLOW: i8 = 3;
+/// The controller's limit on a mirror's ACLs.
+const MAX_ACLS: usize = 200_000;
+/// Limit on the ALLOWs that one request adds.
+const ALLOWS_PER_STEP: usize = 20_000;
 /// The first version of DescribeLogDirs with tagged fields.
 const FIRST_REPORT_VERSION: i16 = 2;
 
@@ -72,14 +77,56 @@ impl Copier {
                     );
                 }
             }
-            let change =
-                MirrorChange { name: mirror.name.clone().into(), acls: Some(current.0.clone()), ..Default::default() };
-            match host.change(change).await {
-                Ok(()) => self.sent = Some((current.0, host.metadata.image().acls().clone())),
-                Err(error) => notices.add(Kind::AclsFailed, "", format_args!("this cluster rejects the ACLs: {error}")),
+            for acls in steps(&current.0, &current.1) {
+                let change = MirrorChange { name: mirror.name.clone().into(), acls: Some(acls), ..Default::default() };
+                if let Err(error) = host.change(change).await {
+                    return notices.add(Kind::AclsFailed, "", format_args!("this cluster rejects the ACLs: {error}"));
+                }
             }
+            self.sent = Some((current.0, host.metadata.image().acls().clone()));
         }
     }
+}
+
+/// The lists that take this cluster from its `local` ACLs to the source's. The controller applies a list in one step of
+/// the quorum's thread, so each adds a limited number of ALLOWs. The first has all DENYs, so none allows too much.
+fn steps(source: &[CopiedAcl<'static>], local: &Acls) -> impl Iterator<Item = Vec<CopiedAcl<'static>>> + use<> {
+    let existing = local
+        .iter()
+        .map(|(_, it)| {
+            (
+                it.resource_type,
+                &*it.resource_name,
+                it.pattern_type,
+                &*it.principal,
+                &*it.host,
+                it.operation,
+                it.permission_type,
+            )
+        })
+        .collect_set();
+    let is_new_allow = |it: &CopiedAcl<'_>| {
+        let acl = (
+            it.resource_type,
+            &*it.resource_name,
+            it.pattern_type,
+            &*it.principal,
+            &*it.host,
+            it.operation,
+            it.permission_type,
+        );
+        it.permission_type == ALLOW && !existing.contains(&acl)
+    };
+    let (new, mut all): (Vec<_>, Vec<_>) = source.iter().cloned().partition(is_new_allow);
+
+    // A list that the controller rejects must not be copied in part.
+    let step = if source.len() > MAX_ACLS { new.len().max(1) } else { ALLOWS_PER_STEP };
+    let count = new.len().div_ceil(step).max(1);
+    let mut new = new.into_iter();
+    (0..count).map(move |_| {
+        all.extend(new.by_ref().take(step));
+        all.clone()
+    })
 }
 
 /// The keys of the source's own mirrors. Only Milena has any.
@@ -137,6 +184,18 @@ mod tests {
             let settings = keys.into_iter().zip(values.map(String::from)).collect();
             assert_eq!(copies_acls_of(&settings, "here"), expected, "{values:?}");
         }
+    }
+
+    #[test]
+    fn many_new_allows_are_added_in_steps_and_the_first_has_every_deny() {
+        let shapes = |allows: usize| {
+            let mut source = vec![CopiedAcl { permission_type: ALLOW, ..Default::default() }; allows];
+            source.push(CopiedAcl { permission_type: 2, ..Default::default() });
+            Vec::from_iter(steps(&source, &Acls::default()).map(|acls| (acls.len(), acls[0].permission_type)))
+        };
+        assert_eq!(shapes(0), [(1, 2)]);
+        assert_eq!(shapes(2 * ALLOWS_PER_STEP + 5), [(20_001, 2), (40_001, 2), (40_006, 2)]);
+        assert_eq!(shapes(MAX_ACLS), [(MAX_ACLS + 1, 2)]);
     }
 
     #[test]
