@@ -81,7 +81,7 @@ fn check_reactors(small: &Outcome, large: &Outcome) -> Option<String> {
             + (traffic.request_bytes + traffic.response_bytes) * INSTRUCTIONS_PER_BYTE
     };
     let small_limit = MAX_INLINE_INSTRUCTIONS + of_traffic(small);
-    let large_limit = MAX_REACTOR_INSTRUCTIONS + of_traffic(large);
+    let large_limit = MAX_REACTOR_INSTRUCTIONS + large.attempt + of_traffic(large);
 
     let (from, to) = (small.of(REACTORS), large.of(REACTORS));
     if from <= small_limit && to <= large_limit {
@@ -134,6 +134,7 @@ mod tests {
             case: "case".to_owned(),
             grows: Grows::Response,
             noise: 0,
+            attempt: 0,
             duration: Duration::ZERO,
             traffic: Traffic { requests: 1, request_bytes: 100, response_bytes },
             instructions: millions.iter().map(|(thread, count)| ((*thread).to_owned(), count * 1_000_000)).collect(),

@@ -35,7 +35,7 @@ fn limit(turn: &str) -> u64 {
         "a replica fetch of small records, on the follower" => 11_500,
         "a replica fetch of 100 kB, on the follower" => 52_000,
         "Heartbeat" => 9_100,
-        "ConsumerGroupHeartbeat" => 35_500,
+        "ConsumerGroupHeartbeat" => 18_500,
         "OffsetCommit for 10 partitions" => 49_000,
         "a transaction of one Produce request and EndTxn" => 72_000,
         "ShareFetch of 10 records" => 56_000,

@@ -15,6 +15,7 @@
 //! | `of` | tells the cases of one API apart |
 //! | `grows` | `request`, or `state` if both messages are small. By default the response must grow |
 //! | `noise` | the millions of instructions per second that a costly periodic task adds to the case |
+//! | `attempt` | the millions of instructions that a reactor spends before it can know that the request is costly |
 //! | `on` | `broker` or `controller`, for only that listener |
 //! | `version`, `client` | the version and the client id in the header |
 //! | `user` | logs in as this user instead of `admin`, or not at all as `nobody` |
@@ -37,8 +38,8 @@ use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::{cache, wire};
 use serde_json::{Deserializer, Map, Value};
 
-const OPTIONS: [&str; 12] =
-    ["of", "grows", "noise", "on", "version", "client", "user", "error", "keep", "times", "waits", "until"];
+const OPTIONS: [&str; 13] =
+    ["of", "grows", "noise", "attempt", "on", "version", "client", "user", "error", "keep", "times", "waits", "until"];
 
 /// The part of a case that is larger in a larger world.
 #[derive(Clone, Copy)]

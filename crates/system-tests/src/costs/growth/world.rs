@@ -26,6 +26,8 @@ pub(super) struct Outcome {
     pub(super) grows: Grows,
     /// The instructions per second that the case declares as noise.
     pub(super) noise: u64,
+    /// The instructions that the case declares for a reactor's attempt.
+    pub(super) attempt: u64,
     /// The time between the two counts.
     pub(super) duration: Duration,
     pub(super) traffic: Traffic,
@@ -201,7 +203,8 @@ impl World {
         }
         let noise = first.options["noise"].as_u64().unwrap_or(0) * 1_000_000;
         let traffic = std::mem::take(&mut self.node.traffic);
-        Ok(Outcome { case, grows: first.grows()?, noise, duration, traffic, instructions })
+        let attempt = first.options["attempt"].as_u64().unwrap_or(0) * 1_000_000;
+        Ok(Outcome { case, grows: first.grows()?, noise, attempt, duration, traffic, instructions })
     }
 
     fn count(&self) -> Result<Counts> {
