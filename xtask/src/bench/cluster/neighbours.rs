@@ -32,6 +32,8 @@ const QUIET_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A run's variant is a value of `--cpus`, or this. The bystander can cost the nodes more than a group that starts.
 const NO_BYSTANDER: &str = "idle, without the bystander";
+/// The least number of its rounds. Their CPU times differ by up to a third.
+const MIN_CPU_ROUNDS: u32 = 3;
 
 /// A neighbour of `kbench beside`.
 struct Neighbour {
@@ -173,7 +175,8 @@ impl Shared<'_> {
     /// Adds a neighbour's rounds to `runs`, and returns the number that failed.
     fn rounds(&self, neighbour: &Neighbour, variant: &str, runs: &mut Vec<Value>) -> usize {
         let mut failures = 0;
-        for round in 1..=self.bench.args.rounds {
+        let min_rounds = if variant == NO_BYSTANDER { MIN_CPU_ROUNDS } else { 1 };
+        for round in 1..=self.bench.args.rounds.max(min_rounds) {
             match self.measure(neighbour, variant, round) {
                 Ok(run) => runs.push(run),
                 Err(error) => {
