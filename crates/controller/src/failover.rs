@@ -20,7 +20,9 @@
 //! 2. a *witness* has reported it as silent within the last second, and neither of the two is on the controller's
 //!    node ([`Failover::silent_brokers`]);
 //! 3. it is not one of two ISR members of a partition with `min.insync.replicas=1`, because the other would commit
-//!    alone. `fence_silent` in `engine.rs` checks that, and fences the broker.
+//!    alone;
+//! 4. no ISR falls below `min.insync.replicas` without it, or it leads a partition that becomes writable.
+//!    `fence_silent` in `engine/fencing.rs` checks these two, and fences the broker.
 //!
 //! A **slow** broker gives up its leaderships if, in addition:
 //!

@@ -79,7 +79,7 @@ impl Active {
         let silent = Vec::from_iter(self.reports.failover.silent_brokers(cluster));
         let &SilentBroker { broker, witness } =
             silent.iter().find(|it| self.reports.failover.may_fence(cluster, it.broker))?;
-        if leaves_single_copy(self.pending.view(&self.reports), broker.id) {
+        if is_needed(self.pending.view(&self.reports), broker.id, &silent) {
             self.reports.failover.on_needed(broker);
             return None;
         }
@@ -99,10 +99,24 @@ impl Active {
     }
 }
 
-/// Whether, without the broker, some partition would commit records that only one replica has.
-fn leaves_single_copy(view: View<'_>, id: BrokerId) -> bool {
-    view.partitions_in(PartitionSet::OnBroker(id)).any(|(topic, index, partition)| {
-        let is_one_of_two = partition.isr.len() == 2 && partition.isr.contains(&id);
-        is_one_of_two && PartitionChangeBuilder::new(view, topic, index, partition).min_isr() <= 1
-    })
+/// Whether the partitions are better off waiting for one of the `silent` brokers.
+fn is_needed(view: View<'_>, id: BrokerId, silent: &[SilentBroker<'_>]) -> bool {
+    let is_heard = |member: &&BrokerId| silent.iter().all(|it| it.broker.id != **member);
+    let (mut rejects_writes, mut resumes_writes) = (false, false);
+
+    let hosted = view.partitions_in(PartitionSet::OnBroker(id));
+    for (topic, index, partition) in hosted.filter(|(.., it)| it.isr.contains(&id)) {
+        let min_isr = PartitionChangeBuilder::new(view, topic, index, partition).min_isr();
+        // The other replica would commit alone.
+        if partition.isr.len() == 2 && min_isr <= 1 {
+            return true;
+        }
+
+        rejects_writes |= partition.isr.len() == min_isr;
+        resumes_writes |= partition.leader == Some(id) && partition.isr.iter().filter(is_heard).count() >= min_isr;
+    }
+
+    // Writes that wait succeed when the broker is back, and rejected ones may not be retried. Where it only follows, the
+    // leader removes it without a fencing.
+    rejects_writes && !resumes_writes
 }

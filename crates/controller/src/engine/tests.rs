@@ -187,8 +187,12 @@ impl Cluster {
     }
 
     fn create_topic(&mut self, replicas: &[i32]) {
+        self.create_named("a", replicas);
+    }
+
+    fn create_named(&mut self, name: &str, replicas: &[i32]) {
         let assignments = vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: replicas.to_vec().into() }];
-        let mut request = create_request("a", -1);
+        let mut request = create_request(name, -1);
         request.topics[0] = CreatableTopic { assignments, ..request.topics[0].clone() };
         let response: CreateTopicsResponse<'_> = self.call(&request);
         assert_eq!(response.topics[0].error_code, 0);

@@ -9,12 +9,17 @@ use super::*;
 const STEP: Duration = Duration::from_millis(250);
 
 impl Cluster {
-    fn led_by_2() -> Self {
+    fn of_three() -> Self {
         let mut cluster = Self::new();
         (1..=3).for_each(|id| cluster.join(&cluster.registration(id)));
-        cluster.create_topic(&[2, 3, 1]);
         // It calls itself replaceable.
         cluster.report_peer(2, PeerReport::default(), |_| {});
+        cluster
+    }
+
+    fn led_by_2() -> Self {
+        let mut cluster = Self::of_three();
+        cluster.create_topic(&[2, 3, 1]);
         cluster
     }
 
@@ -221,5 +226,29 @@ fn a_broker_must_also_read_its_fencing_after_its_session_and_under_a_new_control
 
         assert!(cluster.report_peer(2, PeerReport::default(), |it| it.current_metadata_offset = before).is_fenced);
         assert!(!cluster.report_peer(2, PeerReport::default(), |_| {}).is_fenced);
+    }
+}
+
+#[test]
+fn a_fencing_takes_an_isr_below_its_minimum_only_if_another_partition_becomes_writable() {
+    // The replicas and `min.insync.replicas` of each topic.
+    let rows: [(&[(&[i32], &str)], bool); 8] = [
+        (&[(&[3, 2], "2")], false),
+        (&[(&[2, 3], "2")], false),
+        (&[(&[2], "1")], false),
+        (&[(&[3, 2, 1], "2")], true),
+        (&[(&[3, 2], "2"), (&[3, 2, 1], "2")], false),
+        (&[(&[3, 2], "2"), (&[2, 3, 1], "3")], false),
+        (&[(&[3, 2], "2"), (&[2, 3, 1], "2")], true),
+        (&[(&[3, 2], "1"), (&[2, 3, 1], "2")], false),
+    ];
+    for (topics, is_fenced) in rows {
+        let mut cluster = Cluster::of_three();
+        for (name, (replicas, min_isr)) in ["a", "b"].into_iter().zip(topics) {
+            cluster.create_named(name, replicas);
+            let config = set_config(ConfigResourceType::TOPIC, name, "min.insync.replicas", min_isr);
+            let _: IncrementalAlterConfigsResponse<'_> = cluster.call(&config);
+        }
+        assert_eq!(cluster.steps_to_fence(|cluster, _| cluster.witness(3)).is_some(), is_fenced, "{topics:?}");
     }
 }

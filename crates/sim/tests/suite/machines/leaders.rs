@@ -117,9 +117,11 @@ fn a_broker_that_only_the_controllers_node_cannot_hear_has_its_whole_session() {
 fn an_unclean_election_waits_for_the_end_of_the_session_also_under_a_new_controller() {
     let properties = |_| "min.insync.replicas=1\nunclean.leader.election.enable=true".to_owned();
     for (restarts_controller, limit) in [(false, 10), (true, 14)] {
-        on(Topology::new(4, 3, 1, Quorum::Static), properties, |cluster| {
-            let [leader, stale, observer] = cluster.brokers();
+        on(Topology::new(5, 4, 1, Quorum::Static), properties, |cluster| {
+            let [leader, stale, observer, other] = cluster.brokers();
             cluster.create("t", &[leader, stale]);
+            // The early fencing must make some partition writable.
+            cluster.create("other", &[leader, observer, other]);
             cluster.sim.stop_node(stale);
             cluster.write("t", Acks::All);
 
