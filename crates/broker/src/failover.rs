@@ -58,6 +58,8 @@ pub(crate) struct FailoverReport {
     pub gives_up_leaderships: bool,
     pub barrier: Option<Barrier>,
     pub handovers: Vec<Handover>,
+    /// A change causes a heartbeat at once. A new controller replaces a dead broker only when it has the peers' findings.
+    pub reconnections: u64,
     /// Whether heartbeats should be frequent, because a fencing or this broker's readiness depends on the next one.
     pub is_urgent: bool,
 }
@@ -194,6 +196,7 @@ impl Failover {
             gives_up_leaderships: state.rules.is_slow && is_replaceable,
             barrier,
             handovers: handovers.map(|(_, list)| list.clone()).unwrap_or_default(),
+            reconnections: state.lease.reconnections(),
             is_urgent: awaits_fencing || (state.rules.is_unreached && !state.is_reached),
         };
         if report != state.report {

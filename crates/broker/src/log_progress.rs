@@ -39,6 +39,13 @@ impl LogProgress {
         }
     }
 
+    /// Records that a fetch from the quorum's leader has lost its connection, or has found none.
+    pub fn on_disconnected(&self) {
+        if let Some(broker) = self.broker.get() {
+            broker.on_disconnected();
+        }
+    }
+
     /// Notes whether the next image fences this node's broker against its will.
     pub fn check_fencing(&self, next: &Image, id: BrokerId, now: Duration) {
         if next.cluster().broker(id).is_some_and(|own| own.fenced && !own.in_controlled_shutdown)

@@ -85,8 +85,8 @@ pub enum Event {
     WriteFailed,
     /// The leader has appended a Voters control record, which takes one offset.
     VotersAppended,
-    /// This node has seen the process of the broker with this epoch end, so its session need not time out.
-    BrokerExited(BrokerId, BrokerEpoch),
+    /// The broker with this epoch has no connection to this node, and refuses new ones. Its process has probably ended.
+    BrokerRefused(BrokerId, BrokerEpoch),
     /// A new process has replaced that of a broker. The listed brokers have no connection, and may have crashed with it.
     BrokerReplaced(BrokerId, BrokerEpoch, Vec<BrokerId>),
     /// This node has fetched the metadata log from that leader.
@@ -198,9 +198,9 @@ impl Engine {
 
     /// When to step with [`Event::Tick`], on the monotonic clock.
     pub fn next_deadline(&self) -> Option<Duration> {
-        let Active { pending, sessions, .. } = self.active.as_ref()?;
+        let active @ Active { pending, .. } = self.active.as_ref()?;
         let token_check = (!pending.image.delegation_tokens().is_empty()).then_some(self.token_check_at);
-        sessions.next_expiry().into_iter().chain(pending.elections.next_deadline()).chain(token_check).min()
+        active.next_replacement().into_iter().chain(pending.elections.next_deadline()).chain(token_check).min()
     }
 
     /// The items that the steps since the last call have visited, whether or not they have yielded records. A driver should
@@ -234,11 +234,10 @@ impl Engine {
                 }
             }
             Event::VotersAppended => self.active.as_mut().expect("only the leader appends").pending.end_offset += 1,
-            Event::BrokerExited(id, epoch) => {
+            Event::BrokerRefused(id, epoch) => {
                 if let Some(active) = &mut self.active {
-                    active.reports.record_survivor();
+                    active.reports.record_refusal(id, epoch);
                 }
-                self.on_broker_exited(now, id, epoch, false, effects);
             }
             Event::BrokerReplaced(id, epoch, disconnected) => {
                 if let Some(active) = &mut self.active {
@@ -246,7 +245,7 @@ impl Engine {
                         active.reports.record_silence(remote);
                     }
                 }
-                self.on_broker_exited(now, id, epoch, true, effects);
+                self.on_broker_replaced(now, id, epoch, effects);
             }
             Event::LeaderHeard(id) => self.last_leader = Some((id, now)),
             Event::Fetched(id) => {
@@ -400,16 +399,9 @@ impl Engine {
         self.append_own(now, records, effects);
     }
 
-    /// Ends the session of a broker whose process has ended, and fences it. If it `is_replaced`, its successor's
-    /// registration follows, and cannot wait for an evacuation.
-    fn on_broker_exited(
-        &mut self,
-        now: Duration,
-        id: BrokerId,
-        epoch: BrokerEpoch,
-        is_replaced: bool,
-        effects: &mut Vec<Effect>,
-    ) {
+    /// Ends the session of a broker's former process, and fences it. The successor's registration follows, and cannot wait
+    /// for an evacuation.
+    fn on_broker_replaced(&mut self, now: Duration, id: BrokerId, epoch: BrokerEpoch, effects: &mut Vec<Effect>) {
         let Some(active) = &mut self.active else { return };
         let Some(broker) = active.pending.image.cluster().broker(id).cloned() else { return };
         if broker.epoch != epoch || active.sessions.is_local(id, broker.incarnation_id) {
@@ -418,28 +410,23 @@ impl Engine {
 
         active.reports.record_silence(id);
         active.reports.failover.on_session_ended(id);
+        active.sessions.end(id);
         if broker.fenced {
-            return active.sessions.end(id);
-        }
-
-        tracing::info!(broker = id.0, "fencing a broker whose process has ended");
-        if !is_replaced && active.sessions.get(&broker).is_some() && active.begin_evacuation(&[id], now) {
             return;
         }
 
         // Brokers that were lost earlier are fenced first. Otherwise one of them could be left as the last member of an ISR.
         active.evacuation = None;
-        let earlier = Vec::from_iter(active.sessions.ending().filter(|ending| *ending != id));
-        for id in earlier.into_iter().chain([id]) {
-            let Some(active) = &mut self.active else { return };
-            active.reports.failover.on_session_ended(id);
-            active.sessions.end(id);
-
-            let view = active.pending.view(&active.reports);
-            let unfenced = view.image.cluster().broker(id).filter(|broker| !broker.fenced);
-            let records = unfenced.map(|broker| heartbeat::fence(view, broker));
+        let local = self.static_config.node_id();
+        for earlier in Vec::from_iter(active.sessions.ending_by(now)) {
+            let records = self.active.as_mut().and_then(|active| active.fence_lost(earlier, now, local));
             self.append_own(now, records.unwrap_or_default(), effects);
         }
+
+        tracing::info!(broker = id.0, "fencing a broker whose process has ended");
+        let records =
+            self.active.as_ref().map(|active| heartbeat::fence(active.pending.view(&active.reports), &broker));
+        self.append_own(now, records.unwrap_or_default(), effects);
     }
 
     /// Appends the records of a decision that no request has asked for.

@@ -31,9 +31,14 @@
 //! 3. the rest of the partition's ISR is well, has `min.insync.replicas` members and at least two, and spans two
 //!    racks if the ISR did. `hand_over` in `cluster/heartbeat.rs` checks that, and elects the new leaders.
 //!
-//! A broker whose process is known to have ended needs no such evidence, and neither an exemption nor the limit on
-//! replaced brokers protects it. `on_broker_exited` in `engine.rs` ends its session and fences it, with many
-//! partitions after an evacuation (`cluster/evacuation.rs`).
+//! A broker that **refuses connections** has probably ended. But a firewall or a restarting proxy refuses too, while
+//! clients still reach the broker. It is replaced at once, whatever the session's length and the other failures, if:
+//!
+//! 1. `milena.fast.failover.enable` is on, and there is another broker;
+//! 2. it has told this controller that it is replaceable, or its peers have ([`Failover::refusing_broker`]).
+//!
+//! It keeps its coordinators until its lease has run out, and is fenced early then (`replace_refusing` in
+//! `engine/fencing.rs`). Only the registration of a new process proves that the former one has ended.
 //!
 //! # States of a broker
 //!
@@ -41,6 +46,7 @@
 //! |---|---|---|
 //! | well | no peer finds it silent or slow | with such a finding |
 //! | silent | it has a witness, and has not fetched for 1.5 s | with its next fetch, or its fencing |
+//! | refusing | it has refused a connection | with its next heartbeat, or its replacement |
 //! | fenced early | it is fenced, but its session goes on | when it has read its fencing, or its session ends |
 //! | slow | its peers have agreed on that | 10 s after they last did |
 //! | demoted | it is slow and replaceable, so preferred elections skip it | when it is no longer both |
@@ -93,10 +99,10 @@ const DEFAULT_SESSION_TIMEOUT: Duration = Duration::from_secs(9);
 pub(crate) struct Failover {
     /// The id of this node.
     local: Option<BrokerId>,
-    /// Whether leaders may remove silent and slow followers from their ISRs.
-    shrinks_early: bool,
-    /// Whether the settings allow early replacements.
-    fences_early: bool,
+    /// `milena.fast.failover.enable`.
+    is_enabled: bool,
+    /// Whether the settings allow the early replacement of silent and slow brokers.
+    replaces_unresponsive: bool,
     /// The monotonic clock at the last step.
     stepped_at: Duration,
     /// The time for which this controller has been running and active. All other times are on this clock.
@@ -107,6 +113,8 @@ pub(crate) struct Failover {
     brokers: BTreeMap<BrokerId, Process>,
     /// When each silent broker was last found to be needed by a partition.
     needed_at: BTreeMap<BrokerId, Duration>,
+    /// The processes that have refused a connection since their last heartbeat.
+    refusals: BTreeMap<BrokerId, BrokerEpoch>,
 }
 
 /// The previous active controller.
@@ -151,11 +159,11 @@ pub(crate) struct SilentBroker<'a> {
 impl Failover {
     /// `predecessor` is the previous controller, with the time at which this node last heard it.
     pub(crate) fn new(config: &BrokerConfig, predecessor: Option<(BrokerId, Duration)>, now: Duration) -> Self {
-        let shrinks_early = config.milena_fast_failover_enable();
+        let is_enabled = config.milena_fast_failover_enable();
         Self {
             local: Some(config.node_id()),
-            shrinks_early,
-            fences_early: shrinks_early && config.broker_session_timeout() <= DEFAULT_SESSION_TIMEOUT,
+            is_enabled,
+            replaces_unresponsive: is_enabled && config.broker_session_timeout() <= DEFAULT_SESSION_TIMEOUT,
             stepped_at: now,
             predecessor: predecessor.map(|(id, heard_at)| Predecessor { id, silence: now.saturating_sub(heard_at) }),
             ..Self::default()
@@ -189,6 +197,8 @@ impl Failover {
     /// Records a heartbeat: the broker's findings on its peers, and its own state. Also decides whether it is slow.
     pub(crate) fn on_heartbeat(&mut self, cluster: &Cluster, broker: &Broker, heartbeat: &BrokerHeartbeatRequest<'_>) {
         let now = self.now;
+        self.refusals.remove(&broker.id);
+
         // The limit on replacements applies only when a broker becomes slow.
         let is_slow =
             self.is_found_slow(cluster, broker) && (self.is_slow(broker) || self.may_replace(cluster, broker));
@@ -233,7 +243,9 @@ impl Failover {
         let agrees = |finding: &PeerReport| finding.is_slow && !(finding.is_silent && has_paused);
 
         // A single peer cannot tell a slow broker from a slow link.
-        self.fences_early && self.findings(cluster, broker).all(agrees) && self.findings(cluster, broker).count() >= 2
+        self.replaces_unresponsive
+            && self.findings(cluster, broker).all(agrees)
+            && self.findings(cluster, broker).count() >= 2
     }
 
     /// Whether its peers have found the broker slow lately.
@@ -291,9 +303,9 @@ impl Failover {
     /// The unfenced brokers whose leases have lapsed, and that have a witness. Brokers probe only peers that have a
     /// lease, so none of these is Kafka's.
     pub(crate) fn silent_brokers<'c>(&self, cluster: &'c Cluster) -> impl Iterator<Item = SilentBroker<'c>> {
-        let unheard = cluster
-            .brokers()
-            .filter(move |it| self.fences_early && !it.fenced && self.is_remote(it.id) && self.silence(it.id) >= LEASE);
+        let unheard = cluster.brokers().filter(move |it| {
+            self.replaces_unresponsive && !it.fenced && self.is_remote(it.id) && self.silence(it.id) >= LEASE
+        });
         unheard.filter_map(move |broker| Some(SilentBroker { broker, witness: self.witness(cluster, broker)? }))
     }
 
@@ -316,19 +328,48 @@ impl Failover {
         !is_needed
             && self.silence(broker.id) >= MAX_SILENCE
             && self.is_replaceable(cluster, broker)
+            && self.findings(cluster, broker).all(|finding| finding.is_replaceable)
             && self.may_replace(cluster, broker)
     }
 
-    /// Whether neither the broker nor any peer has reported an exemption of it. A new controller has never heard a
-    /// silent broker, and learns of its exemption only from the peers that it has probed.
+    /// Whether this controller has been told that the broker is not exempt. A new controller may never have heard the
+    /// broker itself, and then asks the peers that it has probed.
     fn is_replaceable(&self, cluster: &Cluster, broker: &Broker) -> bool {
-        let mut findings = self.findings(cluster, broker);
-        self.of(broker).is_none_or(|process| process.is_replaceable) && findings.all(|finding| finding.is_replaceable)
+        if let Some(process) = self.of(broker) {
+            return process.is_replaceable;
+        }
+
+        let mut findings = self.findings(cluster, broker).peekable();
+        findings.peek().is_some() && findings.all(|finding| finding.is_replaceable)
     }
 
-    /// Whether any broker can be replaced early. In a smaller cluster, one would be half of all.
+    /// Whether any broker can be replaced early, so that all need leases and exemptions.
     pub(crate) fn fences_early(&self, cluster: &Cluster) -> bool {
-        self.fences_early && cluster.brokers().count() >= 3
+        self.is_enabled && cluster.brokers().count() >= 2
+    }
+
+    /// Records that a broker's process has refused a connection.
+    pub(crate) fn on_refused(&mut self, id: BrokerId, epoch: BrokerEpoch) {
+        self.refusals.insert(id, epoch);
+    }
+
+    /// An unfenced broker that refuses connections, and may be replaced for that.
+    pub(crate) fn refusing_broker<'c>(&self, cluster: &'c Cluster) -> Option<&'c Broker> {
+        let mut refusing = self.refusals.iter().filter_map(|(id, epoch)| {
+            cluster.broker(*id).filter(|broker| broker.epoch == *epoch && !broker.fenced).map(|broker| &**broker)
+        });
+        refusing.find(|broker| self.fences_early(cluster) && self.is_replaceable(cluster, broker))
+    }
+
+    /// Records that a refusing broker begins to lose its partitions, and returns for how long its lease may still last.
+    /// Later fetches do not extend that: the broker gives up its lease when it reads that it has left an ISR.
+    pub(crate) fn begin_replacement(&mut self, broker: &Broker) -> Duration {
+        self.refusals.remove(&broker.id);
+        // Unclean elections wait from now on. The broker has no fencing to read yet.
+        self.on_fenced(broker, Offset::MAX);
+
+        // The previous controller may have had a majority, and extended leases, until this one was elected.
+        MAX_SILENCE.saturating_sub(self.silence(broker.id)).max(LEASE.saturating_sub(self.now))
     }
 
     /// Records that a partition cannot do without a silent broker. The next attempt to fence it waits for [`RESCAN`].
@@ -344,6 +385,7 @@ impl Failover {
     /// Records the end of a broker's session, and returns whether the broker was fenced early.
     pub(crate) fn on_session_ended(&mut self, id: BrokerId) -> bool {
         self.needed_at.remove(&id);
+        self.refusals.remove(&id);
         self.brokers.get_mut(&id).and_then(|process| process.fenced_at.take()).is_some()
     }
 
@@ -359,7 +401,7 @@ impl Failover {
         // An active broker that this controller has not heard yet may be an observer without a finding.
         let has_unheard = cluster.brokers().any(|other| other.is_active() && self.of(other).is_none());
         Some(FailoverState {
-            shrinks_early: self.shrinks_early,
+            shrinks_early: self.is_enabled,
             fences_early: self.fences_early(cluster),
             is_slow: self.is_slow(broker),
             is_unreached: has_unheard || self.observers(cluster, broker).any(|observer| observer.finding.is_none()),

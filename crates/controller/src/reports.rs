@@ -112,9 +112,13 @@ impl BrokerReports {
         self.brokers.insert(id, heard);
     }
 
-    /// This node has outlived a broker, so not all nodes have crashed.
-    pub(crate) fn record_survivor(&mut self) {
+    /// Records that a broker refuses connections. This node seems to have outlived it, so not all nodes have crashed.
+    pub(crate) fn record_refusal(&mut self, id: BrokerId, epoch: BrokerEpoch) {
         self.has_survivor = true;
+        if self.brokers.get(&id).is_some_and(|heard| heard.epoch == epoch) {
+            self.record_silence(id);
+        }
+        self.failover.on_refused(id, epoch);
     }
 
     /// The broker does not count as running until its next heartbeat.

@@ -1,6 +1,6 @@
 //! Whether a broker knows that it has not been replaced.
 //!
-//! The controller replaces no broker that it has heard within 2 s, so each contact extends a lease. After a gap, new
+//! The controller moves no coordinator from a broker that it has heard within 2 s, so each contact extends a lease. After a gap, new
 //! contact proves nothing: the message may have waited in a socket, and a successor may exist already. The broker then
 //! needs a *barrier*, a record that the controller commits at its request. Once the broker has applied the metadata up
 //! to that record, it knows every decision from before the request.
@@ -8,7 +8,7 @@
 //! | state | meaning |
 //! |---|---|
 //! | valid | The last contact was less than 1.5 s ago, and the broker needs no barrier |
-//! | expired | The last contact is older. The next contact makes the lease void |
+//! | expired | The last contact is older, or the connection has broken since. The next contact makes the lease void |
 //! | void | The broker has yet to pass a barrier that it requests after the gap, or after [`Lease::revoke`] |
 //!
 //! For example, a contact at 1 s extends a valid lease until 2.5 s. The next contact comes at 3 s, so the lease is
@@ -50,6 +50,8 @@ pub struct Lease {
     pending: Option<Pending>,
     /// The last metadata record that the broker has applied.
     applied: Offset,
+    /// How often a contact has ended a gap.
+    reconnections: u64,
 }
 
 impl Lease {
@@ -62,10 +64,22 @@ impl Lease {
         } else if at < Duration::MAX {
             // The controller may have replaced this broker during the gap.
             self.revoke();
+            self.reconnections += 1;
         }
 
         self.contact_at = at;
         self.contact_until = until;
+    }
+
+    /// Records that the connection to the controller has broken. If the broker also refuses the controller's
+    /// connections, its partitions move at once.
+    pub fn on_disconnected(&mut self) {
+        self.contact_until = Duration::ZERO;
+    }
+
+    /// How often the broker has heard a controller after a gap. That may be a new one.
+    pub fn reconnections(&self) -> u64 {
+        self.reconnections
     }
 
     /// Whether the controller was heard recently.
@@ -134,6 +148,7 @@ mod tests {
     #[derive(Debug, Clone, Copy)]
     enum Input {
         Contact(u64),
+        Disconnect,
         Revoke,
         Request,
         /// The number of the barrier, and its offset.
@@ -144,7 +159,7 @@ mod tests {
 
     #[test]
     fn after_a_gap_only_an_applied_barrier_that_was_requested_later_restores_the_lease() {
-        let rows: [(&[Input], u64); 12] = [
+        let rows: [(&[Input], u64); 15] = [
             (&[], 2500),
             (&[Contact(1400)], 2900),
             (&[Contact(2499)], 3000),
@@ -155,6 +170,9 @@ mod tests {
             (&[Contact(2500), Request, Applied(7), Response(2, 7)], 4000),
             (&[Contact(2500), Request, Response(1, 7), Applied(7)], 0),
             (&[Request, Contact(2500), Response(2, 7), Applied(7)], 0),
+            (&[Disconnect], 0),
+            (&[Disconnect, Contact(1100)], 0),
+            (&[Disconnect, Contact(1100), Request, Response(2, 7), Applied(7)], 2600),
             (&[Revoke, Contact(1100)], 0),
             (&[Revoke, Request, Response(2, -1)], 2500),
         ];
@@ -163,6 +181,7 @@ mod tests {
             for input in [Contact(1000), Request, Response(1, 3), Applied(3)].iter().chain(inputs) {
                 match *input {
                     Contact(ms) => lease.on_contact(Duration::from_millis(ms)),
+                    Disconnect => lease.on_disconnected(),
                     Revoke => lease.revoke(),
                     Request => _ = lease.request_barrier(Duration::ZERO),
                     Response(number, offset) => lease.on_barrier(Barrier(number), Offset(offset)),

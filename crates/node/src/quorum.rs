@@ -158,7 +158,7 @@ impl Quorum {
 
 /// What starts a round.
 enum Input {
-    BrokerExited(BrokerId, BrokerEpoch),
+    BrokerRefused(BrokerId, BrokerEpoch),
     CallResponse(ApiKey, Result<Vec<u8>, RpcError>),
     SnapshotWritten(snapshots::Written),
     RaftResponse(Outcome),
@@ -221,7 +221,7 @@ impl QuorumTask {
         let accepts_requests = self.driver.accepts_requests();
         tokio::select! {
             biased;
-            Some((id, epoch)) = self.probes.next_exit(), if accepts_requests => Input::BrokerExited(id, epoch),
+            Some((id, epoch)) = self.probes.next_refusal(), if accepts_requests => Input::BrokerRefused(id, epoch),
             Some(Ok((key, response))) = self.calls.join_next() => Input::CallResponse(key, response),
             written = self.snapshots.written() => Input::SnapshotWritten(written),
             Some(outcome) = self.network.next() => Input::RaftResponse(outcome),
@@ -243,7 +243,7 @@ impl QuorumTask {
 
         let mut first = None;
         match input {
-            Input::BrokerExited(id, epoch) => self.driver.on_broker_exited(id, epoch),
+            Input::BrokerRefused(id, epoch) => self.driver.on_broker_refused(id, epoch),
             Input::CallResponse(key, response) => self.driver.on_call_response(key, response),
             Input::SnapshotWritten(written) => self.snapshots.finish(self.driver.log_mut(), written),
             Input::RaftResponse(outcome) => self.on_outcome(&outcome),
@@ -305,6 +305,10 @@ impl QuorumTask {
     }
 
     fn on_outcome(&mut self, outcome: &Outcome) {
+        if outcome.is_lost_fetch() {
+            self.publisher.progress.on_disconnected();
+        }
+
         let (response, payload) = self.network.decode(outcome, self.driver.log());
         if matches!(response.result, Ok(Reply::Records { .. } | Reply::Chunk { .. })) {
             self.leader.on_fetched();

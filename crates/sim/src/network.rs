@@ -192,6 +192,12 @@ impl Network {
         (1..self.sockets.len()).step_by(2).filter(is_open).collect()
     }
 
+    /// Those of them that come from one host.
+    pub(crate) fn connections_between(&self, from: &str, to: &str) -> Vec<SocketId> {
+        let from = self.id(from);
+        self.connections(to).into_iter().filter(|id| self.sockets[id ^ 1].host == from).collect()
+    }
+
     /// Resets both ends of a connection, as a firewall does.
     pub(crate) fn reset(&mut self, connection: SocketId) {
         for socket in [connection, connection ^ 1] {

@@ -360,6 +360,11 @@ impl Simulation {
         self.network.lock().connections(name).into_iter().map(Connection).collect()
     }
 
+    /// The open connections that the host `to` has accepted from the host `from`.
+    pub fn connections_between(&self, from: &str, to: &str) -> Vec<Connection> {
+        self.network.lock().connections_between(from, to).into_iter().map(Connection).collect()
+    }
+
     /// Resets both ends of a connection. Data in flight is lost.
     pub fn reset_connection(&mut self, connection: Connection) {
         self.record(format_args!("reset {connection:?}"));

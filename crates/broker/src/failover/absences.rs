@@ -70,7 +70,7 @@ impl Failover {
         let before = metadata.image();
         let topics = replicas.topics();
         let own = metadata.node.id;
-        let mut leads_again = false;
+        let (mut leads_again, mut has_left) = (false, false);
         for (&topic, index) in delta.topics.changed.iter().flat_map(|(id, it)| it.iter().map(move |at| (id, *at))) {
             let mut absences = self.absences.lock();
             let mut absence = absences.remove(&(topic, index)).unwrap_or_default();
@@ -80,6 +80,7 @@ impl Failover {
 
             leads_again |= new.leader == Some(own) && absence.leader.is_some_and(|(id, _)| id == own);
             if old.is_some_and(|old| old.isr.contains(&own)) && !new.isr.contains(&own) {
+                has_left = true;
                 hosted.suspend_throttle(metadata.config().replica_lag_time_max());
             }
 
@@ -90,6 +91,11 @@ impl Failover {
             if absence != Absence::default() {
                 absences.insert((topic, index), absence);
             }
+        }
+
+        // After a refusal, the coordinators follow the other partitions, however often this broker fetches meanwhile.
+        if has_left {
+            self.change(|state| state.lease.revoke());
         }
 
         // The exemption counts from the return of the leaderships.

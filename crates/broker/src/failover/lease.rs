@@ -92,7 +92,16 @@ impl Failover {
     pub(crate) fn on_contact(&self, at: Duration) {
         let mut state = self.state.lock();
         state.lease.on_contact(at);
-        self.publish_lease(&state);
+        if state.report.reconnections == state.lease.reconnections() {
+            self.publish_lease(&state);
+        } else {
+            self.publish(&mut state);
+        }
+    }
+
+    /// Records that the connection to the controller has broken.
+    pub(crate) fn on_disconnected(&self) {
+        self.change(|state| state.lease.on_disconnected());
     }
 
     /// Records that the partitions and coordinators have their roles as of this metadata offset.

@@ -7,6 +7,8 @@
 //! It is only a head start. The fencing that follows changes whatever is left, such as the partitions with several lost
 //! replicas, whose outcome depends on the order of the fencings.
 
+use std::collections::BTreeSet;
+
 use milena_metadata::{Image, PartitionId, PartitionSet};
 use milena_types::BrokerId;
 
@@ -25,10 +27,10 @@ pub(crate) struct Evacuation {
 }
 
 impl Evacuation {
-    /// `None` if these brokers have too few replicas for it.
-    pub(crate) fn plan(image: &Image, lost: &[BrokerId]) -> Option<Self> {
+    /// `None` if these brokers have too few replicas for it. The `kept` partitions are left to the fencing.
+    pub(crate) fn plan(image: &Image, lost: &[BrokerId], kept: &BTreeSet<PartitionId>) -> Option<Self> {
         let hosted = |id: BrokerId| image.topics().ids_in(PartitionSet::OnBroker(id)).map(move |it| (it, id));
-        let mut all = Vec::from_iter(lost.iter().copied().flat_map(hosted));
+        let mut all = Vec::from_iter(lost.iter().copied().flat_map(hosted).filter(|(it, _)| !kept.contains(it)));
 
         // A stable sort merges the brokers' lists, which are in order already.
         all.sort_by_key(|(partition, _)| *partition);

@@ -44,7 +44,7 @@ pub(crate) fn heartbeat(
         return Err(ErrorCode::REQUEST_TIMED_OUT);
     }
 
-    // A shutdown waits for an evacuation, because it could hand its leaderships to a lost broker that is not fenced yet.
+    // A shutdown waits, because it could hand its leaderships to a lost broker that is not fenced yet.
     let must_wait = request.want_shut_down && sessions.ending().next().is_some();
     let session = sessions.touch(broker, now);
     if must_wait {

@@ -13,8 +13,9 @@ pub(crate) struct BrokerSession {
     incarnation_id: Uuid,
     /// `None` for the broker in this process, which cannot die without the controller.
     expires_at: Option<Duration>,
-    /// The broker is being [evacuated](super::evacuation), and is fenced afterwards whatever it does.
-    is_ending: bool,
+    /// The broker has begun to lose its partitions, and is fenced at this time whatever it does. An
+    /// [evacuation](super::evacuation) finishes first.
+    ending_at: Option<Duration>,
     /// The record that the broker must read to be caught up: its registration, or a record after its fencing.
     pub(crate) required_offset: Offset,
     /// The last metadata offset that the broker has reported.
@@ -88,7 +89,7 @@ impl BrokerSessions {
         let session = BrokerSession {
             incarnation_id,
             expires_at,
-            is_ending: false,
+            ending_at: None,
             required_offset: registration_offset,
             metadata_offset: None,
             shutdown_offset: None,
@@ -104,7 +105,7 @@ impl BrokerSessions {
         }
 
         let session = self.sessions.get_mut(&id).expect("the session was started above");
-        if let Some(expires_at) = session.expires_at.as_mut().filter(|_| !session.is_ending) {
+        if let Some(expires_at) = session.expires_at.as_mut().filter(|_| session.ending_at.is_none()) {
             *expires_at = now + self.timeout;
         }
         session
@@ -115,8 +116,9 @@ impl BrokerSessions {
         self.sessions.remove(&id);
     }
 
+    /// When there is a [next broker to fence](Self::next_to_fence).
     pub(crate) fn next_expiry(&self) -> Option<Duration> {
-        self.sessions.values().filter_map(|session| session.expires_at).min()
+        self.sessions.values().flat_map(|session| [session.expires_at, session.ending_at]).flatten().min()
     }
 
     /// The brokers whose sessions have expired, ascending.
@@ -124,25 +126,34 @@ impl BrokerSessions {
         self.sessions.iter().filter(move |(_, it)| it.expires_at.is_some_and(|at| at <= now)).map(|(id, _)| *id)
     }
 
-    /// Lets a session expire now, for good.
-    pub(crate) fn begin_ending(&mut self, id: BrokerId, now: Duration) {
+    /// Has a broker fenced at the time `at`. Until then, its heartbeats do not extend its session.
+    pub(crate) fn begin_ending(&mut self, id: BrokerId, at: Duration) {
         if let Some(session) = self.sessions.get_mut(&id) {
-            session.expires_at = Some(now);
-            session.is_ending = true;
+            session.ending_at = Some(at);
         }
     }
 
+    /// Records the fencing of a broker, and returns whether it was [ending](Self::begin_ending).
+    pub(crate) fn finish_ending(&mut self, id: BrokerId) -> bool {
+        self.sessions.get_mut(&id).and_then(|session| session.ending_at.take()).is_some()
+    }
+
     pub(crate) fn is_ending(&self, id: BrokerId) -> bool {
-        self.sessions.get(&id).is_some_and(|session| session.is_ending)
+        self.sessions.get(&id).is_some_and(|session| session.ending_at.is_some())
     }
 
-    /// The brokers whose sessions are [ending](Self::begin_ending).
+    /// The brokers that are [ending](Self::begin_ending).
     pub(crate) fn ending(&self) -> impl Iterator<Item = BrokerId> {
-        self.sessions.keys().copied().filter(|id| self.is_ending(*id))
+        self.ending_by(Duration::MAX)
     }
 
-    /// A broker whose session has expired. Those that were evacuated were lost earlier.
+    /// Those whose fencing is due at this time.
+    pub(crate) fn ending_by(&self, time: Duration) -> impl Iterator<Item = BrokerId> {
+        self.sessions.iter().filter(move |(_, it)| it.ending_at.is_some_and(|at| at <= time)).map(|(id, _)| *id)
+    }
+
+    /// A broker whose fencing is due, or whose session has expired. Those that are ending were lost earlier.
     pub(crate) fn next_to_fence(&self, now: Duration) -> Option<BrokerId> {
-        self.ending().chain(self.expired(now)).next()
+        self.ending_by(now).chain(self.expired(now)).next()
     }
 }

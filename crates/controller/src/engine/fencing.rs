@@ -1,8 +1,10 @@
 //! Takes the partitions from lost brokers: at the end of their sessions, or early by the rules of [`crate::failover`].
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use milena_metadata::PartitionSet;
+use milena_metadata::{PartitionId, PartitionSet, is_internal};
+use milena_ordered::CollectOrdered;
 use milena_types::BrokerId;
 
 use super::Active;
@@ -13,23 +15,20 @@ use crate::partitions::change::{BrokerChange, PartitionChangeBuilder, elect_all}
 use crate::view::{Records, View};
 
 impl Active {
-    /// The records of the next decision on a lost broker. `local` is this node's id.
-    pub(super) fn replace_lost(&mut self, now: Duration, local: BrokerId) -> Option<Records> {
-        self.evacuate(now, local).or_else(|| self.expire_session(now, local)).or_else(|| self.fence_silent())
+    /// When [`replace_lost`](Self::replace_lost) has work, apart from silent brokers. Their witnesses cause steps.
+    pub(super) fn next_replacement(&self) -> Option<Duration> {
+        let is_refused = self.reports.failover.refusing_broker(self.pending.image.cluster()).is_some();
+        if is_refused || self.evacuation.is_some() { Some(Duration::ZERO) } else { self.sessions.next_expiry() }
     }
 
-    /// Starts to evacuate these unfenced brokers, unless they have few partitions or others are not fenced yet. Their
-    /// sessions then stay expired, so a tick is due until they are fenced.
-    pub(super) fn begin_evacuation(&mut self, lost: &[BrokerId], now: Duration) -> bool {
-        if self.sessions.ending().next().is_some() {
-            return false;
-        }
-
-        self.evacuation = Evacuation::plan(&self.pending.image, lost);
-        for id in lost.iter().filter(|_| self.evacuation.is_some()) {
-            self.sessions.begin_ending(*id, now);
-        }
-        self.evacuation.is_some()
+    /// The records of the next decision on a lost broker. `local` is this node's id.
+    ///
+    /// Brokers that were lost earlier come first. Otherwise one of them could be left as the last member of an ISR.
+    pub(super) fn replace_lost(&mut self, now: Duration, local: BrokerId) -> Option<Records> {
+        self.evacuate(now, local)
+            .or_else(|| self.fence_due(now, local))
+            .or_else(|| self.replace_refusing(now, local))
+            .or_else(|| self.fence_silent())
     }
 
     /// The records of the next step of an evacuation, which begins if sessions have expired.
@@ -37,9 +36,15 @@ impl Active {
         let cluster = self.pending.image.cluster();
         let lost =
             Vec::from_iter(self.sessions.expired(now).filter(|id| cluster.broker(*id).is_some_and(|it| !it.fenced)));
+
         // The successor of this node's previous process waits for its fencing.
-        if !lost.contains(&local) && self.begin_evacuation(&lost, now) {
+        if !lost.contains(&local)
+            && self.sessions.ending().next().is_none()
+            && let Some(evacuation) = Evacuation::plan(&self.pending.image, &lost, &BTreeSet::new())
+        {
             tracing::info!(brokers = ?lost, "fencing brokers whose sessions have timed out");
+            lost.iter().for_each(|id| self.sessions.begin_ending(*id, now));
+            self.evacuation = Some(evacuation);
         }
 
         let records = self.evacuation.as_mut()?.step(self.pending.view(&self.reports), &self.sessions);
@@ -47,29 +52,65 @@ impl Active {
         records
     }
 
-    /// The records for the first expired session that has consequences.
-    fn expire_session(&mut self, now: Duration, local: BrokerId) -> Option<Records> {
+    /// The records for the first broker whose time is up, and for which that has consequences.
+    fn fence_due(&mut self, now: Duration, local: BrokerId) -> Option<Records> {
         while let Some(id) = self.sessions.next_to_fence(now) {
-            let is_evacuated = self.sessions.is_ending(id);
-            self.sessions.end(id);
-            let was_fenced_early = self.reports.failover.on_session_ended(id);
-            let view = self.pending.view(&self.reports);
-            let Some(broker) = view.image.cluster().broker(id) else { continue };
-
-            if !broker.fenced {
-                // The session of this node's previous process has not timed out. It was expired from the start.
-                if id != local && !is_evacuated {
-                    tracing::info!(broker = id.0, "fencing a broker whose session has timed out");
-                }
-                return Some(heartbeat::fence(view, broker));
-            }
-
-            // Unclean elections have waited for the end of this session.
-            if was_fenced_early {
-                return Some(elect_all(view, BrokerChange::Leaving(id), |it| it.leader.is_none()));
+            if let Some(records) = self.fence_lost(id, now, local) {
+                return Some(records);
             }
         }
         None
+    }
+
+    /// The records for a broker whose session has expired, or whose ending is due.
+    pub(super) fn fence_lost(&mut self, id: BrokerId, now: Duration, local: BrokerId) -> Option<Records> {
+        let was_ending = self.sessions.finish_ending(id);
+
+        // After a refusal the broker may be alive, so its session goes on.
+        if !self.sessions.expired(now).any(|expired| expired == id) {
+            let broker = self.pending.image.cluster().broker(id).filter(|broker| !broker.fenced)?;
+            self.reports.failover.on_fenced(broker, self.pending.end_offset);
+            return Some(heartbeat::fence(self.pending.view(&self.reports), broker));
+        }
+
+        self.sessions.end(id);
+        let was_fenced_early = self.reports.failover.on_session_ended(id);
+        let view = self.pending.view(&self.reports);
+        let broker = view.image.cluster().broker(id)?;
+        if !broker.fenced {
+            // The session of this node's previous process has not timed out. It was expired from the start.
+            if id != local && !was_ending {
+                tracing::info!(broker = id.0, "fencing a broker whose session has timed out");
+            }
+            return Some(heartbeat::fence(view, broker));
+        }
+
+        // Unclean elections have waited for the end of this session.
+        was_fenced_early.then(|| elect_all(view, BrokerChange::Leaving(id), |it| it.leader.is_none()))
+    }
+
+    /// The first records that replace a broker which refuses connections. It may be alive and serve its clients, so it
+    /// keeps its coordinators, and stays unfenced, until its lease has run out.
+    fn replace_refusing(&mut self, now: Duration, local: BrokerId) -> Option<Records> {
+        let broker = self.reports.failover.refusing_broker(self.pending.image.cluster())?;
+        let (id, lease) = (broker.id, self.reports.failover.begin_replacement(broker));
+        tracing::info!(broker = id.0, "fencing a broker that refuses connections; its process has probably ended");
+
+        let view = self.pending.view(&self.reports);
+        let kept = if lease.is_zero() { BTreeSet::new() } else { coordinators(view, id) };
+        self.sessions.begin_ending(id, if kept.is_empty() { now } else { now + lease });
+
+        self.evacuation = Evacuation::plan(view.image, &[id], &kept);
+        if self.evacuation.is_some() || kept.is_empty() {
+            return self.replace_lost(now, local);
+        }
+
+        let hosted = view.partitions_in(PartitionSet::OnBroker(id));
+        let moved = hosted.filter(|(topic, index, it)| it.isr.contains(&id) && !kept.contains(&(topic.id, *index)));
+        let changes = moved.filter_map(|(topic, index, partition)| {
+            PartitionChangeBuilder::new(view, topic, index, partition).broker_change(BrokerChange::Leaving(id)).build()
+        });
+        Some(changes.map(Into::into).collect())
     }
 
     /// The records that fence one silent broker early, by the rules of [`crate::failover`]. Its session goes on,
@@ -97,6 +138,13 @@ impl Active {
         self.reports.failover.on_fenced(broker, self.pending.end_offset);
         Some(heartbeat::fence(self.pending.view(&self.reports), broker))
     }
+}
+
+/// The partitions of the coordinators that a broker runs.
+fn coordinators(view: View<'_>, id: BrokerId) -> BTreeSet<PartitionId> {
+    let hosted = view.partitions_in(PartitionSet::OnBroker(id));
+    let led = hosted.filter(|(topic, _, partition)| partition.leader == Some(id) && is_internal(&topic.name));
+    led.map(|(topic, index, _)| (topic.id, index)).collect_set()
 }
 
 /// Whether the partitions are better off waiting for one of the `silent` brokers.

@@ -13,6 +13,7 @@ mod membership;
 mod mirrors;
 mod policies;
 mod reassignments;
+mod refusals;
 mod work;
 
 use std::collections::BTreeMap;

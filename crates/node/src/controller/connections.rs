@@ -1,6 +1,6 @@
 //! Tracks the connection on which each broker's last registration or heartbeat was accepted, for fast failover.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_api::Call;
@@ -26,6 +26,14 @@ struct State {
     /// Whether this controller is active, with fast failover.
     is_active: bool,
     open: BTreeMap<BrokerId, u64>,
+    /// The brokers that have refused a connection since their last accepted request.
+    refusing: BTreeSet<BrokerId>,
+}
+
+impl State {
+    fn is_missing(&self, broker: BrokerId) -> bool {
+        self.is_active && !self.open.contains_key(&broker)
+    }
 }
 
 impl HeartbeatConnections {
@@ -37,7 +45,20 @@ impl HeartbeatConnections {
     }
 
     pub(crate) fn on_accepted(&self, (broker, connection): (BrokerId, u64)) {
-        self.0.state.lock().open.insert(broker, connection);
+        let mut state = self.0.state.lock();
+        state.open.insert(broker, connection);
+        state.refusing.remove(&broker);
+    }
+
+    /// Records a broker's refusal of a connection. Returns whether it counts, because the broker is still missing.
+    pub(crate) fn on_refused(&self, broker: BrokerId) -> bool {
+        let mut state = self.0.state.lock();
+        state.is_missing(broker) && state.refusing.insert(broker)
+    }
+
+    /// Whether a broker has not been heard since it has refused a connection.
+    pub(crate) fn is_refusing(&self, broker: BrokerId) -> bool {
+        self.0.state.lock().refusing.contains(&broker)
     }
 
     pub(crate) fn on_closed(&self, connection: u64) {
@@ -49,15 +70,14 @@ impl HeartbeatConnections {
     pub(crate) fn set_active(&self, is_active: bool) {
         let mut state = self.0.state.lock();
         if state.is_active != is_active {
-            *state = State { is_active, open: BTreeMap::new() };
+            *state = State { is_active, ..State::default() };
             self.0.changed.notify_waiters();
         }
     }
 
     /// Whether a running broker would soon have a connection to this controller, and this one has none.
     pub(crate) fn is_missing(&self, broker: BrokerId) -> bool {
-        let state = self.0.state.lock();
-        state.is_active && !state.open.contains_key(&broker)
+        self.0.state.lock().is_missing(broker)
     }
 
     pub(crate) async fn until_missing(&self, broker: BrokerId) {
@@ -70,8 +90,8 @@ impl HeartbeatConnections {
         }
     }
 
-    /// The registered broker that `request` shows to have ended: it has no connection, and a new process holds its
-    /// addresses and the locks of its directories.
+    /// The registered broker that `request` shows to have ended: it has no connection, and a new process has its id.
+    /// That process holds its addresses and the locks of its directories, or else the broker refuses connections.
     pub(super) fn predecessor<'i>(
         &self,
         request: &BrokerRegistrationRequest<'_>,
@@ -79,9 +99,9 @@ impl HeartbeatConnections {
     ) -> Option<&'i Broker> {
         let broker = image.cluster().broker(BrokerId(request.broker_id))?;
         let addresses = request.listeners.iter().map(|listener| (&*listener.host, listener.port));
-        let is_replaced = broker.incarnation_id != request.incarnation_id
-            && broker.directories.iter().any(|directory| request.log_dirs.contains(directory))
+        let is_in_its_place = broker.directories.iter().any(|directory| request.log_dirs.contains(directory))
             && broker.listeners.iter().map(|listener| (&*listener.host, listener.port)).eq(addresses);
-        (is_replaced && self.is_missing(broker.id)).then_some(broker)
+        let has_ended = self.is_missing(broker.id) && (is_in_its_place || self.is_refusing(broker.id));
+        (has_ended && broker.incarnation_id != request.incarnation_id).then_some(broker)
     }
 }

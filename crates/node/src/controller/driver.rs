@@ -190,9 +190,9 @@ impl Driver {
         self.membership.on_response(key, error, now);
     }
 
-    /// Fences a broker whose process has ended. A round must follow.
-    pub(crate) fn on_broker_exited(&mut self, id: BrokerId, epoch: BrokerEpoch) {
-        self.attempt(|driver| driver.step(Event::BrokerExited(id, epoch)));
+    /// Records that a broker refuses connections. A round must follow.
+    pub(crate) fn on_broker_refused(&mut self, id: BrokerId, epoch: BrokerEpoch) {
+        self.attempt(|driver| driver.step(Event::BrokerRefused(id, epoch)));
     }
 
     /// Handles requests until they fill a batch or reach [`MAX_ITEMS_PER_ROUND`], then expired timers, and writes all their

@@ -32,6 +32,13 @@ pub(super) struct Outcome {
     result: Result<(i16, Bytes), RpcError>,
 }
 
+impl Outcome {
+    /// Whether this is a fetch without a response.
+    pub(super) fn is_lost_fetch(&self) -> bool {
+        self.key == ApiKey::FETCH && self.result.is_err()
+    }
+}
+
 pub(super) struct Network {
     env: Env,
     traffic: Arc<Traffic>,

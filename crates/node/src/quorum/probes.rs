@@ -1,8 +1,8 @@
-//! Fast failover: finds the brokers whose process has ended.
+//! Fast failover: finds the brokers whose process has probably ended. The controller decides what follows from that.
 //!
-//! A broker counts as dead if it has no heartbeat connection to the active controller, and refuses connections at an
-//! address where this controller has reached it before. That last condition keeps a firewall, or an advertised address
-//! that only clients can use, from fencing a live broker. Standby controllers establish it in advance.
+//! The evidence is that a broker has no heartbeat connection to the active controller, and refuses connections at an
+//! address where this controller has reached it before. That last condition rules out a lasting rule of a firewall, and
+//! an advertised address that only clients can use. Standby controllers establish it in advance.
 //!
 //! If another broker refuses connections at the same time, the network is the likelier cause, and the sessions decide.
 
@@ -45,7 +45,8 @@ pub(super) struct Probes {
     followed_offset: Offset,
     watched: BTreeMap<Registration, AbortHandle>,
     reached: Reached,
-    tasks: JoinSet<Registration>,
+    /// Each ends with a refusal.
+    tasks: JoinSet<Watch>,
 }
 
 impl Probes {
@@ -84,24 +85,27 @@ impl Probes {
             self.watched.entry(registration).or_insert_with(|| {
                 let others = cluster.brokers().filter(|other| other.id != broker.id).flat_map(|other| &other.listeners);
                 let listeners = own_listeners(&broker.listeners, &self.preferred_listener, others);
-                let connections = self.connections.clone();
-                self.tasks.spawn_local(await_exit(
-                    registration,
-                    listeners,
-                    connector.clone(),
-                    connections,
-                    self.reached.clone(),
-                ))
+                let (connector, connections) = (Arc::clone(connector), self.connections.clone());
+                let reached = Arc::clone(&self.reached);
+                self.tasks.spawn_local(async move {
+                    let address = reach(&*connector, &listeners).await;
+                    reached.lock().insert(registration, address.clone());
+                    Watch { registration, address, connector, connections, reached }.until_refusal().await
+                })
             });
         }
     }
 
-    /// Waits until a broker is found dead. Returns `None` if none is watched.
-    pub(super) async fn next_exit(&mut self) -> Option<Registration> {
+    /// Waits until a broker refuses connections. Returns `None` if none is watched.
+    pub(super) async fn next_refusal(&mut self) -> Option<Registration> {
         loop {
-            if let Ok(registration) = self.tasks.join_next().await? {
-                self.watched.remove(&registration).inspect(AbortHandle::abort);
-                self.reached.lock().remove(&registration);
+            let Ok(watch) = self.tasks.join_next().await? else { continue };
+            let registration = watch.registration;
+            let Some(task) = self.watched.get_mut(&registration) else { continue };
+
+            // The broker may be alive, and stay unfenced.
+            *task = self.tasks.spawn_local(watch.until_refusal());
+            if self.connections.on_refused(registration.0) {
                 return Some(registration);
             }
         }
@@ -116,49 +120,52 @@ fn own_listeners<'e>(all: &[Endpoint], preferred: &str, others: impl Iterator<It
     listeners
 }
 
-async fn await_exit(
-    (id, epoch): Registration,
-    listeners: Vec<Endpoint>,
+/// A broker that this controller has reached.
+struct Watch {
+    registration: Registration,
+    address: (String, u16),
     connector: Arc<dyn Connector>,
     connections: HeartbeatConnections,
     reached: Reached,
-) -> Registration {
-    let address = reach(&*connector, &listeners).await;
-    reached.lock().insert((id, epoch), address.clone());
-    loop {
-        connections.until_missing(id).await;
-        let mut backoff = MIN_BACKOFF;
-        // It lasts until the next heartbeat, because the network may recover for one broker after the other.
-        let mut doubts_network = false;
-        while connections.is_missing(id) {
-            if !doubts_network && refuses(connector.clone(), address.clone()).await {
-                doubts_network = another_refuses(&address, &connector, &connections, &reached).await;
-                if doubts_network {
-                    tracing::warn!(broker = id.0, "several brokers refuse connections; waiting for this one's session");
-                } else if connections.is_missing(id) {
-                    return (id, epoch);
-                }
-            }
-            sleep(backoff).await;
-            backoff = MAX_SUSPECT_BACKOFF.min(backoff * 2);
-        }
-    }
 }
 
-/// Whether a broker at another address than `suspect` refuses connections.
-async fn another_refuses(
-    suspect: &(String, u16),
-    connector: &Arc<dyn Connector>,
-    connections: &HeartbeatConnections,
-    reached: &Reached,
-) -> bool {
-    let mut others = Vec::from_iter(reached.lock().clone().into_iter().filter(|(_, address)| address != suspect));
-    others.sort_by_cached_key(|((id, _), _)| !connections.is_missing(*id));
-    let mut probes = JoinSet::new();
-    for (_, address) in others.into_iter().take(MAX_COMPARED) {
-        probes.spawn_local(timeout(COMPARE_TIMEOUT, refuses(Arc::clone(connector), address)));
+impl Watch {
+    /// Returns at the broker's first refusal since its last heartbeat.
+    async fn until_refusal(self) -> Self {
+        let Self { registration: (id, _), address, connector, connections, .. } = &self;
+        loop {
+            connections.until_missing(*id).await;
+            let mut backoff = MIN_BACKOFF;
+            // It lasts until the next heartbeat, because the network may recover for one broker after the other.
+            let mut doubts_network = false;
+            while connections.is_missing(*id) {
+                let is_decided = doubts_network || connections.is_refusing(*id);
+                if !is_decided && refuses(Arc::clone(connector), address.clone()).await {
+                    doubts_network = self.another_refuses().await;
+                    if !doubts_network {
+                        return self;
+                    }
+                    tracing::warn!(broker = id.0, "several brokers refuse connections; waiting for this one's session");
+                }
+                sleep(backoff).await;
+                backoff = MAX_SUSPECT_BACKOFF.min(backoff * 2);
+            }
+        }
     }
-    probes.join_all().await.contains(&Ok(true))
+
+    /// Whether a broker at another address has begun to refuse connections too.
+    async fn another_refuses(&self) -> bool {
+        let Self { connector, connections, .. } = self;
+        let mut others = Vec::from_iter(self.reached.lock().clone());
+        others.retain(|((id, _), address)| *address != self.address && !connections.is_refusing(*id));
+        others.sort_by_cached_key(|((id, _), _)| !connections.is_missing(*id));
+
+        let mut probes = JoinSet::new();
+        for (_, address) in others.into_iter().take(MAX_COMPARED) {
+            probes.spawn_local(timeout(COMPARE_TIMEOUT, refuses(Arc::clone(connector), address)));
+        }
+        probes.join_all().await.contains(&Ok(true))
+    }
 }
 
 async fn refuses(connector: Arc<dyn Connector>, (ip, port): (String, u16)) -> bool {
@@ -217,8 +224,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_disconnected_broker_that_was_reached_and_now_refuses_alone_is_dead() {
-        for (was_reached, is_connected, error, other_broker, is_dead) in [
+    async fn only_a_disconnected_broker_that_was_reached_and_now_refuses_alone_is_reported() {
+        for (was_reached, is_connected, error, other_broker, is_reported) in [
             (true, false, ConnectionRefused, None, true),
             (false, false, ConnectionRefused, None, false),
             (true, true, ConnectionRefused, None, false),
@@ -236,9 +243,12 @@ mod tests {
             let connector = Arc::new(Listener(was_reached.into(), error));
             let reached = Reached::default();
             reached.lock().extend(other_broker.map(|host| ((BrokerId(3), BrokerEpoch(2)), (host.to_owned(), 1))));
-            let exit = await_exit((BrokerId(2), BrokerEpoch(1)), listeners, connector, connections, reached);
-            let limit = if is_dead { 2 * COMPARE_TIMEOUT } else { Duration::from_secs(9) };
-            assert_eq!(tokio::task::LocalSet::new().run_until(timeout(limit, exit)).await.is_ok(), is_dead);
+            let refusal = async {
+                let (registration, address) = ((BrokerId(2), BrokerEpoch(1)), reach(&*connector, &listeners).await);
+                Watch { registration, address, connector, connections, reached }.until_refusal().await
+            };
+            let limit = if is_reported { 2 * COMPARE_TIMEOUT } else { Duration::from_secs(9) };
+            assert_eq!(tokio::task::LocalSet::new().run_until(timeout(limit, refusal)).await.is_ok(), is_reported);
         }
     }
 }

@@ -29,6 +29,8 @@ const LONGER_SESSION: &str = "broker.session.timeout.ms=9001";
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// A tenth of Kafka's time.
 const MAX_FAILOVER: Duration = Duration::from_millis(1100);
+/// A coordinator moves only when the lease of its broker has run out.
+const MAX_LEASE: Duration = Duration::from_secs(2);
 /// `broker.session.timeout.ms` less `broker.heartbeat.interval.ms`.
 const MIN_TIME_TO_FENCE: Duration = Duration::from_secs(7);
 /// `controller.quorum.fetch.timeout.ms` less the time that a fetch waits.
@@ -82,10 +84,12 @@ impl<'a> Cluster<'a> {
         times
     }
 
-    fn check_fast_failover(&mut self) {
+    /// Writes resume at once. Transactions and commits may also wait for `lease`.
+    fn check_fast_failover(&mut self, lease: Duration) {
         let times = self.await_probes();
         println!("failover in {:?}", times.values().max().unwrap());
-        assert!(times.values().all(|time| *time <= MAX_FAILOVER), "{times:?}");
+        let limit = |probe| if probe == "write" { MAX_FAILOVER } else { MAX_FAILOVER + lease };
+        assert!(times.iter().all(|((probe, _), time)| *time <= limit(*probe)), "{times:?}");
     }
 
     /// Checks that the quorum and the controller wait for their timeouts before they replace `node`.
@@ -144,10 +148,10 @@ fn with_each_role(rounds: u64, properties: &str, test: impl Fn(&mut Cluster<'_>,
 
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
-fn writes_transactions_and_commits_resume_at_once_after_a_kill() {
+fn after_a_kill_writes_resume_at_once_and_transactions_and_commits_after_the_lease() {
     with_each_role(4, "", |cluster, node| {
         cluster.sim.crash_node(node, Crash::Kill);
-        cluster.check_fast_failover();
+        cluster.check_fast_failover(MAX_LEASE);
     });
 }
 
@@ -160,7 +164,7 @@ fn failover_is_as_fast_when_a_separate_controller_dies_with_the_broker() {
             for node in [cluster.broker(false), active_controller(cluster.sim)] {
                 cluster.sim.crash_node_now(node, Crash::Kill);
             }
-            cluster.check_fast_failover();
+            cluster.check_fast_failover(MAX_LEASE);
         });
     }
 }
@@ -227,7 +231,7 @@ fn a_restarted_broker_registers_at_once() {
             cluster.sim.await_running(node);
             let elapsed = start.elapsed();
             assert!(elapsed <= MAX_FAILOVER, "the start {downtime_ms} ms after {crash:?} took {elapsed:?}");
-            cluster.check_fast_failover();
+            cluster.check_fast_failover(Duration::ZERO);
         });
     }
 }

@@ -146,6 +146,13 @@ impl<'a> Machines<'a> {
         }
     }
 
+    /// Resets the connections that `from` has opened to `to`.
+    fn reset(&mut self, from: Node, to: Node) {
+        for connection in self.sim.connections_between(from, to) {
+            self.sim.reset_connection(connection);
+        }
+    }
+
     /// Ends all faults of a node, and returns the time until all ISRs are full.
     fn heal(&mut self, node: Node) -> Duration {
         let start = Instant::now();

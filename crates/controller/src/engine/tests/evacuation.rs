@@ -27,8 +27,11 @@ impl Cluster {
         self.many().iter().filter(|it| is_counted(it)).count()
     }
 
+    /// A broker that is not exempt refuses connections.
     fn exit(&mut self, id: i32) {
-        self.step(Event::BrokerExited(BrokerId(id), self.broker(id).epoch));
+        self.report_peer(id, Default::default(), |_| {});
+        self.refuse(id);
+        self.step(Event::Tick);
     }
 
     fn tick_once(&mut self) {

@@ -9,7 +9,7 @@ use super::*;
 const STEP: Duration = Duration::from_millis(250);
 
 impl Cluster {
-    fn of_three() -> Self {
+    pub(super) fn of_three() -> Self {
         let mut cluster = Self::new();
         (1..=3).for_each(|id| cluster.join(&cluster.registration(id)));
         // It calls itself replaceable.
@@ -17,14 +17,14 @@ impl Cluster {
         cluster
     }
 
-    fn led_by_2() -> Self {
+    pub(super) fn led_by_2() -> Self {
         let mut cluster = Self::of_three();
         cluster.create_topic(&[2, 3, 1]);
         cluster
     }
 
     /// A heartbeat with a finding on broker 2, unless that sends it.
-    fn report_peer(
+    pub(super) fn report_peer(
         &mut self,
         id: i32,
         finding: PeerReport,

@@ -10,7 +10,7 @@ use milena_protocol::messages::{EndTxnRequest, FetchRequest, ListOffsetsRequest,
 use milena_protocol::{ErrorCode, Records};
 use milena_records::BatchBuilder;
 use milena_rpc::Peer;
-use milena_sim::ClientHost;
+use milena_sim::{CONTROLLER_PORT, ClientHost};
 
 use super::*;
 
@@ -55,6 +55,14 @@ impl Machines<'_> {
         }
     }
 
+    fn read_now(&mut self, node: Node) -> [ClientHost<ErrorCode>; 3] {
+        READS.map(|read| {
+            self.sim.spawn("reader", async move |clients| {
+                read.send(&mut Peer::new(clients.connector(), "reader".to_owned(), 30 * SECOND), node).await
+            })
+        })
+    }
+
     /// Connects now, and sends each read after `delay`.
     fn read_later(&mut self, node: Node, delay: Duration) -> [ClientHost<ErrorCode>; 3] {
         let hosts = READS.map(|read| {
@@ -88,6 +96,35 @@ fn a_replaced_broker_gives_no_offset_and_no_fatal_error() {
                 assert_eq!(reads.map(|host| cluster.sim.join(host)), MOVED, "{silence:?}, {position}");
             });
         }
+    }
+}
+
+#[test]
+fn after_a_refusal_data_moves_at_once_and_a_coordinator_only_when_its_predecessor_has_stopped_responding() {
+    // The broker does not notice the loss of its connections, or it opens new ones and goes on fetching.
+    for keeps_fetching in [false, true] {
+        on_three("", |cluster| {
+            let [other, old, controller] = cluster.brokers();
+            cluster.place_coordinators(&[old, other, controller]);
+            // The reads renew the lease.
+            for host in cluster.read_later(old, Duration::ZERO) {
+                cluster.sim.join(host);
+            }
+
+            cluster.sim.disturb_port(controller, old, PORT, LinkFault::Reject);
+            if !keeps_fetching {
+                cluster.sim.disturb_link(controller, old, LinkFault::Hold);
+            }
+            cluster.reset(old, controller);
+            cluster.sim.disturb_port(old, controller, CONTROLLER_PORT, LinkFault::Distance(20));
+            assert!(cluster.time_until(other, "t", |it| it.leader != id(old)) < SECOND);
+
+            cluster.time_until(other, "__consumer_offsets", |it| it.leader != id(old));
+            let reads = cluster.read_now(old);
+            cluster.sim.run_for(SECOND / 4);
+            cluster.heal(old);
+            assert_eq!(reads.map(|host| cluster.sim.join(host)), MOVED, "{keeps_fetching}");
+        });
     }
 }
 

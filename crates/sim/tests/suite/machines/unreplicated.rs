@@ -29,6 +29,33 @@ fn a_silent_leader_keeps_its_partitions_from_its_first_acks_1_write_on() {
 }
 
 #[test]
+fn a_leader_that_refuses_the_other_nodes_keeps_its_acks_1_writes() {
+    for (brokers, controllers, is_controller) in [(3, 3, false), (3, 3, true), (2, 1, false)] {
+        let topology = Topology::new(3, brokers, controllers, Quorum::Static);
+        on(
+            topology,
+            |_| String::new(),
+            |cluster| {
+                let mut replicas = topology.brokers.to_vec();
+                replicas.sort_by_key(|node| (*node == active_controller(cluster.sim)) != is_controller);
+                cluster.create("t", &replicas);
+                let start = Instant::now();
+                let writes = cluster.write("t", Acks::Leader);
+
+                cluster.disturb(replicas[0], LinkFault::Reject);
+                let pause = writes.longest_pause(cluster.sim, 4 * SECOND);
+                let count = writes.count();
+                cluster.heal(replicas[0]);
+
+                cluster.check_stored_once(replicas[0], "t", count);
+                cluster.watcher.check_no_false_alarm(start, None);
+                assert!(pause < SECOND / 5, "{pause:?}");
+            },
+        );
+    }
+}
+
+#[test]
 fn a_paused_leader_appends_the_acks_0_writes_in_its_sockets_and_keeps_even_a_single_replica() {
     for replicas in [3, 1] {
         on_three("", |cluster| {
@@ -89,11 +116,12 @@ fn a_leader_that_is_cut_off_takes_no_first_acks_1_write_unless_it_is_the_only_re
 
 #[test]
 fn without_a_controller_the_first_write_waits_for_a_session_unless_no_broker_can_be_replaced() {
-    for (brokers, limit) in [(2, SECOND / 4), (3, 10 * SECOND)] {
+    let off = "milena.fast.failover.enable=false";
+    for (brokers, properties, limit) in [(3, off, SECOND / 4), (2, "", 10 * SECOND), (3, "", 10 * SECOND)] {
         let topology = Topology::new(brokers + 1, brokers, 1, Quorum::Static);
         on(
             topology,
-            |_| String::new(),
+            |_| properties.to_owned(),
             |cluster| {
                 cluster.create("t", topology.brokers);
                 cluster.silence(active_controller(cluster.sim), Silence::PowerLoss);

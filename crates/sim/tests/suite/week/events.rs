@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_client::TopicPartition;
-use milena_sim::{LinkFault, PORT, Simulation};
+use milena_sim::{CONTROLLER_PORT, LinkFault, PORT, Simulation};
 use tokio::time::Instant;
 
 use super::{SECOND, Week};
@@ -34,6 +34,8 @@ pub(super) const ALL: &[Event] = &[
     Event { name: "a pause", weight: 50, is_planned: false, run: single_pause },
     Event { name: "pauses in turn", weight: 25, is_planned: false, run: pauses_in_turn },
     Event { name: "a cut", weight: 40, is_planned: false, run: cut },
+    Event { name: "refusals", weight: 40, is_planned: false, run: refusals },
+    Event { name: "resets", weight: 10, is_planned: false, run: resets },
     Event { name: "a full link", weight: 20, is_planned: false, run: full_link },
     Event { name: "a pause after a night", weight: 1, is_planned: false, run: night },
     Event { name: "a restart", weight: 35, is_planned: true, run: restart },
@@ -95,6 +97,31 @@ impl Week<'_> {
             }
         }
     }
+
+    /// Any node, and the active controller more often than the others.
+    fn victim_or_controller(&mut self) -> Node {
+        let controller = [active_controller(self.sim)];
+        if self.chance(25) { self.victim(&controller) } else { self.victim(self.topology.nodes) }
+    }
+
+    /// The links on which a node opens connections, or accepts them, or both. They lead to all other nodes, or to one.
+    fn links_of(&mut self, node: Node) -> Vec<(Node, Node)> {
+        let mut others = Vec::from_iter(self.topology.nodes.iter().copied().filter(|other| *other != node));
+        if self.chance(30) {
+            let controller = active_controller(self.sim);
+            others = vec![if node == controller { self.sim.pick(&others) } else { controller }];
+        }
+
+        let (outbound, inbound) = self.sim.pick(&[(true, true), (true, true), (true, false), (false, true)]);
+        let links = others.into_iter().flat_map(|it| [outbound.then_some((node, it)), inbound.then_some((it, node))]);
+        links.flatten().collect()
+    }
+
+    fn reset(&mut self, links: &[(Node, Node)]) {
+        for connection in Vec::from_iter(links.iter().flat_map(|(from, to)| self.sim.connections_between(from, to))) {
+            self.sim.reset_connection(connection);
+        }
+    }
 }
 
 fn single_pause(week: &mut Week<'_>) {
@@ -131,6 +158,32 @@ fn cut(week: &mut Week<'_>) {
     week.disturb(node, LinkFault::Hold);
     week.work_for(MAX_SILENCE);
     week.sim.repair_links();
+}
+
+/// As while the firewall or the proxy of the traffic between the nodes restarts. It may also forget the other connections.
+fn refusals(week: &mut Week<'_>) {
+    let node = week.victim_or_controller();
+    let links = week.links_of(node);
+    for &(from, to) in &links {
+        for port in [PORT, CONTROLLER_PORT] {
+            week.sim.disturb_port(from, to, port, LinkFault::Reject);
+        }
+    }
+    if week.chance(70) {
+        week.reset(&Vec::from_iter(links.iter().flat_map(|&(from, to)| [(from, to), (to, from)])));
+    }
+
+    let max = week.sim.pick(&[SECOND, MAX_SILENCE, MAX_SILENCE]);
+    week.work_for(max);
+    week.sim.repair_links();
+}
+
+fn resets(week: &mut Week<'_>) {
+    let node = week.victim_or_controller();
+    let links = week.links_of(node);
+    week.reset(&links);
+    week.work_for(SECOND);
+    week.reset(&links);
 }
 
 /// A broker's packets wait in a long queue, or share little bandwidth, or its followers do not get through at all.
