@@ -35,7 +35,7 @@ use tokio::sync::Notify;
 use absences::Absences;
 use exemption::Exemption;
 pub(crate) use followers::can_spare;
-pub(crate) use lease::{Doubt, POLL_INTERVAL};
+pub(crate) use lease::{Doubt, POLL_INTERVAL, Resolution};
 
 /// One process of a broker.
 type Registration = (BrokerId, BrokerEpoch);
@@ -150,10 +150,14 @@ impl Failover {
         });
     }
 
-    /// Whether this broker may have lost leaderships in the last minutes, in its own failover or at a peer's return.
+    /// Whether this broker may have lost leaderships in the last minutes, in its own failover or at a peer's return,
+    /// or is waiting to learn that.
     pub(crate) fn is_recent(&self) -> bool {
         let state = self.state.lock();
-        state.rules.is_slow || state.exemption.has_returned() || state.probers.values().any(|peer| peer.has_returned)
+        state.rules.is_slow
+            || state.lease.awaits_barrier()
+            || state.exemption.has_returned()
+            || state.probers.values().any(|peer| peer.has_returned)
     }
 
     /// Whether all other brokers have reached this one since its start, as far as the controller can tell.

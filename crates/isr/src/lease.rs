@@ -113,6 +113,11 @@ impl Lease {
         now.saturating_sub(pending.requested_at)
     }
 
+    /// Whether a barrier is under way.
+    pub fn awaits_barrier(&self) -> bool {
+        self.pending.is_some()
+    }
+
     /// The barrier that heartbeats must ask for.
     pub fn requested(&self) -> Option<Barrier> {
         self.pending.is_some_and(|pending| pending.offset.is_none()).then_some(Barrier(self.passed.0 + 1))

@@ -17,11 +17,21 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A request's wait for proof that this broker still led a partition when the request arrived.
 #[derive(Clone, Copy)]
 pub(crate) struct Doubt {
+    since: Duration,
     barrier: Barrier,
     /// How many more times the possible successors must fetch, and since when. Their first fetches may have been sent
     /// before an election, but the second ones follow this broker's responses.
     fetches_left: u8,
     fetches_since: Duration,
+}
+
+/// How a [`Doubt`] ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resolution {
+    /// This broker knows whether the partition is still its own. The caller checks that.
+    Informed,
+    /// Neither the controller nor the ISR has confirmed it for a session. The client must look for a successor.
+    TimedOut,
 }
 
 impl Failover {
@@ -43,11 +53,11 @@ impl Failover {
 
     /// Begins the wait of a request that has found no lease.
     pub(crate) fn doubt(&self, now: Duration) -> Doubt {
-        Doubt { barrier: self.state.lock().lease.next_barrier(), fetches_left: 2, fetches_since: now }
+        Doubt { since: now, barrier: self.state.lock().lease.next_barrier(), fetches_left: 2, fetches_since: now }
     }
 
-    /// Whether the wait is over. The caller then checks whether the partition is still this broker's.
-    pub(crate) fn is_resolved(&self, doubt: &mut Doubt, partition: &Partition, clock: &dyn Clock) -> bool {
+    /// `None` while the wait lasts. Its limit counts from the request, so the ISR can confirm in any outage of the controllers.
+    pub(crate) fn resolve(&self, doubt: &mut Doubt, partition: &Partition, clock: &dyn Clock) -> Option<Resolution> {
         while doubt.fetches_left > 0 && partition.have_successors_fetched(doubt.fetches_since) {
             doubt.fetches_left -= 1;
             // After the check, so that no fetch counts twice.
@@ -55,24 +65,33 @@ impl Failover {
         }
 
         let now = clock.monotonic();
-        self.has_lease(now)
+        let is_informed = self.has_lease(now)
             || !partition.is_leader()
-            || self.poll_barrier(&mut self.state.lock(), doubt.barrier, now)
-            || doubt.fetches_left == 0
+            || self.request_barrier(&mut self.state.lock(), doubt.barrier, now).is_none()
+            || doubt.fetches_left == 0;
+        if is_informed {
+            return Some(Resolution::Informed);
+        }
+        (now >= doubt.since + self.session).then_some(Resolution::TimedOut)
     }
 
     /// Requests a barrier, and returns whether the wait for it is over. That takes at most a session: after so long
-    /// without a controller, a broker of Kafka may have a successor too, and still serves.
+    /// without a controller, a broker of Kafka may have a successor too, and still takes writes.
     pub(super) fn poll_barrier(&self, state: &mut State, barrier: Barrier, now: Duration) -> bool {
+        self.request_barrier(state, barrier, now).is_none_or(|waited| waited >= self.session)
+    }
+
+    /// Returns for how long the controller has owed a barrier; `None` if this one is passed.
+    fn request_barrier(&self, state: &mut State, barrier: Barrier, now: Duration) -> Option<Duration> {
         if state.lease.has_passed(barrier) {
-            return true;
+            return None;
         }
 
         let waited = state.lease.request_barrier(now);
         if state.report.barrier != state.lease.requested() {
             self.publish(state);
         }
-        waited >= self.session
+        Some(waited)
     }
 
     /// Call before a heartbeat is sent. `gives_up` tells whether it asks the controller for successors.

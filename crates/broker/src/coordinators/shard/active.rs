@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::{CoordinatorEngine, Shard};
 use crate::coordinators::coordinator::CommitTimeout;
 use crate::coordinators::{Shared, marker_error};
-use crate::failover::{Doubt, POLL_INTERVAL};
+use crate::failover::{Doubt, POLL_INTERVAL, Resolution};
 
 /// Where the response to a request goes.
 pub(super) type Responder<R> = oneshot::Sender<Result<R, ErrorCode>>;
@@ -169,8 +169,14 @@ impl<E: CoordinatorEngine> Shard<E> {
     /// Sends the held replies whose wait is over, and returns when to check the others, in ticks.
     fn release(&self, held: &mut Vec<Held<E::Reply>>, ticks_ms: i64) -> Option<i64> {
         let Shared { failover, env, .. } = &*self.shared;
-        for it in held.extract_if(.., |it| failover.is_resolved(&mut it.doubt, &self.partition, &**env.clock())) {
-            let leads = self.partition.check_leader(Some(self.leader_epoch)).is_ok();
+        for mut it in std::mem::take(held) {
+            let Some(resolution) = failover.resolve(&mut it.doubt, &self.partition, &**env.clock()) else {
+                held.push(it);
+                continue;
+            };
+
+            let leads =
+                resolution == Resolution::Informed && self.partition.check_leader(Some(self.leader_epoch)).is_ok();
             // The caller's connection may have closed.
             let _ = it.response.send(if leads { Ok(it.reply) } else { Err(ErrorCode::NOT_COORDINATOR) });
         }

@@ -3,7 +3,7 @@
 //! first offset that waits for tiering.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use milena_remote::read::ReadError;
 use milena_replica::millis::millis;
 use milena_types::{LeaderEpoch, Offset};
 
-use crate::failover::{Failover, POLL_INTERVAL};
+use crate::failover::{Failover, POLL_INTERVAL, Resolution};
 use crate::guarded::{GuardedEnv, GuardedReplicas, GuardedTopics};
 use crate::handlers::services::{Readers, RemoteReader};
 use milena_api::ListenerKind;
@@ -57,6 +57,9 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
+/// The partitions that may have another leader, by the name of their topic.
+type Unconfirmed = BTreeMap<String, BTreeSet<i32>>;
+
 /// Responds inline unless a lookup has to read records, or this broker may have been replaced.
 fn serve(call: &Call<'_>, state: &State, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: ListOffsetsRequest<'_> = call.request()?;
@@ -70,12 +73,12 @@ fn serve(call: &Call<'_>, state: &State, replies: &mut Replies<'_>) -> Result<()
     if !requested.any(|requested| is_in_records(requested.timestamp)) {
         return replies.try_ready(|out| call.respond(out, &handle(call, &request, state).0));
     }
-    defer(Box::pin(serve_search(OwnedRequest::new(call, replies), state.clone())), replies);
+    defer(Box::pin(serve_search(OwnedRequest::new(call, replies), state.clone(), Unconfirmed::new())), replies);
     Ok(())
 }
 
 /// Waits until the leaderships are confirmed. An application that reads up to a former leader's end offset would miss
-/// committed records.
+/// committed records. A former leader's start offset does no harm.
 async fn serve_in_doubt(request: OwnedRequest, state: State) -> Result<Outgoing, RequestError> {
     let (replicas, .., failover, env) = &state;
     let clock = env.clock();
@@ -84,21 +87,29 @@ async fn serve_in_doubt(request: OwnedRequest, state: State) -> Result<Outgoing,
     let mut doubted = BTreeMap::new();
     for topic in request.call().request::<ListOffsetsRequest<'_>>()?.topics {
         let topics = replicas.topics(&request.call().session.caller, Operation::Describe);
-        let led = topic.partitions.iter().flat_map(|it| topics.by_name(&topic.name)?.leader(it.partition_index));
+        let ends = topic.partitions.iter().filter(|it| !matches!(it.timestamp, EARLIEST | EARLIEST_LOCAL));
+        let led = ends.flat_map(|it| topics.by_name(&topic.name)?.leader(it.partition_index));
         doubted.extend(led.map(|partition| (partition.id(), (Arc::clone(partition), doubt))));
     }
 
+    let mut unconfirmed = Unconfirmed::new();
     loop {
-        doubted.retain(|_, (partition, doubt)| !failover.is_resolved(doubt, partition, &*clock));
+        doubted.retain(|_, (partition, doubt)| {
+            let resolution = failover.resolve(doubt, partition, &*clock);
+            if resolution == Some(Resolution::TimedOut) {
+                unconfirmed.entry(partition.topic.name.to_string()).or_default().insert(partition.index);
+            }
+            resolution.is_none()
+        });
         if doubted.is_empty() {
-            return serve_search(request, state).await;
+            return serve_search(request, state, unconfirmed).await;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Searches the local logs on a reader thread. No thread waits for the searches in tiered storage (KIP-1075).
-async fn serve_search(request: OwnedRequest, state: State) -> Result<Outgoing, RequestError> {
+async fn serve_search(request: OwnedRequest, state: State, unconfirmed: Unconfirmed) -> Result<Outgoing, RequestError> {
     let Readers(readers) = state.1.clone();
     let local = readers.call(move || {
         let call = request.call();
@@ -124,6 +135,9 @@ async fn serve_search(request: OwnedRequest, state: State) -> Result<Outgoing, R
             };
             if let Some((_, search)) = searches.pop_front_if(is_next) {
                 *data = partition_response(data.partition_index, search.await, call.header.version);
+            }
+            if unconfirmed.get(&*topic.name).is_some_and(|partitions| partitions.contains(&data.partition_index)) {
+                *data = failed(data.partition_index, ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
         }
     }

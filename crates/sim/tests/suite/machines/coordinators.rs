@@ -82,18 +82,19 @@ impl Machines<'_> {
 #[ignore = "long; `cargo xtask test` runs it"]
 fn a_replaced_broker_gives_no_offset_and_no_fatal_error() {
     for silence in [Silence::Suspended, Silence::CutOff] {
-        for position in [1, 2] {
+        // Within the session, and after it.
+        for (position, delay) in [(1, 5 * SECOND), (2, 5 * SECOND), (1, 15 * SECOND), (2, 15 * SECOND)] {
             on_three("", |cluster| {
                 let brokers = cluster.brokers::<3>();
                 let old = brokers[position];
                 cluster.place_coordinators(&[old, brokers[0], brokers[3 - position]]);
 
-                let reads = cluster.read_later(old, 5 * SECOND);
+                let reads = cluster.read_later(old, delay);
                 cluster.silence(old, silence);
-                cluster.sim.run_for(6 * SECOND);
+                cluster.sim.run_for(delay + SECOND);
                 cluster.heal(old);
 
-                assert_eq!(reads.map(|host| cluster.sim.join(host)), MOVED, "{silence:?}, {position}");
+                assert_eq!(reads.map(|host| cluster.sim.join(host)), MOVED, "{silence:?}, {position}, {delay:?}");
             });
         }
     }
@@ -173,8 +174,10 @@ fn a_leader_that_is_cut_off_does_not_deny_the_offsets_and_sequences_of_its_succe
 
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
-fn without_a_controller_reads_wait_for_the_isr_or_at_most_for_a_session() {
-    for (has_whole_isr, limit) in [(true, SECOND * 3 / 2), (false, 9 * SECOND)] {
+fn without_a_controller_reads_wait_for_the_isr_and_are_turned_away_after_a_session() {
+    let delays = [6 * SECOND, 20 * SECOND].into_iter();
+    for (delay, has_whole_isr) in delays.flat_map(|delay| [(delay, true), (delay, false)]) {
+        let (limit, outcomes) = if has_whole_isr { (SECOND * 3 / 2, SERVED) } else { (9 * SECOND, MOVED) };
         on(
             Topology::new(4, 3, 1, Quorum::Static),
             |_| String::new(),
@@ -184,13 +187,13 @@ fn without_a_controller_reads_wait_for_the_isr_or_at_most_for_a_session() {
                 (0..16).for_each(|number| cluster.create(&format!("idle-{number}"), &brokers));
                 cluster.place_coordinators(&brokers);
 
-                let reads = cluster.read_later(leader, 6 * SECOND);
+                let reads = cluster.read_later(leader, delay);
                 cluster.silence(active_controller(cluster.sim), Silence::PowerLoss);
                 cluster.sim.set_suspended(follower, !has_whole_isr);
-                cluster.sim.run_for(6 * SECOND + limit);
+                cluster.sim.run_for(delay + limit);
 
                 assert!(reads.iter().all(ClientHost::has_finished), "{has_whole_isr}");
-                assert_eq!(reads.map(|host| cluster.sim.join(host)), SERVED);
+                assert_eq!(reads.map(|host| cluster.sim.join(host)), outcomes, "{delay:?}");
             },
         );
     }
