@@ -84,6 +84,10 @@ impl Failover {
                 hosted.suspend_throttle(metadata.config().replica_lag_time_max());
             }
 
+            if let Some(former) = old.and_then(|old| old.leader).filter(|id| *id != own && new.leader == Some(own)) {
+                self.take_over_exemption(image.cluster(), former, now);
+            }
+
             match old {
                 Some(old) => absence.update(before.cluster(), old, new, now),
                 None => absence = Absence::of_new(before.cluster(), new),

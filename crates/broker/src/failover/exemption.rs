@@ -7,6 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use milena_isr::Barrier;
+use milena_metadata::Cluster;
+use milena_types::BrokerId;
 
 use super::{Failover, State};
 
@@ -76,6 +78,16 @@ impl Failover {
         let is_admitted = !state.rules.fences_early || (self.poll_barrier(state, barrier, now) && state.peers_know());
         self.admits_unreplicated.store(is_admitted, Relaxed);
         is_admitted
+    }
+
+    /// Call when this broker gets a leadership of `former`. If that is exempt, and is stopping with the only controller,
+    /// this broker's exemption begins now. The first write would otherwise wait for the controller's return.
+    pub(super) fn take_over_exemption(&self, cluster: &Cluster, former: BrokerId, now: Duration) {
+        let Some(broker) = cluster.broker(former).filter(|broker| broker.in_controlled_shutdown) else { return };
+        let is_exempt = self.state.lock().prober((former, broker.epoch)).is_some_and(|it| !it.is_replaceable);
+        if is_exempt && cluster.controllers().map(|controller| controller.id).eq([former]) {
+            self.admit_unreplicated(now);
+        }
     }
 
     /// Why this broker has Kafka's timeouts, in a cluster that replaces brokers early.

@@ -154,3 +154,23 @@ fn a_leader_that_is_cut_off_for_more_than_its_session_sets_aside_what_it_has_ack
         assert_eq!(cluster.files(leader, "all", ".cut"), "");
     });
 }
+
+#[test]
+fn acks_1_writes_go_on_when_their_leader_stops_with_the_only_controller() {
+    on(
+        Topology::new(3, 3, 1, Quorum::Static),
+        |_| String::new(),
+        |cluster| {
+            let [other, successor, controller] = cluster.brokers();
+            cluster.create("t", &[controller, successor, other]);
+            let writes = cluster.write("t", Acks::Leader);
+            // The successor gets no write before the controller has stopped.
+            cluster.sim.disturb_link("producer", successor, LinkFault::Hold);
+
+            cluster.sim.stop_node(controller);
+            cluster.sim.repair_links();
+            let pause = writes.longest_pause(cluster.sim, 4 * SECOND);
+            assert!(pause < 2 * SECOND, "{pause:?}");
+        },
+    );
+}
