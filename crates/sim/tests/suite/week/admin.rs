@@ -1,6 +1,7 @@
 //! The operator's requests. Each must succeed.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use milena_client::admin::{ConfigChange, ConfigResource, ElectionType, NewTopic};
 use milena_client::{Admin, TopicPartition};
@@ -9,6 +10,9 @@ use tokio::time::Instant;
 use super::{MAX_ISR_RETURN, SECOND, Week};
 use crate::cluster::operations::await_completion;
 use crate::workload::ClientKind;
+
+/// A pause counts for 10 s, and a broker that it has made slow must be well for 10 s more.
+const MAX_DEMOTION: Duration = Duration::from_secs(20);
 
 pub(super) fn topic(name: &str, partitions: i32, configs: &[(&str, &str)]) -> NewTopic {
     let configs = configs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
@@ -55,10 +59,22 @@ impl Week<'_> {
     /// Leaves no work for the periodic election, so every other leader change is one that Kafka does not make.
     pub(super) fn elect_preferred_leaders(&mut self) {
         self.await_full_isr();
-        self.sim.record(format_args!("elect the preferred leaders"));
-        self.change_leaders(|week| {
-            week.admin(async |admin| admin.elect_leaders(ElectionType::Preferred, None).await).unwrap();
-        });
+        let deadline = Instant::now() + MAX_DEMOTION;
+        loop {
+            self.sim.record(format_args!("elect the preferred leaders"));
+            let mut outcomes = Vec::new();
+            self.change_leaders(|week| {
+                outcomes = week.admin(async |admin| admin.elect_leaders(ElectionType::Preferred, None).await).unwrap();
+            });
+
+            // A long pause makes a broker slow. Elections skip it for a while, and tell the operator so.
+            let failures = Vec::from_iter(outcomes.iter().filter(|(_, outcome)| outcome.is_err()));
+            if failures.is_empty() {
+                return;
+            }
+            let was_paused = self.journal.pauses.overlap(&(deadline - 2 * MAX_DEMOTION..deadline));
+            assert!(was_paused && Instant::now() < deadline, "the elections have failed: {failures:?}");
+        }
     }
 
     /// Runs a step that changes leaders on Kafka too.
