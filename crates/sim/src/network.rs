@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use crate::capture::ShareCapture;
+use crate::machine::PORT;
 use crate::quorum::Quorums;
 use crate::trace::Trace;
 pub(crate) use socket::Interface;
@@ -112,6 +113,8 @@ pub(crate) struct Network {
     arrivals: BTreeMap<Instant, Vec<SocketId>>,
     /// The senders of the packets that wait for a link or a host.
     held: Vec<SocketId>,
+    /// The hosts and times at which a firewall has refused a connection from a node to the port of a broker.
+    pub(crate) refusals: Vec<(String, Instant)>,
     delivery: Option<Waker>,
     rng: SimRng,
     trace: Trace,
@@ -134,6 +137,7 @@ impl Network {
             sockets: Vec::new(),
             arrivals: BTreeMap::new(),
             held: Vec::new(),
+            refusals: Vec::new(),
             delivery: None,
             rng: SimRng::new(seed),
             trace,
@@ -266,7 +270,13 @@ impl Network {
 
     fn reject(&mut self, sender: SocketId) {
         match self.sockets[sender].in_flight.pop_front() {
-            Some(Packet::Syn) => self.receive(sender, Packet::Refusal),
+            Some(Packet::Syn) => {
+                let [from, to] = [sender, sender ^ 1].map(|id| &self.sockets[id]);
+                if self.hosts[from.host].disk.is_some() && to.port == PORT {
+                    self.refusals.push((self.hosts[to.host].name.clone(), Instant::now()));
+                }
+                self.receive(sender, Packet::Refusal);
+            }
             Some(_) => [sender, sender ^ 1].into_iter().for_each(|id| self.receive(id, Packet::Reset)),
             None => {}
         }

@@ -355,6 +355,11 @@ impl Simulation {
         self.network.lock().repair();
     }
 
+    /// The brokers and times at which [`LinkFault::Reject`] has refused a connection from another node.
+    pub fn refusals(&self) -> Vec<(String, Instant)> {
+        self.network.lock().refusals.clone()
+    }
+
     /// The open connections that a node has accepted.
     pub fn connections(&self, name: &str) -> Vec<Connection> {
         self.network.lock().connections(name).into_iter().map(Connection).collect()

@@ -1,10 +1,13 @@
 //! Checks the clients' history of one topic against its records at the end, for real and simulated clusters.
+//! [`OffsetHistory`] judges the reads of offsets, which needs their times.
 
 mod events;
+mod offsets;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use events::{Entry, Event, Position, RecordId};
+pub use offsets::{Excuses, LEASE, OffsetHistory, OffsetKey, OffsetRead, TopicPartitions};
 
 /// The number of violations that an error message lists.
 const MAX_REPORTED: usize = 10;
@@ -34,6 +37,10 @@ pub enum Anomaly {
     PartialTransaction,
     /// An exactly-once copy has other records than its source.
     InexactCopy,
+    /// ListOffsets returned a log end before a write that had been acknowledged.
+    StaleLogEnd,
+    /// OffsetFetch returned less than a commit that had been acknowledged.
+    StaleCommittedOffset,
 }
 
 /// An anomaly with its details.

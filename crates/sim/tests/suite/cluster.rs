@@ -6,8 +6,11 @@ pub(crate) mod operations;
 pub(crate) mod replicas;
 
 use std::fmt::Write;
+use std::rc::Rc;
+use std::time::Duration;
 
 use milena_sim::{ClientHost, Crash, QuorumStatus, Simulation, run, run_traced};
+use milena_testkit::history::{LEASE, expect_none};
 use milena_testkit::{each_seed, parallel, seeds};
 
 use crate::history::{INVOICES, ORDERS, PAYMENTS};
@@ -48,6 +51,9 @@ pub(crate) const PROPERTIES: &str = "\
     metadata.max.retention.bytes=1
 ";
 
+/// As in [`PROPERTIES`].
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
+
 /// With the short lag most crashes find a resume point, and with the default most records are unflushed.
 pub(crate) fn flush_lag_ms(seed: u64) -> &'static str {
     if seed % 7 < 3 { "1000" } else { "30000" }
@@ -63,6 +69,8 @@ struct Cluster<'a> {
     watcher: Watcher,
     load: Load,
     share_load: Option<ShareLoad>,
+    /// For how long a lease can outlast the session. `None` without fast failover, where any read of offsets may be stale.
+    lease_overhang: Option<Duration>,
     /// The nodes whose clocks are wrong.
     skewed: Vec<Node>,
     /// The administrative operation that runs beside the faults.
@@ -82,13 +90,15 @@ impl<'a> Cluster<'a> {
         let topology = Topology { release, ..Topology::new(nodes, brokers, controllers, quorum) };
         let protocol = if release == "3.9" { "classic" } else { sim.pick(&["classic", "consumer", "consumer"]) };
         let (fsync, log_dirs) = (sim.random_below(4) == 0, LOG_DIRS[..sim.pick(&[1, 1, 2])].join(","));
+        let has_fast_failover = sim.pick(&[true, true, true, false]);
+        // With the longer session and lag, silent brokers are replaced before their timeouts.
+        let session = Duration::from_millis(sim.pick(&[1500, 3500]));
         let varied = [
             ("log.dirs", &*log_dirs),
             ("log.flush.interval.messages", if fsync { "1" } else { "9223372036854775807" }),
             ("milena.log.flush.lag.ms", flush_lag_ms(seed)),
-            ("milena.fast.failover.enable", sim.pick(&["true", "true", "true", "false"])),
-            // With the longer ones, silent brokers are replaced before their timeouts.
-            ("broker.session.timeout.ms", sim.pick(&["1500", "3500"])),
+            ("milena.fast.failover.enable", &has_fast_failover.to_string()),
+            ("broker.session.timeout.ms", &session.as_millis().to_string()),
             ("replica.lag.time.max.ms", sim.pick(&["1000", "3000"])),
             ("controller.quorum.fetch.max.bytes", sim.pick(&["1", "1048576"])),
         ];
@@ -111,6 +121,11 @@ impl<'a> Cluster<'a> {
         let has_share_group = seed % 7 == 1 && release == "4.4";
         let share_load = has_share_group.then(|| ShareLoad::start(sim, [ORDERS, PAYMENTS][seed as usize % 2]));
         let (watcher, load) = (Watcher::start(sim, topology.brokers), Load::start(sim, protocol));
+        if has_fast_failover {
+            let offsets = Rc::clone(&load.history.borrow().offsets);
+            offsets.start_readers(sim, topology.brokers);
+            offsets.start_committer(sim);
+        }
         Self {
             sim,
             topology,
@@ -119,6 +134,8 @@ impl<'a> Cluster<'a> {
             watcher,
             load,
             share_load,
+            // The session counts from the last heartbeat, and the lease from the last fetch.
+            lease_overhang: has_fast_failover.then_some((LEASE + HEARTBEAT_INTERVAL).saturating_sub(session)),
             skewed: Vec::new(),
             operation: None,
             created: Default::default(),
@@ -165,6 +182,9 @@ impl<'a> Cluster<'a> {
         let partitions = watcher.await_full_isr(sim);
         let logs = sim.block_on(workload::read_logs);
         history.borrow().check(&logs);
+        if let Some(lease_overhang) = self.lease_overhang {
+            expect_none(history.borrow().offsets.finish(sim, lease_overhang)).unwrap();
+        }
         if let Some(share_load) = share_load {
             share_load.finish(sim, &logs, &watcher);
         }

@@ -8,6 +8,8 @@ use milena_testkit::history::{self, Entry, Event, Records};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::offsets::Offsets;
+
 /// Written by idempotent producers.
 pub(crate) const ORDERS: &str = "orders";
 /// Written in transactions, some of which are aborted.
@@ -60,6 +62,8 @@ pub(crate) struct History {
     pub(crate) audited: Logs,
     /// Per partition of [`ORDERS`], the highest offset that the copying group has committed or found committed.
     pub(crate) copied: BTreeMap<i32, i64>,
+    /// Gets the acknowledgements of the orders, and of the copying group's commits.
+    pub(crate) offsets: Rc<Offsets>,
     pub(crate) progress: Progress,
     pub(crate) active_producers: usize,
     /// The producers are busy until then, and nearly idle afterwards, because their requests are the main cost of a run.

@@ -6,7 +6,8 @@ use std::time::Duration;
 use milena_sim::{ClientHost, Simulation};
 use tokio::time::Instant;
 
-use crate::history::SharedHistory;
+use crate::history::{History, SharedHistory};
+use crate::offsets::Offsets;
 use crate::workload::{self, ClientKind};
 
 pub(crate) const CLIENT_HOSTS: [&str; 2] = ["clients-0", "clients-1"];
@@ -41,12 +42,17 @@ pub(crate) struct Load {
 impl Load {
     /// `protocol` is the consumers' `group.protocol`.
     pub(crate) fn start(sim: &mut Simulation, protocol: &'static str) -> Self {
-        Self::start_with(sim, protocol, [ClientKind::ShortTimeouts; 2])
+        Self::start_with(sim, protocol, [ClientKind::ShortTimeouts; 2], Rc::default())
     }
 
-    /// As [`Self::start`], with a kind of clients for each host.
-    pub(crate) fn start_with(sim: &mut Simulation, protocol: &'static str, kinds: [ClientKind; 2]) -> Self {
-        let history = SharedHistory::default();
+    /// As [`Self::start`], with a kind of clients for each host. They report their acknowledgements to `offsets`.
+    pub(crate) fn start_with(
+        sim: &mut Simulation,
+        protocol: &'static str,
+        kinds: [ClientKind; 2],
+        offsets: Rc<Offsets>,
+    ) -> Self {
+        let history = SharedHistory::new(History { offsets, ..History::default() }.into());
         let hosts = [0, 1].map(|host| {
             let history = Rc::clone(&history);
             sim.spawn(CLIENT_HOSTS[host], async move |clients| {

@@ -12,6 +12,7 @@ mod history;
 mod load;
 mod machines;
 mod mirror;
+mod offsets;
 mod reauthentication;
 mod registry;
 mod relay;

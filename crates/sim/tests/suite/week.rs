@@ -83,6 +83,7 @@ impl<'a> Week<'a> {
             tasks: Vec::new(),
         };
         week.await_full_isr();
+        week.journal.offsets.start_readers(week.sim, topology.brokers);
         for switch in switches {
             let feature = (switch.start)(&mut week);
             week.features.push(feature);
@@ -110,6 +111,9 @@ impl<'a> Week<'a> {
         self.journal.is_over.set(true);
         while let Some(feature) = self.features.pop() {
             feature.finish(self);
+        }
+        for (_, stale) in self.journal.offsets.finish(self.sim, Duration::ZERO) {
+            self.journal.report(Harm::StaleOffset, stale);
         }
 
         self.await_full_isr();

@@ -18,6 +18,7 @@ pub(crate) const TOPICS: [&str; 3] = [ORDERS, PAYMENTS, INVOICES];
 pub(crate) const PARTITIONS: i32 = 2;
 pub(crate) const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+const COPY_GROUP: &str = "copy";
 /// Large enough for a fetch to send the record as a file range, in several writes.
 const LARGE_VALUE_BYTES: usize = 70_000;
 
@@ -122,6 +123,9 @@ impl Workload<'_> {
                     Ok(metadata) => {
                         history.acknowledged.push((id, metadata.partition, metadata.offset));
                         history.progress[self.host][0] += 1;
+                        if let Some(offset) = metadata.offset {
+                            history.offsets.on_write(ORDERS, metadata.partition, offset);
+                        }
                     }
                     Err(error) if error.is_retriable() => history.failures.push(error.to_string()),
                     Err(error) => history.rejected.push((id, error.to_string())),
@@ -207,7 +211,7 @@ impl Workload<'_> {
         let client = self.kind.build(self.clients);
         while !self.history.borrow().stop_consuming {
             let producer = self.transactional_producer(&client, INVOICES);
-            let mut consumer = self.member(&client, "copy", false);
+            let mut consumer = self.member(&client, COPY_GROUP, false);
             consumer.subscribe([ORDERS]).unwrap();
             if let Err(error) = self.copy_until_error(&mut consumer, &producer).await {
                 tracing::info!(host = self.host, %error, "restarting the copy");
@@ -228,8 +232,12 @@ impl Workload<'_> {
                 for record in &records {
                     transaction.send(&Record::to(INVOICES).key(record.key.unwrap())).await?;
                 }
-                transaction.send_offsets(&consumer.positions(), &consumer.group_metadata()?).await?;
+                let positions = consumer.positions();
+                transaction.send_offsets(&positions, &consumer.group_metadata()?).await?;
                 transaction.commit().await?;
+                for (partition, position) in positions {
+                    self.history.borrow().offsets.on_commit(COPY_GROUP, ORDERS, partition.partition, position.offset);
+                }
                 self.pause(&mut rng, 40).await;
             }
             for (partition, position) in consumer.positions() {

@@ -1,5 +1,6 @@
 //! Runs the Java and librdkafka clients of `compat/cluster` against a cluster, and collects their history.
 
+mod offsets;
 mod timeouts;
 
 use std::collections::BTreeMap;
@@ -13,12 +14,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use milena_testkit::cluster::Cluster;
 use milena_testkit::history::{self, Entry, Event, RecordId};
+use milena_testkit::server::Kind;
 use milena_testkit::{cache, oracle};
 
 use super::logs;
 use super::requests::serving_leaders;
 use crate::languages::python;
 use crate::system;
+use offsets::OffsetReaders;
 pub(crate) use timeouts::Timeouts;
 
 /// The topics of the coordinators.
@@ -67,14 +70,16 @@ pub(crate) struct Workload {
     processes: Vec<Child>,
     lines: Receiver<String>,
     history: Vec<Entry>,
+    offsets: OffsetReaders,
     /// A copy of the history for diagnosis, beside broker 1's log.
     transcript: File,
 }
 
 impl Workload {
-    /// Creates the topic, starts the clients and waits until all make progress.
+    /// Creates the topic, starts the clients and waits until all make progress. `tested` is the binary under test.
     pub(crate) fn start(
         cluster: &Cluster,
+        tested: &Kind,
         programs: &Programs,
         topic: &str,
         group_protocol: &str,
@@ -84,9 +89,11 @@ impl Workload {
         cluster.create_topic(topic, &ASSIGNMENT, &configs)?;
         let dir = cluster.node(1).dir();
         let (sender, lines) = channel();
+        let offsets = OffsetReaders::start(cluster, tested);
+        let sender = offsets.tap(topic, sender);
         let transcript = File::create(dir.join(format!("{topic}.history")))?;
         let mut workload =
-            Self { topic: topic.to_owned(), processes: Vec::new(), lines, history: Vec::new(), transcript };
+            Self { topic: topic.to_owned(), processes: Vec::new(), lines, history: Vec::new(), offsets, transcript };
         for (index, (library, mut command)) in LIBRARIES.into_iter().zip(programs.commands()).enumerate() {
             command.args([&cluster.bootstrap(), topic, group_protocol]).args(timeouts.arguments(index)?);
             workload.processes.push(spawn(command, &dir.join(format!("{topic}-{library}.log")), sender.clone())?);
@@ -97,6 +104,11 @@ impl Workload {
 
     pub(super) fn topic(&self) -> &str {
         &self.topic
+    }
+
+    /// Call before a node becomes Kafka or an earlier release, which may serve stale offsets or cause them.
+    pub(crate) fn stop_reading_offsets(&mut self) {
+        self.offsets.stop();
     }
 
     /// Runs `step` under a tenth of the load. The full load takes the CPU from a node that starts.
@@ -172,7 +184,7 @@ impl Workload {
         self.history.last().map_or("", |entry| &entry.client)
     }
 
-    /// Stops the producers, lets the consumers read to the end, and returns the history.
+    /// Stops the producers, lets the consumers read to the end, checks the reads of offsets, and returns the history.
     pub(crate) fn stop(&mut self, cluster: &Cluster) -> Result<Vec<Entry>> {
         self.command("stop")?;
         self.wait_until_done(["idempotent", "transactional"])?;
@@ -184,6 +196,7 @@ impl Workload {
         self.wait_for_events(per_partition("consumer").map(|goal| (goal, 1)).collect(), is_last)
             .context("the consumers did not reach the end")?;
         self.kill();
+        self.offsets.check()?;
         Ok(std::mem::take(&mut self.history))
     }
 
@@ -196,7 +209,8 @@ impl Workload {
         }
         let count = |is: fn(&Event) -> bool| history.iter().filter(|entry| is(&entry.event)).count();
         let writes = count(|event| matches!(event, Event::Ack(..)));
-        Ok(format!("{writes} writes, {} transactions", count(|event| matches!(event, Event::CommitTransaction(_)))))
+        let transactions = count(|event| matches!(event, Event::CommitTransaction(_)));
+        Ok(format!("{writes} writes, {transactions} transactions, {} reads of offsets", self.offsets.read_count()))
     }
 
     /// A consumer that reads these records has passed all transactions.

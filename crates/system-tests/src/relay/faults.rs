@@ -16,7 +16,8 @@ fn under_load(options: &Options, steps: fn(&mut Zones, &mut Workload) -> Result<
     let programs = Programs::build()?;
     let brokers = vec![options.clone().set("milena.relay.min.bytes", "0"); 3];
     Zones::start(vec![options.clone()], brokers)?.run(|zones| {
-        let mut workload = Workload::start(&zones.cluster, &programs, TOPIC, "consumer", Timeouts::Short)?;
+        let mut workload =
+            Workload::start(&zones.cluster, options.kind(), &programs, TOPIC, "consumer", Timeouts::Short)?;
         zones.cluster.alter_configs(Resource::Topic(TOPIC), &[(ENABLE, Some("true"))])?;
         steps(zones, &mut workload)?;
         println!("relay: {}", workload.finish(&zones.cluster)?);
@@ -51,6 +52,7 @@ pub(super) fn with_kafka(options: &Options) -> Result<()> {
     under_load(options, |zones, workload| {
         expect_relayed(zones, workload, "on Milena", &[])?;
         let direct = zones.routes(TOPIC)?.of("off");
+        workload.stop_reading_offsets();
         for id in [3, 2, 1, CONTROLLER_ID] {
             let node = zones.cluster.node_mut(id);
             node.stop()?;

@@ -30,8 +30,8 @@ pub(super) fn run(milena: &Options) -> Result<()> {
     let kafka = stores::directory(Options::new(Kind::Kafka(libs.to_owned())), store.path(), 3)?;
     let milena = stores::directory(milena.clone(), store.path(), 3)?;
     let from_last_tiered = milena.clone().set("follower.fetch.last.tiered.offset.enable", "true");
-    let mut cluster = Cluster::start(milena.clone(), vec![kafka, milena, from_last_tiered])?;
-    let result = under_load(&mut cluster, &programs)
+    let mut cluster = Cluster::start(milena.clone(), vec![kafka, milena.clone(), from_last_tiered])?;
+    let result = under_load(&mut cluster, milena.kind(), &programs)
         .and_then(|history| check(&cluster, &history))
         .and_then(|()| verify(&cluster, program))
         .and_then(|()| expire(&cluster, store.path()));
@@ -39,8 +39,8 @@ pub(super) fn run(milena: &Options) -> Result<()> {
     Ok(())
 }
 
-fn under_load(cluster: &mut Cluster, programs: &Programs) -> Result<Vec<Entry>> {
-    let mut workload = Workload::start(cluster, programs, TOPIC, "consumer", Timeouts::Short)?;
+fn under_load(cluster: &mut Cluster, tested: &Kind, programs: &Programs) -> Result<Vec<Entry>> {
+    let mut workload = Workload::start(cluster, tested, programs, TOPIC, "consumer", Timeouts::Short)?;
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", "1")];
     cluster.alter_configs(Resource::Topic(TOPIC), &configs.map(|(key, value)| (key, Some(value))))?;
     await_local_deletions(cluster)?;

@@ -3,12 +3,14 @@
 use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::ops::Range;
+use std::rc::Rc;
 
 use milena_io::SimRng;
 use tokio::time::{Instant, sleep};
 
 use super::SECOND;
 use crate::harms::Harms;
+use crate::offsets::Offsets;
 use crate::workload::pause;
 
 /// Something that does not happen on Kafka.
@@ -58,6 +60,7 @@ pub(super) struct Journal {
     /// Most clients send nothing.
     pub(super) is_night: Cell<bool>,
     pub(super) is_over: Cell<bool>,
+    pub(super) offsets: Rc<Offsets>,
     pub(super) harms: Harms<Harm>,
 }
 

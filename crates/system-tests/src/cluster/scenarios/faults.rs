@@ -126,6 +126,7 @@ pub(super) fn roll(stage: &mut Stage<'_>) -> Result<String> {
 /// Stops a broker, and starts the other implementation on its directories and configuration. Returns that one's name.
 fn change_implementation(stage: &mut Stage<'_>, workload: &mut Workload, id: i32) -> Result<&'static str> {
     let kinds = stage.plan.kinds;
+    workload.stop_reading_offsets();
     let node = stage.stop(id)?;
     ensure!(node.data_dir().join(".kafka_cleanshutdown").exists(), "an unclean shutdown:\n{}", node.log_tail(10));
     let other = if *node.kind() == kinds.milena { kinds.other() } else { &kinds.milena };
@@ -141,7 +142,7 @@ pub(super) fn start_workload(stage: &Stage<'_>) -> Result<Workload> {
 pub(super) fn start_workload_with(stage: &Stage<'_>, timeouts: Timeouts) -> Result<Workload> {
     // The consumer group protocol is not enabled in Kafka 3.9.
     let protocol = if stage.plan.kinds.is_oldest { "classic" } else { "consumer" };
-    Workload::start(&stage.cluster, stage.plan.programs()?, &stage.topic, protocol, timeouts)
+    Workload::start(&stage.cluster, &stage.plan.kinds.milena, stage.plan.programs()?, &stage.topic, protocol, timeouts)
 }
 
 /// Makes a broker the leader of its data partition and of all coordinators, and lets the clients use it. If it fails,

@@ -226,7 +226,9 @@ fn silent_coordinator(stage: &mut Stage<'_>) -> Result<String> {
 
 /// Real clients go on without the victim, which returns after the fault.
 fn run(stage: &mut Stage<'_>, fault: Fault, kind: Victim, role: Role, timeouts: Timeouts) -> Result<String> {
-    let mut workload = Workload::start(&stage.cluster, stage.plan.programs()?, &stage.topic, "consumer", timeouts)?;
+    let tested = &stage.plan.kinds.milena;
+    let mut workload =
+        Workload::start(&stage.cluster, tested, stage.plan.programs()?, &stage.topic, "consumer", timeouts)?;
     let [victim, witness, third] = choose(&stage.cluster, kind)?;
     let replicas = if role == Leader { [victim, witness, third] } else { [witness, third, victim] };
     for topic in INTERNAL_TOPICS.into_iter().chain([workload.topic()]) {

@@ -1,5 +1,7 @@
 //! The clients of the other simulations with their default timeouts: consumer groups, transactions and an exactly-once copy.
 
+use std::rc::Rc;
+
 use super::Feature;
 use crate::load::Load;
 use crate::week::Week;
@@ -12,7 +14,7 @@ pub(super) fn start(week: &mut Week<'_>) -> Box<dyn Feature> {
 
     let protocol = week.sim.pick(&["classic", "consumer"]);
     let kinds = [ClientKind::Java, week.client_kind()];
-    Box::new(Load::start_with(week.sim, protocol, kinds))
+    Box::new(Load::start_with(week.sim, protocol, kinds, Rc::clone(&week.journal.offsets)))
 }
 
 impl Feature for Load {

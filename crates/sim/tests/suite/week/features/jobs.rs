@@ -109,7 +109,12 @@ impl Job {
         let mut steps = 0;
         while self.journal.next_turn(&mut rng, MAX_INTERVAL_MS).await {
             match self.commit_step(&client, &producer, steps).await {
-                Ok(()) => steps += 1,
+                Ok(()) => {
+                    steps += 1;
+                    if self.commit != Commit::Record {
+                        self.journal.offsets.on_commit(&self.name(), self.topic, 0, steps as i64);
+                    }
+                }
                 Err(Error::Transaction { fatal: false, cause }) => tracing::info!(%cause, "aborted"),
                 Err(error) => return Err(error),
             }

@@ -140,7 +140,12 @@ impl Writer {
             let writer = Rc::clone(&self);
             deliveries.spawn_local(async move {
                 match delivery.await {
-                    Ok(_) => _ = writer.acknowledged.borrow_mut().insert(id, sent..Instant::now()),
+                    Ok(metadata) => {
+                        writer.acknowledged.borrow_mut().insert(id, sent..Instant::now());
+                        if let Some(offset) = metadata.offset.filter(|_| writer.acks == Acks::All) {
+                            writer.journal.offsets.on_write(writer.topic, metadata.partition, offset);
+                        }
+                    }
                     Err(error) => writer.journal.report(Harm::ClientError, format_args!("{}: {error}", writer.topic)),
                 }
             });
