@@ -6,7 +6,7 @@ use std::path::Path;
 use jiff::{SignedDuration, Span, SpanRelativeTo};
 use milena_ordered::SortIndirect;
 
-use super::{KerberosError, Name};
+use super::{KerberosError, Name, enctypes};
 use crate::dns::Resolver;
 use crate::jvm::{file_below, system_property};
 use crate::properties::{Properties, read_file};
@@ -121,6 +121,20 @@ impl Config {
         let seconds = text.parse::<u32>().ok().map(i64::from);
         let seconds = seconds.or_else(|| with_units().as_ref().map(SignedDuration::as_secs));
         seconds.ok_or_else(|| KerberosError::file("krb5.conf", "clockskew is not a duration"))
+    }
+
+    /// The encryption types to offer in the AS exchange, the preferred one first.
+    pub(super) fn as_enctypes(&self) -> Vec<i64> {
+        self.enctypes("default_tkt_enctypes")
+    }
+
+    /// The encryption types to offer in the TGS exchange, the preferred one first.
+    pub(super) fn tgs_enctypes(&self) -> Vec<i64> {
+        self.enctypes("default_tgs_enctypes")
+    }
+
+    fn enctypes(&self, key: &str) -> Vec<i64> {
+        enctypes::parse(self.default_of(key).or(self.default_of("permitted_enctypes")).unwrap_or_default())
     }
 
     pub(super) fn kdcs(&self, realm: &str) -> Vec<&str> {

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs,
 use std::time::Duration;
 
 use super::config::Config;
-use super::crypto::{Key, TYPES, Usage, random_number};
+use super::crypto::{Key, Usage, random_number};
 use super::der::{self, Fields, Tag};
 use super::files::KeytabEntry;
 use super::ticket::Ticket;
@@ -25,10 +25,12 @@ const RENEWABLE: u32 = 1 << 23;
 /// Types of pre-authentication data.
 const PA_TGS_REQ: i64 = 1;
 const PA_ENC_TIMESTAMP: i64 = 2;
+const PA_ETYPE_INFO: i64 = 11;
 const PA_ETYPE_INFO2: i64 = 19;
 
 /// Error codes.
 const UNKNOWN_SERVICE: i64 = 7;
+const PREAUTH_FAILED: i64 = 24;
 const PREAUTH_REQUIRED: i64 = 25;
 const SERVICE_UNAVAILABLE: i64 = 29;
 
@@ -36,10 +38,17 @@ const SERVICE_UNAVAILABLE: i64 = 29;
 pub(super) fn log_in(config: &Config, client: &Name, keytab: &[KeytabEntry]) -> Result<Ticket, KerberosError> {
     let (server, nonce) = (Name::service(KRBTGT, &client.realm, &client.realm), random_number());
     let key_of = |id| keytab.iter().map(|entry| &entry.key).find(|key| key.kind.id == id);
-    let types: Vec<_> = TYPES.iter().map(|kind| kind.id).filter(|id| key_of(*id).is_some()).collect();
+    let types: Vec<_> = config.as_enctypes().into_iter().filter(|id| key_of(*id).is_some()).collect();
+    if types.is_empty() {
+        return Err(KerberosError::KeyType(client.to_string()));
+    }
+
     let body = body(0, Some(client), &server, nonce, &types);
     let mut reply = send(config, &server.realm, &request(Tag::AsReq, None, &body))?;
-    if let Some(key) = preauthentication_types(&reply).into_iter().flatten().find_map(key_of) {
+    // As in Java, either error asks for a timestamp, and need not name a type for it.
+    if matches!(error_code(&reply), Some(PREAUTH_REQUIRED | PREAUTH_FAILED))
+        && let Some(key) = preauthentication_types(&reply).unwrap_or(types).into_iter().find_map(key_of)
+    {
         let now = now_micros();
         let time = der::fields(&[(0, der::time(now / MICROS_PER_SECOND)), (1, der::integer(now % MICROS_PER_SECOND))]);
         let proof = (PA_ENC_TIMESTAMP, der::encrypted(key, Usage::Timestamp, &time));
@@ -62,12 +71,10 @@ pub(super) fn service_ticket(
     host: &str,
 ) -> Result<Ticket, KerberosError> {
     let mapped = config.realm_of(host);
-    follow_referrals(config, tgt, service, host, mapped).or_else(|error| match (mapped, config.default_realm()) {
+    ticket_in_realm(config, tgt, service, host, mapped).or_else(|error| match (mapped, config.default_realm()) {
         // Java expects an unmapped host in the default realm.
         (None, Some(realm)) if realm != tgt.client.realm && is_unknown_service(&error) => {
-            let is_retriable = |error: &KerberosError| matches!(error, KerberosError::Unavailable(_));
-            follow_referrals(config, tgt, service, host, Some(realm))
-                .map_err(|next| if is_retriable(&next) { next } else { error })
+            ticket_in_realm(config, tgt, service, host, Some(realm)).map_err(|next| first_unless_retriable(error, next))
         }
         _ => Err(error),
     })
@@ -77,9 +84,31 @@ pub(super) fn is_unknown_service(error: &KerberosError) -> bool {
     matches!(error, KerberosError::Rejected { code: UNKNOWN_SERVICE, .. })
 }
 
+fn first_unless_retriable(first: KerberosError, next: KerberosError) -> KerberosError {
+    if matches!(next, KerberosError::Unavailable(_)) { next } else { first }
+}
+
+/// Asks for referrals first. As in Java, a failure is followed by an attempt without them, because some KDCs reject the option.
+fn ticket_in_realm(
+    config: &Config,
+    tgt: &Ticket,
+    service: &str,
+    host: &str,
+    realm: Option<&str>,
+) -> Result<Ticket, KerberosError> {
+    let attempt = |options| follow_referrals(config, tgt, options, service, host, realm);
+    match attempt(CANONICALIZE) {
+        outcome @ (Ok(_) | Err(KerberosError::Unavailable(_))) => outcome,
+        // The rejection of the option hides whether the KDC knows the service.
+        Err(KerberosError::Rejected { .. }) => attempt(0),
+        Err(error) => attempt(0).map_err(|next| first_unless_retriable(error, next)),
+    }
+}
+
 fn follow_referrals(
     config: &Config,
     tgt: &Ticket,
+    options: u32,
     service: &str,
     host: &str,
     mut destination: Option<&str>,
@@ -89,14 +118,14 @@ fn follow_referrals(
         let Some(realm) = ticket.server.granting_realm() else { return Ok(ticket) };
         destination.take_if(|destination| *destination == realm);
         let (first, second) = destination.map_or((service, host), |destination| (KRBTGT, destination));
-        ticket = grant(config, &ticket, CANONICALIZE, &Name::service(first, second, realm))?;
+        ticket = grant(config, &ticket, options, &Name::service(first, second, realm))?;
     }
     Err(KerberosError::Reply)
 }
 
 fn grant(config: &Config, tgt: &Ticket, options: u32, server: &Name) -> Result<Ticket, KerberosError> {
     let (key, nonce) = (&tgt.session_key, random_number());
-    let body = body(options, None, server, nonce, &TYPES.each_ref().map(|kind| kind.id));
+    let body = body(options, None, server, nonce, &config.tgs_enctypes());
     let checksum = der::typed(key.kind.checksum_id, &key.checksum(Usage::TgsChecksum, &body));
     let (proof, _) = tgt.request(0, checksum, Usage::TgsAuthenticator, now_micros());
     let reply = send(config, &server.realm, &request(Tag::TgsReq, Some((PA_TGS_REQ, proof)), &body))?;
@@ -139,10 +168,12 @@ pub(super) fn parse_reply(reply: &[u8], tag: Tag, key: &Key, usage: Usage, nonce
     })
 }
 
-/// The encryption types that the KDC accepts, if the reply asks for pre-authentication.
+/// The encryption types that an error names for pre-authentication.
 pub(super) fn preauthentication_types(reply: &[u8]) -> Option<Vec<i64>> {
-    let methods = Fields::parse(Tag::Error, reply).filter(|it| it.integer(6) == Some(PREAUTH_REQUIRED))?.octets(12)?;
-    let info = Fields::parse_list(&methods)?.iter().find(|it| it.integer(1) == Some(PA_ETYPE_INFO2))?.octets(2)?;
+    let methods = Fields::parse(Tag::Error, reply)?.octets(12)?;
+    let methods = Fields::parse_list(&methods)?;
+    let method = |kind| methods.iter().find(|it| it.integer(1) == Some(kind));
+    let info = method(PA_ETYPE_INFO2).or_else(|| method(PA_ETYPE_INFO))?.octets(2)?;
     Fields::parse_list(&info)?.iter().map(|entry| entry.integer(0)).collect()
 }
 
@@ -157,7 +188,7 @@ fn rejection(reply: &[u8], server: &Name) -> KerberosError {
         UNKNOWN_SERVICE => "the service is unknown",
         14 => "there is no common AES encryption type",
         1 | 18 | 23 => "the client's account is locked or has expired",
-        24 | 31 => "the key is wrong or out of date",
+        PREAUTH_FAILED | 31 => "the key is wrong or out of date",
         32 => "the ticket-granting ticket has expired",
         37 => "the clock skew is too great",
         _ => "see the KDC's log",

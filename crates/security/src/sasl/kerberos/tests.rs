@@ -1,5 +1,7 @@
 //! Both sides with tickets that the tests issue. The `kerberos` step of `cargo xtask test` uses a real KDC.
 
+mod exchanges;
+
 use std::sync::Arc;
 
 use tempfile::NamedTempFile;
