@@ -20,6 +20,8 @@ const HANDSHAKE_VERSION: i16 = 1;
 const MAX_RESPONSE_BYTES: usize = 512 << 10;
 /// The share of a session's lifetime after which it is renewed.
 const RENEWAL_SHARE: f64 = 0.8;
+/// Amazon MSK limits the rate of logins with the error code of a rejected one. Only the message tells them apart.
+const MSK_THROTTLED: &str = "Too many connects";
 
 /// The SASL session of a connection.
 pub(super) struct SaslSession {
@@ -111,7 +113,8 @@ impl SaslSession {
                 let reason = response.error_message.as_deref().unwrap_or(ErrorCode(response.error_code).name());
                 let reason = reason.replace(char::is_control, " ");
                 // A new connection may have any principal, and shows whether the login itself is rejected.
-                if self.renew_at.is_some() && self.login.may_change_principal() {
+                let may_be_other_principal = self.renew_at.is_some() && self.login.may_change_principal();
+                if may_be_other_principal || reason.contains(MSK_THROTTLED) {
                     return Err(lost(io::Error::other(reason)));
                 }
                 return Err(RpcError::authentication(address, reason));

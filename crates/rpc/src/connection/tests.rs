@@ -216,7 +216,7 @@ impl AwsIdentity for DummyIdentity {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rejected_renewal_of_an_msk_session_only_loses_the_connection() {
+async fn a_rejected_renewal_or_a_throttled_login_at_msk_only_loses_the_connection() {
     milena_testkit::wait::arm_watchdog();
     set_aws_finder(|_| Ok(Box::new(DummyIdentity)));
     let properties = Properties::from_iter([
@@ -226,7 +226,12 @@ async fn a_rejected_renewal_of_an_msk_session_only_loses_the_connection() {
     ]);
     let security = ClientSecurity::new(Protocol { tls: false, sasl: true }, &properties);
 
-    for is_renewal in [false, true] {
+    for (is_renewal, message, is_lost) in [
+        (false, None, false),
+        (false, Some("[446c81dc]: Access denied"), false),
+        (false, Some("[446c81dc]: Too many connects"), true),
+        (true, None, true),
+    ] {
         let (ours, mut node) = duplex(1 << 16);
         let security = security.clone();
         let inner = Box::new(Pipe(Mutex::new(Some(ours))));
@@ -242,8 +247,9 @@ async fn a_rejected_renewal_of_an_msk_session_only_loses_the_connection() {
                 respond(&mut node, &SaslAuthenticateResponse { session_lifetime_ms: 1000, ..Default::default() }).await;
             }
             let error_code = ErrorCode::SASL_AUTHENTICATION_FAILED.0;
+            let error_message = message.map(Into::into);
             respond(&mut node, &SaslHandshakeResponse::default()).await;
-            respond(&mut node, &SaslAuthenticateResponse { error_code, ..Default::default() }).await;
+            respond(&mut node, &SaslAuthenticateResponse { error_code, error_message, ..Default::default() }).await;
         };
         let call = async {
             peer.connect("node", 1).await?;
@@ -252,9 +258,9 @@ async fn a_rejected_renewal_of_an_msk_session_only_loses_the_connection() {
         };
 
         match tokio::join!(serve, call).1.unwrap_err() {
-            RpcError::Disconnected { .. } if is_renewal => {}
-            RpcError::Authentication { .. } if !is_renewal => {}
-            other => panic!("{other:?}, with is_renewal={is_renewal}"),
+            RpcError::Disconnected { .. } if is_lost => {}
+            RpcError::Authentication { .. } if !is_lost => {}
+            other => panic!("{other:?}, with is_renewal={is_renewal} and {message:?}"),
         }
     }
 }
