@@ -11,6 +11,7 @@ use crate::error::OpenError;
 use crate::http;
 use crate::variables::Variables;
 
+const MANAGED_IDENTITY: &str = "managed_identity";
 /// The variables of an identity in Microsoft Entra.
 const IDENTITY: [(Key, &str); 6] = [
     (Key::AuthorityHost, "AZURE_AUTHORITY_HOST"),
@@ -48,7 +49,8 @@ pub(super) fn backend(bucket: &Bucket, variables: &Variables) -> Result<Backend,
     let [http, tokens] = http::clients(&url, bucket, variables)?;
     let builder = builder.with_account(&account).with_container_name(&bucket.name).with_endpoint(server);
     let builder = builder.with_retry(no_retries());
-    let issuer = Issuer::new(tokens);
+    let issuer =
+        if credentials == MANAGED_IDENTITY { Issuer::of_managed_identity(tokens) } else { Issuer::new(tokens) };
     let source = builder.clone().with_http_connector(issuer.connector()).build().map_err(malformed)?;
     let builder = builder.with_credentials(issuer.renew(source.credentials().clone()));
     let api = builder.with_http_connector(http.clone()).build().map_err(malformed)?;
@@ -83,7 +85,7 @@ pub(super) fn choose_credentials(bucket: &Bucket, variables: &Variables) -> Resu
         }
         None if variables.get("AZURE_CLIENT_SECRET").is_some() => "client_secret",
         None if variables.get("AZURE_FEDERATED_TOKEN_FILE").is_some() => "workload_identity",
-        None if bucket.is("instance_credentials") => "managed_identity",
+        None if bucket.is("instance_credentials") => MANAGED_IDENTITY,
         None => return Err(missing("AZURE_STORAGE_CONNECTION_STRING, AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN")),
     };
     let builder = config.into_iter().fold(Builder::new(), |builder, (key, value)| builder.with_config(key, value));

@@ -14,10 +14,10 @@ use object_store::CredentialProvider;
 use object_store::client::{HttpClient, HttpError, HttpRequest, HttpResponse, HttpService};
 use parking_lot::Mutex;
 use serde_json::Value;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::backend::io_error;
-use crate::error::Failure;
+use crate::error::{Failure, chain};
 use crate::http::{self, Connector};
 use crate::xml;
 
@@ -30,6 +30,10 @@ const EXPIRY_MARGIN: Duration = Duration::from_secs(30);
 const HEAD_START: Duration = Duration::from_millis(500);
 /// For keys that a container's agent issues without an expiry.
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(900);
+/// Azure's metadata service returns 404 or 410 while it is updated, and is back within this time.
+const AZURE_UPDATE_TIME: Duration = Duration::from_secs(70);
+const MIN_UPDATE_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_UPDATE_BACKOFF: Duration = Duration::from_secs(4);
 
 type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
 
@@ -39,11 +43,17 @@ pub(super) struct Issuer {
     http: HttpClient,
     /// From the last response.
     expiry: Arc<Mutex<Option<Instant>>>,
+    /// For how long 404 and 410 are retried. They are final at most services.
+    update_time: Duration,
 }
 
 impl Issuer {
     pub(super) fn new(http: Connector) -> Self {
-        Self { http: http.0, expiry: Arc::default() }
+        Self { http: http.0, expiry: Arc::default(), update_time: Duration::ZERO }
+    }
+
+    pub(super) fn of_managed_identity(http: Connector) -> Self {
+        Self { update_time: AZURE_UPDATE_TIME, ..Self::new(http) }
     }
 
     pub(super) fn connector(&self) -> Connector {
@@ -55,12 +65,38 @@ impl Issuer {
         let state = Mutex::new(State { current: None, renewal_began: None });
         Arc::new(Renewed(Arc::new(Shared { source, issuer: self, state, renewal: Arc::default() })))
     }
+
+    /// Sends a request, and repeats it while the service may be in an update.
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let deadline = Instant::now() + self.update_time;
+        let mut backoff = MIN_UPDATE_BACKOFF;
+        loop {
+            let is_last = Instant::now() >= deadline;
+            let outcome = self.http.execute(request.clone()).await;
+            let Some(cause) = outcome.as_ref().err().and_then(update_cause).filter(|_| !is_last) else {
+                return outcome;
+            };
+
+            // A wrong endpoint has the same status, and a caller may time out before it gets the error.
+            if backoff == MIN_UPDATE_BACKOFF {
+                tracing::warn!("getting credentials: {cause}; retrying for {} s", self.update_time.as_secs());
+            }
+            sleep(backoff).await;
+            backoff = MAX_UPDATE_BACKOFF.min(backoff * 2);
+        }
+    }
+}
+
+/// The cause of an error, if an update of the service can explain it.
+fn update_cause(error: &HttpError) -> Option<&str> {
+    let failure = chain(error).find_map(|cause| cause.downcast_ref::<Failure>())?;
+    matches!(failure.status, Some(404 | 410)).then_some(&failure.cause)
 }
 
 #[async_trait]
 impl HttpService for Issuer {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let (head, body) = self.http.execute(request).await?.into_parts();
+        let (head, body) = self.send(request).await?.into_parts();
         let body = http::collect(body).await?;
         let lifetime = lifetime(&String::from_utf8_lossy(&body), Timestamp::now());
         *self.expiry.lock() = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime));
@@ -106,7 +142,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
     }
 
     async fn renew(&self, last_failure: &mut LastFailure) -> Result<Arc<T>, Failure> {
-        let outcome = match timeout(RENEWAL_TIMEOUT, self.source.get_credential()).await {
+        let outcome = match timeout(RENEWAL_TIMEOUT + self.issuer.update_time, self.source.get_credential()).await {
             Ok(outcome) => outcome.map_err(io_error),
             Err(elapsed) => Err(elapsed.into()),
         };
@@ -187,7 +223,6 @@ impl<T> fmt::Debug for Renewed<T> {
 mod tests {
     use futures_util::future::join_all;
     use object_store::client::HttpRequestBody;
-    use tokio::time::sleep;
 
     use super::*;
 
@@ -212,7 +247,8 @@ mod tests {
         type Credential = Instant;
 
         async fn get_credential(&self) -> object_store::Result<Arc<Instant>> {
-            self.0.execute(HttpRequest::new(HttpRequestBody::empty())).await.unwrap();
+            let response = self.0.execute(HttpRequest::new(HttpRequestBody::empty())).await;
+            response.map_err(|error| object_store::Error::Generic { store: "", source: error.into() })?;
             Ok(Arc::new(Instant::now()))
         }
     }
@@ -239,6 +275,38 @@ mod tests {
         assert!(expired.unwrap().iter().all(Result::is_err));
         drop(hang);
         assert_eq!(age_after(0).await, 0);
+    }
+
+    /// Returns 410 until this time.
+    #[derive(Debug)]
+    struct UpdatedService(Instant);
+
+    #[async_trait]
+    impl HttpService for UpdatedService {
+        async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+            if Instant::now() < self.0 {
+                return Err(Failure { status: Some(410), ..Failure::new(ErrorKind::Other, "410 Gone", "") }.into());
+            }
+            TokenService::default().call(request).await
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_managed_identity_waits_for_an_update_of_70_seconds() {
+        for (is_managed, update_seconds, is_issued, waited) in
+            [(true, 70, true, 70..75), (true, 80, false, 70..75), (false, 1, false, 0..1)]
+        {
+            let began = Instant::now();
+            let http = Connector(HttpClient::new(UpdatedService(began + Duration::from_secs(update_seconds))));
+            let issuer = if is_managed { Issuer::of_managed_identity(http) } else { Issuer::new(http) };
+            let source = Arc::new(Source(issuer.connector().0));
+
+            match issuer.renew(source).get_credential().await {
+                Ok(_) => assert!(is_issued),
+                Err(error) => assert!(!is_issued && error.to_string().contains("410 Gone"), "{error}"),
+            }
+            assert!(waited.contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+        }
     }
 
     #[test]

@@ -88,3 +88,21 @@ async fn the_error_of_a_token_service_says_nothing_of_an_object() {
         assert!(error.kind() == ErrorKind::Other && !error.to_string().contains("hunter2"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_managed_identity_is_retried_while_its_service_is_updated() {
+    for (status, is_retried) in [(404, true), (410, true), (400, false)] {
+        let mut is_first = true;
+        let service = mock::start(None, move |_| {
+            if std::mem::take(&mut is_first) {
+                return Some(response(status, "", ""));
+            }
+            let expires_on = (Timestamp::now().as_second() + 3600).to_string();
+            Some(response(200, "", json!({"access_token": "issued", "expires_on": expires_on}).to_string()))
+        });
+        let store = open(&(store_url("az") + "&instance_credentials=true"), &[("IDENTITY_ENDPOINT", &service)]);
+
+        let outcome = store.put("a", body("1")).await;
+        assert_eq!(outcome.is_ok(), is_retried, "{status}: {outcome:?}");
+    }
+}
