@@ -111,7 +111,7 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     fn sync_file_system(&self, path: &Path) -> io::Result<()>;
 
     /// Whether [`sync_file_system`](Self::sync_file_system) of `root` is known to make all of `paths` durable. It is not on FUSE and network
-    /// file systems, or where a link or a mount leads to another file system.
+    /// file systems, where `syncfs` hides write errors, or where a link or a mount leads to another file system.
     fn syncs_together(&self, root: &Path, paths: &[&Path]) -> bool;
 
     /// A word that identifies a directory and the kernel that caches its writes. While it stays the same, writes survive the

@@ -78,8 +78,8 @@ dispatch! {
     /// Fsyncs a file or directory with all of its metadata, through the drive's cache.
     pub(crate) fn sync_all(file: &File) -> io::Result<()>;
 
-    /// Whether [`sync_file_system`] makes every file on the file system of `path` durable.
-    pub(crate) fn has_syncfs(path: &Path) -> bool;
+    /// Whether [`sync_file_system`] makes every file on the file system of `path` durable, or else reports an error.
+    pub(crate) fn has_reliable_syncfs(path: &Path) -> bool;
 
     /// The id of the running kernel, if `path` is on a local file system.
     pub(crate) fn local_boot_id(path: &Path) -> Option<String>;

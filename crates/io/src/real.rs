@@ -143,7 +143,7 @@ impl Disk for RealDisk {
     fn syncs_together(&self, root: &Path, paths: &[&Path]) -> bool {
         let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
         let root_device = device(root);
-        platform::has_syncfs(root) && paths.iter().all(|path| device(path) == root_device)
+        platform::has_reliable_syncfs(root) && paths.iter().all(|path| device(path) == root_device)
     }
 
     fn cache_id(&self, dir: &Path) -> Option<String> {

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use rustix::fs::{Advice, FallocateFlags, OFlags, SeekFrom};
 use rustix::io::{Errno, ReadWriteFlags, preadv2, retry_on_intr};
@@ -14,10 +15,22 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::portable;
 
-/// The `statfs` magic numbers of the file systems on which `syncfs` makes every file durable: ext2 to ext4, XFS, Btrfs, F2FS, ZFS,
-/// overlayfs and tmpfs. On FUSE it never reaches the server.
-const SYNCFS_FILE_SYSTEMS: [u32; 7] =
-    [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x2fc1_2fc1, 0x794c_7630, 0x0102_1994];
+/// The `statfs` magic numbers of file systems. ext2 and ext3 have that of ext4.
+const EXT4: u32 = 0xef53;
+const XFS: u32 = 0x5846_5342;
+const BTRFS: u32 = 0x9123_683e;
+const F2FS: u32 = 0xf2f5_2010;
+const ZFS: u32 = 0x2fc1_2fc1;
+const OVERLAYFS: u32 = 0x794c_7630;
+const TMPFS: u32 = 0x0102_1994;
+
+/// The file systems on which `syncfs` writes every file. On FUSE it never reaches the server.
+const SYNCFS_FILE_SYSTEMS: [u32; 7] = [EXT4, XFS, BTRFS, F2FS, ZFS, OVERLAYFS, TMPFS];
+/// Those on which it also reports failed writes. overlayfs does not pass on the writeback errors of its upper file system, and
+/// many releases of ZFS report success for a suspended pool.
+const ERROR_REPORTING_FILE_SYSTEMS: [u32; 5] = [EXT4, XFS, BTRFS, F2FS, TMPFS];
+/// The first version of Linux whose `syncfs` reports a failed writeback.
+const ERROR_REPORTING_KERNEL: (u32, u32) = (5, 8);
 
 /// An accepted socket inherits all options.
 pub(super) fn init_accepted(_socket: &TcpStream) -> io::Result<()> {
@@ -107,8 +120,27 @@ pub(super) fn sync_all(file: &File) -> io::Result<()> {
     file.sync_all()
 }
 
-pub(super) fn has_syncfs(path: &Path) -> bool {
-    rustix::fs::statfs(path).is_ok_and(|stat| SYNCFS_FILE_SYSTEMS.contains(&(stat.f_type as u32)))
+fn file_system(path: &Path) -> Option<u32> {
+    rustix::fs::statfs(path).ok().map(|stat| stat.f_type as u32)
+}
+
+fn has_syncfs(path: &Path) -> bool {
+    file_system(path).is_some_and(|magic| SYNCFS_FILE_SYSTEMS.contains(&magic))
+}
+
+pub(super) fn has_reliable_syncfs(path: &Path) -> bool {
+    // An error is not kept, because it may be a passing lack of file descriptors.
+    static RELEASE: OnceLock<String> = OnceLock::new();
+    let read = || std::fs::read_to_string("/proc/sys/kernel/osrelease").ok();
+    let release = RELEASE.get().or_else(|| read().map(|text| RELEASE.get_or_init(|| text)));
+    release.zip(file_system(path)).is_some_and(|(release, magic)| syncfs_reports_errors(release, magic))
+}
+
+/// `release` is a kernel's, such as `5.15.0-91-generic`.
+fn syncfs_reports_errors(release: &str, magic: u32) -> bool {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map_while(|number| number.parse::<u32>().ok());
+    let version = numbers.next().zip(numbers.next());
+    version.is_some_and(|version| version >= ERROR_REPORTING_KERNEL) && ERROR_REPORTING_FILE_SYSTEMS.contains(&magic)
 }
 
 pub(super) fn local_boot_id(path: &Path) -> Option<String> {
@@ -118,4 +150,27 @@ pub(super) fn local_boot_id(path: &Path) -> Option<String> {
 
 pub(super) fn sync_file_system(file: &File) -> io::Result<()> {
     Ok(rustix::fs::syncfs(file)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn syncfs_is_trusted_from_linux_5_8_on() {
+        for release in ["5.8.0", "5.8-rc1", "5.10.0-28-amd64\n", "5.14.0-427.el9.x86_64", "6.1.0", "10.0"] {
+            assert!(syncfs_reports_errors(release, EXT4), "{release}");
+        }
+        for release in ["5.7.19", "5.4.0-150-generic", "4.18.0-553.el8_10.x86_64", "3.10.0", "6", "", "unknown-6.1"] {
+            assert!(!syncfs_reports_errors(release, EXT4), "{release}");
+        }
+    }
+
+    #[test]
+    fn syncfs_is_not_trusted_on_a_file_system_that_hides_errors() {
+        const FUSE: u32 = 0x6573_5546;
+        let is_trusted = |magic| syncfs_reports_errors("6.12.0", magic);
+        assert_eq!([EXT4, XFS, BTRFS, F2FS, TMPFS].map(is_trusted), [true; 5]);
+        assert_eq!([OVERLAYFS, ZFS, FUSE].map(is_trusted), [false; 3]);
+    }
 }

@@ -85,7 +85,7 @@ pub(super) fn sync_all(file: &File) -> io::Result<()> {
     Ok(retry_on_intr(|| rustix::fs::fsync(file))?)
 }
 
-pub(super) fn has_syncfs(_path: &Path) -> bool {
+pub(super) fn has_reliable_syncfs(_path: &Path) -> bool {
     false
 }
 
