@@ -75,6 +75,7 @@ impl Connection {
             client_id: &config.client_id,
             handshake_id: config.handshake_id.as_deref(),
             tries_older_versions: true,
+            expected_node: None,
             setup_timeout,
             max_idle: config.connections_max_idle,
             max_response: config.max_response,

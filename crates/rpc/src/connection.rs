@@ -45,6 +45,8 @@ pub struct ConnectionConfig<'a> {
     /// Whether a node that drops the connection at ApiVersions is asked again in older versions. The nodes of a
     /// cluster never need that, and must learn of a failure at once.
     pub tries_older_versions: bool,
+    /// The node that must answer, if the connector has a [cluster id](Connector::cluster_id).
+    pub expected_node: Option<ExpectedNode>,
     /// Timeout for the name lookup, and for each address to accept the connection and respond to ApiVersions.
     pub setup_timeout: Duration,
     /// Idle time after which the connection is closed.
@@ -53,6 +55,16 @@ pub struct ConnectionConfig<'a> {
     pub max_response: usize,
     /// Caps the throttle time of one response.
     pub max_throttle: Duration,
+}
+
+/// The id of the node that a connection is meant for. Addresses are reused, so ApiVersions v5 names the node and its
+/// cluster (KIP-1242). A node without that version cannot be checked, and is accepted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExpectedNode {
+    /// It is checked at every address.
+    Always(i32),
+    /// It is checked at a remembered address. At a fresh one, the caller's own requests find out who answers.
+    IfRemembered(i32),
 }
 
 /// An encoded request, with separate buffers to splice in when it is written.

@@ -27,12 +27,12 @@ mod transport;
 mod versions;
 
 pub use connection::response::{PendingFrame, PendingResponse, Response, decode_response};
-pub use connection::{Connection, ConnectionConfig, RequestFrame};
+pub use connection::{Connection, ConnectionConfig, ExpectedNode, RequestFrame};
 pub use error::RpcError;
 pub use metrics::ConnectionMetrics;
 pub use peer::Peer;
 pub use race::{CONNECT_DELAY, first_success};
 pub use secured::SecuredConnector;
 pub use throttle::Throttle;
-pub use transport::{Connecting, Connector, Resolving, TcpConnector, Transport, plain_transport};
+pub use transport::{Addresses, Connecting, Connector, Locating, Resolving, TcpConnector, Transport, plain_transport};
 pub use versions::NodeApiVersions;

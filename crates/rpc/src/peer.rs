@@ -11,9 +11,9 @@ use metrics::Histogram;
 use milena_protocol::{ErrorCode, Message, Request};
 use tokio::time::Instant;
 
-use crate::connection::ConnectionConfig;
 use crate::connection::response::Response;
 use crate::connection::serial::SerialConnection;
+use crate::connection::{ConnectionConfig, ExpectedNode};
 use crate::error::RpcError;
 use crate::throttle::Throttle;
 use crate::transport::Connector;
@@ -35,6 +35,7 @@ pub struct Peer {
     transfer_time: Duration,
     max_response: usize,
     tries_older_versions: bool,
+    expected_node: Option<ExpectedNode>,
     /// Nodes do not throttle each other, so nothing waits for it.
     throttle: Throttle,
     /// A call takes it, and puts it back unless the exchange fails.
@@ -61,6 +62,7 @@ impl Peer {
             transfer_time: Duration::ZERO,
             max_response: i32::MAX as usize,
             tries_older_versions: false,
+            expected_node: None,
             throttle,
             open: None,
         }
@@ -82,6 +84,17 @@ impl Peer {
     #[must_use]
     pub fn with_transfer_time(self, transfer_time: Duration) -> Self {
         Self { transfer_time, ..self }
+    }
+
+    /// Connects only to the node with this id.
+    #[must_use]
+    pub fn with_node_id(self, id: i32) -> Self {
+        Self { expected_node: Some(ExpectedNode::Always(id)), ..self }
+    }
+
+    /// Sets the node that new connections are meant for.
+    pub fn set_expected_node(&mut self, node: Option<ExpectedNode>) {
+        self.expected_node = node;
     }
 
     /// Connects unless the connection to this address is open, and returns the node's API versions.
@@ -190,6 +203,7 @@ impl Peer {
             client_id: &self.client_id,
             handshake_id: None,
             tries_older_versions: self.tries_older_versions,
+            expected_node: self.expected_node,
             setup_timeout: self.request_timeout.min(MAX_SETUP_TIMEOUT),
             max_idle: MAX_IDLE,
             max_response: self.max_response,

@@ -10,7 +10,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::ClientConfig;
 
-use crate::transport::{Connecting, Connector, Resolving, Transport};
+use crate::transport::{Connecting, Connector, Locating, Resolving, Transport};
 
 /// rustls asks for 4 KiB at a time, which would take several system calls for each record.
 const READ_BUFFER_BYTES: usize = 64 << 10;
@@ -36,6 +36,14 @@ where
 {
     fn resolve<'a>(&'a self, host: &'a str) -> Resolving<'a> {
         self.inner.resolve(host)
+    }
+
+    fn locate<'a>(&'a self, host: &'a str) -> Locating<'a> {
+        self.inner.locate(host)
+    }
+
+    fn cluster_id(&self) -> Option<&str> {
+        self.inner.cluster_id()
     }
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a> {

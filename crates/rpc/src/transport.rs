@@ -54,11 +54,39 @@ pub type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Transpo
 /// The pending result of a name lookup.
 pub type Resolving<'a> = Pin<Box<dyn Future<Output = io::Result<Vec<String>>> + Send + 'a>>;
 
+/// The pending result of [`Connector::locate`].
+pub type Locating<'a> = Pin<Box<dyn Future<Output = io::Result<Addresses<'a>>> + Send + 'a>>;
+
+/// The addresses of a host.
+pub struct Addresses<'a> {
+    /// In the order in which to try them.
+    pub ips: Vec<String>,
+    /// `Some` if `ips` are remembered from an earlier lookup, because the current one is late or has failed.
+    pub next_answer: Option<Resolving<'a>>,
+}
+
+impl Addresses<'_> {
+    /// The answer to the current lookup.
+    pub fn fresh(ips: Vec<String>) -> Self {
+        Self { ips, next_answer: None }
+    }
+}
+
 /// Opens streams.
 pub trait Connector: Debug + Send + Sync {
-    /// The addresses of a host, in the order in which to try them. Called for every new connection.
+    /// The addresses of a host, in the order in which to try them.
     fn resolve<'a>(&'a self, host: &'a str) -> Resolving<'a> {
         Box::pin(async move { Ok(vec![host.to_owned()]) })
+    }
+
+    /// Like [`resolve`](Self::resolve), and tells remembered addresses from fresh ones. Called for every new connection.
+    fn locate<'a>(&'a self, host: &'a str) -> Locating<'a> {
+        Box::pin(async move { self.resolve(host).await.map(Addresses::fresh) })
+    }
+
+    /// The id of the cluster, for a connector between its nodes.
+    fn cluster_id(&self) -> Option<&str> {
+        None
     }
 
     /// Opens a stream to an address that [`resolve`](Self::resolve) returned.

@@ -21,6 +21,8 @@ use crate::versions::NodeApiVersions;
 
 /// The version of the first request. A node that does not support it responds in version 0.
 const NEWEST: i16 = 4;
+/// Replaces [`NEWEST`] if the request names the expected node.
+const WITH_IDENTITY: i16 = 5;
 /// The versions to try after a dropped connection: the oldest that has the feature levels, and the one that every node has.
 const OLDER: [i16; 2] = [3, 0];
 
@@ -35,6 +37,8 @@ pub(super) struct Endpoint<'a> {
     /// For errors, as `host:port`.
     pub(super) address: &'a Arc<str>,
     pub(super) tls: Option<Arc<ClientConfig>>,
+    /// The cluster id and node id that the node must have.
+    pub(super) identity: Option<(&'a str, i32)>,
     pub(super) config: ConnectionConfig<'a>,
 }
 
@@ -53,7 +57,7 @@ impl From<RpcError> for Failure {
 impl Endpoint<'_> {
     /// Returns a stream on which the node has listed its versions.
     pub(super) async fn negotiate(&self) -> Result<Negotiated, RpcError> {
-        match self.open(NEWEST).await {
+        match self.open(if self.identity.is_some() { WITH_IDENTITY } else { NEWEST }).await {
             Ok(negotiated) => Ok(negotiated),
             Err(Failure::Dropped(error)) if self.config.tries_older_versions => Box::pin(self.try_older(error)).await,
             Err(Failure::Dropped(error) | Failure::Other(error)) => Err(error),
@@ -110,7 +114,8 @@ impl Endpoint<'_> {
         let request = ApiVersionsRequest {
             client_software_name: "milena".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
-            ..Default::default()
+            cluster_id: self.identity.map(|(cluster_id, _)| cluster_id.into()),
+            node_id: self.identity.map_or(-1, |(_, node_id)| node_id),
         };
         let client_id = self.config.handshake_id.unwrap_or(self.config.client_id);
         let max_response = self.config.max_response;

@@ -1,5 +1,7 @@
 //! The contract between a connection and the caller that spawns its driver. The client's tests cover the rest.
 
+mod remembered;
+
 use milena_protocol::framing::{decode_request_header, encode_response};
 use milena_protocol::messages::api_versions_response::ApiVersion;
 use milena_protocol::messages::{
@@ -19,6 +21,7 @@ const CONFIG: ConnectionConfig<'_> = ConnectionConfig {
     client_id: "test",
     handshake_id: None,
     tries_older_versions: false,
+    expected_node: None,
     setup_timeout: TIMEOUT,
     max_idle: TIMEOUT.saturating_mul(10),
     max_response: 1000,
