@@ -95,6 +95,7 @@ impl Node {
         let bound = BoundServer::bind(net_config(&config), &env)?;
         let listener = ControllerListener::bind(&config, &env);
         let (mut directories, formatted) = directories::prepare(&env, &config, may_format && config.is_controller())?;
+        let env = env.with_cluster_id(&directories.cluster_id);
         let options = metadata_options(&env, &config, &directories);
         let usable = directories::in_order(&config, &mut directories);
         let storage = Arc::new(Storage::lock(&env, node_id, usable, &options.metadata_dir)?);
@@ -170,6 +171,7 @@ impl Node {
     async fn start_controller(config: BrokerConfig, env: Env, may_format: bool) -> Result<Self, NodeError> {
         let listener = ControllerListener::bind(&config, &env)?;
         let (directories, formatted) = directories::prepare(&env, &config, may_format)?;
+        let env = env.with_cluster_id(&directories.cluster_id);
         let options = metadata_options(&env, &config, &directories);
         let metadata_dir = LogDirectory::open(Arc::clone(env.disk()), &options.metadata_dir)?;
         let reserve = Reserve::new(&env, &options.metadata_dir);

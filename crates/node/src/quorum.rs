@@ -2,6 +2,7 @@
 //! leads, and publishes committed metadata. All requests that are queued when a round starts share one fsync.
 
 mod former_cluster;
+mod hosts;
 mod leader;
 mod metrics;
 mod network;
@@ -33,6 +34,7 @@ use tokio::task::JoinSet;
 
 use crate::controller::{ControllerHandle, ControllerTaskError, Driver, RequestQueues, Responder};
 pub use former_cluster::FormerCluster;
+use hosts::Hosts;
 pub(crate) use leader::{Leader, LeaderHandle};
 pub(crate) use metrics::{QuorumMetrics, note_top_level_error};
 use network::{Network, Outcome};
@@ -100,7 +102,12 @@ impl Quorum {
         let is_probing = is_listening && driver.log().options().raft.fast_failover;
         let task = QuorumTask {
             env: env.clone(),
-            probes: Probes::new(is_probing.then(|| env.connector()), listener, controller.connections().clone()),
+            hosts: Hosts::new(listener.clone()),
+            probes: Probes::new(
+                is_probing.then(|| env.cluster_connector()),
+                listener,
+                controller.connections().clone(),
+            ),
             snapshots: Snapshots::new(env),
             calls: JoinSet::new(),
             leader: leader.clone(),
@@ -178,6 +185,7 @@ struct QuorumTask {
     security: SecurityUpdater,
     /// At most one request about this controller's membership, and one to a prospective voter.
     calls: JoinSet<(ApiKey, Result<Vec<u8>, RpcError>)>,
+    hosts: Hosts,
     probes: Probes,
     former_cluster: Arc<FormerCluster>,
     metrics: Arc<QuorumMetrics>,
@@ -192,6 +200,7 @@ impl QuorumTask {
         let progress = Arc::clone(&self.publisher.progress);
         let serve = async {
             while !shutdown.is_requested() {
+                self.hosts.follow(&self.env, self.driver.log());
                 self.run_round().await;
                 self.probes.follow(self.driver.log());
                 progress.set_damaged(self.driver.log().condition().is_damaged);
@@ -267,10 +276,10 @@ impl QuorumTask {
         self.traffic.end_round(round, self.driver.log());
 
         for (address, request) in output.requests {
-            self.network.send(address, request);
+            self.network.send(address, request, self.driver.log());
         }
         for (address, request) in output.calls {
-            let (key, call) = (request.key, self.network.call(address, request));
+            let (key, call) = (request.key, self.network.call(address, request, self.driver.log()));
             self.calls.spawn_local(async move { (key, call.await) });
         }
         self.leader.update(self.driver.log());

@@ -56,7 +56,7 @@ impl ControllerTransport for ActiveController {
             }
             tokio::select! {
                 biased;
-                response = self.peer.send(&leader.host, leader.port, frame) => response,
+                response = self.peer.send(leader.id, &leader.host, leader.port, frame) => response,
                 // A deposed controller may be silent until the timeout.
                 _ = self.await_leader(|next| next.id != leader.id) => Err(ErrorCode::NOT_CONTROLLER),
             }

@@ -141,7 +141,7 @@ impl BrokerLink {
     pub(crate) fn new(env: &Env, metadata: Arc<MetadataCache>, broker: BrokerId, purpose: &str) -> Self {
         let client_id = format!("broker-{}-{purpose}", metadata.node.id);
         let timeout = metadata.config().request_timeout();
-        let peer = Peer::new(env.broker_connector(Default::default()), client_id, timeout);
+        let peer = Peer::new(env.broker_connector(Default::default()), client_id, timeout).with_node_id(broker.0);
         let mut liveness = tokio::time::interval(LIVENESS_INTERVAL);
         liveness.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self { metadata, broker, peer, liveness }

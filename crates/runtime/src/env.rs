@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::fatal::FatalErrors;
 use crate::network::Network;
+use crate::resolver::{ClusterConnector, Resolver};
 use crate::simulated_pools::{Scheduler, SimulatedPools};
 use crate::task::{Shutdown, Start, Task};
 use crate::task_pool::TaskPool;
@@ -29,6 +30,8 @@ pub struct Env {
     metrics: Registry,
     network: Option<Arc<dyn Network>>,
     object_store: Option<Arc<dyn ObjectStore>>,
+    /// `None` until the node knows its cluster.
+    resolver: Option<Arc<Resolver>>,
     rng: EnvRng,
     security: Arc<NodeSecurity>,
     /// `Some` if tasks and jobs run on the caller's thread.
@@ -52,6 +55,7 @@ impl Env {
             metrics,
             network: None,
             object_store: None,
+            resolver: None,
             rng: EnvRng(None),
             security,
             simulated: None,
@@ -92,25 +96,48 @@ impl Env {
         Self { connector: Some(connector), ..self }
     }
 
-    /// Opens plain streams to other nodes. Use it on a reactor, or in a task of
+    /// Makes connections within the cluster use a [`Resolver`], and check that they reach a node of this cluster.
+    #[must_use]
+    pub fn with_cluster_id(self, cluster_id: &str) -> Self {
+        Self { resolver: Some(Arc::new(Resolver::new(self.clone(), cluster_id.to_owned()))), ..self }
+    }
+
+    /// The addresses of the cluster's other nodes; `None` without a [cluster id](Self::with_cluster_id).
+    pub fn resolver(&self) -> Option<&Resolver> {
+        self.resolver.as_deref()
+    }
+
+    /// Opens plain streams to any host. Use it on a reactor, or in a task of
     /// [`spawn_networked`](Self::spawn_networked).
     pub fn connector(&self) -> Arc<dyn Connector> {
         self.connector_with(TcpConnector::default())
     }
 
+    /// Opens plain streams to the cluster's other nodes.
+    pub fn cluster_connector(&self) -> Arc<dyn Connector> {
+        self.with_resolver(self.connector())
+    }
+
     /// Opens connections with the security of the inter-broker listener, and these socket options if the network is real.
     pub fn broker_connector(&self, tcp: TcpConnector) -> Arc<dyn Connector> {
-        self.secured(self.connector_with(tcp), Target::Broker)
+        self.secured(self.with_resolver(self.connector_with(tcp)), Target::Broker)
     }
 
     /// Opens connections with the security of the first controller listener.
     pub fn controller_connector(&self) -> Arc<dyn Connector> {
-        self.secured(self.connector(), Target::Controller)
+        self.secured(self.cluster_connector(), Target::Controller)
     }
 
     fn secured(&self, inner: Arc<dyn Connector>, target: Target) -> Arc<dyn Connector> {
         let security = Arc::clone(&self.security);
         Arc::new(SecuredConnector { inner, security: move || security.client(target) })
+    }
+
+    fn with_resolver(&self, inner: Arc<dyn Connector>) -> Arc<dyn Connector> {
+        match &self.resolver {
+            Some(resolver) => Arc::new(ClusterConnector { inner, resolver: Arc::clone(resolver) }),
+            None => inner,
+        }
     }
 
     fn connector_with(&self, tcp: TcpConnector) -> Arc<dyn Connector> {

@@ -9,6 +9,7 @@
 mod env;
 mod fatal;
 mod network;
+mod resolver;
 mod simulated_pools;
 mod task;
 mod task_pool;
@@ -17,6 +18,7 @@ mod thread_pool;
 pub use env::{Env, EnvRng};
 pub use fatal::{Fatal, FatalErrors, PanicGuard};
 pub use network::{Accepting, Network, SimListener, SimStream};
+pub use resolver::Resolver;
 pub use simulated_pools::SimulatedPools;
 pub use task::{Shutdown, Task, block_on};
 pub use task_pool::TaskPool;

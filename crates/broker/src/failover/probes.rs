@@ -102,7 +102,8 @@ impl Prober {
     /// Probes a broker while it is active, also if a new controller has never heard of it.
     async fn watch(self, broker: Registration) -> Registration {
         let client_id = format!("broker-{}-probe", self.metadata.node.id);
-        let mut peer = Peer::new(self.env.broker_connector(Default::default()), client_id, TIMEOUT);
+        let mut peer =
+            Peer::new(self.env.broker_connector(Default::default()), client_id, TIMEOUT).with_node_id(broker.0.0);
         // A broker that was never reached gives no evidence.
         self.reach(&mut peer, broker).await;
         if self.is_active(broker) {

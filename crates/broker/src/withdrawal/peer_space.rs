@@ -60,12 +60,13 @@ struct Poller {
 impl Poller {
     async fn run(&self) {
         let client_id = format!("broker-{}-space", self.metadata.node.id);
-        let connect = || Peer::new(self.env.broker_connector(TcpConnector::default()), client_id.clone(), TIMEOUT);
+        let connector = self.env.broker_connector(TcpConnector::default());
+        let connect = |id: BrokerId| Peer::new(Arc::clone(&connector), client_id.clone(), TIMEOUT).with_node_id(id.0);
         let mut peers = BTreeMap::new();
         loop {
             let polled = self.polled.lock().clone();
             self.directories.lock().retain(|id, _| polled.contains(id));
-            peers = polled.into_iter().map(|id| (id, peers.remove(&id).unwrap_or_else(connect))).collect_map();
+            peers = polled.into_iter().map(|id| (id, peers.remove(&id).unwrap_or_else(|| connect(id)))).collect_map();
             join_all(peers.iter_mut().map(|(id, peer)| self.poll(*id, peer))).await;
             tokio::time::sleep(INTERVAL).await;
         }

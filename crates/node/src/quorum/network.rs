@@ -11,8 +11,8 @@ use milena_protocol::framing::decode_response_header;
 use milena_protocol::messages::RequestHeader;
 use milena_protocol::{ApiKey, ErrorCode, Message, Writer, request_header_version};
 use milena_quorum::MetadataLog;
-use milena_raft::{Address, Request, Response, wire};
-use milena_rpc::{Peer, RpcError};
+use milena_raft::{Address, Request, Response, Voter, wire};
+use milena_rpc::{ExpectedNode, Peer, RpcError};
 use milena_runtime::Env;
 use tokio::task::JoinSet;
 
@@ -91,10 +91,13 @@ impl Network {
     /// because its response may wait for this replica's next fetch.
     pub(super) fn call(
         &mut self,
-        Address { host, port }: Address,
+        address: Address,
         milena_controller::Request { key, version, body, .. }: milena_controller::Request,
+        log: &MetadataLog,
     ) -> impl Future<Output = Result<Vec<u8>, RpcError>> + use<> {
         let (mut peer, header) = (self.new_peer(), self.header(key));
+        peer.set_expected_node(expected_node(&address, log));
+        let Address { host, port } = address;
         async move {
             peer.connect(&host, port).await?.highest(key, &(version..=version))?;
             let frame = [&begin_frame(header, version)?.into_bytes()[..], &body].concat();
@@ -105,8 +108,9 @@ impl Network {
         }
     }
 
-    pub(super) fn send(&mut self, address: Address, request: Request) {
+    pub(super) fn send(&mut self, address: Address, request: Request, log: &MetadataLog) {
         let mut peer = self.idle.remove(&address).unwrap_or_else(|| self.new_peer());
+        peer.set_expected_node(expected_node(&address, log));
         let header = self.header(request.key());
         let cluster_id = self.cluster_id.clone();
         let traffic = Arc::clone(&self.traffic);
@@ -175,6 +179,15 @@ impl Network {
             tracing::warn!("cannot fetch metadata from the controller quorum at {known}: {reason}; retrying");
         }
     }
+}
+
+/// The only voter with this address. A fresh address is not checked: this replica's voters may be outdated, and Raft's
+/// own requests must reach a controller of another cluster, so that both sides can report it.
+fn expected_node(address: &Address, log: &MetadataLog) -> Option<ExpectedNode> {
+    let is_there = |voter: &&Voter| voter.endpoints.iter().any(|it| it.host == address.host && it.port == address.port);
+    let mut voters = log.voters().iter().filter(is_there);
+    let voter = voters.next().filter(|_| voters.next().is_none())?;
+    Some(ExpectedNode::IfRemembered(voter.key.id.0))
 }
 
 async fn call(

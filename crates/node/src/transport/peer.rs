@@ -8,7 +8,7 @@ use std::time::Duration;
 use milena_config::BrokerConfig;
 use milena_protocol::messages::{CreateTopicsResponse, EnvelopeResponse};
 use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, framing};
-use milena_rpc::{NodeApiVersions, Peer, RpcError};
+use milena_rpc::{ExpectedNode, NodeApiVersions, Peer, RpcError};
 use milena_runtime::{Env, Task};
 use milena_types::BrokerId;
 use parking_lot::Mutex;
@@ -49,6 +49,7 @@ type Response = Result<Vec<u8>, ErrorCode>;
 type LastVersions = Arc<Mutex<Option<Arc<NodeApiVersions>>>>;
 
 struct Request {
+    id: BrokerId,
     host: String,
     port: u16,
     key: ApiKey,
@@ -96,7 +97,7 @@ impl PeerController {
 
     /// Sends a frame as [`ControllerTransport::send`](milena_broker::ControllerTransport::send) does. Cancelling it
     /// withdraws a queued request, and closes the connection of one in flight.
-    pub(super) async fn send(&self, host: &str, port: u16, frame: Vec<u8>) -> Response {
+    pub(super) async fn send(&self, id: BrokerId, host: &str, port: u16, frame: Vec<u8>) -> Response {
         let (header, _) = framing::decode_request_header(&frame).expect("the broker has encoded the header");
         let (key, version) = (ApiKey(header.request_api_key), header.request_api_version);
         let kind = Kind::of(key);
@@ -106,7 +107,7 @@ impl PeerController {
         })?;
         let exchange = async {
             let (responder, response) = oneshot::channel();
-            queue.send((Request { host: host.to_owned(), port, key, version, frame }, responder)).await.ok()?;
+            queue.send((Request { id, host: host.to_owned(), port, key, version, frame }, responder)).await.ok()?;
             response.await.ok()
         };
         let limit = if kind == Kind::Heartbeat { self.heartbeat_timeout } else { self.request_timeout };
@@ -157,7 +158,8 @@ async fn serve(mut peer: Peer, mut queue: mpsc::Receiver<Queued>, versions: &Las
 }
 
 async fn exchange(peer: &mut Peer, request: Request, last_versions: &LastVersions) -> Result<Vec<u8>, RpcError> {
-    let Request { host, port, key, version, frame } = request;
+    let Request { id, host, port, key, version, frame } = request;
+    peer.set_expected_node(Some(ExpectedNode::Always(id.0)));
     let versions = peer.connect(&host, port).await?;
     *last_versions.lock() = Some(Arc::clone(&versions));
     versions.highest(key, &(version..=version)).inspect_err(|_| peer.note_outcome(false))?;

@@ -116,6 +116,7 @@ impl<'t> Fetcher<'t> {
         let connector = context.storage.env().broker_connector(settings.socket);
         let kind = role.name();
         let peer = Peer::new(connector, format!("broker-{}-{kind}-{number}", context.node_id), settings.timeout);
+        let peer = peer.with_node_id(leader.0);
 
         let followed = FollowedPartitions::new(context.node_id, leader, settings.max_backoff);
         let downloads = Downloads::default();

@@ -138,8 +138,10 @@ impl<'s> Sources<'s> {
         let endpoint = broker.listener(config.load().inter_broker_listener_name()).ok_or(UNREACHABLE)?;
 
         // The connection returns to its slot only after a valid response, so a failure leaves `None` there.
-        let connect =
-            || Some(Peer::new(storage.env().broker_connector(TcpConnector::default()), CLIENT_ID.to_owned(), TIMEOUT));
+        let connect = || {
+            let connector = storage.env().broker_connector(TcpConnector::default());
+            Some(Peer::new(connector, CLIENT_ID.to_owned(), TIMEOUT).with_node_id(source.0))
+        };
         let slot = self.peers.entry(source).or_insert_with(connect);
         let mut peer = slot.take().ok_or(UNREACHABLE)?;
 

@@ -73,7 +73,7 @@ async fn send(peer: &PeerController, host: &str, key: ApiKey, version: i16) -> (
         RequestHeader { request_api_key: key.0, request_api_version: version, correlation_id: 7, client_id: None };
     let (mut frame, start) = (Writer::new(), Instant::now());
     header.encode(&mut frame, request_header_version(key, version).unwrap()).unwrap();
-    (peer.send(host, 1, frame.into_bytes()).await, start.elapsed())
+    (peer.send(BrokerId(2), host, 1, frame.into_bytes()).await, start.elapsed())
 }
 
 fn at_once() -> (Response, Duration) {
