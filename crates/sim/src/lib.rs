@@ -48,7 +48,7 @@ pub use capture::CapturedConnection;
 pub use cleanings::cleaned_to;
 pub use clients::ClientFactory;
 pub use machine::PORT;
-pub use network::LinkFault;
+pub use network::{DnsFault, LinkFault};
 pub use process::Limp;
 pub use quorum::{CONTROLLER_PORT, QuorumStatus};
 pub use registry::Registry;

@@ -1,6 +1,7 @@
 //! TCP between hosts, as a queue of packet arrivals. As in a kernel, a host accepts connections and receives data while
 //! its process is suspended, and resets connections that it has no socket for.
 
+mod names;
 mod socket;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -19,6 +20,7 @@ use crate::capture::ShareCapture;
 use crate::machine::PORT;
 use crate::quorum::Quorums;
 use crate::trace::Trace;
+pub use names::DnsFault;
 pub(crate) use socket::Interface;
 
 /// Most packets of a healthy link take 1 ms, and one in eight up to this long.
@@ -94,6 +96,8 @@ struct Backlog {
 
 struct Host {
     name: String,
+    /// Its name, until it moves.
+    address: String,
     /// A node's disk.
     disk: Option<SimDisk>,
     has_power: bool,
@@ -108,6 +112,9 @@ pub(crate) struct Network {
     hosts: Vec<Host>,
     /// The names that nodes resolve to a wrong host.
     stale_names: BTreeMap<String, HostId>,
+    dns_fault: Option<DnsFault>,
+    /// How often a host has moved, which numbers the new addresses.
+    moves: usize,
     sockets: Vec<Socket>,
     /// The senders of the packets in flight, by time of arrival.
     arrivals: BTreeMap<Instant, Vec<SocketId>>,
@@ -134,6 +141,8 @@ impl Network {
         let network = Arc::new(Mutex::new(Self {
             hosts: Vec::new(),
             stale_names: BTreeMap::new(),
+            dns_fault: None,
+            moves: 0,
             sockets: Vec::new(),
             arrivals: BTreeMap::new(),
             held: Vec::new(),
@@ -161,18 +170,10 @@ impl Network {
         self.hosts[from].faults.insert((to, port), fault);
     }
 
-    pub(crate) fn set_stale_name(&mut self, name: &str, host: &str) {
-        self.stale_names.insert(name.to_owned(), self.id(host));
-    }
-
-    fn resolve(&self, from: HostId, name: &str) -> Option<HostId> {
-        let is_node = self.hosts[from].disk.is_some();
-        self.stale_names.get(name).copied().filter(|_| is_node).or_else(|| self.find(name))
-    }
-
     pub(crate) fn repair(&mut self) {
         self.hosts.iter_mut().for_each(|host| host.faults.clear());
         self.stale_names.clear();
+        self.dns_fault = None;
         self.retransmit();
     }
 

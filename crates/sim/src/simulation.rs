@@ -26,7 +26,7 @@ use crate::clients::ClientFactory;
 use crate::clock::HostClock;
 use crate::domain::domain;
 use crate::machine::{Machine, NodeState, PORT};
-use crate::network::{Interface, LinkFault, Network, SharedNetwork};
+use crate::network::{DnsFault, Interface, LinkFault, Network, SharedNetwork};
 use crate::process::{Limp, Process};
 use crate::quorum::QuorumStatus;
 use crate::registry::Registry;
@@ -347,6 +347,18 @@ impl Simulation {
     pub fn set_stale_name(&mut self, name: &str, host: &str) {
         self.record(format_args!("the name {name} resolves to {host}"));
         self.network.lock().set_stale_name(name, host);
+    }
+
+    /// Disturbs the name lookups of all nodes until [`Self::repair_links`].
+    pub fn disturb_dns(&mut self, fault: DnsFault) {
+        self.record(format_args!("DNS: {fault:?}"));
+        self.network.lock().disturb_dns(fault);
+    }
+
+    /// Gives a host a new address, and its former one to `heir`. Open connections stay.
+    pub fn move_host(&mut self, name: &str, heir: Option<&str>) {
+        self.record(format_args!("{name} moves, and leaves its address to {heir:?}"));
+        self.network.lock().move_host(name, heir);
     }
 
     /// Ends the faults of all links and names.

@@ -10,11 +10,11 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Buf;
 use milena_io::SimDisk;
-use milena_rpc::{Connecting, Connector, plain_transport};
+use milena_rpc::{Connecting, Connector, Resolving, plain_transport};
 use milena_runtime::{Accepting, SimListener, SimStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{Backlog, Host, HostId, Network, Packet, SharedNetwork, Socket, SocketId, SocketState, wake};
+use super::{Backlog, Host, HostId, Network, Packet, SharedNetwork, Socket, SocketId, SocketState, names, wake};
 use crate::quorum::CONTROLLER_PORT;
 
 /// Maximum bytes per write, so that large messages take several.
@@ -52,6 +52,7 @@ impl Interface {
             name: name.to_owned(),
             disk,
             has_power: true,
+            address: name.to_owned(),
             listeners: BTreeMap::new(),
             faults: BTreeMap::new(),
         });
@@ -59,7 +60,15 @@ impl Interface {
     }
 
     pub(crate) async fn open(self, host: String, port: u16) -> io::Result<Stream> {
-        let stream = self.send_syn(&host, port)?;
+        let address = names::look_up(&self.network, self.host, &host).await?;
+        self.open_address(&address, port).await
+    }
+
+    async fn open_address(&self, address: &str, port: u16) -> io::Result<Stream> {
+        let host = self.network.lock().host_at(address);
+        // Nothing responds at an address that its host has left.
+        let Some(host) = host else { return std::future::pending().await };
+        let stream = self.send_syn(host, port);
         let established = poll_fn(|cx| {
             let socket = &mut self.network.lock().sockets[stream.id];
             socket.reader = Some(cx.waker().clone());
@@ -73,16 +82,15 @@ impl Interface {
         Ok(stream)
     }
 
-    fn send_syn(&self, host: &str, port: u16) -> io::Result<Stream> {
+    fn send_syn(&self, host: HostId, port: u16) -> Stream {
         let mut network = self.network.lock();
-        let host = network.resolve(self.host, host).ok_or(ErrorKind::HostUnreachable)?;
         let id = network.sockets.len();
         let state = SocketState::Connecting;
         let local_port = FIRST_EPHEMERAL_PORT | (id / 2) as u16;
         network.sockets.push(Socket { host: self.host, port: local_port, state, ..Socket::default() });
         network.sockets.push(Socket { host, port, ..Socket::default() });
         network.send(id, Packet::Syn);
-        Ok(Stream { network: Arc::clone(&self.network), id })
+        Stream { network: Arc::clone(&self.network), id }
     }
 }
 
@@ -93,8 +101,12 @@ impl std::fmt::Debug for Interface {
 }
 
 impl Connector for Interface {
+    fn resolve<'a>(&'a self, host: &'a str) -> Resolving<'a> {
+        Box::pin(async move { Ok(vec![names::look_up(&self.network, self.host, host).await?]) })
+    }
+
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a> {
-        Box::pin(async move { self.clone().open(host.to_owned(), port).await.map(plain_transport) })
+        Box::pin(async move { self.open_address(host, port).await.map(plain_transport) })
     }
 }
 
