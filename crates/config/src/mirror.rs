@@ -27,6 +27,8 @@ use crate::error::AlterError;
 
 /// The most offsets that a copy or a promotion may skip. Each 2^31 of them take a segment.
 pub const MAX_GAP: i64 = 1 << 41;
+/// Clients ignore a lower leader epoch than they have seen, so a copy starts this far ahead of its source.
+pub const EPOCH_LEAD: i32 = 100_000;
 /// The cluster-wide key with the next producer id before the first mirror raised it.
 pub const PRODUCER_ID_FLOOR_KEY: &str = "milena.mirrors.producer.id.floor";
 

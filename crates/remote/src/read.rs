@@ -12,11 +12,10 @@
 //! | `streams` | the positions of sequential readers, and read-ahead |
 //! | `spans` | which segment serves which offsets |
 //! | `batches` | finds and verifies the batches of a segment |
-//! | `cache`, `buffer` | downloads under one memory limit; their bytes in a response |
+//! | `cache` | downloads under one memory limit |
 
 mod aborted;
 mod batches;
-pub(crate) mod buffer;
 mod cache;
 mod error;
 mod fetch;

@@ -2,6 +2,7 @@
 //! and the background work on their logs. This crate knows no request handler.
 
 mod activity;
+pub mod buffer;
 pub mod checks;
 pub mod cleaner;
 pub mod conditions;

@@ -78,7 +78,7 @@ use flush::Flushes;
 pub use flusher::Flusher;
 pub use future::{FutureReplica, MoveView};
 pub use leader::{FetchEpochs, FetchRecorded};
-pub use mirror::{MAX_FILLER_OFFSETS, MirrorView, MirrorWriter, push_fillers};
+pub use mirror::{Gap, MAX_FILLER_OFFSETS, MirrorView, MirrorWriter, Visible, push_fillers};
 pub use read::{FetchedSlice, Isolation};
 pub use relay::{AppendedRange, FULL_OBJECT_BYTES, PendingObject, RelayQueue, RelayView, Relayed, StoredRange};
 pub use remote_check::RemoteCheck;

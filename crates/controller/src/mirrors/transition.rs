@@ -48,7 +48,7 @@
 
 use std::ops::Range;
 
-use milena_config::mirror::{MAX_GAP, Mirror, Origin, Promotion, RejoinPoint, State, TopicMirror};
+use milena_config::mirror::{EPOCH_LEAD, MAX_GAP, Mirror, Origin, Promotion, RejoinPoint, State, TopicMirror};
 use milena_metadata::{is_internal, stepped_epoch};
 use milena_protocol::Uuid;
 use milena_protocol::extended::create_topics_request::MirroredTopic;
@@ -58,8 +58,6 @@ use milena_types::LeaderEpoch;
 use super::{invalid, refused, stale};
 use crate::error::ApiError;
 
-/// Clients ignore a lower leader epoch than they have seen, so a copy starts this far ahead of its source.
-const EPOCH_LEAD: i32 = 100_000;
 /// Limit on the rejoin points of one partition.
 const MAX_REJOIN_POINTS: usize = 16;
 

@@ -5,7 +5,7 @@ use std::io;
 use std::ops::Range;
 
 use milena_io::{File, FileExt};
-use milena_records::{AnyBatch, BatchError, any_batches};
+use milena_records::{AnyBatch, BATCH_OVERHEAD, BatchError, any_batches};
 use milena_types::{LeaderEpoch, Offset};
 
 use super::Log;
@@ -24,6 +24,8 @@ pub struct FetchedBatches<'a> {
     first_end: Offset,
     /// The offset after the last batch.
     end: Offset,
+    /// Whether any batch is empty.
+    has_empty: bool,
 }
 
 impl<'a> FetchedBatches<'a> {
@@ -39,6 +41,7 @@ impl<'a> FetchedBatches<'a> {
         let mut size = 0;
         let mut first = None;
         let mut end = Offset::ZERO;
+        let mut has_empty = false;
         for batch in any_batches(bytes) {
             let batch = match batch {
                 Err(BatchError::Truncated { .. }) => break,
@@ -52,11 +55,12 @@ impl<'a> FetchedBatches<'a> {
             let offsets = check_offsets(&batch, end)?;
             end = offsets.end;
             size += batch.size();
+            has_empty |= batch.size() == BATCH_OVERHEAD;
             first.get_or_insert(offsets);
         }
 
         let first = first.unwrap_or_default();
-        Ok(Self { bytes: &bytes[..size], start: first.start, first_end: first.end, end })
+        Ok(Self { bytes: &bytes[..size], start: first.start, first_end: first.end, end, has_empty })
     }
 
     /// The accepted prefix of the response's records.
@@ -97,7 +101,7 @@ impl<'a> FetchedBatches<'a> {
         }
 
         if size == 0 {
-            return Self { bytes: &[], start: Offset::ZERO, first_end: Offset::ZERO, end };
+            return Self { bytes: &[], start: Offset::ZERO, first_end: Offset::ZERO, end, has_empty: false };
         }
         Self { bytes: &self.bytes[..size], end, ..*self }
     }
@@ -151,7 +155,7 @@ impl Log {
         if base_offset >= log_end_offset {
             // A former leader may have an epoch without records here.
             self.epochs.truncate_from_end(log_end_offset);
-            return self.append_batches(batches.bytes, now_ms);
+            return self.append_verified(batches, now_ms);
         }
 
         let is_empty = self.log_start_offset >= log_end_offset;
@@ -164,8 +168,17 @@ impl Log {
         // and takes the whole batch. Its log start offset then returns to 105, which hides the first five
         // records.
         self.truncate_fully_and_start_at(base_offset)?;
-        self.append_batches(batches.bytes, now_ms)?;
+        self.append_verified(batches, now_ms)?;
         self.set_log_start_offset(log_end_offset)
+    }
+
+    #[inline(always)]
+    fn append_verified(&mut self, batches: FetchedBatches<'_>, now_ms: i64) -> Result<()> {
+        self.append_batches(batches.bytes, now_ms)?;
+        if batches.has_empty {
+            self.recent.exclude_below(batches.end);
+        }
+        Ok(())
     }
 
     /// [Verifies](FetchedBatches::verify) and [appends](Self::append_fetched) the whole batches in `bytes`, of any

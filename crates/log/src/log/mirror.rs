@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use milena_io::OpenMode;
 use milena_records::{AnyBatch, Batch, batches};
-use milena_types::LeaderEpoch;
+use milena_types::{LeaderEpoch, Offset};
 
 use super::Log;
 use super::append::check_offsets;
@@ -25,6 +25,7 @@ impl Log {
         self.writable()?;
 
         let mut end = self.log_end_offset;
+        let mut empty_end = Offset::ZERO;
         for batch in batches(bytes) {
             let batch = batch?;
             assert_eq!(batch.partition_leader_epoch(), leader_epoch.0, "the leader epoch of the batch at {end}");
@@ -36,9 +37,16 @@ impl Log {
                 return Err(LogError::OutOfOrder { base_offset: offsets.start, last_offset, log_end_offset: end });
             }
             end = offsets.end;
+            if batch.count() == 0 {
+                empty_end = end;
+            }
         }
 
-        if bytes.is_empty() { Ok(()) } else { self.append_batches(bytes, now_ms) }
+        if !bytes.is_empty() {
+            self.append_batches(bytes, now_ms)?;
+            self.recent.exclude_below(empty_end);
+        }
+        Ok(())
     }
 
     /// Remembers a batch that was rejected until the log takes writes. An unknown producer may begin at any

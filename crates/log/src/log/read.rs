@@ -93,6 +93,8 @@ impl Log {
 
     /// The first recently appended offset. Data and index entries from here on are in memory, barring memory pressure.
     /// At or past the log end offset if nothing is recent.
+    ///
+    /// An empty batch that was mirrored or replicated is never recent, so a read from memory need not look for one.
     #[inline]
     pub fn recent_from(&self) -> Offset {
         self.recent.from()

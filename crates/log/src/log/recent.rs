@@ -116,6 +116,11 @@ impl Recent {
         }
     }
 
+    /// The offsets below `end` stop being recent, until a truncation lets them be appended again.
+    pub(super) fn exclude_below(&mut self, end: Offset) {
+        self.by_bytes = self.by_bytes.map(|from| from.max(end));
+    }
+
     /// Caches the result of an index lookup.
     pub(super) fn found(&self, end: End, start: Start) {
         self.found.lock()[end as usize] = Some(start);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use milena_records::layout::MAGIC_AT;
 use milena_records::{AnyBatch, BatchError, batch_size};
+use milena_replica::buffer::Buffer;
 use milena_types::Offset;
 
-use super::buffer::Buffer;
 use super::cache::{Cache, MAX_DOWNLOAD_BYTES, RemoteLog};
 use super::{ReadError, field};
 use crate::layout::{IndexKind, MAX_BATCH_BYTES};

@@ -13,11 +13,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, OptionFuture};
 use milena_protocol::Uuid;
+use milena_replica::buffer::Buffer;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SetOnce};
 use tokio::time::{Instant, sleep};
 
-use super::buffer::Buffer;
 use super::{ReadError, Spawner};
 use crate::layout::{IndexKind, Manifest, SegmentStore, corrupt};
 use crate::metrics::{Activity, RemoteMetrics};

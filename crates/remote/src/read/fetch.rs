@@ -5,13 +5,13 @@ use std::sync::Arc;
 use milena_io::FileExt;
 use milena_log::{AbortedTxn, Slice};
 use milena_records::AnyBatch;
-use milena_replica::partition::{FetchedSlice, Isolation, Partition};
+use milena_replica::buffer::Buffer;
+use milena_replica::partition::{FetchedSlice, Isolation, Partition, Visible};
 use milena_types::Offset;
 use tokio::time::Instant;
 
 use super::aborted::Transactions;
 use super::batches::Batches;
-use super::buffer::Buffer;
 use super::spans::{Span, Tiers};
 use super::streams::Stream;
 use super::{ReadError, Reader};
@@ -22,6 +22,8 @@ pub(super) struct Query {
     pub offset: Offset,
     pub isolation: Isolation,
     pub max_bytes: usize,
+    /// Whether the reader is a consumer that must not get the empty batches of a mirror's copy.
+    pub hides_empty: bool,
 }
 
 /// Whole batches in memory.
@@ -65,7 +67,19 @@ impl Reader {
                 }
             }
             match outcome? {
-                Outcome::Found(records) => return Ok(Some(records)),
+                Outcome::Found(records) if !query.hides_empty => return Ok(Some(records)),
+                Outcome::Found(records) => match query.partition.mirror().visible(&records.slice, offset)? {
+                    Visible::Records(slice) => return Ok(Some(Records { slice, ..records })),
+                    Visible::After(gap) if gap.end < end => offset = gap.end,
+                    Visible::After(gap) => {
+                        let marker = query.partition.mirror().end_marker(gap);
+                        return Ok(marker.map(|slice| Records {
+                            first_batch_bytes: slice.len,
+                            slice,
+                            aborted: Vec::new(),
+                        }));
+                    }
+                },
                 Outcome::ContinueAt(next) => offset = next,
             }
         }
@@ -117,11 +131,15 @@ impl Reader {
     /// The first local batch, for a read in a gap that reaches up to it.
     async fn fetch_local_batch(&self, query: &Query, offset: Offset) -> Result<Option<Records>, ReadError> {
         let partition = Arc::clone(&query.partition);
-        let isolation = query.isolation;
+        let Query { isolation, hides_empty, .. } = *query;
         let read = self.pool.call(move || {
-            let Some(FetchedSlice { slice, aborted }) = partition.read(offset, 1, true, isolation)? else {
-                return Ok(None);
+            let offsets = offset..partition.readable_to(isolation);
+            let found = if hides_empty {
+                partition.mirror().read_for_consumer(offsets, 1, true, isolation)?
+            } else {
+                partition.read_range(offsets, 1, true, isolation)?
             };
+            let Some(FetchedSlice { slice, aborted }) = found else { return Ok(None) };
             let mut bytes = vec![0; slice.len];
             slice.file.read_exact_at(&mut bytes, slice.position)?;
             Ok::<_, ReadError>(Some((Buffer(vec![bytes.into()]), aborted)))

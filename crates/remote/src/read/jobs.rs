@@ -33,12 +33,20 @@ pub(super) struct JobKey {
     leader_epoch: LeaderEpoch,
     offset: Offset,
     isolation: u8,
+    hides_empty: bool,
 }
 
 impl JobKey {
-    pub(super) fn new(partition: &Partition, offset: Offset, isolation: Isolation) -> Self {
+    pub(super) fn new(query: &Query) -> Self {
+        let Query { ref partition, offset, isolation, hides_empty, .. } = *query;
         let leader_epoch = partition.leader_epoch();
-        Self { partition: (partition.topic.id, partition.index), leader_epoch, offset, isolation: isolation as u8 }
+        Self {
+            partition: (partition.topic.id, partition.index),
+            leader_epoch,
+            offset,
+            isolation: isolation as u8,
+            hides_empty,
+        }
     }
 }
 
@@ -63,7 +71,13 @@ impl Reader {
         offset: Offset,
         limit: Duration,
     ) -> BoxFuture<'static, Result<Option<FetchedSlice>, ReadError>> {
-        let query = Query { partition: Arc::clone(partition), offset, isolation: Isolation::Uncommitted, max_bytes: 0 };
+        let query = Query {
+            partition: Arc::clone(partition),
+            offset,
+            isolation: Isolation::Uncommitted,
+            max_bytes: 0,
+            hides_empty: false,
+        };
         let reader = Arc::clone(self);
         self.call(Box::pin(async move {
             Ok(timeout(limit, reader.fetch(&query)).await??.and_then(|records| records.limited(0, true)))

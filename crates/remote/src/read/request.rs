@@ -45,6 +45,7 @@ pub struct RemoteReads {
     max_read_bytes: usize,
     /// Whether the broker is over its quota. Checked once.
     is_throttled: bool,
+    hides_empty: bool,
     jobs: BTreeMap<(Uuid, i32), Arc<Job>>,
     /// The bytes that the current pass has found or expects.
     planned: usize,
@@ -67,11 +68,20 @@ impl RemoteReads {
             budget: memory.min(max_bytes).max(1),
             max_read_bytes: (memory / partitions.max(1)).max(MIN_READ_BYTES).min(max_bytes),
             is_throttled: !delay.is_zero(),
+            hides_empty: false,
             jobs: BTreeMap::new(),
             planned: 0,
             pending: Vec::new(),
             _delayed: reader.metrics.begin(Activity::DelayedFetch),
         }
+    }
+
+    /// Whether to leave out the empty batches of a mirror's copy, as
+    /// [`read_for_consumer`](milena_replica::partition::MirrorView::read_for_consumer) does.
+    #[must_use]
+    pub fn hide_empty_batches(mut self, hides_empty: bool) -> Self {
+        self.hides_empty = hides_empty;
+        self
     }
 
     /// Begins a pass over the partitions.
@@ -95,7 +105,8 @@ impl RemoteReads {
         isolation: Isolation,
     ) -> Result<Option<FetchedSlice>, ErrorCode> {
         let read_bytes = max_bytes.min(self.max_read_bytes);
-        let query = Query { partition: Arc::clone(partition), offset, isolation, max_bytes: read_bytes };
+        let hides_empty = self.hides_empty && partition.mirror().may_have_fillers();
+        let query = Query { partition: Arc::clone(partition), offset, isolation, max_bytes: read_bytes, hides_empty };
         let Some(job) = self.job(query) else { return Ok(None) };
         let Some(finished) = job.finished.get() else {
             self.planned += read_bytes;
@@ -112,7 +123,7 @@ impl RemoteReads {
     }
 
     fn job(&mut self, query: Query) -> Option<Arc<Job>> {
-        let key = JobKey::new(&query.partition, query.offset, query.isolation);
+        let key = JobKey::new(&query);
         let own = self.jobs.remove(&key.partition).filter(|job| job.key == key);
         let job = match own.or_else(|| self.reader.jobs.lock().get(&key).cloned()) {
             Some(job) => job,

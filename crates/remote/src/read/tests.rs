@@ -138,7 +138,7 @@ impl World {
         };
         let mut data = SegmentData {
             check: None,
-            log: buffer::Buffer(vec![batches.concat().into()]).into_file(&Arc::default()),
+            log: milena_replica::buffer::Buffer(vec![batches.concat().into()]).into_file(&Arc::default()),
             offset_index: offset_index.into(),
             time_index: time_index.into(),
             // Version 1, the checksum, and no producers.

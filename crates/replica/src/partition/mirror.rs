@@ -2,6 +2,7 @@
 //! no other writer may take one. The topic's state, like the role, changes only under the log's lock.
 
 mod batches;
+mod consumers;
 mod cut;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use super::{AppendError, CommitTicket, Deletion, Partition};
 use crate::floor::Writer;
 use batches::Seal;
 pub use batches::{MAX_FILLER_OFFSETS, push_fillers};
+pub use consumers::{Gap, Visible};
 
 /// The state of [`MirrorView`], which changes under the log's lock.
 pub(super) struct MirrorState {

@@ -129,7 +129,10 @@ impl Partition {
 
         match found? {
             Some(found) => Ok(Some(found)),
-            None => params.find_in(&*log, Log::read, Log::aborted_transactions),
+            None => {
+                let found = params.find_in(&*log, Log::read, Log::aborted_transactions)?;
+                Ok(found.map(|found| FetchedSlice { slice: Slice { cold: true, ..found.slice }, ..found }))
+            }
         }
     }
 

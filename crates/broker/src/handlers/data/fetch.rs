@@ -11,6 +11,7 @@
 //! 1. `context` decodes the request, and applies it to its fetch session (`sessions`).
 //! 2. `follower` records a follower's fetch offsets, which may advance high watermarks.
 //! 3. `read` finds a file range for each partition. A follower in another rack may get pointers instead (`relay`).
+//!    A consumer gets a mirror's copy without its empty batches.
 //! 4. `wait` repeats the read until there is enough data. `remote` takes over for offsets in tiered storage.
 //! 5. `reply` encodes the response, and records in the session what the client now knows.
 

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use milena_log::{RemoteState, SegmentBuilder};
 use milena_records::EndTransaction;
+use milena_replica::buffer::Buffer;
 use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
 
@@ -20,7 +21,6 @@ use super::download::download;
 use super::{Located, RelayedRecords, SEGMENT_BYTES};
 use crate::backup::shutdown::Decisions;
 use crate::layout::{SegmentData, SegmentStore, corrupt, is_lasting};
-use crate::read::buffer::Buffer;
 use crate::retry::retry;
 use crate::segment::{RemoteSegment, TopicIdPartition};
 

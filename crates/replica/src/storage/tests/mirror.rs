@@ -1,5 +1,6 @@
 //! A replica of a mirror topic. The tests take the parts of the controller, the copier and the fetcher.
 
+mod consumers;
 mod cuts;
 mod fillers;
 mod promotion;

@@ -31,6 +31,8 @@ const FIRST_SESSION_VERSION: i16 = 7;
 const FIRST_RACK_VERSION: i16 = 11;
 /// The replica id of a tool that may read from any replica.
 const DEBUGGING: i32 = -2;
+/// The name that Milena's client gives in ApiVersions, in every release.
+const OWN_SOFTWARE: &str = "milena";
 /// First version that names topics by id.
 pub(super) const FIRST_TOPIC_ID_VERSION: i16 = 13;
 /// First version with a replica state instead of a replica id.
@@ -128,6 +130,13 @@ impl Fetch {
 
     pub(super) fn is_consumer(&self) -> bool {
         self.follower.is_none() && !self.is_repair
+    }
+
+    /// Whether the client must not get the empty batches of a mirror's copy. Milena's own client gets the log as it is
+    /// stored, because a mirror needs the producers' state from them, and must not copy a marker that only stands in for
+    /// one.
+    pub(super) fn hides_empty_batches(&self) -> bool {
+        self.is_consumer() && self.client.software.get().is_none_or(|[name, _]| &**name != OWN_SOFTWARE)
     }
 
     /// Limits a consumer's response to what its quota can admit. Followers have no quotas.

@@ -183,7 +183,12 @@ pub(super) fn read(fetch: &Fetch, source: ReadSource) -> Read {
             // detects such a request.
             let slots = partitions.slots().to_vec();
             drop(partitions);
-            read_slots(&slots, fetch, source)
+            let mut read = read_slots(&slots, fetch, source);
+
+            // Filtered records may end before the limit although more follow, so a wait would not add to them.
+            let mut found = read.partitions.iter().filter_map(|read| read.partition.as_ref());
+            read.ends_wait |= found.any(|partition| is_filtered(partition, fetch));
+            read
         }
     };
 
@@ -367,8 +372,38 @@ fn read_records(
     }
 
     match partition.read_range(slot.offset..end, max_bytes, limit.at_least_one, fetch.isolation()) {
+        // An empty batch is never recent.
+        Ok(Some(found)) if found.slice.cold && is_filtered(partition, fetch) => {
+            return read_filtered(read, partition, slot, fetch, limit);
+        }
         Ok(found) => read.set_records(partition, found),
         // The local segment may just have been deleted.
+        Err(LogError::OffsetOutOfRange { .. }) => return read_remote(read, partition, slot, fetch, limit),
+        Err(error) => return Err(code_of(partition, fetch, &error)),
+    }
+    Ok(())
+}
+
+/// Whether the partition may have empty batches that the client must not get.
+#[inline]
+fn is_filtered(partition: &Partition, fetch: &Fetch) -> bool {
+    partition.mirror().may_have_fillers() && fetch.hides_empty_batches()
+}
+
+/// Reads a mirror's copy without its empty batches.
+#[cold]
+fn read_filtered(
+    read: &mut PartitionRead,
+    partition: &Arc<Partition>,
+    slot: &Slot,
+    fetch: &Fetch,
+    limit: ReadLimit,
+) -> Result<(), ErrorCode> {
+    let max_bytes = usize::try_from(i64::from(slot.max_bytes).min(limit.bytes_left)).unwrap_or(0);
+
+    let offsets = slot.offset..partition.readable_to(fetch.isolation());
+    match partition.mirror().read_for_consumer(offsets, max_bytes, limit.at_least_one, fetch.isolation()) {
+        Ok(found) => read.set_records(partition, found),
         Err(LogError::OffsetOutOfRange { .. }) => return read_remote(read, partition, slot, fetch, limit),
         Err(error) => return Err(code_of(partition, fetch, &error)),
     }

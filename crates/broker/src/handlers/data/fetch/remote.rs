@@ -30,7 +30,10 @@ pub(super) fn prepare(fetch: &mut Fetch, state: &FetchState) -> bool {
 
     let max_bytes = usize::try_from(fetch.max_bytes).unwrap_or(0);
     fetch.remote = match &state.remote.0 {
-        Some(reader) => RemoteUse::Reading(Box::new(Mutex::new(RemoteReads::new(reader, max_bytes, count)))),
+        Some(reader) => {
+            let reads = RemoteReads::new(reader, max_bytes, count).hide_empty_batches(fetch.hides_empty_batches());
+            RemoteUse::Reading(Box::new(Mutex::new(reads)))
+        }
         None => RemoteUse::Disabled,
     };
     true

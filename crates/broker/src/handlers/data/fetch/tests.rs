@@ -336,3 +336,34 @@ fn only_a_consumer_may_be_ahead_of_a_mirror_until_its_promotion() {
         assert_eq!(ErrorCode(response.responses[0].partitions[0].error_code), expected, "{mirror}");
     }
 }
+
+#[test]
+fn only_followers_and_milenas_own_client_get_the_fillers_of_a_copy() {
+    const COPY_EPOCH: i32 = 100_000;
+    let (state, partitions) = leader(1, &[1], &[]);
+    let partition = &partitions[0];
+    append(partition, &[1, 2]);
+    partition.set_settings(settings(&[("milena.mirror", "copying mirror=m foreign=4..100000 cluster=c")]));
+    let leadership = Leadership { replicas: [1, 2, 3].map(BrokerId).into(), ..led_by(1, COPY_EPOCH, &[1]) };
+    partition.apply_leadership(&leadership).unwrap();
+    let (epoch, mut fillers) = (partition.leader_epoch(), Vec::new());
+    milena_replica::partition::push_fillers(&mut fillers, Offset(2)..Offset(100), epoch);
+    partition.mirror_writer().append(&fillers, epoch, Offset(2), 0).unwrap();
+
+    // The base offset and the record count of each batch.
+    let batches = |replica_id, software: &str, offset| {
+        let mut request = request(replica_id, &[offset]);
+        request.topics[0].partitions[0].current_leader_epoch = COPY_EPOCH;
+        let fetch = opened(&state, &request);
+        fetch.client.software.set([software.into(), "1".into()]).unwrap();
+        let response = respond(&state, &fetch);
+        let Some(milena_protocol::Records::Bytes(bytes)) = response.responses[0].partitions[0].records else {
+            panic!()
+        };
+        Vec::from_iter(milena_records::batches(bytes).flatten().map(|batch| (batch.base_offset(), batch.count())))
+    };
+    assert_eq!(batches(-1, "kafka-go", 0), [(0, 2)]);
+    assert_eq!(batches(-1, "kafka-go", 2), [(99, 1)]);
+    assert_eq!(batches(-1, "milena", 0), [(0, 2), (2, 0)]);
+    assert_eq!(batches(2, "kafka", 0), [(0, 2), (2, 0)]);
+}

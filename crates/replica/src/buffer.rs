@@ -1,4 +1,4 @@
-//! Consecutive bytes of a log that lie in several downloads. A response sends them from there.
+//! Consecutive bytes of a log that are in memory, such as in several downloads. A response sends them from there.
 
 use std::borrow::Cow;
 use std::io::{self, ErrorKind, IoSlice};
@@ -11,14 +11,21 @@ use milena_io::File;
 
 /// Pieces that are read as one sequence of bytes.
 #[derive(Debug, Default)]
-pub(crate) struct Buffer(pub Vec<Bytes>);
+pub struct Buffer(pub Vec<Bytes>);
 
 impl Buffer {
-    pub(super) fn len(&self) -> usize {
+    /// The bytes of all pieces.
+    pub fn len(&self) -> usize {
         self.0.iter().map(Bytes::len).sum()
     }
 
-    pub(super) fn truncate(&mut self, mut len: usize) {
+    /// Whether it has no bytes.
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(Bytes::is_empty)
+    }
+
+    /// Keeps the first `len` bytes.
+    pub fn truncate(&mut self, mut len: usize) {
         self.0.retain_mut(|piece| {
             piece.truncate(len);
             len -= piece.len();
@@ -38,7 +45,7 @@ impl Buffer {
     }
 
     /// The part of `range` that exists. It is copied only if it crosses the end of a piece.
-    pub(super) fn get(&self, range: Range<usize>) -> Cow<'_, [u8]> {
+    pub fn get(&self, range: Range<usize>) -> Cow<'_, [u8]> {
         if let Some(bytes) = self.piece_from(range.start).get(..range.len()) {
             return Cow::Borrowed(bytes);
         }
@@ -58,7 +65,7 @@ impl Buffer {
     }
 
     /// A read-only file, whose size is included in `total` for as long as it lives.
-    pub(crate) fn into_file(self, total: &Arc<AtomicUsize>) -> Arc<dyn File> {
+    pub fn into_file(self, total: &Arc<AtomicUsize>) -> Arc<dyn File> {
         total.fetch_add(self.len(), Ordering::Relaxed);
         Arc::new(BufferFile { buffer: self, total: Arc::clone(total) })
     }
