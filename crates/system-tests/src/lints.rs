@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::Result;
 use milena_testkit::tool::Tool::{
-    Avro, CargoDeny, ConsoleLinters, GoClient, Kafka, PythonPackages, RustTarget, Rustfmt, ShellCheck,
+    Avro, CargoDeny, ConsoleLinters, GoClient, Kafka, NodeSecure, PythonPackages, RustTarget, Rustfmt, ShellCheck,
 };
 use milena_testkit::{cache, oracle, system};
 
@@ -20,10 +20,11 @@ const JAVA_PROGRAMS: [&str; 5] = [
     "compat/relay/Clicks.java",
     "crates/security/tests/suite/certificates/Verdicts.java",
 ];
-const PYTHON_SOURCES: [&str; 7] = [
+const PYTHON_SOURCES: [&str; 8] = [
     "compat/cluster/share.py",
     "compat/cluster/workload.py",
     "compat/mirror/reader.py",
+    "compat/mirror/reader_kafka_python.py",
     "compat/policies/refused.py",
     "compat/registry/serializers.py",
     "compat/security/secure_client.py",
@@ -49,6 +50,7 @@ pub(crate) fn tests() -> Vec<Test> {
         Test::new("lints/python", Default, &[PythonPackages], |_| python()),
         Test::new("lints/shell", Default, &[ShellCheck], |_| shell()),
         Test::new("lints/go", Compatibility, &[GoClient], |_| go()),
+        Test::new("lints/node", Compatibility, &[NodeSecure], |_| node()),
         Test::new("lints/macos", Compatibility, &[RustTarget(MACOS)], |_| macos()),
     ]
 }
@@ -97,7 +99,16 @@ fn shell() -> Result<()> {
 }
 
 fn go() -> Result<()> {
-    system::run(languages::go("compat/go").args(["vet", "./reader", "./secure", "./share"]))
+    system::run(languages::go("compat/go").args(["vet", "./kafka-go", "./reader", "./sarama", "./secure", "./share"]))
+}
+
+fn node() -> Result<()> {
+    // ESLint looks for its packages in the directories above its configuration.
+    let packages = NodeSecure.find()?;
+    let copy = tempfile::tempdir_in(&packages)?;
+    let mut cp = in_repository(Command::new("cp"), &["compat/mirror/reader.mjs", "compat/security/eslint.config.mjs"]);
+    system::run(cp.arg(copy.path()))?;
+    system::run(Command::new(packages.join("node_modules/.bin/eslint")).current_dir(&copy))
 }
 
 /// Type-checks Milena for macOS, which needs that target's standard library but no linker or SDK.

@@ -14,6 +14,7 @@ mod migration;
 mod programs;
 mod records;
 mod rights;
+mod shapes;
 mod site;
 mod standby;
 
@@ -26,7 +27,7 @@ use crate::Test;
 use lab::{Check, Lab};
 
 pub(crate) fn tests() -> Vec<Test> {
-    vec![
+    let mut tests = vec![
         test("foreign/old-versions", Default, &[], foreign::old_versions_without_epochs_are_enough),
         test("foreign/dropped-handshake", Default, &[], foreign::a_dropped_handshake_is_repeated_in_an_older_version),
         test("foreign/batch-boundaries", Default, &[], foreign::other_batch_boundaries_are_trimmed),
@@ -47,7 +48,9 @@ pub(crate) fn tests() -> Vec<Test> {
         test("kafka-unclean", Compatibility, &[Kafka], clusters::an_unclean_election_halts),
         test("fillers", Compatibility, &[Kafka, PythonPackages, GoClient], gaps::clients_read_past),
         test("schemas", Compatibility, &[PythonPackages], applications::serializers),
-    ]
+    ];
+    tests.extend(shapes::tests());
+    tests
 }
 
 fn test(name: &str, part: Part, tools: &[Tool], check: Check) -> Test {

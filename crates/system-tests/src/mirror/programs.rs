@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use milena_testkit::tool::Tool;
 use milena_testkit::{cache, oracle};
 
 use super::site::Site;
@@ -25,9 +26,16 @@ pub(super) enum Library {
     Java,
     Librdkafka,
     FranzGo,
+    Sarama,
+    KafkaGo,
+    KafkaJs,
+    KafkaPython,
 }
 
 impl Library {
+    pub(super) const ALL: [Self; 7] =
+        [Self::Java, Self::Librdkafka, Self::FranzGo, Self::Sarama, Self::KafkaGo, Self::KafkaJs, Self::KafkaPython];
+
     pub(super) fn reader(self) -> Result<Command> {
         match self {
             Self::Java => java("Reader"),
@@ -37,6 +45,19 @@ impl Library {
                 Ok(python)
             }
             Self::FranzGo => build_go("compat/go/reader").map(Command::new),
+            Self::Sarama => build_go("compat/go/sarama").map(Command::new),
+            Self::KafkaGo => build_go("compat/go/kafka-go").map(Command::new),
+            Self::KafkaJs => {
+                let mut node = Command::new("node");
+                node.env("NODE_PATH", Tool::NodeSecure.find()?.join("node_modules"));
+                node.arg(cache::repository().join("compat/mirror/reader.mjs"));
+                Ok(node)
+            }
+            Self::KafkaPython => {
+                let mut python = Command::new(Tool::KafkaPython.find()?.join("bin/python"));
+                python.arg(cache::repository().join("compat/mirror/reader_kafka_python.py"));
+                Ok(python)
+            }
         }
     }
 

@@ -118,12 +118,16 @@ impl<'a> Log<'a> {
         Ok(int(&response["topics"][0]["partitions"][0]["offset"]))
     }
 
-    /// All batches. Their checksums must be valid.
+    /// All batches as they are stored. Their checksums must be valid.
     pub(super) fn bytes(self) -> Result<Vec<u8>> {
+        // Any other client gets no empty batch of a copy.
+        let mut client = self.site.client()?;
+        client.call("ApiVersions", 3, &json!({"clientSoftwareName": "milena", "clientSoftwareVersion": "1"}))?;
+
         let mut unread = self.offsets()?;
         let mut all = Vec::new();
         while !unread.is_empty() {
-            let response = Fetch::new(self.topic, self.partition, unread.start).call(&mut self.site.client()?, 11)?;
+            let response = Fetch::new(self.topic, self.partition, unread.start).call(&mut client, 11)?;
             let bytes = wire::from_base64(text(&response["records"]))?;
             let batches = Stored::split(&bytes)?;
             let last = batches.last().with_context(|| format!("no batch in {unread:?}: {response}"))?;
