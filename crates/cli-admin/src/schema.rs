@@ -21,8 +21,15 @@ use serde_json::{Value, json};
 use self::file::SchemaFile;
 
 /// The fields of a config whose values are JSON, and those whose values are text.
-pub(super) const JSON_CONFIGS: [&str; 6] =
-    ["normalize", "validateFields", "defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"];
+pub(super) const JSON_CONFIGS: [&str; 7] = [
+    "normalize",
+    "validateFields",
+    "validateNewSchemas",
+    "defaultMetadata",
+    "overrideMetadata",
+    "defaultRuleSet",
+    "overrideRuleSet",
+];
 pub(super) const TEXT_CONFIGS: [&str; 4] = ["compatibility", "alias", "compatibilityPolicy", "compatibilityGroup"];
 
 /// Arguments of `milena schema`.

@@ -37,8 +37,10 @@ pub(crate) enum Form {
     Legacy {
         normalizes: bool,
     },
-    /// Empty.
-    Validated,
+    /// Empty. See [`ParsedSchema::parse_relaxed`].
+    Validated {
+        is_relaxed: bool,
+    },
 }
 
 /// The rules of a comparison.
@@ -243,8 +245,9 @@ impl Worker<'_> {
                 Form::Legacy { normalizes } => {
                     ParsedSchema::legacy_text(schema.format(), schema.text(), &references, normalizes)?
                 }
-                Form::Validated => {
-                    ParsedSchema::parse(schema.format(), schema.text(), &references).map(|_| String::new())?
+                Form::Validated { is_relaxed } => {
+                    let parse = if is_relaxed { ParsedSchema::parse_relaxed } else { ParsedSchema::parse };
+                    parse(schema.format(), schema.text(), &references).map(|_| String::new())?
                 }
             })
         }))

@@ -128,6 +128,8 @@ pub enum Policy {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Checks {
     Strict,
+    /// Only for Avro: strict, except for namespaces and the defaults of fields.
+    Relaxed,
     Lenient,
 }
 

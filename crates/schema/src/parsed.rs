@@ -28,7 +28,20 @@ impl ParsedSchema {
     /// # Errors
     /// The schema is invalid, or exceeds one of the [limits](crate::limits).
     pub fn parse(format: Format, text: &str, references: &References) -> Result<Self> {
-        let schema = Self::new(format, text, references, Checks::Strict, Layout::KeepingIndexes).map_err(shorten)?;
+        Self::parse_new(format, text, references, Checks::Strict)
+    }
+
+    /// Parses a new schema under `validateNewSchemas=false`: Avro's namespaces and field defaults are not checked.
+    ///
+    /// # Errors
+    /// As [`parse`](Self::parse).
+    pub fn parse_relaxed(format: Format, text: &str, references: &References) -> Result<Self> {
+        let checks = if format == Format::Avro { Checks::Relaxed } else { Checks::Strict };
+        Self::parse_new(format, text, references, checks)
+    }
+
+    fn parse_new(format: Format, text: &str, references: &References, checks: Checks) -> Result<Self> {
+        let schema = Self::new(format, text, references, checks, Layout::KeepingIndexes).map_err(shorten)?;
         schema.check_unambiguous().map(|()| schema)
     }
 

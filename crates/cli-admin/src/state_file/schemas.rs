@@ -87,7 +87,7 @@ fn parse_configs(configs: &Node) -> Parsed<Vec<Field>> {
         let value = match &*node.key {
             COMPATIBILITY => one_of(node, &Level::ALL.map(|level| level.name))?,
             "compatibilityPolicy" => one_of(node, &["STRICT", "LENIENT"])?,
-            "normalize" | "validateFields" => node.boolean()?.to_string(),
+            "normalize" | "validateFields" | "validateNewSchemas" => node.boolean()?.to_string(),
             name if JSON_CONFIGS.contains(&name) => model::text(&parse_object(node)?),
             _ => node.string()?,
         };

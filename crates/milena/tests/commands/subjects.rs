@@ -133,6 +133,7 @@ fn an_import_reproduces_the_export_unless_an_id_is_taken() {
         "delete z --version 1 --execute",
         "config hidden --set alias=z",
         "config other-name --set alias=z",
+        "config z --set validateNewSchemas=false",
         "config z --set compatibility=FULL --set mode=READONLY",
         "config :.c: --set compatibility=NONE",
         "config --set compatibility=FORWARD",
@@ -142,6 +143,7 @@ fn an_import_reproduces_the_export_unless_an_id_is_taken() {
     let file = save(&dir, "export.json", "");
     assert_eq!(run_json(&source, &format!("schema export {file}")), json!({ "subjects": 6, "versions": 6 }));
     let exported = std::fs::read_to_string(&file).unwrap();
+    assert!(exported.contains("validateNewSchemas"), "{exported}");
     // As after an interrupted import.
     run(&target, "schema config a --set mode=IMPORT");
     for (flag, new) in [("--dry-run", 6), ("", 6), ("", 0)] {
@@ -221,6 +223,15 @@ fn the_listener_keeps_idle_clients_and_rejects_web_pages() {
         assert_eq!(status(&connect(), request, header), expected, "{header}");
     }
     assert_eq!(run(&at(&node.line("milena: node 2 listens on ")), "schema list"), "SUBJECT\n");
+}
+
+#[test]
+fn a_dropped_setting_is_accepted_with_a_warning() {
+    let dir = TempDir::new().unwrap();
+    let mut node = Process::spawn(dir.path(), &format!("--listen 127.0.0.1:0 {LISTENERS}127.0.0.1:0")).ready();
+    let server = at(&node.line("milena: PLAINTEXT listens on "));
+    run(&server, "schema config s --set validateNewSchemas=false --set defaultRuleSet={}");
+    node.line(r#"settings=["defaultRuleSet"]"#);
 }
 
 #[test]

@@ -37,7 +37,7 @@ impl<'a> Call<'a> {
             Some(entry) => Vec::from_iter(Some(entry).filter(self.in_group(subject, &schema))),
             None => self.predecessors(subject, &schema),
         };
-        self.validate(&schema)?;
+        self.validate(subject, &schema)?;
         self.incompatibilities(subject, &schema, &versions)
     }
 

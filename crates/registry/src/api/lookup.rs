@@ -131,8 +131,9 @@ impl<'a> Call<'a> {
     }
 
     /// Parses with the checks for new schemas.
-    pub(super) fn validate(&self, schema: &Schema) -> Result<()> {
-        self.print(schema, Form::Validated).map(drop)
+    pub(super) fn validate(&self, subject: &str, schema: &Schema) -> Result<()> {
+        let is_relaxed = self.state.setting(subject, "validateNewSchemas").is_some_and(|value| *value == false);
+        self.print(schema, Form::Validated { is_relaxed }).map(drop)
     }
 
     /// The newest version with exactly this text, preferably a live one. Parses nothing.

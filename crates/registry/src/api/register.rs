@@ -84,10 +84,10 @@ impl<'a> Call<'a> {
         let subject = given.subject;
         // Printing may drop a malformed part of the request, and the stored text must be valid in its own right.
         if given.content.text != printed.content.text {
-            self.validate(&given.schema())?;
+            self.validate(subject, &given.schema())?;
         }
         let schema = printed.schema();
-        self.validate(&schema)?;
+        self.validate(subject, &schema)?;
         let messages = self.incompatibilities(subject, &schema, &self.predecessors(subject, &schema))?;
         if !messages.is_empty() {
             return Err(Code::Incompatible.error(format!(

@@ -13,6 +13,9 @@ use crate::settings::{LEVEL, Mode, parse_level};
 use crate::state::{Changes, Entry};
 use crate::subject::{validate_scope, validate_subject};
 
+/// Limit on the names in the warning about dropped settings.
+const MAX_LOGGED_SETTINGS: usize = 20;
+
 impl Call<'_> {
     pub(super) fn dispatch_settings(
         &self,
@@ -60,7 +63,8 @@ impl Call<'_> {
 
     fn set_config(&self, scope: &str, changes: &mut Changes<'_>) -> Result<String> {
         validate_scope(scope)?;
-        let update = parse_config(self.request.body()?)?;
+        let mut body = self.request.body()?;
+        let update = parse_config(&mut body)?;
         let echo = Writer::new().fields(&update).finish();
         let mut config = self.state.own_config(scope).cloned().unwrap_or_default();
         for (name, value) in update {
@@ -70,6 +74,7 @@ impl Call<'_> {
             };
         }
         self.replace_config(scope, Some(&config).filter(|config| !config.is_empty()), changes)?;
+        warn_of_dropped(scope, &body.remaining());
         Ok(echo)
     }
 
@@ -106,8 +111,16 @@ fn render_mode(mode: Mode) -> String {
     Writer::new().string("mode", mode.name()).finish()
 }
 
-/// The known fields of a config update.
-fn parse_config(mut body: Fields) -> Result<Object> {
+/// Tools send the settings of later releases and rule sets, and expect 200. Only the log shows that they have no effect.
+fn warn_of_dropped(scope: &str, dropped: &Object) {
+    if !dropped.is_empty() {
+        let settings: Vec<_> = dropped.keys().take(MAX_LOGGED_SETTINGS).map(|name| format!("{name:.100}")).collect();
+        tracing::warn!(subject = ?scope, ?settings, "the registry has dropped settings that it does not support");
+    }
+}
+
+/// Takes the known fields of a config update.
+fn parse_config(body: &mut Fields) -> Result<Object> {
     let mut update = Object::new();
     let mut set = |name: &str, value: Value| update.insert(name.into(), value);
     let alias = body.string("alias")?;
@@ -115,7 +128,7 @@ fn parse_config(mut body: Fields) -> Result<Object> {
         validate_subject(alias)?;
     }
     set("alias", alias.into());
-    for name in ["normalize", "validateFields", "validateRules"] {
+    for name in ["normalize", "validateFields", "validateNewSchemas", "validateRules"] {
         set(name, body.boolean(name)?.into());
     }
     for name in ["compatibility", "compatibilityGroup"] {
@@ -127,7 +140,7 @@ fn parse_config(mut body: Fields) -> Result<Object> {
     }
     set("compatibilityPolicy", policy.into());
     for name in ["defaultMetadata", "overrideMetadata"] {
-        set(name, Metadata::take(&mut body, name)?.as_ref().map(Metadata::to_json).into());
+        set(name, Metadata::take(body, name)?.as_ref().map(Metadata::to_json).into());
     }
     Ok(Fields(update).remaining())
 }

@@ -289,6 +289,46 @@ fn config_is_merged_and_inherited() {
 }
 
 #[test]
+fn validate_new_schemas_is_stored_and_inherited() {
+    run(r#"
+        POST /subjects/s/versions {$BAD_DEFAULT} => !42201
+        PUT /config {"validateNewSchemas":"no"} => !400
+        PUT /config {"validateNewSchemas":false} => {"validateNewSchemas":false}
+        PUT /config/strict {"validateNewSchemas":true}
+        WROTE {"keytype":"CONFIG","subject":"strict","magic":0} {"subject":"strict","validateNewSchemas":true}
+        COMPACT
+        GET /config/s?defaultToGlobal=true => {"validateNewSchemas":false}
+        POST /compatibility/subjects/s/versions {$BAD_DEFAULT} => {"is_compatible":true}
+        POST /subjects/s/versions {$BAD_DEFAULT} => {"version":1}
+        POST /subjects/s/versions {$STRING} => !40901
+        POST /compatibility/subjects/strict/versions {$BAD_DEFAULT} => !42201
+        POST /subjects/strict/versions {$BAD_DEFAULT} => !42201
+        DELETE /config
+        POST /subjects/t/versions {$BAD_DEFAULT} => !42201
+        APPEND {"keytype":"CONFIG","subject":"t","magic":0} {"subject":"t","validateNewSchemas":false}
+        POST /subjects/t/versions?normalize=true {$BAD_DEFAULT} => {"version":1}
+    "#);
+}
+
+#[test]
+fn without_validation_only_avros_namespaces_and_defaults_are_unchecked() {
+    let mut registry = run(r#"PUT /config {"validateNewSchemas":false,"compatibility":"NONE"}"#);
+    let record = |name: &str, field: &str| {
+        let fields = json!([{"name": field, "type": "int"}, {"name": "next", "type": ["null", name]}]);
+        json!({"schema": json!({"type": "record", "name": name, "fields": fields}).to_string()})
+    };
+    for (body, outcome) in [
+        (record("pg-prod.1st.Value", "id"), "{}"),
+        (record("pg.Val-ue", "id"), "!42201 Val-ue"),
+        (record("pg.Value", "i-d"), "!42201 i-d"),
+        (json!({"schema": r#""Undefined""#}), "!42201"),
+        (json!({"schemaType": "JSON", "schema": r#"{"type":"string","maxLength":"x"}"#}), "!42201"),
+    ] {
+        registry.run(&format!("POST /subjects/s/versions {body} => {outcome}"));
+    }
+}
+
+#[test]
 fn an_alias_serves_another_subject() {
     let registry = run(r#"
         PUT /config/a {"alias":"s"}

@@ -28,19 +28,20 @@ impl Schema {
             definitions: IndexMap::new(),
             name_bytes: 0,
             is_strict: false,
+            checks_namespaces: checks == Checks::Strict,
         };
         for (name, json) in references.documents.iter().map(|it| &it.reference.name).zip(&documents) {
             parser.any_type(json, "").map_err(|error| error.within(format_args!("reference {name}")))?;
             parser.document += 1;
         }
-        parser.is_strict = checks == Checks::Strict;
+        parser.is_strict = checks != Checks::Lenient;
         let root = parser.any_type(&documents[references.root()], "")?;
         if let Some((name, _)) = parser.undefined.iter().min_by_key(|(_, id)| id.0) {
             return invalid(format!("the type {} is not defined in the schema or its references", name.full()));
         }
         let mut schema = Self { root, types: std::mem::take(&mut parser.types), conflict: None };
         schema.conflict = parser.conflict(&schema);
-        if parser.is_strict && schema.conflict.is_none() {
+        if checks == Checks::Strict && schema.conflict.is_none() {
             schema.check_defaults()?;
         }
         Ok(schema)
@@ -59,6 +60,7 @@ struct Parser<'j> {
     /// The size of all full names so far. Each repeats its namespace, which the text has only once.
     name_bytes: usize,
     is_strict: bool,
+    checks_namespaces: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -186,7 +188,8 @@ impl<'j> Parser<'j> {
     fn define(&mut self, json: &'j Json, type_name: &str, namespace: &str) -> Result<TypeId> {
         let Some(written) = string(json, "name") else { return invalid(format!("the {type_name} has no \"name\"")) };
         let name = self.qualify(written, string(json, "namespace").unwrap_or(namespace))?;
-        name.full().split('.').try_for_each(|part| self.check_name(part))?;
+        let checked = if self.checks_namespaces { name.full() } else { name.simple() };
+        checked.split('.').try_for_each(|part| self.check_name(part))?;
         if Kind::primitive(name.full()).is_some() {
             return invalid(format!("{written} is the name of a primitive type"));
         }

@@ -128,7 +128,9 @@ impl Model {
         if !is_new {
             return Ok(ParsedSchema::parse_stored(format, &definition.text, &references)?);
         }
-        let parsed = ParsedSchema::parse(format, &definition.text, &references)?;
+        let is_relaxed = self.inherited(subject, "validateNewSchemas") == false;
+        let parse = if is_relaxed { ParsedSchema::parse_relaxed } else { ParsedSchema::parse };
+        let parsed = parse(format, &definition.text, &references)?;
         ensure!(parsed.text().len() <= MAX_SCHEMA_BYTES, "the schema is larger than {MAX_SCHEMA_BYTES} bytes");
         Ok(parsed)
     }

@@ -20,6 +20,9 @@ schemas:
       - {type: json, schema: '{"type": "number", "maximum": 1e3}'}
       - {type: json, schema: '{"type": "number", "maximum": 1e3}', metadata: '{"properties": {"owner": "a"}}'}
   nickname: {configs: {alias: z}}
+  relaxed:
+    configs: {validateNewSchemas: false}
+    versions: [{type: avro, schema: '{"type": "fixed", "name": "pg-prod.F", "size": 1}'}]
 "#;
 
 #[test]
