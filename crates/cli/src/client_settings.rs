@@ -2,6 +2,7 @@
 //!
 //! Kafka's tools use only [`properties_in`]. Milena's commands also take units and the names of librdkafka.
 
+mod ciphers;
 mod librdkafka;
 
 use std::path::Path;

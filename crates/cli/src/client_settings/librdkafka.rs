@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use milena_config::properties::read_text;
 use milena_operations::users::{jaas_option, password_login};
 
-use super::{Properties, last};
+use super::{Properties, ciphers, last};
 use crate::failure::usage;
 
 const JAAS: &str = "sasl.jaas.config";
@@ -40,6 +40,20 @@ const NAMES: [(&str, &str); 14] = [
     ("compression.type", "compression.type"),
 ];
 
+/// The booleans that both clients have.
+const BOOLEANS: [&str; 4] = ["allow.auto.create.topics", "check.crcs", "enable.auto.commit", "enable.idempotence"];
+/// The enums that librdkafka leaves as they are if the value is empty.
+const ENUMS: [&str; 6] = [
+    "auto.offset.reset",
+    "client.dns.lookup",
+    "compression.type",
+    "group.protocol",
+    "isolation.level",
+    "metadata.recovery.strategy",
+];
+/// How the names of the integers end that both clients have.
+const INTEGER_SUFFIXES: [&str; 6] = [".ms", ".bytes", ".size", ".records", ".per.connection", "retries"];
+
 /// Each kind of PEM text: its file and its text for librdkafka, and its store and its text for the Java client.
 const PEM_SETTINGS: [[&str; 4]; 3] = [
     ["ssl.ca.location", "ssl.ca.pem", "ssl.truststore.location", "ssl.truststore.certificates"],
@@ -55,24 +69,51 @@ pub fn java_name(key: &str) -> &str {
     NAMES.iter().find(|(theirs, _)| *theirs == bare).map_or(key, |(_, java)| java)
 }
 
-/// Converts the settings that differ only in a name or a keyword.
-pub(super) fn rename(properties: Properties) -> Properties {
+/// Converts the settings that differ only in a name or in the form of a value.
+pub(super) fn rename(mut properties: Properties) -> Properties {
+    properties.retain(|(key, value)| !has_no_effect(java_name(key), value.trim()));
     let shadowed = NAMES.map(|(_, java)| last(&properties, java).map(|_| java));
 
     let convert = |(key, value): (String, String)| {
         let key = if shadowed.contains(&Some(java_name(&key))) { &key } else { java_name(&key) };
-        let value = match (key, value.trim()) {
-            // librdkafka takes fractions of a millisecond.
-            ("linger.ms", ms) if ms.parse::<f64>().is_ok() => ms.split_once('.').map_or(ms, |(whole, _)| whole),
-            ("auto.offset.reset", "smallest" | "beginning") => "earliest",
-            ("auto.offset.reset", "largest" | "end") => "latest",
-            ("auto.offset.reset", "error") | ("compression.type", "inherit") => "none",
-            ("ssl.endpoint.identification.algorithm", "none") => "",
-            _ => &value,
-        };
-        (key.to_owned(), value.to_owned())
+        (key.to_owned(), java_value(key, value.trim()).unwrap_or(value))
     };
     properties.into_iter().map(convert).collect()
+}
+
+fn has_no_effect(key: &str, value: &str) -> bool {
+    (value.is_empty() && ENUMS.contains(&key)) || (key == "compression.type" && value.eq_ignore_ascii_case("inherit"))
+}
+
+/// The Java client's form of a value, or `None` to leave it as it is. librdkafka takes keywords in any letter case.
+fn java_value(key: &str, value: &str) -> Option<String> {
+    let lowercase = value.to_ascii_lowercase();
+    if let Some(digits) = lowercase.strip_prefix("0x")
+        && INTEGER_SUFFIXES.iter().any(|suffix| key.ends_with(suffix))
+    {
+        let decimal = u32::from_str_radix(digits, 16).ok()?.to_string();
+        return java_value(key, &decimal).or(Some(decimal));
+    }
+
+    let converted = match (key, &*lowercase) {
+        ("ssl.cipher.suites", _) => return ciphers::java_suites(value),
+        // librdkafka takes fractions of a millisecond.
+        ("linger.ms", ms) => return ms.parse().ok().map(|ms: f64| ms.floor().to_string()),
+        (_, "t" | "1") if BOOLEANS.contains(&key) => "true",
+        (_, "f" | "0") if BOOLEANS.contains(&key) => "false",
+        // For librdkafka, 0 means no limit.
+        ("delivery.timeout.ms", "0") => return Some(i32::MAX.to_string()),
+        ("connections.max.idle.ms", "0") => "-1",
+        ("auto.offset.reset", "smallest" | "beginning") => "earliest",
+        ("auto.offset.reset", "largest" | "end") => "latest",
+        ("auto.offset.reset", "error") => "none",
+        ("ssl.endpoint.identification.algorithm", "none") => "",
+        ("acks", word @ "all")
+        | ("auto.offset.reset", word @ ("earliest" | "latest"))
+        | ("compression.type", word @ ("none" | "gzip" | "snappy" | "lz4" | "zstd")) => word,
+        _ => return None,
+    };
+    Some(converted.to_owned())
 }
 
 /// Doubles the lone backslashes in credentials, such as `CORP\ada`. kcat keeps them, and Java's syntax would drop them.
@@ -226,7 +267,7 @@ mod tests {
             join(&mut properties, read(file.path()).unwrap());
         }
         convert_credentials(&mut properties).unwrap();
-        last(&properties, key).unwrap().to_owned()
+        last(&properties, key).expect(key).to_owned()
     }
 
     #[test]
@@ -241,6 +282,37 @@ mod tests {
             value(&["sasl.jaas.config=java;", login, "sasl.password=c"], JAAS),
             password_login("PLAIN", "a", "c")
         );
+    }
+
+    #[test]
+    fn values_that_librdkafka_takes_get_the_java_form() {
+        for (file, key, expected) in [
+            ("enable.idempotence=1", "enable.idempotence", "true"),
+            ("check.crcs=T", "check.crcs", "true"),
+            ("enable.auto.commit=f", "enable.auto.commit", "false"),
+            ("allow.auto.create.topics=0", "allow.auto.create.topics", "false"),
+            ("compression.codec=LZ4", "compression.type", "lz4"),
+            ("compression.codec=Zstd topic.compression.codec=INHERIT", "compression.type", "zstd"),
+            ("topic.request.required.acks=ALL", "acks", "all"),
+            ("topic.auto.offset.reset=Smallest auto.offset.reset=", "auto.offset.reset", "earliest"),
+            ("auto.offset.reset=ERROR", "auto.offset.reset", "none"),
+            ("ssl.endpoint.identification.algorithm=None", "ssl.endpoint.identification.algorithm", ""),
+            ("delivery.timeout.ms=0", "delivery.timeout.ms", "2147483647"),
+            ("connections.max.idle.ms=0", "connections.max.idle.ms", "-1"),
+            ("queue.buffering.max.ms=.5", "linger.ms", "0"),
+            ("linger.ms=1e2", "linger.ms", "100"),
+            ("message.max.bytes=0xFFFFF", "max.request.size", "1048575"),
+        ] {
+            assert_eq!(value(&[file], key), expected, "{file}");
+        }
+    }
+
+    #[test]
+    fn other_values_are_unchanged() {
+        for line in ["client.id=T", "sasl.password=0x1F", "acks=1", "check.crcs=yes", "compression.type=${env:Codec}"] {
+            let (key, expected) = line.split_once('=').unwrap();
+            assert_eq!(java_value(key, expected), None, "{line}");
+        }
     }
 
     #[test]

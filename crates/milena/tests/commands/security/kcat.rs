@@ -14,7 +14,9 @@ fn a_kcat_file_serves_commands_profiles_and_mirrors() {
         "metadata.broker.list={}\nsecurity.protocol=sasl_ssl\nsasl.mechanisms=SCRAM-SHA-512\nsasl.username=admin
         sasl.password=a-secret\nssl.ca.location=@/ca.crt\nssl.certificate.location=@/carol.crt
         ssl.key.location=@/ec-pbes2.key\nssl.key.password=key-secret\nssl.endpoint.identification.algorithm=none
-        topic.auto.offset.reset=smallest\ncompression.codec=zstd",
+        topic.auto.offset.reset=smallest\ncompression.codec=ZSTD\nenable.idempotence=1\ncheck.crcs=f
+        delivery.timeout.ms=0\nconnections.max.idle.ms=0\nssl.enabled.protocols=TLSv1.2
+        ssl.cipher.suites=ECDHE-ECDSA-AES256-GCM-SHA384:ECDHE-RSA-AES256-GCM-SHA384:!aNULL",
         source.addr()
     );
     let file = files.write("kcat.conf", &settings);
