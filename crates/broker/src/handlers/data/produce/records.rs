@@ -28,10 +28,8 @@ const GZIP_SLOWDOWN: u64 = 4;
 /// The timestamp of a record that has none.
 const NO_TIMESTAMP: i64 = -1;
 
-const NULL_KEY: &str = "A compacted topic needs a key in every record";
-const OUT_OF_WINDOW: &str = "The timestamp is too far from the broker's clock";
-const APPEND_TIME_SET: &str = "Only the broker sets the append time";
 const RECORDS_REJECTED: &str = "Some records were rejected; the batch is not stored";
+const TIMESTAMPS_REJECTED: &str = "One or more records have been rejected due to invalid timestamp";
 
 /// How much work the validating thread may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -313,11 +311,11 @@ fn reject_invalid_records(
     let mut has_invalid_record = false;
     let mut has_invalid_timestamp = false;
     walk_each(batch, &mut validator.decompressor, |record| {
-        if let Some(reason) = why_invalid(record, batch, rules, now) {
+        if let Some(defect) = why_invalid(record, batch, rules, now) {
             has_invalid_record = true;
-            has_invalid_timestamp |= reason != NULL_KEY;
+            has_invalid_timestamp |= defect != Defect::NullKey;
             if records.len() < validator.listed_left {
-                records.push(RejectedRecord { index: record.index, reason: reason.into() });
+                records.push(RejectedRecord { index: record.index, reason: defect.message(rules, now) });
             }
         }
     })?;
@@ -326,14 +324,42 @@ fn reject_invalid_records(
     }
 
     validator.listed_left -= records.len();
-    let error = if has_invalid_timestamp { ErrorCode::INVALID_TIMESTAMP } else { ErrorCode::INVALID_RECORD };
-    Err(Rejection { error, message: Some(RECORDS_REJECTED), records })
+    let (error, message) = if has_invalid_timestamp {
+        (ErrorCode::INVALID_TIMESTAMP, TIMESTAMPS_REJECTED)
+    } else {
+        (ErrorCode::INVALID_RECORD, RECORDS_REJECTED)
+    };
+    Err(Rejection { error, message: Some(message), records })
 }
 
-/// The error message for a record of `batch` whose key or timestamp breaks the topic's rules.
-fn why_invalid(record: &RecordShape, batch: &Batch<'_>, rules: &RecordRules, now: i64) -> Option<&'static str> {
+/// How a record breaks the topic's rules.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Defect {
+    NullKey,
+    AppendTimeSet { timestamp: i64 },
+    OutOfWindow { timestamp: i64 },
+}
+
+impl Defect {
+    fn message(self, rules: &RecordRules, now: i64) -> Cow<'static, str> {
+        match self {
+            Self::NullKey => "A compacted topic needs a key in every record".into(),
+            Self::AppendTimeSet { timestamp } => {
+                format!("Timestamp {timestamp} has the type LogAppendTime, which only the broker sets").into()
+            }
+            Self::OutOfWindow { timestamp } => {
+                let oldest = now.saturating_sub(rules.before_max_ms);
+                let newest = now.saturating_add(rules.after_max_ms);
+                format!("Timestamp {timestamp} is out of range. It should be within [{oldest}, {newest}]").into()
+            }
+        }
+    }
+}
+
+/// The defect of a record of `batch` whose key or timestamp breaks the topic's rules.
+fn why_invalid(record: &RecordShape, batch: &Batch<'_>, rules: &RecordRules, now: i64) -> Option<Defect> {
     if rules.keyed && record.key_length.is_none() {
-        return Some(NULL_KEY);
+        return Some(Defect::NullKey);
     }
 
     let timestamp = match batch.timestamp_type() {
@@ -341,11 +367,11 @@ fn why_invalid(record: &RecordShape, batch: &Batch<'_>, rules: &RecordRules, now
         TimestampType::LogAppendTime => batch.max_timestamp(),
     };
     if is_append_time(batch, timestamp, rules) {
-        return Some(APPEND_TIME_SET);
+        return Some(Defect::AppendTimeSet { timestamp });
     }
 
     let is_checked = rules.timestamp_type == TimestampType::CreateTime && timestamp != NO_TIMESTAMP;
-    (is_checked && !in_window(timestamp, rules, now)).then_some(OUT_OF_WINDOW)
+    (is_checked && !in_window(timestamp, rules, now)).then_some(Defect::OutOfWindow { timestamp })
 }
 
 /// Recompresses a batch with the topic's codec.

@@ -186,6 +186,23 @@ fn timestamps_outside_of_the_window_are_rejected() {
 }
 
 #[test]
+fn a_rejected_timestamp_is_named_with_the_allowed_range() {
+    let window = RecordRules { before_max_ms: 1000, after_max_ms: 10, ..rules() };
+    let mut bytes = batch_of(Compression::None, &[(None, NOW - 1001), (None, NOW), (None, NOW + 11)]);
+    let rejection = accept_now(&mut bytes, &window).unwrap_err();
+    assert!(rejection.message.unwrap().contains("invalid timestamp"));
+    assert_eq!(rejection.records.len(), 2);
+    for (record, timestamp) in rejection.records.iter().zip([NOW - 1001, NOW + 11]) {
+        assert!(record.reason.starts_with(&format!("Timestamp {timestamp} ")), "{}", record.reason);
+        assert!(record.reason.ends_with(&format!("[{}, {}]", NOW - 1000, NOW + 10)), "{}", record.reason);
+    }
+
+    let mut stamped = with_attributes(good(Compression::None), 0x08);
+    let rejection = accept_now(&mut stamped, &append_time()).unwrap_err();
+    assert!(rejection.records[0].reason.starts_with(&format!("Timestamp {} has the type LogAppendTime", NOW + 2)));
+}
+
+#[test]
 fn an_absent_stamp_is_in_every_window() {
     let window = RecordRules { before_max_ms: 1000, ..rules() };
     let bytes = batch_of(Compression::None, &[(None, -1)]);
