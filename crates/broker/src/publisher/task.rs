@@ -122,10 +122,23 @@ impl Publisher {
     fn execute(&self, command: Command) {
         match command {
             Command::Sync(done) => _ = done.send(()),
-            Command::AlterDirectories(moves, done) => {
-                _ = done.send(self.storage.alter_directories(&self.replicas, &moves))
-            }
+            Command::AlterDirectories(moves, done) => _ = done.send(self.alter_directories(&moves)),
             Command::FinishMoves(moves) => self.storage.finish_moves(&self.replicas, moves),
         }
+    }
+
+    /// Tools retry REPLICA_NOT_AVAILABLE, so it is only for a partition that the cluster has. As in Kafka, the directory
+    /// of an unknown partition is still remembered.
+    pub(super) fn alter_directories(&self, moves: &[MoveRequest]) -> Vec<ErrorCode> {
+        let mut errors = self.storage.alter_directories(&self.replicas, moves);
+
+        let image = self.metadata.image();
+        for (request, error) in moves.iter().zip(&mut errors) {
+            let partition = image.topics().get(&request.topic).and_then(|topic| topic.partition(request.index));
+            if *error == ErrorCode::REPLICA_NOT_AVAILABLE && partition.is_none() {
+                *error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+            }
+        }
+        errors
     }
 }

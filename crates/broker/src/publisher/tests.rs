@@ -4,10 +4,11 @@ use milena_io::{Disk, Fault, FaultKind, SimClock, SimDisk, StepKind};
 use milena_log::Checkpoint;
 use milena_peers::controller_channel::{ControllerChannel, ControllerTransport, TransportFuture};
 use milena_peers::producer_ids::ProducerIds;
-use milena_protocol::MetadataRecord;
 use milena_protocol::messages::{PartitionChangeRecord, RemoveTopicRecord};
+use milena_protocol::{ErrorCode, MetadataRecord};
 use milena_records::BatchBuilder;
 use milena_replica::partition::Deletion;
+use milena_replica::storage::MoveRequest;
 use milena_replica::testing::image::{id, image, topic, topic_config};
 use milena_replica::testing::partitions::{NODE, led_by};
 use milena_runtime::Env;
@@ -236,6 +237,19 @@ fn a_new_partition_is_synced_later_when_no_descriptor_is_free() {
     let Publisher { storage, replicas, .. } = cluster.publisher;
     storage.close(&replicas, BrokerEpoch(7)).unwrap();
     assert!(milena_log::read_file(&cluster.disk, &Path::new(DIR).join(".kafka_cleanshutdown")).unwrap().is_some());
+}
+
+#[test]
+fn a_move_is_retriable_only_for_a_partition_that_the_cluster_has() {
+    let cluster = Cluster::new();
+    cluster.create(1, &[&[1], &[2]]);
+    let request = |(topic, index): (&str, i32)| MoveRequest { topic: topic.into(), index, directory: DIR.into() };
+    let errors = cluster.publisher.alter_directories(&[("t", 0), ("t", 1), ("t", 2), ("t", -1), ("u", 0)].map(request));
+    assert_eq!(errors[..2], [ErrorCode::NONE, ErrorCode::REPLICA_NOT_AVAILABLE]);
+    assert_eq!(errors[2..], [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION; 3]);
+
+    cluster.delete(1);
+    assert_eq!(cluster.publisher.alter_directories(&[request(("t", 0))]), [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION]);
 }
 
 #[test]
