@@ -189,7 +189,7 @@ impl Storage {
     }
 
     /// Closes every partition and completes a clean shutdown of the directories. A directory with any failure gets no
-    /// clean-shutdown marker.
+    /// clean-shutdown marker, but the others do.
     ///
     /// # Errors
     /// The first failure.
@@ -199,32 +199,41 @@ impl Storage {
         let online: Vec<_> = self.online().cloned().collect();
         let closed: Vec<_> = online.iter().map(|directory| self.close_logs_in(directory, &topics, &futures)).collect();
 
-        // New partitions stay in the list if there were no file descriptors to fsync them.
         self.sync_created();
-        let are_created_synced = self.created.is_empty();
 
         // As in Kafka, the cleaner's checkpoint stays as it is unless a log was cleaned or deleted.
+        let mut result = Ok(());
         for which in Checkpoint::ALL.into_iter().filter(|which| *which != Checkpoint::Cleaner) {
-            self.rewrite_checkpoint(replicas, which)?;
+            result = result.and(self.rewrite_checkpoint(replicas, which));
         }
-        self.checkpoint(replicas, Checkpoint::Cleaner)?;
-        if closed.iter().all(Result::is_ok) {
+        result = result.and(self.checkpoint(replicas, Checkpoint::Cleaner));
+        if result.is_ok() && closed.iter().all(Result::is_ok) {
             self.write_final_resume_points(replicas);
         }
 
         for (directory, closed) in online.into_iter().zip(closed) {
-            closed?;
-            let needs_recovery = directory.unsynced.load(Ordering::Relaxed) || self.has_deferred_log(&directory);
-            if are_created_synced && !needs_recovery && !directory.is_offline() {
-                directory.files.write_clean_marker(Some(broker_epoch))?;
-            }
-            directory.files.unlock()?;
+            let marked = closed.and_then(|()| self.mark_if_clean(&directory, broker_epoch));
+            result = result.and(marked).and(directory.files.unlock());
         }
 
         if let Some(metadata) = &self.metadata {
-            metadata.unlock()?;
+            result = result.and(metadata.unlock());
         }
-        Ok(())
+        result
+    }
+
+    /// Writes the clean-shutdown marker of a directory whose logs are closed, unless the next start must recover it.
+    fn mark_if_clean(&self, directory: &Directory, broker_epoch: BrokerEpoch) -> Result<(), LogError> {
+        // New partitions stay in the list if there were no file descriptors to fsync them.
+        let is_synced = !directory.unsynced.load(Ordering::Relaxed) && !self.created.has_any_in(directory);
+        if !is_synced || directory.is_offline() || self.has_deferred_log(directory) || !self.is_checkpointed(directory)
+        {
+            return Ok(());
+        }
+
+        directory.files.write_clean_marker(Some(broker_epoch)).inspect_err(|error| {
+            tracing::error!(path = %directory.path().display(), %error, "the clean-shutdown marker can't be written");
+        })
     }
 
     /// Closes and fsyncs the logs and the future replicas that are in `directory`.

@@ -18,6 +18,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::Storage;
 use super::open::Job;
+use crate::directory::Directory;
 use crate::partition::Partition;
 use crate::replicas::{Changes, Replicas, Topics, Visit};
 pub(super) use lines::Lines;
@@ -173,6 +174,11 @@ impl Storage {
     /// The offset that the checkpoint in a partition's directory is known to have.
     pub(crate) fn checkpointed(&self, which: Checkpoint, partition: &Partition) -> Option<Offset> {
         self.table(which).directories[partition.directory().index].written(&partition.topic.name, partition.index)
+    }
+
+    /// Whether all checkpoints of a directory have the lines that were last read.
+    pub(super) fn is_checkpointed(&self, directory: &Directory) -> bool {
+        Checkpoint::ALL.into_iter().all(|which| !self.table(which).directories[directory.index].needs_write())
     }
 
     /// The lines of a checkpoint, in all directories.

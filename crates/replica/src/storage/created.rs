@@ -21,8 +21,8 @@ impl Created {
         self.0.lock().iter().any(|path| path == dir)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.lock().is_empty()
+    pub(super) fn has_any_in(&self, directory: &Directory) -> bool {
+        self.0.lock().iter().any(|path| path.parent() == Some(directory.path()))
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use milena_log::{DirKind, Log, LogError, OpenParams, PartitionDirName};
-use milena_metadata::PartitionId;
+use milena_metadata::{Image, PartitionId};
 use milena_ordered::SortIndirect;
 use milena_protocol::Uuid;
 use milena_types::{LeaderEpoch, Offset};
@@ -77,6 +77,8 @@ impl Storage {
         let mut failed = None;
         let name = (Arc::from(new.topic.name.as_str()), new.index);
         let preferred = self.placement.preferred.lock().get(&name).copied();
+        // The directory may have been cordoned since the request.
+        let preferred = preferred.filter(|id| !self.cordoned_ids().contains(id));
 
         let mut candidates = self.candidates(preferred.unwrap_or(new.directory)).into_iter().peekable();
         while let Some(directory) = candidates.next() {
@@ -291,6 +293,21 @@ impl Storage {
     /// The ids of the cordoned directories that are online.
     pub fn cordoned_ids(&self) -> Vec<Uuid> {
         self.online().filter(|directory| directory.is_cordoned()).map(|directory| directory.id).collect()
+    }
+
+    /// The indexes of the cordoned directories that really take no new partitions. If all are cordoned, that depends on
+    /// the controller, which learns of them from a heartbeat, and only from metadata version 4.3 on.
+    pub fn effective_cordons(&self, image: &Image) -> Vec<usize> {
+        let registration = image.cluster().broker(self.node_id);
+        let recorded = registration.and_then(|broker| broker.cordoned_directories.as_deref()).unwrap_or_default();
+        let has_alternative = self.online().any(|directory| !directory.is_cordoned());
+        let gets_no_replicas = self.online().all(|directory| recorded.contains(&directory.id));
+
+        let is_supported = image.features().metadata_version().supports_cordoned_directories();
+        if !(is_supported && (has_alternative || gets_no_replicas)) {
+            return Vec::new();
+        }
+        self.online().filter(|directory| directory.is_cordoned()).map(|directory| directory.index).collect()
     }
 
     /// The ids of the failed directories, as far as they could be read.

@@ -15,6 +15,7 @@ use std::task::{Context, Waker};
 
 use milena_io::{Fault, FaultKind, SimClock, SimDisk, StepKind};
 use milena_metadata::directory_unassigned;
+use milena_protocol::messages::{FeatureLevelRecord, RegisterBrokerRecord};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_records::BatchBuilder;
 use milena_runtime::Fatal;
@@ -266,6 +267,25 @@ fn a_failed_directory_gets_neither_checkpoints_nor_the_clean_marker() {
 }
 
 #[test]
+fn a_directory_that_fails_to_close_costs_no_other_its_clean_marker() {
+    let files = ["t-", "recovery-point", "replication-offset", "log-start-offset", ".kafka_cleanshutdown"];
+    for (failing, file) in DIRS.into_iter().flat_map(|dir| files.map(|file| (dir, file))) {
+        // Only an I/O error takes the directory offline.
+        for kind in [FaultKind::Io, FaultKind::NoSpace] {
+            let node = Node::new();
+            node.fail(kind, StepKind::Write, &format!("{failing}/{file}"));
+            let case = format!("{kind:?} in {failing}/{file}");
+            assert!(node.storage.close(&node.replicas, BrokerEpoch(5)).is_err(), "{case}");
+
+            for dir in DIRS {
+                let marker = node.disk.metadata(&Path::new(dir).join(".kafka_cleanshutdown")).unwrap();
+                assert_eq!(marker.is_some(), dir != failing, "{dir} after {case}");
+            }
+        }
+    }
+}
+
+#[test]
 fn losing_the_metadata_directory_or_the_last_one_is_fatal() {
     let node = Node::new();
     node.fail(FaultKind::Io, StepKind::Write, "/a/t-0");
@@ -352,6 +372,44 @@ fn a_cordoned_directory_gets_no_partitions_unless_all_are() {
     assert_eq!([created(0), created(1)], [2, 2]);
     node.storage.cordon(&["*".into()]);
     assert_eq!([created(2), created(3)], [0, 1]);
+}
+
+#[test]
+fn a_directory_that_is_cordoned_after_it_was_requested_gets_no_partition() {
+    let node = Node::new();
+    let request = MoveRequest { topic: "u".into(), index: 0, directory: "/c".into() };
+    assert_eq!(node.storage.alter_directories(&node.replicas, &[request]), [ErrorCode::REPLICA_NOT_AVAILABLE]);
+    node.storage.cordon(&["/c".into()]);
+    assert_eq!(node.create("u", 0).unwrap().directory().index(), 0);
+}
+
+#[test]
+fn a_cordon_counts_once_the_directory_takes_no_partitions() {
+    const WITH_CORDONS: i16 = 30;
+    let node = Node::new();
+    let effective = |feature_level, recorded: &[u8]| {
+        let registration = RegisterBrokerRecord {
+            broker_id: NODE.0,
+            log_dirs: [101, 102, 103].map(id).to_vec().into(),
+            cordoned_log_dirs: Some(recorded.iter().copied().map(id).collect()),
+            ..Default::default()
+        };
+        let version = FeatureLevelRecord { name: "metadata.version".into(), feature_level };
+        node.storage.effective_cordons(&image([version.into(), registration.into()]))
+    };
+
+    node.storage.cordon(&["/b".into()]);
+    assert_eq!(effective(WITH_CORDONS, &[]), [1]);
+    assert_eq!(effective(WITH_CORDONS - 1, &[]), [0; 0]);
+
+    node.storage.cordon(&["*".into()]);
+    assert_eq!(effective(WITH_CORDONS, &[]), [0; 0]);
+    assert_eq!(effective(WITH_CORDONS, &[101, 102, 103]), [0, 1, 2]);
+
+    node.storage.directories()[1].fail(&"broken");
+    assert_eq!(effective(WITH_CORDONS, &[101, 103]), [0, 2]);
+    node.storage.cordon(&[]);
+    assert_eq!(effective(WITH_CORDONS, &[101, 103]), [0; 0]);
 }
 
 #[test]

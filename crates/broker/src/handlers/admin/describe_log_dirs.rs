@@ -114,15 +114,16 @@ fn report_mirrors(
 
 /// Runs on a reader thread, because `statvfs` can be slow and each partition's lock is taken.
 fn describe_directories(call: &Call<'_>, reporters: &Reporters, out: &mut Outgoing) -> Result<(), RequestError> {
-    let Reporters { replicas, storage, .. } = reporters;
+    let Reporters { replicas, storage, metadata, .. } = reporters;
     let request: DescribeLogDirsRequest<'_> = call.request()?;
     let topics = replicas.topics();
     let hosted = hosted_by_directory(&requested(request.topics.as_deref(), &topics), storage.directories().len());
 
     let disk = &**storage.env().disk();
+    let cordoned = storage.effective_cordons(&metadata.image());
     let results = storage.directories().iter().zip(hosted).map(|(directory, topics)| {
         let mut result = describe(disk, &directory.absolute_path(), directory.is_offline(), topics);
-        result.is_cordoned = directory.is_cordoned();
+        result.is_cordoned = cordoned.contains(&directory.index());
         result
     });
     call.respond(out, &DescribeLogDirsResponse { results: results.collect(), ..Default::default() })
