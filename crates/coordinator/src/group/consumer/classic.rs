@@ -57,7 +57,7 @@ impl Groups {
 
         let member_id = member_id(&request.member_id, cx);
         let protocols = Protocols::of(&request.protocols);
-        group.check_classic_join(&member_id, &request.protocol_type, &protocols, cx).map_err(rejected)?;
+        group.check_classic_join(&member_id, join, &protocols, cx).map_err(rejected)?;
         let is_new = request.member_id.is_empty();
         if is_new && join.requires_member_id && request.group_instance_id.is_none() {
             return Err((member_id, ErrorCode::MEMBER_ID_REQUIRED));
@@ -270,16 +270,20 @@ impl ConsumerGroup {
     fn check_classic_join(
         &self,
         member: &str,
-        protocol_type: &str,
+        join: &Join<'_>,
         protocols: &Protocols,
         cx: &GroupCx<'_, '_>,
     ) -> Result<(), ErrorCode> {
-        if !self.members.contains_key(member) && self.members.len() >= cx.settings().consumer_max_size {
-            return Err(ErrorCode::GROUP_MAX_SIZE_REACHED);
+        let settings = cx.settings();
+        // A migration in either direction passes through a group with both protocols.
+        if !settings.migration.upgrades && !settings.migration.downgrades {
+            return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
+        let instance = join.request.group_instance_id.as_deref();
+        self.check_size(member, instance, settings.consumer_max_size).map_err(|error| error.code)?;
 
         let supported_by_all = |name: &str| self.subscriptions.is_supported_by_all(name);
-        let supported = protocol_type == CONSUMER && protocols.names().any(supported_by_all);
+        let supported = &*join.request.protocol_type == CONSUMER && protocols.names().any(supported_by_all);
         if supported { Ok(()) } else { Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL) }
     }
 

@@ -16,6 +16,16 @@ use super::{Change, ConsumerGroup, GroupWriter, Metadata, regex};
 use crate::group::membership::{JOIN, LEAVE_TEMPORARILY, Partitions, check_size, unknown_member, unreleased_instance};
 use crate::group::{GroupError, events};
 
+impl ConsumerGroup {
+    /// Checks the size limit for a sender of either protocol. A static member keeps its place under a new member id.
+    pub(super) fn check_size(&self, id: &str, instance: Option<&str>, max_size: usize) -> Result<(), GroupError> {
+        if self.members.contains_key(id) || instance.is_some_and(|instance| self.static_member(instance).is_some()) {
+            return Ok(());
+        }
+        check_size::<Self>(self.members.len(), max_size)
+    }
+}
+
 /// The state of one request's processing.
 pub(super) struct Step<'s> {
     group: &'s ConsumerGroup,
@@ -41,11 +51,9 @@ impl<'s> Step<'s> {
         request: &ConsumerGroupHeartbeatRequest<'_>,
         max_size: usize,
     ) -> Result<Member, GroupError> {
-        let known = self.group.members.get(id);
-        if known.is_none() {
-            check_size::<ConsumerGroup>(self.group.members.len(), max_size)?;
-        }
+        self.group.check_size(id, request.instance_id.as_deref(), max_size)?;
 
+        let known = self.group.members.get(id);
         let Some(instance) = request.instance_id.as_deref() else {
             let member = match known {
                 Some(known) => known.clone(),
@@ -66,10 +74,11 @@ impl<'s> Step<'s> {
         // A joining static member takes over its instance id only from a member that has left temporarily, or from one
         // that uses the classic protocol.
         let Some(old) = named else { return Ok(known.cloned().unwrap_or_else(|| Member::new(Arc::clone(id)))) };
-        if old.epoch != LEAVE_TEMPORARILY && old.classic.is_none() {
-            return Err(unreleased_instance(instance, &old.id));
+        if old.epoch == LEAVE_TEMPORARILY || old.classic.is_some() {
+            return Ok(self.replace(old, id));
         }
-        Ok(self.replace(old, id))
+        // The holder itself joins again after it was fenced, or if the response to its join was lost.
+        if old.id == *id { Ok(old.clone()) } else { Err(unreleased_instance(instance, &old.id)) }
     }
 
     /// Returns a JoinGroup's member in its state before the request. An unknown dynamic member is created. A static

@@ -165,6 +165,10 @@ impl StreamsGroup {
 
         // A joining static member takes over its instance id only from a member that has left temporarily.
         if old.epoch != LEAVE_TEMPORARILY {
+            // The holder itself joins again after it was fenced, or if the response to its join was lost.
+            if **old_id == *id {
+                return Ok((id.into(), Arc::new(Member::clone(old))));
+            }
             return Err(unreleased_instance(instance.unwrap_or_default(), old_id));
         }
         if known.is_some() && **old_id != *id {

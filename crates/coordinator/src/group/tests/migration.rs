@@ -237,6 +237,55 @@ fn a_static_member_that_comes_back_with_the_classic_protocol_makes_the_group_cla
 }
 
 #[test]
+fn a_static_member_takes_its_own_place_in_a_full_group_with_either_protocol() {
+    let mut harness = with_partitions(2);
+    harness.settings.consumer_max_size = 1;
+    harness.settings.migration.downgrades = false;
+    classic(&mut harness, Some("i"));
+    let mut one = Consumer { instance: Some("i".to_owned()), ..Consumer::new("m") };
+    assert_eq!((one.send_heartbeat(&mut harness), one.owned.len()), (ErrorCode::NONE, 2));
+
+    // It replaces a member of the consumer protocol, and then one of the classic protocol.
+    let full = ErrorCode::GROUP_MAX_SIZE_REACHED;
+    for (instance, error) in
+        [(Some("i"), ErrorCode::NONE), (Some("i"), ErrorCode::NONE), (Some("j"), full), (None, full)]
+    {
+        let ticket = consumer_join(&mut harness, "", instance, &[]);
+        assert_eq!(joined(&mut harness, ticket).unwrap().error_code, error.0, "{instance:?}");
+    }
+}
+
+#[test]
+fn only_a_disabled_migration_keeps_classic_members_out_of_a_consumer_group() {
+    for (upgrades, downgrades) in [(false, false), (true, false), (false, true), (true, true)] {
+        let expected = if upgrades || downgrades { ErrorCode::NONE } else { ErrorCode::INCONSISTENT_GROUP_PROTOCOL };
+        for instance in [None, Some("i"), Some("j")] {
+            let mut harness = with_partitions(2);
+            harness.settings.migration = Migration { upgrades, downgrades };
+            Consumer { instance: Some("i".to_owned()), ..Consumer::new("m") }.send_heartbeat(&mut harness);
+            let written = kinds(&harness);
+
+            let ticket = consumer_join(&mut harness, "", instance, &[]);
+            assert_eq!(joined(&mut harness, ticket).unwrap().error_code, expected.0, "{instance:?}");
+            assert_eq!(kinds(&harness) == written, expected != ErrorCode::NONE);
+        }
+    }
+}
+
+#[test]
+fn after_migration_is_disabled_a_classic_member_joins_again_only_when_the_group_is_empty() {
+    let mut harness = with_partitions(2);
+    let (member, mut one) = mixed(&mut harness);
+    harness.settings.migration = Migration::default();
+    let ticket = consumer_join(&mut harness, &member, None, &[]);
+    assert_eq!(joined(&mut harness, ticket).unwrap().error_code, ErrorCode::INCONSISTENT_GROUP_PROTOCOL.0);
+
+    assert_eq!(leave(&mut harness, &[&member]), [ErrorCode::NONE]);
+    assert_eq!(one.leave(&mut harness, -1), ErrorCode::NONE);
+    classic(&mut harness, None);
+}
+
+#[test]
 fn sessions_expire_after_an_uncommitted_upgrade_and_downgrade() {
     let mut harness = with_partitions(2);
     mixed(&mut harness);

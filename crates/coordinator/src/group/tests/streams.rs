@@ -171,6 +171,29 @@ fn a_member_that_does_not_revoke_in_time_is_removed() {
 }
 
 #[test]
+fn a_static_member_repeats_a_join_whose_response_was_lost_also_in_a_full_group() {
+    let mut harness = with_topics();
+    harness.settings.streams_max_size = 1;
+    let request = |id: &str, epoch: i32| StreamsGroupHeartbeatRequest {
+        instance_id: Some("i".into()),
+        ..Thread { epoch, ..Thread::new(id) }.request()
+    };
+
+    // The first join adds a member, and the second replaces it.
+    for id in ["a1", "a2"] {
+        send(&mut harness, &request(id, 0)).unwrap();
+        harness.advance(3_000);
+        let response = send(&mut harness, &request(id, 0)).unwrap();
+        let active = response.active_tasks.iter().flatten().map(|tasks| tasks.partitions.len());
+        assert_eq!((response.member_epoch, active.sum::<usize>()), (2, TASKS));
+
+        assert_eq!(send(&mut harness, &request("a3", 0)), Err(ErrorCode::UNRELEASED_INSTANCE_ID));
+        assert_eq!(heartbeat(&mut harness, "b1", 0), Err(ErrorCode::GROUP_MAX_SIZE_REACHED));
+        send(&mut harness, &request(id, -2)).unwrap();
+    }
+}
+
+#[test]
 fn a_malformed_or_huge_topology_is_not_stored() {
     let changes: [fn(&mut Topology<'static>); 7] = [
         |it| it.subtopologies[0].subtopology_id = "x".repeat(256).into(),
