@@ -18,7 +18,6 @@
 
 mod cost;
 mod engine;
-mod expression;
 pub mod group;
 mod load;
 mod partition;
@@ -33,7 +32,6 @@ pub mod transaction;
 
 pub use cost::Page;
 pub use engine::{Cx, DeletedTopic, Engine, Input, Now, Replayed, Ticket};
-pub use expression::whole_match;
 pub use load::Loader;
 pub use partition::partition_for;
 pub use records::Records;

@@ -155,7 +155,7 @@ pub fn group_type(kind: &str) -> String {
 
 /// The output of `--validate-regex`.
 pub fn validate_regex(text: &str) -> String {
-    match Regex::new(text) {
+    match milena_re2::Expression::new(text) {
         Ok(_) => format!("The regular expression `{text}` is valid.\n"),
         Err(error) => format!("The regular expression `{text}` is invalid: {error}.\n"),
     }
@@ -175,6 +175,12 @@ mod tests {
         let filter = topic_filter("\"a.*, b\"").ok().unwrap();
         assert_eq!(["abc", "b", "xa", "bc"].map(|name| filter.is_match(name)), [true, true, false, false]);
         assert_eq!(topic_filter("a(").unwrap_err().message, "a( is an invalid regex.");
+    }
+
+    #[test]
+    fn a_regex_is_validated_as_a_subscription_is() {
+        assert_eq!(validate_regex(r"[\w-.]"), "The regular expression `[\\w-.]` is valid.\n");
+        assert_eq!(validate_regex("["), "The regular expression `[` is invalid: missing closing ].\n");
     }
 
     #[test]

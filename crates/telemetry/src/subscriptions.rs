@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use milena_api::Call;
 use milena_config::value::parse_list;
-use milena_coordinator::whole_match;
 use milena_metadata::{ConfigMap, ConfigResourceType, Image};
 use milena_protocol::Uuid;
 use milena_records::crc32c;
 use milena_replica::millis::millis;
+use regex_lite::{Error, Regex, RegexBuilder};
 
 /// The default of `interval.ms`. As in Kafka, no client gets a longer interval.
 const DEFAULT_INTERVAL_MS: i32 = 300_000;
 /// The prefix that selects all metrics.
 const ALL: &str = "*";
-
-type Pattern = Box<dyn Fn(&str) -> bool + Send>;
+/// Size limit of a compiled pattern, bytes. It bounds the matching time.
+const MAX_PATTERN_BYTES: usize = 64 << 10;
 
 /// The union of the subscriptions that match a client.
 pub(crate) struct Subscription {
@@ -41,15 +41,15 @@ impl Subscription {
 struct Compiled {
     config: Arc<ConfigMap>,
     /// `None` if one is invalid, so that no client matches.
-    patterns: Option<Vec<(String, Pattern)>>,
+    patterns: Option<Vec<(String, Regex)>>,
 }
 
 impl Compiled {
     fn new(config: &Arc<ConfigMap>) -> Self {
         let compile = |entry: String| {
             let (attribute, pattern) = entry.split_once('=')?;
-            let warn = |error: &String| tracing::warn!(entry, error, "a client metrics subscription matches no client");
-            let pattern: Pattern = Box::new(whole_match(pattern.trim()).inspect_err(warn).ok()?);
+            let warn = |error: &Error| tracing::warn!(entry, %error, "a client metrics subscription matches no client");
+            let pattern = whole_match(pattern.trim()).inspect_err(warn).ok()?;
             Some((attribute.trim().to_owned(), pattern))
         };
         Self { config: Arc::clone(config), patterns: list(config, "match").into_iter().map(compile).collect() }
@@ -57,7 +57,7 @@ impl Compiled {
 
     fn matches(&self, id: Uuid, call: &Call<'_>) -> bool {
         let matches =
-            |(name, pattern): &(String, Pattern)| attribute(name, id, call).is_some_and(|value| pattern(&value));
+            |(name, pattern): &(String, Regex)| attribute(name, id, call).is_some_and(|value| pattern.is_match(&value));
         self.patterns.as_ref().is_some_and(|patterns| patterns.iter().all(matches))
     }
 }
@@ -83,6 +83,14 @@ impl Subscriptions {
         }
         Subscription { id: crc32c(format!("{id}{prefixes:?}{interval_ms}").as_bytes()) as i32, interval_ms, prefixes }
     }
+}
+
+/// Compiles a pattern that must match an entire attribute. Kafka does not use RE2/J for these.
+fn whole_match(pattern: &str) -> Result<Regex, Error> {
+    let compile = |text: &str| RegexBuilder::new(text).size_limit(MAX_PATTERN_BYTES).build();
+    // Compile it alone first, to reject patterns such as `a)(b` that are valid only inside the wrapping group.
+    compile(pattern)?;
+    compile(&format!(r"\A(?:{pattern})\z"))
 }
 
 fn list(config: &ConfigMap, key: &str) -> Vec<String> {

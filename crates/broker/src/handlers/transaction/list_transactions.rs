@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use milena_acl::Caller;
 use milena_coordinator::transaction::{ListFilter, Reply as TransactionReply, State};
-use milena_coordinator::whole_match;
 use milena_ordered::CollectOrdered;
 use milena_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use milena_protocol::{ApiKey, ErrorCode};
+use milena_re2::Expression;
 
 use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
@@ -49,8 +49,8 @@ async fn list<'r>(
     };
     let matching = |reply| {
         let TransactionReply::Listed(mut page) = reply else { return None };
-        if let Some(matches) = &pattern {
-            page.entries.retain(|listed| matches(&listed.transactional_id));
+        if let Some(pattern) = &pattern {
+            page.entries.retain(|listed| pattern.matches(&listed.transactional_id));
         }
         Some(page)
     };
@@ -62,8 +62,8 @@ async fn list<'r>(
 }
 
 /// Compiles the transactional id filter. An empty pattern means no filter.
-fn pattern(requested: Option<&str>) -> Result<Option<impl Fn(&str) -> bool>, String> {
-    requested.filter(|pattern| !pattern.is_empty()).map(whole_match).transpose()
+fn pattern(requested: Option<&str>) -> Result<Option<Expression>, milena_re2::Error> {
+    requested.filter(|pattern| !pattern.is_empty()).map(Expression::new).transpose()
 }
 
 #[cfg(test)]
@@ -72,8 +72,9 @@ mod tests {
 
     #[test]
     fn a_pattern_matches_whole_ids() {
-        let matches = |requested, id| pattern(requested).unwrap().is_none_or(|matches| matches(id));
+        let matches = |requested, id| pattern(requested).unwrap().is_none_or(|pattern| pattern.matches(id));
         assert!(matches(Some("tx-.*"), "tx-1") && matches(Some("a|tx-1"), "tx-1"));
+        assert!(matches(Some(r"\pL+[\d-.]+"), "zürich-1"));
         assert!(matches(None, "x") && matches(Some(""), "x"));
         assert!(!matches(Some("tx"), "tx-1") && !matches(Some("x-1"), "tx-1"));
         for wrong in ["(", "a)(b", "[", "(?:.?){1000}{80}"] {

@@ -10,16 +10,18 @@ use std::sync::Arc;
 
 use milena_acl::Caller;
 use milena_ordered::CollectOrdered;
+use milena_re2::Expression;
 
 use super::{Change, ConsumerGroup, GroupWriter, Metadata, Resolved, Subscriptions};
-use crate::expression::{Expression, whole_match};
 use crate::group::{After, GroupCx, Groups, Timer, events};
 
 /// Minimum interval between resolutions, ms.
 const MIN_INTERVAL_MS: i64 = 10_000;
 /// The [steps](Expression::steps) of one turn, which take a few milliseconds at most. A turn matches at least one name.
 const TURN_STEPS: usize = 1 << 19;
-/// The steps that compiling counts as, for each byte of an expression and for each of its states.
+/// The steps that listing and authorizing a name count as.
+const NAME_STEPS: usize = 128;
+/// The steps that compiling counts as, for each byte of an expression and for each step of matching an empty name.
 const COMPILE_STEPS: usize = 32;
 
 /// Validates an expression.
@@ -27,7 +29,7 @@ const COMPILE_STEPS: usize = 32;
 /// # Errors
 /// The error message for the client.
 pub(super) fn check(expression: &str) -> Result<(), String> {
-    whole_match(expression)
+    Expression::new(expression)
         .map(drop)
         .map_err(|error| format!("SubscribedTopicRegex `{expression}` is not a valid regular expression: {error}."))
 }
@@ -93,9 +95,9 @@ impl Resolution {
                 }
             }
 
-            *steps = steps.saturating_sub(expression.steps(&name));
+            *steps = steps.saturating_sub(NAME_STEPS + expression.steps(&name));
             if *steps == 0 {
-                self.unfinished = Some((expression.without_cache(), name));
+                self.unfinished = Some((expression, name));
                 break;
             }
         }

@@ -289,6 +289,58 @@ fn a_static_member_gets_its_partitions_back() {
 }
 
 #[test]
+fn a_static_member_takes_its_own_place_in_a_full_group() {
+    let mut harness = with_partitions(2);
+    harness.settings.consumer_max_size = 1;
+    let named = |id: &str, instance: &str| Consumer { instance: Some(instance.to_owned()), ..Consumer::new(id) };
+    let (mut first, mut second) = (named("first", "i"), named("second", "i"));
+    first.send_heartbeat(&mut harness);
+    assert_eq!(second.send_heartbeat(&mut harness), ErrorCode::UNRELEASED_INSTANCE_ID);
+    assert_eq!(first.leave(&mut harness, -2), ErrorCode::NONE);
+
+    for mut other in [named("other", "j"), Consumer::new("dynamic")] {
+        assert_eq!(other.send_heartbeat(&mut harness), ErrorCode::GROUP_MAX_SIZE_REACHED);
+    }
+    assert_eq!((second.send_heartbeat(&mut harness), second.owned.len()), (ErrorCode::NONE, 2));
+    first.epoch = 2;
+    assert_eq!(first.send_heartbeat(&mut harness), ErrorCode::FENCED_INSTANCE_ID);
+}
+
+#[test]
+fn a_static_member_repeats_a_join_whose_response_was_lost() {
+    let mut harness = with_partitions(2);
+    harness.settings.consumer_max_size = 1;
+    // The first join adds a member, and the second replaces it.
+    for id in ["first", "second"] {
+        let mut member = Consumer { instance: Some("i".to_owned()), ..Consumer::new(id) };
+        let lost = send(&mut harness, member.request());
+        let written = kinds(&harness);
+        assert_eq!(send(&mut harness, member.request()), lost);
+
+        harness = harness.restart();
+        assert_eq!(member.send_heartbeat(&mut harness), ErrorCode::NONE);
+        assert_eq!((member.epoch, member.owned.len(), kinds(&harness)), (2, 2, written));
+        assert_eq!(member.leave(&mut harness, -2), ErrorCode::NONE);
+    }
+}
+
+#[test]
+fn a_regex_has_the_syntax_of_re2j() {
+    for (regex, error, partitions) in [
+        (r"[\w-.]+", ErrorCode::NONE, 2),
+        (r"\Qt\E\pL?", ErrorCode::NONE, 2),
+        ("(?x)t", ErrorCode::INVALID_REGULAR_EXPRESSION, 0),
+    ] {
+        let mut harness = with_partitions(2);
+        let mut member = Consumer { regex: Some(regex.to_owned()), ..Consumer::new("m") };
+        assert_eq!(member.send_heartbeat(&mut harness), error, "{regex}");
+        harness.advance(1_000);
+        member.send_heartbeat(&mut harness);
+        assert_eq!(member.owned.len(), partitions, "{regex}");
+    }
+}
+
+#[test]
 fn a_regex_is_resolved_after_the_heartbeat_and_again_when_topics_appear() {
     let mut harness = with_partitions(2);
     let mut one = Consumer { regex: Some("t|u.*".to_owned()), ..Consumer::new("m") };

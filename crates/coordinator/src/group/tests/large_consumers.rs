@@ -369,8 +369,9 @@ fn the_cached_hash_is_that_of_the_subscribed_topics() {
 
             let mut expected = BTreeSet::new();
             for member in members.values() {
-                let matches = crate::whole_match(member.subscribed_topic_regex.as_deref().unwrap()).unwrap();
-                expected.extend(names("t", 6).into_iter().filter(|name| matches(name)));
+                let expression =
+                    milena_re2::Expression::new(member.subscribed_topic_regex.as_deref().unwrap()).unwrap();
+                expected.extend(names("t", 6).into_iter().filter(|name| expression.matches(name)));
                 expected.extend(member.subscribed_topic_names.iter().flatten().map(ToString::to_string));
             }
             assert_eq!(stored_hash(&harness), Some(hash_of(&expected, &topics)), "seed {seed}");
