@@ -73,8 +73,6 @@ pub(super) enum KerberosError {
     File { path: String, reason: String },
     #[error("Krb5LoginModule needs {0}")]
     Options(&'static str),
-    #[error("the keytab has no key for {0} of a type in default_tkt_enctypes or permitted_enctypes of krb5.conf")]
-    KeyType(String),
     #[error("krb5.conf has no kdc for the realm {0:?}")]
     UnknownRealm(String),
     #[error("no KDC responds: {0}")]

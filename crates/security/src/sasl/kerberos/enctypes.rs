@@ -23,12 +23,17 @@ pub(super) fn parse(list: &str) -> Vec<i64> {
             }
         }
     }
-    if types.is_empty() { named("default") } else { types }
+    if types.is_empty() { all() } else { types }
+}
+
+/// The supported types, the preferred one first.
+pub(super) fn all() -> Vec<i64> {
+    TYPES.iter().map(|kind| kind.id).collect()
 }
 
 fn named(name: &str) -> Vec<i64> {
     match name {
-        "default" | "aes" => TYPES.iter().map(|kind| kind.id).collect(),
+        "default" | "aes" => all(),
         _ => NAMES.iter().filter(|(_, names)| names.contains(&name)).map(|(id, _)| *id).collect(),
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::config::Config;
 use super::crypto::{Key, Usage, random_number};
 use super::der::{self, Fields, Tag};
+use super::enctypes;
 use super::files::KeytabEntry;
 use super::ticket::Ticket;
 use super::{KRBTGT, KerberosError, MICROS_PER_SECOND, Name, now_micros};
@@ -38,10 +39,10 @@ const SERVICE_UNAVAILABLE: i64 = 29;
 pub(super) fn log_in(config: &Config, client: &Name, keytab: &[KeytabEntry]) -> Result<Ticket, KerberosError> {
     let (server, nonce) = (Name::service(KRBTGT, &client.realm, &client.realm), random_number());
     let key_of = |id| keytab.iter().map(|entry| &entry.key).find(|key| key.kind.id == id);
-    let types: Vec<_> = config.as_enctypes().into_iter().filter(|id| key_of(*id).is_some()).collect();
-    if types.is_empty() {
-        return Err(KerberosError::KeyType(client.to_string()));
-    }
+    let with_keys = |types: Vec<i64>| Vec::from_iter(types.into_iter().filter(|id| key_of(*id).is_some()));
+    // Java gives up without a key of a listed type, but the KDC may well accept another.
+    let listed = with_keys(config.as_enctypes());
+    let types = if listed.is_empty() { with_keys(enctypes::all()) } else { listed };
 
     let body = body(0, Some(client), &server, nonce, &types);
     let mut reply = send(config, &server.realm, &request(Tag::AsReq, None, &body))?;

@@ -127,11 +127,10 @@ fn requests_offer_the_encryption_types_of_krb5_conf() {
 }
 
 #[test]
-fn a_keytab_needs_a_key_of_a_listed_type() {
+fn a_keytab_without_a_key_of_a_listed_type_offers_its_own_types() {
     let (config, requests) = start("default_tkt_enctypes = aes256-cts", |_| Reply::Ticket(TGT));
-    let error = log_in(&config, &[17]).err().unwrap().to_string();
-    assert!(error.contains("alice@A") && error.contains("default_tkt_enctypes"), "{error}");
-    assert_eq!(requests.try_iter().count(), 0);
+    assert!(log_in(&config, &[17]).is_ok());
+    assert_eq!(Vec::from_iter(requests.try_iter().map(|request| request.types)), [[17]]);
 }
 
 #[test]
