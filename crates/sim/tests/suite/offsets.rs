@@ -31,6 +31,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECTION: ConnectionConfig<'_> = ConnectionConfig {
     client_id: "offsets",
     handshake_id: None,
+    expected_node: None,
     tries_older_versions: false,
     setup_timeout: Duration::from_secs(10),
     max_idle: Duration::from_secs(9 * 60),
