@@ -35,7 +35,8 @@
 //! clients still reach the broker. It is replaced at once, whatever the session's length and the other failures, if:
 //!
 //! 1. `milena.fast.failover.enable` is on, and there is another broker;
-//! 2. it has told this controller that it is replaceable, or its peers have ([`Failover::refusing_broker`]).
+//! 2. it has told this controller that it is replaceable, or its peers have ([`Failover::refusing_broker`]);
+//! 3. it leads a partition, or no ISR falls below `min.insync.replicas` without it.
 //!
 //! It keeps its coordinators until its lease has run out, and is fenced early then (`replace_refusing` in
 //! `engine/fencing.rs`). Only the registration of a new process proves that the former one has ended.
@@ -353,6 +354,11 @@ impl Failover {
         self.refusals.insert(id, epoch);
     }
 
+    /// Records that a refusal is dealt with.
+    pub(crate) fn forget_refusal(&mut self, id: BrokerId) {
+        self.refusals.remove(&id);
+    }
+
     /// An unfenced broker that refuses connections, and may be replaced for that.
     pub(crate) fn refusing_broker<'c>(&self, cluster: &'c Cluster) -> Option<&'c Broker> {
         let mut refusing = self.refusals.iter().filter_map(|(id, epoch)| {
@@ -364,7 +370,6 @@ impl Failover {
     /// Records that a refusing broker begins to lose its partitions, and returns for how long its lease may still last.
     /// Later fetches do not extend that: the broker gives up its lease when it reads that it has left an ISR.
     pub(crate) fn begin_replacement(&mut self, broker: &Broker) -> Duration {
-        self.refusals.remove(&broker.id);
         // Unclean elections wait from now on. The broker has no fencing to read yet.
         self.on_fenced(broker, Offset::MAX);
 

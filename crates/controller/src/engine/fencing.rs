@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use milena_metadata::{PartitionId, PartitionSet, is_internal};
+use milena_metadata::{Broker, PartitionId, PartitionSet, is_internal};
 use milena_ordered::CollectOrdered;
 use milena_types::BrokerId;
 
@@ -17,8 +17,8 @@ use crate::view::{Records, View};
 impl Active {
     /// When [`replace_lost`](Self::replace_lost) has work, apart from silent brokers. Their witnesses cause steps.
     pub(super) fn next_replacement(&self) -> Option<Duration> {
-        let is_refused = self.reports.failover.refusing_broker(self.pending.image.cluster()).is_some();
-        if is_refused || self.evacuation.is_some() { Some(Duration::ZERO) } else { self.sessions.next_expiry() }
+        let is_due = self.evacuation.is_some() || self.next_refusing().is_some();
+        if is_due { Some(Duration::ZERO) } else { self.sessions.next_expiry() }
     }
 
     /// The records of the next decision on a lost broker. `local` is this node's id.
@@ -89,11 +89,22 @@ impl Active {
         was_fenced_early.then(|| elect_all(view, BrokerChange::Leaving(id), |it| it.leader.is_none()))
     }
 
+    /// A refusing broker waits until those that were lost earlier are fenced.
+    fn next_refusing(&self) -> Option<&Broker> {
+        let broker = self.reports.failover.refusing_broker(self.pending.image.cluster())?;
+        self.sessions.ending().next().is_none().then_some(broker)
+    }
+
     /// The first records that replace a broker which refuses connections. It may be alive and serve its clients, so it
     /// keeps its coordinators, and stays unfenced, until its lease has run out.
     fn replace_refusing(&mut self, now: Duration, local: BrokerId) -> Option<Records> {
-        let broker = self.reports.failover.refusing_broker(self.pending.image.cluster())?;
-        let (id, lease) = (broker.id, self.reports.failover.begin_replacement(broker));
+        let id = self.next_refusing()?.id;
+        self.reports.failover.forget_refusal(id);
+        if only_rejects_writes(self.pending.view(&self.reports), id) {
+            return Some(Records::new());
+        }
+
+        let lease = self.reports.failover.begin_replacement(self.pending.image.cluster().broker(id)?);
         tracing::info!(broker = id.0, "fencing a broker that refuses connections; its process has probably ended");
 
         let view = self.pending.view(&self.reports);
@@ -145,6 +156,17 @@ fn coordinators(view: View<'_>, id: BrokerId) -> BTreeSet<PartitionId> {
     let hosted = view.partitions_in(PartitionSet::OnBroker(id));
     let led = hosted.filter(|(topic, _, partition)| partition.leader == Some(id) && is_internal(&topic.name));
     led.map(|(topic, index, _)| (topic.id, index)).collect_set()
+}
+
+/// Whether a broker leads nothing, and an ISR would fall below its minimum without it. One that leads has probably ended,
+/// so its consumers gain by its fencing even if no write does.
+fn only_rejects_writes(view: View<'_>, id: BrokerId) -> bool {
+    let hosted = || view.partitions_in(PartitionSet::OnBroker(id));
+    hosted().all(|(.., partition)| partition.leader != Some(id))
+        && hosted().any(|(topic, index, partition)| {
+            let min_isr = PartitionChangeBuilder::new(view, topic, index, partition).min_isr();
+            partition.isr.contains(&id) && partition.isr.len() == min_isr
+        })
 }
 
 /// Whether the partitions are better off waiting for one of the `silent` brokers.

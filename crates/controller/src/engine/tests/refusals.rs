@@ -161,3 +161,28 @@ fn after_a_refusal_an_unclean_election_waits_for_the_session() {
     cluster.advance(MILLISECOND);
     assert_eq!(cluster.partition().leader, Some(BrokerId(3)));
 }
+
+#[test]
+fn a_refusal_takes_an_isr_below_its_minimum_only_if_the_broker_leads() {
+    for (replicas, is_fenced) in [(&[3, 2][..], false), (&[2, 3], true), (&[3, 2, 1], true)] {
+        let mut cluster = Cluster::of_three();
+        cluster.create_topic(replicas);
+        cluster.set_topic_config("min.insync.replicas", "2");
+        assert_eq!(cluster.is_fenced_at_refusal(), is_fenced, "{replicas:?}");
+    }
+}
+
+#[test]
+fn a_broker_that_waits_for_its_lease_is_fenced_before_the_next_that_refuses() {
+    let mut cluster = Cluster::coordinated_by_2();
+    cluster.report_peer(3, PeerReport::default(), |_| {});
+    for id in [2, 3] {
+        cluster.refuse(id);
+        cluster.advance(Duration::ZERO);
+    }
+    assert_eq!(cluster.leaders(), (3, 2, false));
+
+    cluster.advance(2 * SECOND);
+    assert!(cluster.broker(2).fenced);
+    assert_eq!(cluster.partition().leader, Some(BrokerId(1)));
+}
