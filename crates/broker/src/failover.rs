@@ -73,6 +73,8 @@ pub(crate) struct Failover {
     state: Mutex<State>,
     /// `broker.session.timeout.ms`.
     session: Duration,
+    /// The time in which a whole ISR fetches twice.
+    confirmation_time: Duration,
     /// For requests, which take no lock: whether the broker needs a lease, and when that ends, in ms.
     needs_lease: AtomicBool,
     lease_until_ms: AtomicU64,
@@ -108,8 +110,10 @@ struct State {
 }
 
 impl Failover {
-    pub(crate) fn new(uncommitted: &Arc<Uncommitted>, session: Duration) -> Arc<Self> {
-        Arc::new(Self { uncommitted: Arc::clone(uncommitted), session, ..Self::default() })
+    /// `fetch_wait` is `replica.fetch.wait.max.ms`.
+    pub(crate) fn new(uncommitted: &Arc<Uncommitted>, session: Duration, fetch_wait: Duration) -> Arc<Self> {
+        let confirmation_time = 2 * fetch_wait + Duration::from_secs(1);
+        Arc::new(Self { uncommitted: Arc::clone(uncommitted), session, confirmation_time, ..Self::default() })
     }
 
     /// Applies the response to a heartbeat that has carried `sent`.

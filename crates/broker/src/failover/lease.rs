@@ -30,7 +30,7 @@ pub(crate) struct Doubt {
 pub(crate) enum Resolution {
     /// This broker knows whether the partition is still its own. The caller checks that.
     Informed,
-    /// Neither the controller nor the ISR has confirmed it for a session. The client must look for a successor.
+    /// The controller has not responded for a session, and the ISR has not confirmed it. The client must look for a successor.
     TimedOut,
 }
 
@@ -56,7 +56,7 @@ impl Failover {
         Doubt { since: now, barrier: self.state.lock().lease.next_barrier(), fetches_left: 2, fetches_since: now }
     }
 
-    /// `None` while the wait lasts. Its limit counts from the request, so the ISR can confirm in any outage of the controllers.
+    /// `None` while the wait lasts. Even late in an outage of the controllers, the ISR gets its time to confirm.
     pub(crate) fn resolve(&self, doubt: &mut Doubt, partition: &Partition, clock: &dyn Clock) -> Option<Resolution> {
         while doubt.fetches_left > 0 && partition.have_successors_fetched(doubt.fetches_since) {
             doubt.fetches_left -= 1;
@@ -65,14 +65,15 @@ impl Failover {
         }
 
         let now = clock.monotonic();
-        let is_informed = self.has_lease(now)
-            || !partition.is_leader()
-            || self.request_barrier(&mut self.state.lock(), doubt.barrier, now).is_none()
-            || doubt.fetches_left == 0;
-        if is_informed {
+        if self.has_lease(now) || !partition.is_leader() {
             return Some(Resolution::Informed);
         }
-        (now >= doubt.since + self.session).then_some(Resolution::TimedOut)
+        match self.request_barrier(&mut self.state.lock(), doubt.barrier, now) {
+            Some(waited) if doubt.fetches_left > 0 => {
+                (waited >= self.session && now >= doubt.since + self.confirmation_time).then_some(Resolution::TimedOut)
+            }
+            _ => Some(Resolution::Informed),
+        }
     }
 
     /// Requests a barrier, and returns whether the wait for it is over. That takes at most a session: after so long
@@ -100,7 +101,7 @@ impl Failover {
             if gives_up {
                 state.lease.revoke();
             }
-            // This starts the session's time, so that no request waits late in an outage of the controllers.
+            // This starts the session's time, so that no request waits long late in an outage of the controllers.
             if state.rules.fences_early && !state.lease.has_contact(now) {
                 state.lease.request_barrier(now);
             }

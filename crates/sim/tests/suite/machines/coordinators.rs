@@ -177,7 +177,8 @@ fn a_leader_that_is_cut_off_does_not_deny_the_offsets_and_sequences_of_its_succe
 fn without_a_controller_reads_wait_for_the_isr_and_are_turned_away_after_a_session() {
     let delays = [6 * SECOND, 20 * SECOND].into_iter();
     for (delay, has_whole_isr) in delays.flat_map(|delay| [(delay, true), (delay, false)]) {
-        let (limit, outcomes) = if has_whole_isr { (SECOND * 3 / 2, SERVED) } else { (9 * SECOND, MOVED) };
+        let turned_away_after = if delay < 9 * SECOND { 9 * SECOND } else { 3 * SECOND };
+        let (limit, outcomes) = if has_whole_isr { (SECOND * 3 / 2, SERVED) } else { (turned_away_after, MOVED) };
         on(
             Topology::new(4, 3, 1, Quorum::Static),
             |_| String::new(),
