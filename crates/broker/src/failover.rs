@@ -103,6 +103,7 @@ struct State {
     handovers: Option<(Barrier, Vec<Handover>)>,
     /// Whether the controller ignores exemptions and barriers, as that of 0.1.1 does.
     is_controller_old: bool,
+    is_controller_local: bool,
     was_unfenced: bool,
     /// Once set it stays, so that one node's restart does not make the others unready.
     is_reached: bool,

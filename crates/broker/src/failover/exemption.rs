@@ -28,6 +28,7 @@ pub(super) struct Exemption {
 struct Writes {
     /// Its heartbeat tells the controller of them.
     barrier: Barrier,
+    first_at: Duration,
     last_at: Duration,
 }
 
@@ -65,8 +66,9 @@ impl Failover {
     #[cold]
     pub(crate) fn admit_unreplicated(&self, now: Duration) -> bool {
         let state = &mut *self.state.lock();
-        let barrier = state.exemption.writes.as_ref().map_or(state.lease.next_barrier(), |writes| writes.barrier);
-        if state.exemption.writes.replace(Writes { barrier, last_at: now }).is_none() {
+        let begun = state.exemption.writes.as_ref().map(|writes| (writes.barrier, writes.first_at));
+        let (barrier, first_at) = begun.unwrap_or((state.lease.next_barrier(), now));
+        if state.exemption.writes.replace(Writes { barrier, first_at, last_at: now }).is_none() {
             self.publish(state);
         }
 
@@ -75,7 +77,10 @@ impl Failover {
             return self.has_lease(now) || self.poll_barrier(state, state.lease.next_barrier(), now);
         }
 
-        let is_admitted = !state.rules.fences_early || (self.poll_barrier(state, barrier, now) && state.peers_know());
+        // The controller on this node is lost with this broker, and its successor believes the peers.
+        let skips_silent = !state.is_controller_local || now >= first_at + self.session;
+        let is_admitted =
+            !state.rules.fences_early || (self.poll_barrier(state, barrier, now) && state.peers_know(skips_silent));
         self.admits_unreplicated.store(is_admitted, Relaxed);
         is_admitted
     }
@@ -88,6 +93,11 @@ impl Failover {
         if is_exempt && cluster.controllers().map(|controller| controller.id).eq([former]) {
             self.admit_unreplicated(now);
         }
+    }
+
+    /// Records whether the active controller is on this broker's node.
+    pub(crate) fn set_controller_local(&self, is_local: bool) {
+        self.state.lock().is_controller_local = is_local;
     }
 
     /// Why this broker has Kafka's timeouts, in a cluster that replaces brokers early.
@@ -114,9 +124,10 @@ impl Failover {
 }
 
 impl State {
-    /// Whether each peer knows of the exemption, except for those that do not respond.
-    fn peers_know(&self) -> bool {
-        self.report.peers.iter().all(|peer| peer.is_silent || !self.told_replaceable.contains(&(peer.id, peer.epoch)))
+    /// Whether each peer knows of the exemption, possibly except for those that do not respond.
+    fn peers_know(&self, skips_silent: bool) -> bool {
+        let mut awaited = self.report.peers.iter().filter(|peer| !(skips_silent && peer.is_silent));
+        awaited.all(|peer| !self.told_replaceable.contains(&(peer.id, peer.epoch)))
     }
 }
 

@@ -136,6 +136,7 @@ pub(super) async fn heartbeat(
     let response: BrokerHeartbeatResponse<'_> = response.decode()?;
     check(response.error_code)?;
 
+    failover.set_controller_local(!channel.is_remote());
     failover.on_heartbeat(&heartbeat.failover, &response, storage.env().monotonic());
     let BrokerHeartbeatResponse { is_caught_up, is_fenced, should_shut_down, elections, .. } = response;
     channel.set_compares_logs(elections.is_some());

@@ -174,3 +174,25 @@ fn acks_1_writes_go_on_when_their_leader_stops_with_the_only_controller() {
         },
     );
 }
+
+#[test]
+fn the_active_controller_takes_no_first_acks_1_write_while_its_peers_believe_it_replaceable() {
+    on_three("", |cluster| {
+        let [first, second, leader] = cluster.brokers();
+        cluster.create("t", &[leader, first, second]);
+        for peer in [first, second] {
+            cluster.sim.disturb_port(leader, peer, PORT, LinkFault::Reject);
+        }
+        cluster.sim.run_for(2 * SECOND);
+        let writes = cluster.start_writing("t", Acks::Leader);
+        cluster.sim.run_for(SECOND);
+
+        cluster.disturb(leader, LinkFault::Reject);
+        cluster.sim.run_for(3 * SECOND);
+        cluster.heal(leader);
+        cluster.sim.run_until("a write succeeds", |_| writes.count() > 0);
+        let count = writes.count();
+        cluster.sim.run_for(SECOND);
+        cluster.check_stored_once(first, "t", count);
+    });
+}
