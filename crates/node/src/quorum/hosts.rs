@@ -41,7 +41,8 @@ impl Hosts {
             let listeners = listeners.filter(|it| it.name.eq_ignore_ascii_case(&options.raft.listener_name));
             named.extend(listeners.map(|it| (it.host.as_str(), !self.controllers.contains(controller))));
         }
-        for broker in cluster.brokers().filter(|broker| broker.id != options.node_id) {
+        // A broker's own clients, such as those of tiering, also connect to it by name.
+        for broker in cluster.brokers() {
             let listener = broker.listener(&self.broker_listener);
             named.extend(listener.map(|it| (it.host.as_str(), !self.brokers.contains(broker))));
         }
