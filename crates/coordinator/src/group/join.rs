@@ -145,7 +145,10 @@ impl ClassicGroup {
         let request = &join.request;
         let member = &*request.member_id;
 
-        if !self.accepts(member, cx.settings().max_size) {
+        // A static member that has restarted takes the place of its former id.
+        let instance = request.group_instance_id.as_deref().filter(|_| member.is_empty());
+        let place = instance.and_then(|instance| self.static_member(instance)).map_or(member, |id| &**id);
+        if !self.accepts(place, cx.settings().max_size) {
             self.remove(member);
             return cx.reply(ticket, Reply::Join(join_error("", ErrorCode::GROUP_MAX_SIZE_REACHED)));
         }

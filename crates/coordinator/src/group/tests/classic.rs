@@ -197,6 +197,18 @@ fn stable_static(harness: &mut Group) -> String {
 }
 
 #[test]
+fn a_restarted_static_member_takes_its_own_place_in_a_full_group() {
+    let mut harness = harness();
+    let tickets = [join(&mut harness, ""), join(&mut harness, ""), static_join(&mut harness, "", &["range"])];
+    harness.advance(6_000);
+    assert_eq!(tickets.map(|ticket| error(&mut harness, ticket)), [ErrorCode::NONE; 3]);
+
+    static_join(&mut harness, "", &["range"]);
+    assert_eq!(state(&mut harness), "PreparingRebalance");
+    assert_eq!(describe(&mut harness).1.len(), 3);
+}
+
+#[test]
 fn a_static_member_rejoins_without_a_rebalance_and_its_old_id_is_fenced() {
     let mut harness = harness();
     let old = stable_static(&mut harness);
