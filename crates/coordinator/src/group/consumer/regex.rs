@@ -61,7 +61,10 @@ impl Resolution {
 
                 // Expressions are validated on arrival, but one stored by another release may not compile. It matches
                 // nothing.
-                let Ok(expression) = Expression::new(next) else { continue };
+                let Ok(expression) = Expression::new(next) else {
+                    tracing::warn!(expression = ?next, "a group's stored regular expression is invalid, and matches no topic");
+                    continue;
+                };
                 steps = steps.saturating_sub(COMPILE_STEPS * (next.len() + expression.steps("")));
                 self.unfinished = Some((expression, Arc::default()));
             }
