@@ -112,7 +112,7 @@ pub(crate) struct Failover {
     /// When each registered broker last fetched the metadata log.
     fetched_at: BTreeMap<BrokerId, Duration>,
     brokers: BTreeMap<BrokerId, Process>,
-    /// When each silent broker was last found to be needed by a partition.
+    /// When each silent or refusing broker was last found to be needed by a partition.
     needed_at: BTreeMap<BrokerId, Duration>,
     /// The processes that have refused a connection since their last heartbeat.
     refusals: BTreeMap<BrokerId, BrokerEpoch>,
@@ -325,8 +325,7 @@ impl Failover {
 
     /// Whether one of the [`silent_brokers`](Self::silent_brokers) may be fenced now, unless a partition needs it.
     pub(crate) fn may_fence(&self, cluster: &Cluster, broker: &Broker) -> bool {
-        let is_needed = self.needed_at.get(&broker.id).is_some_and(|at| self.now < *at + RESCAN);
-        !is_needed
+        !self.is_needed(broker)
             && self.silence(broker.id) >= MAX_SILENCE
             && self.is_replaceable(cluster, broker)
             && self.findings(cluster, broker).all(|finding| finding.is_replaceable)
@@ -354,22 +353,20 @@ impl Failover {
         self.refusals.insert(id, epoch);
     }
 
-    /// Records that a refusal is dealt with.
-    pub(crate) fn forget_refusal(&mut self, id: BrokerId) {
-        self.refusals.remove(&id);
-    }
-
     /// An unfenced broker that refuses connections, and may be replaced for that.
     pub(crate) fn refusing_broker<'c>(&self, cluster: &'c Cluster) -> Option<&'c Broker> {
         let mut refusing = self.refusals.iter().filter_map(|(id, epoch)| {
             cluster.broker(*id).filter(|broker| broker.epoch == *epoch && !broker.fenced).map(|broker| &**broker)
         });
-        refusing.find(|broker| self.fences_early(cluster) && self.is_replaceable(cluster, broker))
+        refusing.find(|broker| {
+            self.fences_early(cluster) && self.is_replaceable(cluster, broker) && !self.is_needed(broker)
+        })
     }
 
     /// Records that a refusing broker begins to lose its partitions, and returns for how long its lease may still last.
     /// Later fetches do not extend that: the broker gives up its lease when it reads that it has left an ISR.
     pub(crate) fn begin_replacement(&mut self, broker: &Broker) -> Duration {
+        self.refusals.remove(&broker.id);
         // Unclean elections wait from now on. The broker has no fencing to read yet.
         self.on_fenced(broker, Offset::MAX);
 
@@ -377,7 +374,11 @@ impl Failover {
         MAX_SILENCE.saturating_sub(self.silence(broker.id)).max(LEASE.saturating_sub(self.now))
     }
 
-    /// Records that a partition cannot do without a silent broker. The next attempt to fence it waits for [`RESCAN`].
+    fn is_needed(&self, broker: &Broker) -> bool {
+        self.needed_at.get(&broker.id).is_some_and(|at| self.now < *at + RESCAN)
+    }
+
+    /// Records that a partition cannot do without a lost broker. The next attempt to fence it waits for [`RESCAN`].
     pub(crate) fn on_needed(&mut self, broker: &Broker) {
         self.needed_at.insert(broker.id, self.now);
     }

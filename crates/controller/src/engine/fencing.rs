@@ -99,12 +99,14 @@ impl Active {
     /// keeps its coordinators, and stays unfenced, until its lease has run out.
     fn replace_refusing(&mut self, now: Duration, local: BrokerId) -> Option<Records> {
         let id = self.next_refusing()?.id;
-        self.reports.failover.forget_refusal(id);
+        let broker = self.pending.image.cluster().broker(id)?;
         if only_rejects_writes(self.pending.view(&self.reports), id) {
-            return Some(Records::new());
+            // Another replica may yet join the ISR.
+            self.reports.failover.on_needed(broker);
+            return None;
         }
 
-        let lease = self.reports.failover.begin_replacement(self.pending.image.cluster().broker(id)?);
+        let lease = self.reports.failover.begin_replacement(broker);
         tracing::info!(broker = id.0, "fencing a broker that refuses connections; its process has probably ended");
 
         let view = self.pending.view(&self.reports);
