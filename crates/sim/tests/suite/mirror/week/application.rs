@@ -109,6 +109,9 @@ impl Week<'_> {
         let retention_ms = parse_retention(retention);
         let topic = Topic { is_compacted: name == COMPACTED, retention_ms, ..Topic::default() };
         self.cluster(role).topics.insert(name, topic);
+
+        // The coordinator may read the topic some ms after the broker that has confirmed it, and rejects a commit until then.
+        self.sim.run_for(std::time::Duration::from_millis(50));
         self.commit(role, name, 0);
     }
 
