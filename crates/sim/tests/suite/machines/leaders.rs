@@ -19,7 +19,7 @@ fn a_silent_leader_is_replaced_in_three_seconds_or_four_if_it_was_the_controller
         for (position, limit) in [(1, 3), (2, 4)] {
             on_three("", |cluster| {
                 let brokers = cluster.brokers::<3>();
-                cluster.create("t", &[brokers[position], brokers[3 - position]]);
+                cluster.create("t", &[brokers[position], brokers[3 - position], brokers[0]]);
                 cluster.silence(brokers[position], silence);
                 let took = cluster.time_to_replace(brokers[position], brokers[0], "t");
                 assert!(took <= limit * SECOND, "{silence:?}, {position}: {took:?}");
