@@ -28,7 +28,7 @@ use milena_protocol::extended::api_versions_request::ProberState;
 use milena_protocol::extended::broker_heartbeat_request::Handover;
 use milena_protocol::extended::broker_heartbeat_response::FailoverState;
 use milena_replica::partition::Uncommitted;
-use milena_types::{BrokerEpoch, BrokerId, Offset};
+use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -59,7 +59,7 @@ pub(crate) struct FailoverReport {
     pub barrier: Option<Barrier>,
     pub handovers: Vec<Handover>,
     /// A change causes a heartbeat at once. A new controller replaces a dead broker only when it has the peers' findings.
-    pub reconnections: u64,
+    pub controller_epoch: Option<LeaderEpoch>,
     /// Whether heartbeats should be frequent, because a fencing or this broker's readiness depends on the next one.
     pub is_urgent: bool,
 }
@@ -103,6 +103,8 @@ struct State {
     handovers: Option<(Barrier, Vec<Handover>)>,
     /// Whether the controller ignores exemptions and barriers, as that of 0.1.1 does.
     is_controller_old: bool,
+    /// The epoch of the last known leader of the quorum.
+    controller_epoch: Option<LeaderEpoch>,
     is_controller_local: bool,
     was_unfenced: bool,
     /// Once set it stays, so that one node's restart does not make the others unready.
@@ -140,6 +142,14 @@ impl Failover {
         });
         if has_peers {
             self.rules_received.notify_one();
+        }
+    }
+
+    /// Records that the quorum has a leader in this epoch.
+    pub(crate) fn on_controller(&self, epoch: LeaderEpoch) {
+        let mut state = self.state.lock();
+        if state.controller_epoch.replace(epoch) != Some(epoch) {
+            self.publish(&mut state);
         }
     }
 
@@ -205,7 +215,7 @@ impl Failover {
             gives_up_leaderships: state.rules.is_slow && is_replaceable,
             barrier,
             handovers: handovers.map(|(_, list)| list.clone()).unwrap_or_default(),
-            reconnections: state.lease.reconnections(),
+            controller_epoch: state.controller_epoch,
             is_urgent: awaits_fencing || (state.rules.is_unreached && !state.is_reached),
         };
         if report != state.report {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use milena_metadata::Image;
 use milena_protocol::Uuid;
-use milena_types::BrokerId;
+use milena_types::{BrokerId, LeaderEpoch};
 use parking_lot::Mutex;
 
 use crate::failover::Failover;
@@ -36,6 +36,13 @@ impl LogProgress {
     pub fn on_contact(&self, at: Duration) {
         if let Some(broker) = self.broker.get() {
             broker.on_contact(at);
+        }
+    }
+
+    /// Records that the quorum has a leader in this epoch.
+    pub fn on_leader(&self, epoch: LeaderEpoch) {
+        if let Some(broker) = self.broker.get() {
+            broker.on_controller(epoch);
         }
     }
 

@@ -50,8 +50,6 @@ pub struct Lease {
     pending: Option<Pending>,
     /// The last metadata record that the broker has applied.
     applied: Offset,
-    /// How often a contact has ended a gap.
-    reconnections: u64,
 }
 
 impl Lease {
@@ -64,7 +62,6 @@ impl Lease {
         } else if at < Duration::MAX {
             // The controller may have replaced this broker during the gap.
             self.revoke();
-            self.reconnections += 1;
         }
 
         self.contact_at = at;
@@ -75,11 +72,6 @@ impl Lease {
     /// connections, its partitions move at once.
     pub fn on_disconnected(&mut self) {
         self.contact_until = Duration::ZERO;
-    }
-
-    /// How often the broker has heard a controller after a gap. That may be a new one.
-    pub fn reconnections(&self) -> u64 {
-        self.reconnections
     }
 
     /// Whether the controller was heard recently.

@@ -282,7 +282,9 @@ impl QuorumTask {
             let (key, call) = (request.key, self.network.call(address, request, self.driver.log()));
             self.calls.spawn_local(async move { (key, call.await) });
         }
-        self.leader.update(self.driver.log());
+        if let Some(epoch) = self.leader.update(self.driver.log()) {
+            self.publisher.progress.on_leader(epoch);
+        }
         self.security.follow(self.driver.log(), &output.updates);
         self.metrics.update(self.driver.log(), &output.updates);
         publish_policies(&self.policies, self.driver.log());

@@ -112,11 +112,7 @@ impl Failover {
     pub(crate) fn on_contact(&self, at: Duration) {
         let mut state = self.state.lock();
         state.lease.on_contact(at);
-        if state.report.reconnections == state.lease.reconnections() {
-            self.publish_lease(&state);
-        } else {
-            self.publish(&mut state);
-        }
+        self.publish_lease(&state);
     }
 
     /// Records that the connection to the controller has broken.

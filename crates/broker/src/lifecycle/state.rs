@@ -341,9 +341,11 @@ impl Lifecycle {
 
     fn next_request(&mut self, now: Duration) -> Option<Effect> {
         let is_due = self.heartbeat_deadline()? <= now;
-        let has_reconnected =
-            self.sent.as_ref().is_some_and(|sent| sent.failover.reconnections != self.facts.failover.reconnections);
-        if !is_due && self.heartbeats.backoff.is_some() && !(has_reconnected && self.state == BrokerState::Running) {
+        let has_new_controller = self
+            .sent
+            .as_ref()
+            .is_some_and(|sent| sent.failover.controller_epoch != self.facts.failover.controller_epoch);
+        if !is_due && self.heartbeats.backoff.is_some() && !(has_new_controller && self.state == BrokerState::Running) {
             return None;
         }
         let is_stopping = self.state == BrokerState::PendingControlledShutdown;

@@ -59,19 +59,21 @@ impl LeaderHandle {
         self.0.fetched.notify_waiters();
     }
 
-    pub(super) fn update(&self, log: &MetadataLog) {
+    /// Returns the epoch of a leader that was not the current one before.
+    pub(super) fn update(&self, log: &MetadataLog) -> Option<LeaderEpoch> {
         let CurrentLeader { epoch, id, address } = log.engine().current_leader();
         let leader = id.zip(address).map(|(id, Address { host, port })| Leader { id, epoch, host, port });
         let before = std::mem::replace(&mut *self.lock(), leader.clone());
         if before == leader {
-            return;
+            return None;
         }
+
         self.0.changed.notify_waiters();
-        if let Some(Leader { id, epoch, host, port }) = leader.filter(|_| !log.is_only_voter())
-            && self.0.logged_epoch.swap(epoch.0, Ordering::Relaxed) != epoch.0
-        {
+        let Leader { id, epoch, host, port } = leader?;
+        if !log.is_only_voter() && self.0.logged_epoch.swap(epoch.0, Ordering::Relaxed) != epoch.0 {
             tracing::info!("node {id} at {} leads the controller quorum in epoch {epoch}", Address { host, port });
         }
+        Some(epoch)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Leader>> {
