@@ -95,6 +95,8 @@ struct State {
     probes: BTreeMap<Registration, Option<Delay>>,
     /// The last probe of each registered broker.
     probers: BTreeMap<BrokerId, ProberState>,
+    /// The probed brokers that have refused the last connection.
+    refusing: BTreeSet<Registration>,
     /// The probed brokers that may take this one for replaceable.
     told_replaceable: BTreeSet<Registration>,
     lease: Lease,

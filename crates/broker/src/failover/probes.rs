@@ -3,6 +3,7 @@
 //! carries its sender's state, so that the peers can speak for a broker that has gone silent.
 
 use std::cell::Cell;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use milena_metadata::Cluster;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::extended::ApiVersionsRequest;
 use milena_protocol::extended::api_versions_request::ProberState;
-use milena_rpc::Peer;
+use milena_rpc::{Peer, RpcError};
 use milena_runtime::Env;
 use milena_types::{BrokerEpoch, BrokerId};
 use tokio::task::JoinSet;
@@ -42,6 +43,12 @@ impl Failover {
             state.probers.retain(|id, _| cluster.broker(*id).is_some());
             self.publish(&mut state);
         }
+    }
+
+    /// Whether all other active brokers refuse connections, so that this one has probably outlived them.
+    pub(crate) fn is_last_broker(&self) -> bool {
+        let state = self.state.lock();
+        !state.refusing.is_empty() && state.probes.keys().all(|broker| state.refusing.contains(broker))
     }
 
     /// Starts the `probes` thread once there is another broker, and keeps it until this future is dropped.
@@ -87,6 +94,7 @@ impl Prober {
                     let broker = ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
                     self.failover.change(|state| {
                         state.probes.remove(&broker);
+                        state.refusing.remove(&broker);
                         state.told_replaceable.remove(&broker);
                     });
                 }
@@ -199,9 +207,14 @@ impl Prober {
         };
 
         let response = peer.call(&endpoint.host, endpoint.port, &request, VERSION).await;
+        let refuses =
+            matches!(&response, Err(RpcError::Connect { source, .. }) if source.kind() == ErrorKind::ConnectionRefused);
         let has_responded = response.is_ok_and(|response| response.decode().is_ok_and(|body| body.error_code == 0));
+
+        let mut state = self.failover.state.lock();
+        _ = if refuses { state.refusing.insert(broker) } else { state.refusing.remove(&broker) };
         if has_responded && is_exempt {
-            self.failover.state.lock().told_replaceable.remove(&broker);
+            state.told_replaceable.remove(&broker);
         }
         has_responded
     }

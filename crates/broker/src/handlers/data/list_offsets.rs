@@ -96,7 +96,8 @@ async fn serve_in_doubt(request: OwnedRequest, state: State) -> Result<Outgoing,
     loop {
         doubted.retain(|_, (partition, doubt)| {
             let resolution = failover.resolve(doubt, partition, &*clock);
-            if resolution == Some(Resolution::TimedOut) {
+            // Nobody else can serve the records of the last broker, and many readers first ask for their end.
+            if resolution == Some(Resolution::TimedOut) && !failover.is_last_broker() {
                 unconfirmed.entry(partition.topic.name.to_string()).or_default().insert(partition.index);
             }
             resolution.is_none()

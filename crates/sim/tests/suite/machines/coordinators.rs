@@ -242,3 +242,17 @@ fn a_broker_that_is_cut_off_together_with_the_active_controller_does_not_trust_i
         },
     );
 }
+
+#[test]
+fn the_last_broker_gives_its_log_end_but_no_coordinator_state() {
+    on_three("", |cluster| {
+        let brokers @ [last, stopped, killed] = cluster.brokers();
+        cluster.place_coordinators(&brokers);
+        cluster.sim.stop_node(stopped);
+        cluster.sim.crash_node_now(killed, Crash::Kill);
+        cluster.sim.run_for(12 * SECOND);
+
+        let reads = cluster.read_now(last);
+        assert_eq!(reads.map(|host| cluster.sim.join(host)), [MOVED[0], MOVED[1], ErrorCode::NONE]);
+    });
+}
