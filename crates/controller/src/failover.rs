@@ -351,6 +351,13 @@ impl Failover {
     /// Records that a broker's process has refused a connection.
     pub(crate) fn on_refused(&mut self, id: BrokerId, epoch: BrokerEpoch) {
         self.refusals.insert(id, epoch);
+        if self.brokers.get(&id).is_some_and(|process| process.epoch == Some(epoch) && !process.is_replaceable) {
+            tracing::info!(
+                broker = id.0,
+                "a broker refuses connections, but keeps its session: it takes writes with acks=0 or acks=1, has lately \
+                 returned from a failover, or is Kafka's"
+            );
+        }
     }
 
     /// An unfenced broker that refuses connections, and may be replaced for that.
