@@ -137,7 +137,9 @@ impl Sender {
                 let failed = if result.records.is_empty() {
                     Outcome::Failed { error: error(), records: None }
                 } else {
-                    let message = Some("other records of the batch are invalid".into());
+                    let reason = result.records.iter().find_map(|(_, message)| message.as_deref());
+                    let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+                    let message = Some(format!("other records of the batch are invalid{reason}").into());
                     let records = Some(Arc::new(record_errors(&result)));
                     Outcome::Failed { error: Error::Broker { code, message }, records }
                 };
