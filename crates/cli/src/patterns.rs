@@ -18,7 +18,7 @@ pub fn is_pattern(text: &str) -> bool {
 /// One expression for the whole names that match any of these names and patterns.
 pub fn regex(texts: &[String]) -> Result<Regex> {
     let alternatives = texts.iter().map(|text| match text.starts_with('^') {
-        true => format!("(?:{text}).*"),
+        true => format!("(?:{}).*", milena_re2::escape_hyphens(text)),
         false => regex_lite::escape(text).replace("\\*", ".*").replace("\\?", "."),
     });
     Regex::new(&format!("^(?:{})$", Vec::from_iter(alternatives).join("|")))

@@ -143,7 +143,7 @@ pub fn config(error: &anyhow::Error) -> JavaException {
 pub fn topic_filter(text: &str) -> Result<Regex, JavaException> {
     let text = text.trim().replace(',', "|").replace(' ', "");
     let text = text.trim_matches(['"', '\'']);
-    Regex::new(&format!("^(?:{text})$"))
+    Regex::new(&format!("^(?:{})$", milena_re2::escape_hyphens(text)))
         .map_err(|_| JavaException::new(RUNTIME, format!("{text} is an invalid regex.")))
 }
 

@@ -66,3 +66,22 @@ impl Expression {
         self.0.steps_per_character() * (name.len() + 1)
     }
 }
+
+/// Escapes each hyphen that follows a class such as `\w`. Java takes it for a hyphen in `[\w-.]`, and Rust's libraries,
+/// with which the client and the tools match topics, for an invalid range.
+pub fn escape_hyphens(expression: &str) -> String {
+    let mut escaped = String::with_capacity(expression.len());
+    let mut characters = expression.chars().peekable();
+    while let Some(character) = characters.next() {
+        escaped.push(character);
+        if character == '\\'
+            && let Some(name) = characters.next()
+        {
+            escaped.push(name);
+            if "dDsSwW".contains(name) && characters.peek() == Some(&'-') {
+                escaped.push('\\');
+            }
+        }
+    }
+    escaped
+}

@@ -103,3 +103,12 @@ fn groups_and_brackets_of_any_size_add_no_steps() {
         assert_eq!(expression.steps("a"), steps);
     }
 }
+
+#[test]
+fn only_a_hyphen_after_a_class_is_escaped() {
+    for (expression, escaped) in
+        [(r"a\.[\w-.]+", r"a\.[\w\-.]+"), (r"\d-[a-z]", r"\d\-[a-z]"), (r"[\\w-z]\", r"[\\w-z]\")]
+    {
+        assert_eq!(crate::escape_hyphens(expression), escaped);
+    }
+}

@@ -43,7 +43,7 @@ impl ConsumeOptions {
     pub(crate) fn new(options: &Options) -> Result<Self, ToolError> {
         let topics = match (options.value("topic")?, options.value("include")?) {
             (None, Some(pattern)) => Topics::Matching(
-                Regex::new(&format!("^(?:{pattern})$"))
+                Regex::new(&format!("^(?:{})$", milena_re2::escape_hyphens(pattern)))
                     .map_err(|error| JavaException::new("java.util.regex.PatternSyntaxException", error.to_string()))?,
             ),
             (topic, _) => Topics::One(topic.unwrap_or_default().to_owned()),
