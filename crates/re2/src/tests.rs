@@ -109,6 +109,6 @@ fn only_a_hyphen_after_a_class_is_escaped() {
     for (expression, escaped) in
         [(r"a\.[\w-.]+", r"a\.[\w\-.]+"), (r"\d-[a-z]", r"\d\-[a-z]"), (r"[\\w-z]\", r"[\\w-z]\")]
     {
-        assert_eq!(crate::escape_hyphens(expression), escaped);
+        assert_eq!(escape_hyphens(expression), escaped);
     }
 }

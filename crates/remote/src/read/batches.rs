@@ -85,7 +85,7 @@ impl<'a> Batches<'a> {
         let Some(entry) = entries[..below].last() else { return Ok(()) };
         self.position.byte = u32::from_be_bytes(field(entry, 4)).into();
         drop(index);
-        if self.read(0, &mut |batch| batch.last_offset() < offset.0).await?.len() == 0 {
+        if self.read(0, &mut |batch| batch.last_offset() < offset.0).await?.is_empty() {
             return Err(self.reject(format!("the offset index points past offset {offset}")));
         }
         Ok(())

@@ -125,7 +125,7 @@ impl Reader {
         let mut batches = Batches::seek(&self.cache, segment, offset_of(&entry), None).await?;
         // The index has no checksum, so an entry counts only if its batch confirms it.
         let indexed = time_of(&entry);
-        if batches.read(0, &mut |batch| batch.max_timestamp() == indexed).await?.len() == 0 {
+        if batches.read(0, &mut |batch| batch.max_timestamp() == indexed).await?.is_empty() {
             batches.position = Position::start_of(segment);
         }
         Ok(batches)

@@ -232,7 +232,8 @@ fn a_broker_must_also_read_its_fencing_after_its_session_and_under_a_new_control
 #[test]
 fn a_fencing_takes_an_isr_below_its_minimum_only_if_another_partition_becomes_writable() {
     // The replicas and `min.insync.replicas` of each topic.
-    let rows: [(&[(&[i32], &str)], bool); 8] = [
+    type Topic = (&'static [i32], &'static str);
+    let rows: [(&[Topic], bool); 8] = [
         (&[(&[3, 2], "2")], false),
         (&[(&[2, 3], "2")], false),
         (&[(&[2], "1")], false),
