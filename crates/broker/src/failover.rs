@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
+use milena_config::BrokerConfig;
 use milena_isr::{Barrier, Delay, Followers, Lease, Symptom};
 use milena_protocol::extended::BrokerHeartbeatResponse;
 use milena_protocol::extended::api_versions_request::ProberState;
@@ -115,9 +116,9 @@ struct State {
 }
 
 impl Failover {
-    /// `fetch_wait` is `replica.fetch.wait.max.ms`.
-    pub(crate) fn new(uncommitted: &Arc<Uncommitted>, session: Duration, fetch_wait: Duration) -> Arc<Self> {
-        let confirmation_time = 2 * fetch_wait + Duration::from_secs(1);
+    pub(crate) fn new(uncommitted: &Arc<Uncommitted>, config: &BrokerConfig) -> Arc<Self> {
+        let session = config.broker_session_timeout();
+        let confirmation_time = 2 * config.replica_fetch_wait_max() + Duration::from_secs(1);
         Arc::new(Self { uncommitted: Arc::clone(uncommitted), session, confirmation_time, ..Self::default() })
     }
 

@@ -212,11 +212,7 @@ impl Broker {
         let auto_topics = Arc::<AutoTopics>::default();
         let (handle, queue) = PublisherHandle::new();
         let recovered = RecoveredLeaders::default();
-        let failover = Failover::new(
-            &storage.flusher().uncommitted,
-            metadata.config().broker_session_timeout(),
-            metadata.config().replica_fetch_wait_max(),
-        );
+        let failover = Failover::new(&storage.flusher().uncommitted, &metadata.config());
         setup.progress.attach(Arc::clone(&failover));
         let driver = LifecycleDriver {
             registration,

@@ -1,5 +1,7 @@
 //! The environment that a node is started with.
 
+mod resolver;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +13,10 @@ use milena_rpc::{Connector, SecuredConnector, TcpConnector};
 use milena_security::{NodeSecurity, Properties, Target};
 use parking_lot::Mutex;
 
+use self::resolver::ClusterConnector;
+pub use self::resolver::Resolver;
 use crate::fatal::FatalErrors;
 use crate::network::Network;
-use crate::resolver::{ClusterConnector, Resolver};
 use crate::simulated_pools::{Scheduler, SimulatedPools};
 use crate::task::{Shutdown, Start, Task};
 use crate::task_pool::TaskPool;

@@ -9,16 +9,14 @@
 mod env;
 mod fatal;
 mod network;
-mod resolver;
 mod simulated_pools;
 mod task;
 mod task_pool;
 mod thread_pool;
 
-pub use env::{Env, EnvRng};
+pub use env::{Env, EnvRng, Resolver};
 pub use fatal::{Fatal, FatalErrors, PanicGuard};
 pub use network::{Accepting, Network, SimListener, SimStream};
-pub use resolver::Resolver;
 pub use simulated_pools::SimulatedPools;
 pub use task::{Shutdown, Task, block_on};
 pub use task_pool::TaskPool;

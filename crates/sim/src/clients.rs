@@ -10,8 +10,7 @@ use milena_runtime::Env;
 
 use crate::clock::HostClock;
 use crate::domain::domain;
-use crate::machine::PORT;
-use crate::network::Interface;
+use crate::network::{Interface, PORT};
 
 /// Creates the clients of one host.
 pub struct ClientFactory {

@@ -22,8 +22,6 @@ use crate::process::Process;
 use crate::registry::Registry;
 use crate::trace::Trace;
 
-/// The port of every broker's client listener.
-pub const PORT: u16 = 9092;
 /// From the error of a node that meets damage while it truncates its metadata log.
 const RESTART_ADVICE: &str = "a restart fetches it again";
 

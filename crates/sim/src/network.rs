@@ -17,12 +17,13 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use crate::capture::ShareCapture;
-use crate::machine::PORT;
 use crate::quorum::Quorums;
 use crate::trace::Trace;
 pub use names::DnsFault;
 pub(crate) use socket::Interface;
 
+/// The port of every broker's client listener.
+pub const PORT: u16 = 9092;
 /// Most packets of a healthy link take 1 ms, and one in eight up to this long.
 const MAX_LATENCY_MS: u64 = 10;
 /// The longest time from the repair of a link to the retransmission of a packet.

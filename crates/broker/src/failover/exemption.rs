@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn each_exemption_for_writes_begins_with_a_barrier_and_ends_five_minutes_after_the_last() {
-        let failover = Failover::new(&Default::default(), 9 * SECOND, SECOND / 2);
+        let failover = Failover { session: 9 * SECOND, ..Failover::default() };
         for start in [10, 1000] {
             assert!(heartbeat(&failover, start));
             assert!(!failover.admits_unreplicated() && !failover.admit_unreplicated(start * SECOND));
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn under_a_controller_that_ignores_the_exemption_writes_need_the_lease() {
-        let failover = Failover::new(&Default::default(), 9 * SECOND, SECOND / 2);
+        let failover = Failover { session: 9 * SECOND, ..Failover::default() };
         let admits_after_heartbeat = |is_fenced| {
             let rules = Some(FailoverState { fences_early: true, ..Default::default() });
             let response = BrokerHeartbeatResponse { failover: rules, is_fenced, ..Default::default() };

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, SetOnce};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::env::Env;
+use super::Env;
 use crate::task::Task;
 
 /// The age at which a lookup is late, so that the remembered addresses are tried.
