@@ -110,6 +110,8 @@ impl Week<'_> {
         if self.chance(30) {
             let controller = active_controller(self.sim);
             others = vec![if node == controller { self.sim.pick(&others) } else { controller }];
+            // The fault of a single link hits both its ends alike.
+            self.victims.push(others[0]);
         }
 
         let (outbound, inbound) = self.sim.pick(&[(true, true), (true, true), (true, false), (false, true)]);
