@@ -8,9 +8,10 @@ x-node: &node
   build:
     context: ..
     dockerfile: docker/Dockerfile
-  restart: on-failure
+  restart: unless-stopped
+  # Whether this node serves clients. The health of the whole cluster would mark all containers while one is stopped.
   healthcheck:
-    test: [CMD, milena, cluster, health, --brokers, "3"]
+    test: [CMD, sh, -c, "printf 'GET /readyz HTTP/1.0\\r\\n\\r\\n' | nc localhost 9080 | grep -q '^HTTP/1.. 200'"]
     interval: 5s
     retries: 12
 
@@ -25,6 +26,7 @@ x-settings: &settings
   KAFKA_DEFAULT_REPLICATION_FACTOR: "3"
   KAFKA_MIN_INSYNC_REPLICAS: "2"
   KAFKA_MILENA_CONSOLE_LISTENER: http://:9080
+  KAFKA_MILENA_METRICS_LISTENER: http://:9080
   KAFKA_MILENA_REGISTRY_LISTENER: http://:8081
 
 services:

@@ -455,14 +455,12 @@ fn the_services_of_the_compose_file_form_a_cluster() {
         starts.into_iter().map(|start| start.join().unwrap()).collect()
     });
     containers.iter().for_each(|(running, _)| assert!(running.is_ready(), "{:?}", running.lines));
-    let check = services["milena-1"]["healthcheck"]["test"].as_array().unwrap();
-    let check: Vec<&str> = check[2..].iter().filter_map(Value::as_str).collect();
-    await_output(&at(&network["milena-1:9092"]), &check.join(" "), 0, "voters      1,2,3\n");
+    await_output(&at(&network["milena-1:9092"]), "cluster health --brokers 3", 0, "voters      1,2,3\n");
     let from_host = at(&network["milena-2:9094"]);
     create_t(&from_host, "--partitions 1", "one\n");
     await_output(&from_host, "doctor --can-stop 1", 0, "safe to stop");
     for (name, service) in services {
-        for (index, path) in [(1, "/schemas"), (2, "/subjects")] {
+        for (index, path) in [(1, "/readyz"), (1, "/schemas"), (2, "/subjects")] {
             let (_, port) = service["ports"][index].as_str().unwrap().rsplit_once(':').unwrap();
             await_page(&network[&format!("{name}:{port}")], path);
         }
