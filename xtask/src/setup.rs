@@ -70,6 +70,7 @@ fn runtime(tool: Tool) -> &'static [Tool] {
         Source::Cache(_, Installer::Jars(_) | Installer::MavenTests(_)) => &[Tool::Java, Tool::Maven],
         Source::Cache(_, Installer::NpmPackage(_) | Installer::NpmProject(_)) => &[Tool::Node],
         Source::Cache(_, Installer::GoModules(_)) => &[Tool::Go],
+        Source::Cache(_, Installer::Debootstrap(_)) => &[Tool::Debootstrap, Tool::Iproute2],
         Source::Cache(_, Installer::Pip(_)) => &[Tool::Python],
         _ => &[],
     }
@@ -125,6 +126,10 @@ fn fill(dir: &Path, installer: Installer) -> Result<()> {
             system::run(
                 micromamba.args(["create", "-y", "-c", "conda-forge", "--prefix"]).arg(dir).args(packages.split(' ')),
             )
+        }
+        Installer::Debootstrap(script) => {
+            Tool::Root.require()?;
+            system::run(Command::new(cache::repository().join(script)).arg(dir))
         }
         Installer::GoModules(project) => {
             // Unlike `go mod download`, this fetches only the modules that a build imports.

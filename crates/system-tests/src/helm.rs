@@ -1,4 +1,4 @@
-//! The Helm chart: rendered in the default run, and installed with `--full`.
+//! The Helm chart: rendered in the default run, and installed on real kubelets with `--full`.
 
 mod outside;
 mod release;
@@ -12,20 +12,20 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use milena_testkit::cache;
 use milena_testkit::system;
-use milena_testkit::tool::Tool::{Curl, Git, Helm, Kubernetes, OpenSsl, ShellCheck, UserNamespaces};
+use milena_testkit::tool::Tool::{Helm, Kubernetes, ShellCheck};
 
 use crate::Part::{Compatibility, Default};
-use crate::kubernetes::api_server::ApiServer;
 use crate::storage::binary;
-use crate::{Test, kubernetes};
+use crate::{Test, expect_failure, kubernetes, sandbox};
 
-const SCENARIOS: [(&str, release::Scenario); 6] = [
+const SCENARIOS: [(&str, release::Scenario); 7] = [
     ("plaintext", scenarios::plaintext),
     ("separate", scenarios::separate),
     ("combined", scenarios::combined),
     ("outside", outside::outside),
     ("rollouts", rollouts::rollouts),
     ("drains", rollouts::drains),
+    ("manifest", rollouts::manifest),
 ];
 
 /// Values, and a part of their output.
@@ -109,10 +109,7 @@ pub(crate) fn tests() -> Vec<Test> {
         Test::new("kubernetes", Compatibility, &[Kubernetes], |it| kubernetes::run(binary(it)?)),
     ];
     for (name, scenario) in SCENARIOS {
-        let tools = [Helm, Kubernetes, Curl, Git, OpenSsl, UserNamespaces];
-        tests.push(Test::new(format!("helm/{name}"), Compatibility, &tools, move |it| {
-            release::run(ApiServer::start()?, program()?, binary(it)?, scenario)
-        }));
+        tests.push(sandbox::test(&format!("helm/{name}"), &[Helm, Kubernetes], move |it| release::run(it, scenario)));
     }
     tests
 }
@@ -121,13 +118,9 @@ fn chart() -> PathBuf {
     cache::repository().join("deploy/helm/milena")
 }
 
-fn program() -> Result<PathBuf> {
-    Ok(Helm.find()?.join("bin/helm"))
-}
-
 /// Lints and renders the chart, without a cluster.
 fn render() -> Result<()> {
-    let program = program()?;
+    let program = Helm.find()?.join("bin/helm");
     let helm = |line: String| {
         let mut command = Command::new(&program);
         command.env("KUBECONFIG", "/dev/null").current_dir(chart());
@@ -170,12 +163,4 @@ fn lint_scripts() -> Result<()> {
         command.arg(script?.path());
     }
     system::run(command.args(["--external-sources", "--source-path=SCRIPTDIR"]))
-}
-
-/// Checks that a command has failed, and has printed the cause.
-fn expect_failure(outcome: Result<String>, cause: &str) -> Result<()> {
-    let error = outcome.err().map(|error| error.to_string()).unwrap_or_default();
-    let printed = error.split_once(" failed: ").map_or("", |(_, printed)| printed);
-    ensure!(printed.contains(cause), "expected the error `{cause}`, got `{error}`");
-    Ok(())
 }

@@ -1,9 +1,7 @@
 //! Strimzi's config providers against a real Kubernetes API server on loopback, with a service account and RBAC.
 
-pub(crate) mod api_server;
-pub(crate) mod kubelet;
-pub(crate) mod network;
-pub(crate) mod pod;
+mod api_server;
+pub(crate) mod cluster;
 
 use std::path::Path;
 

@@ -7,6 +7,7 @@ mod churn;
 pub mod cluster;
 pub mod compat;
 mod costs;
+mod deploy;
 mod files;
 pub mod harness;
 mod helm;
@@ -20,6 +21,7 @@ pub mod packages;
 mod policies;
 mod protocol;
 pub mod relay;
+mod sandbox;
 pub mod security;
 mod small_disk;
 mod storage;
@@ -51,6 +53,7 @@ pub fn tests() -> Vec<Test> {
         kerberos::tests,
         monitoring::tests,
         helm::tests,
+        deploy::tests,
         test_frameworks::tests,
         costs::tests,
         packages::tests,
@@ -69,5 +72,13 @@ fn expect_all(results: Vec<Result<()>>) -> Result<()> {
 fn expect_none(failures: impl IntoIterator<Item: ToString>) -> Result<()> {
     let failures = Vec::from_iter(failures.into_iter().map(|failure| failure.to_string()));
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+/// Checks that a command has failed, and has printed the cause.
+fn expect_failure(outcome: Result<String>, cause: &str) -> Result<()> {
+    let error = outcome.err().map(|error| error.to_string()).unwrap_or_default();
+    let printed = error.split_once(" failed: ").map_or("", |(_, printed)| printed);
+    ensure!(printed.contains(cause), "expected the error `{cause}`, got `{error}`");
     Ok(())
 }

@@ -30,9 +30,15 @@ const PYTHON_SOURCES: [&str; 8] = [
     "compat/security/secure_client.py",
     "python/milena",
 ];
-const SHELL_SCRIPTS: [&str; 7] = [
+const SHELL_SCRIPTS: [&str; 13] = [
     ".ci/run",
-    "crates/system-tests/data/try-deb.sh",
+    "crates/system-tests/sandbox/cloud",
+    "crates/system-tests/sandbox/common.sh",
+    "crates/system-tests/sandbox/engine",
+    "crates/system-tests/sandbox/kubernetes",
+    "crates/system-tests/sandbox/machine",
+    "crates/system-tests/sandbox/roots",
+    "crates/system-tests/sandbox/sandbox",
     "deploy/debian/control/postinst",
     "deploy/debian/control/postrm",
     "deploy/debian/control/prerm",
@@ -95,7 +101,8 @@ fn python() -> Result<()> {
 }
 
 fn shell() -> Result<()> {
-    system::run(&mut in_repository(Command::new(ShellCheck.find()?.join("bin/shellcheck")), &SHELL_SCRIPTS))
+    let mut shellcheck = in_repository(Command::new(ShellCheck.find()?.join("bin/shellcheck")), &SHELL_SCRIPTS);
+    system::run(shellcheck.arg("--source-path=SCRIPTDIR"))
 }
 
 fn go() -> Result<()> {

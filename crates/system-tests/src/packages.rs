@@ -12,7 +12,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options, Server};
-use milena_testkit::tool::Tool::{Debootstrap, Git, Iproute2, Python, Root};
+use milena_testkit::tool::Tool::{Git, Python};
 use tempfile::TempDir;
 
 use crate::Part::Packages;
@@ -29,8 +29,7 @@ pub(crate) fn tests() -> Vec<Test> {
             let name = format!("packages/{}/{name}", arch.name());
             Test::new(name, Packages, tools, move |_| run(arch, &out_dir())).on(Build::Packages(arch))
         };
-        let to_install: &[_] = if arch == Arch::HOST { &[Root, Debootstrap, Iproute2] } else { &[] };
-        tests.extend([test("deb", to_install, deb), test("archive", &[], archive), test("wheel", &[Python], wheel)]);
+        tests.extend([test("deb", &[], deb), test("archive", &[], archive), test("wheel", &[Python], wheel)]);
     }
 
     let arm = Build::Packages(Arch::Aarch64);
@@ -87,33 +86,15 @@ fn archive(arch: Arch, packages: &Path) -> Result<()> {
             "the archive's {file} lacks {text}"
         );
     }
-    // The first stage of the Dockerfile.
-    let image = dir.path().join("image");
-    system::run(Command::new(cache::repository().join("docker/build")).arg(&image).arg(packages.join(arch.archive())))?;
-    system::run(Command::new("cmp").arg(image.join("milena")).arg(root.join("milena")))?;
     serve_a_record(&milena)
 }
 
-/// Installs the package into a minimal Debian. That of a foreign architecture is only unpacked.
+/// Only unpacks the package. `deploy/debian` installs that of this machine.
 fn deb(arch: Arch, packages: &Path) -> Result<()> {
     let temp = tempfile::tempdir()?;
     let root = temp.path().join("root");
-    let package = packages.join(arch.deb());
-    if arch != Arch::HOST {
-        system::run(Command::new("dpkg-deb").arg("--extract").arg(package).arg(&root))?;
-        return serve_a_record(&arch.launcher(&root.join("usr/bin/milena"), temp.path())?);
-    }
-    // No mount or process outlives the namespaces.
-    let isolated = || {
-        let mut unshare = Command::new("unshare");
-        unshare.args(["--mount", "--pid", "--kill-child"]);
-        unshare
-    };
-    system::run(isolated().args(["debootstrap", "--variant=minbase", "bookworm"]).arg(&root))?;
-    fs::copy(package, root.join("milena.deb"))?;
-    fs::write(root.join("try-deb.sh"), include_str!("../data/try-deb.sh"))?;
-    let enter = r#"ip link set lo up && chroot "$0" env -i PATH=/usr/sbin:/usr/bin timeout 900 bash /try-deb.sh"#;
-    system::run(isolated().args(["--net", "sh", "-c", enter]).arg(root))
+    system::run(Command::new("dpkg-deb").arg("--extract").arg(packages.join(arch.deb())).arg(&root))?;
+    serve_a_record(&arch.launcher(&root.join("usr/bin/milena"), temp.path())?)
 }
 
 fn wheel(arch: Arch, packages: &Path) -> Result<()> {

@@ -17,9 +17,9 @@ pub enum Part {
     Default,
     /// Faults and accidents in clusters of Milena and Kafka
     Clusters,
-    /// Kafka's files, tools and clients, Kubernetes, and upgrades from earlier releases
+    /// Kafka's files, tools and clients, and upgrades from earlier releases
     Compatibility,
-    /// The optimized builds, their instruction counts, and each way to install them
+    /// The optimized builds, their instruction counts, and each way to install and deploy them
     Packages,
     /// `cargo xtask record --check`: Kafka against its own recordings.
     #[value(skip)]

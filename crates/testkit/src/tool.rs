@@ -19,6 +19,7 @@ pub enum Tool {
     Avro,
     Azurite,
     CargoDeny,
+    CgroupV1,
     Chromium,
     Clippy,
     Connect,
@@ -66,6 +67,7 @@ pub enum Tool {
     PythonPackages,
     Qemu,
     Root,
+    Roots,
     Rustfmt,
     RustTarget(&'static str),
     ShellCheck,
@@ -108,28 +110,35 @@ pub enum Installer {
     NpmProject(&'static str),
     /// A virtual environment with these packages.
     Pip(&'static str),
+    /// A script that runs debootstrap. It gets the directory as its argument.
+    Debootstrap(&'static str),
 }
 
 const PYTHON_PACKAGES: &str = "aiokafka==0.15.0 confluent-kafka[avro,json,protobuf]==2.16.2 mypy==2.5.0 \
     pytest-xdist==3.9.0 ruff==0.17.8 types-protobuf==7.37.0.20261227";
-const KUBERNETES_PACKAGES: &str = "etcd=3.4.16 kubernetes-client=1.34.3 kubernetes-server=1.34.3";
+const KUBERNETES_PACKAGES: &str =
+    "coredns=1.8.4 etcd=3.4.16 kubernetes-client=1.34.3 kubernetes-node=1.34.3 kubernetes-server=1.34.3";
 
 impl Tool {
     /// The name and the source.
     fn describe(self) -> (&'static str, Source) {
-        use Installer::{Conda, GoModules, Jars, MavenTests, NpmPackage, NpmProject, Pip};
+        use Installer::{Conda, Debootstrap, GoModules, Jars, MavenTests, NpmPackage, NpmProject, Pip};
         use Source::{Cache, Component, Right, System, Target};
 
         match self {
             Self::Avro => ("Apache Avro", Cache("avro", Jars("compat/avro"))),
             Self::Azurite => ("Azurite", Cache("azurite", NpmPackage("azurite@3.35.0"))),
             Self::CargoDeny => ("cargo-deny", Cache("cargo-deny", Conda("cargo-deny=0.19.0"))),
+            Self::CgroupV1 => ("the controllers of cgroup v1", Right("test -w /sys/fs/cgroup/memory/tasks")),
             Self::Chromium => ("Chromium", System("chromium-driver", "command -v chromedriver")),
             Self::Clippy => ("Clippy", Component("clippy")),
             Self::Connect => ("Kafka Connect", Cache("kafka-4.4.0/connect", Jars("compat/connect"))),
             Self::ConsoleLinters => ("ESLint and TypeScript", Cache("console", NpmProject("crates/console"))),
             Self::Curl => ("curl", System("curl", "command -v curl")),
-            Self::Debootstrap => ("debootstrap", System("debootstrap", "command -v debootstrap")),
+            Self::Debootstrap => (
+                "debootstrap",
+                System("debootstrap dpkg-dev", "command -v debootstrap && command -v dpkg-scanpackages"),
+            ),
             Self::Dpkg => ("dpkg", System("dpkg", "command -v dpkg-deb")),
             Self::Git => ("git", System("git", "command -v git")),
             Self::GlibcArm => ("glibc 2.28 for Arm", Cache("glibc-arm", Conda("sysroot_linux-aarch64=2.28"))),
@@ -177,6 +186,9 @@ impl Tool {
             Self::PythonPackages => ("Python's clients and linters", Cache("venv", Pip(PYTHON_PACKAGES))),
             Self::Qemu => ("qemu-user", System("qemu-user", "command -v qemu-aarch64")),
             Self::Root => ("root", Right("test $(id -u) = 0")),
+            Self::Roots => {
+                ("Debian with Docker and systemd", Cache("roots", Debootstrap("crates/system-tests/sandbox/roots")))
+            }
             Self::Rustfmt => ("rustfmt", Component("rustfmt")),
             Self::RustTarget(target) => (target, Target(target)),
             Self::ShellCheck => ("ShellCheck", Cache("shellcheck", Conda("shellcheck=0.11.0"))),
@@ -253,6 +265,7 @@ impl Tool {
             Source::Cache(_, Installer::GoModules(dir)) => Path::new(dir).join("go.sum"),
             Source::Cache(_, Installer::Jars(dir) | Installer::MavenTests(dir)) => Path::new(dir).join("pom.xml"),
             Source::Cache(_, Installer::NpmProject(dir)) => Path::new(dir).join("package-lock.json"),
+            Source::Cache(_, Installer::Debootstrap(script)) => PathBuf::from(script),
             source => return format!("{source:?}"),
         };
         fs::read_to_string(cache::repository().join(file)).expect("the repository has the file")
