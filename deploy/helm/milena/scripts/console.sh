@@ -7,4 +7,4 @@ write_stores
 printf '%s\n' "$CLIENT_CONFIG" "bootstrap.servers=$(bootstrap_servers "${BOOTSTRAP_PORT-9092}")" >"$run/client.properties"
 # On Linux, this address of IPv6 also accepts IPv4.
 if [[ -e /proc/net/if_inet6 ]]; then any='[::]'; else any=0.0.0.0; fi
-exec milena console --command-config "$run/client.properties" --listen "${LISTEN_HOST-$any}:9080" "$@"
+exec milena console --command-config "$run/client.properties" --listen "$any:9080" "$@"

@@ -52,7 +52,7 @@ listeners=()
 advertised=()
 # Takes the listener's name, its port, and its advertised address unless that is the pod's.
 listen() {
-  listeners+=("$1://${LISTEN_HOST-}:$2")
+  listeners+=("$1://:$2")
   advertised+=("$1://${3-$POD.$RELEASE-nodes.$NAMESPACE.svc:$2}")
 }
 

@@ -61,7 +61,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode> {
 }
 
 fn serve_probe(is_done: Arc<AtomicBool>) -> Result<Server> {
-    let listener = bind(&std::env::var("LISTEN_HOST").unwrap_or_default(), PROBE_PORT)?;
+    let listener = bind("", PROBE_PORT)?;
     let handler: Handler = Arc::new(move |_| {
         let status = if is_done.load(Ordering::Relaxed) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         Box::pin(async move { milena_http::text(status, "") })
