@@ -26,6 +26,7 @@ mod space;
 mod strays;
 mod tiering;
 mod topic_ids;
+mod trend;
 mod truncation;
 
 use std::collections::BTreeMap;

@@ -37,6 +37,7 @@ pub(super) struct PublishedRole {
     leader_epoch: AtomicI32,
     is_leader: AtomicBool,
     has_followers: AtomicBool,
+    is_in_sync: AtomicBool,
     is_under_min_isr: AtomicBool,
     high_watermark_limit: AtomicOffset,
     /// See [`Partition::resign`].
@@ -55,6 +56,7 @@ impl PublishedRole {
             leader_epoch: AtomicI32::new(-1),
             is_leader: AtomicBool::new(false),
             has_followers: AtomicBool::new(false),
+            is_in_sync: AtomicBool::new(false),
             is_under_min_isr: AtomicBool::new(false),
             high_watermark_limit: AtomicOffset::new(Offset::MIN),
             resigned_epoch: AtomicI32::new(i32::MIN),
@@ -121,6 +123,7 @@ impl Partition {
 
         self.repair.apply(leadership);
         state.apply(leadership, log_end);
+        self.role.is_in_sync.store(leadership.isr.contains(&state.id()), Ordering::Relaxed);
         if let Some(leader) = state.leading() {
             self.role.has_followers.store(leader.has_followers(), Ordering::Release);
         }
@@ -157,6 +160,11 @@ impl Partition {
 
         let is_under_min_isr = leader.is_some_and(|leader| leader.is_under_min_isr(min_isr));
         self.role.is_under_min_isr.store(is_under_min_isr, Ordering::Release);
+    }
+
+    /// Whether the metadata has this replica in the ISR.
+    pub(crate) fn is_in_sync(&self) -> bool {
+        self.role.is_in_sync.load(Ordering::Relaxed)
     }
 
     /// Whether this broker is the leader.

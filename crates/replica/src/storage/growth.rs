@@ -8,15 +8,15 @@ use std::time::Duration;
 use milena_ordered::SortIndirect;
 
 use super::log_sizes::{LogSizes, Sizes};
+use super::trend::{Trend, per_hour};
 use crate::directory::FreeSpace;
 
-/// A rate covers one to two such periods, and so several runs of retention.
+/// A topic's rate covers one to two such periods, and so several runs of retention.
 const PERIOD: Duration = Duration::from_mins(15);
 /// The time between two samples, while the free space changes and while it does not.
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_TOPICS: usize = 3;
-const MS_PER_HOUR: i128 = 3_600_000;
 
 /// The sizes of the topics at one time.
 struct Sample {
@@ -32,7 +32,8 @@ pub(super) struct Growth {
     last: Option<(Duration, u64)>,
     /// The logs of the last sample.
     pub(super) logs: LogSizes,
-    /// The growth of all topics together.
+    trend: Trend,
+    /// The lasting growth of all topics together.
     pub(super) bytes_per_hour: i64,
     /// The topics that grow fastest, with their bytes per hour.
     pub(super) fastest: Vec<(String, i64)>,
@@ -49,17 +50,16 @@ impl Growth {
     /// A directory that `is_full` keeps its baseline, so that it still names the topics that have filled it.
     pub(super) fn record(&mut self, now: Duration, free: u64, sizes: Sizes, is_full: bool) {
         self.last = Some((now, free));
+        self.bytes_per_hour = self.trend.record(now, self.logs.writes);
+
         let sample = || Sample { at: now, sizes: sizes.clone() };
         let [older, newer] = self.baselines.get_or_insert_with(|| [sample(), sample()]);
 
         // Only the present topics count, so that a deleted one hides no growth.
-        let elapsed_ms = (now - older.at).as_millis().max(1) as i128;
         let mut rates = Vec::from_iter(sizes.values().map(|(topic, size)| {
             let grown = i128::from(*size) - i128::from(older.sizes.get(&topic.id).map_or(0, |(_, size)| *size));
-            (&topic.name, (grown * MS_PER_HOUR / elapsed_ms) as i64)
+            (&topic.name, per_hour(grown, now - older.at))
         }));
-        self.bytes_per_hour = rates.iter().map(|(_, rate)| rate).sum();
-
         rates.retain(|(_, rate)| *rate > 0);
         rates.sort_indirect_by_key(|(_, rate)| Reverse(*rate));
         self.fastest = rates.into_iter().take(MAX_TOPICS).map(|(name, rate)| (name.clone(), rate)).collect();
@@ -86,12 +86,12 @@ mod tests {
 
     const SPACE: FreeSpace = FreeSpace { device: 0, total: 10_000, free: 700, floor: 100 };
 
-    /// Records the sizes of the topics `1`, `2` and so on.
+    /// Records the sizes of the topics `1`, `2` and so on. Returns the rate of the fastest.
     fn record(growth: &mut Growth, periods: u32, sizes: &[u64], is_full: bool) -> i64 {
         let topic = |at: u8| Arc::new(TopicIdentity { name: at.to_string(), id: id(at) });
         let sizes = (1..).zip(sizes).map(|(at, size)| (id(at), (topic(at), *size))).collect();
         growth.record(PERIOD * periods, SPACE.free, sizes, is_full);
-        growth.bytes_per_hour
+        growth.fastest.first().map_or(0, |(_, rate)| *rate)
     }
 
     #[test]
@@ -99,7 +99,7 @@ mod tests {
         let mut growth = Growth::default();
         assert_eq!(record(&mut growth, 0, &[50, 10, 10, 10, 10, 9000], false), 0);
         assert_eq!(growth.fastest, []);
-        assert_eq!(record(&mut growth, 1, &[45, 11, 14, 12, 13], false), 20);
+        assert_eq!(record(&mut growth, 1, &[45, 11, 14, 12, 13], false), 16);
         assert_eq!(growth.fastest, [("3".into(), 16), ("5".into(), 12), ("4".into(), 8)]);
     }
 
@@ -110,6 +110,25 @@ mod tests {
             record(&mut growth, 0, &[], false);
             assert_eq!([1, 2, 3].map(|periods| record(&mut growth, periods, &[60], is_full)), rates);
         }
+    }
+
+    #[test]
+    fn a_topic_that_has_grown_once_is_named_but_gives_no_forecast() {
+        let mut growth = Growth::default();
+        record(&mut growth, 0, &[0], false);
+        growth.logs.writes.add(0, 60);
+        assert_eq!(record(&mut growth, 1, &[60], false), 240);
+        assert_eq!(time_left(SPACE, growth.bytes_per_hour), None);
+    }
+
+    #[test]
+    fn steady_writes_give_a_forecast() {
+        let mut growth = Growth::default();
+        for minute in 0..=4 {
+            growth.logs.writes.add(0, 10);
+            growth.record(Duration::from_mins(minute), SPACE.free, Sizes::new(), false);
+        }
+        assert_eq!(time_left(SPACE, growth.bytes_per_hour), Some(Duration::from_hours(1)));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 
+use super::trend::Writes;
 use crate::partition::Partition;
 use crate::replicas::{Changes, Replicas, Visit};
 use crate::topic::TopicIdentity;
@@ -13,11 +14,21 @@ use crate::topic::TopicIdentity;
 /// The bytes of each topic.
 pub(super) type Sizes = BTreeMap<Uuid, (Arc<TopicIdentity>, u64)>;
 
+/// The last reading of one log.
+#[derive(Clone, Copy)]
+struct Reading {
+    bytes: u64,
+    is_in_sync: bool,
+}
+
 #[derive(Default)]
 pub(super) struct LogSizes {
     visit: Visit,
-    /// The bytes by partition index; `None` for a log that is elsewhere.
-    topics: BTreeMap<Uuid, (Arc<TopicIdentity>, Vec<Option<u64>>)>,
+    /// The logs by partition index; `None` for one that is elsewhere.
+    topics: BTreeMap<Uuid, (Arc<TopicIdentity>, Vec<Option<Reading>>)>,
+    /// The changes of the logs that were here and in sync at two readings in a row. That leaves out the copy of a replica,
+    /// which ends by itself.
+    pub(super) writes: Writes,
 }
 
 impl LogSizes {
@@ -34,14 +45,21 @@ impl LogSizes {
                 self.read(directory, partition);
             }
         } else {
-            self.topics.clear();
-            for partition in replicas.topics().partitions() {
+            let hosted = replicas.topics();
+            self.topics.retain(|id, (_, logs)| {
+                let Some(topic) = hosted.by_id(*id) else { return false };
+                for (_, log) in (0..).zip(logs).filter(|(index, _)| topic.partition(*index).is_none()) {
+                    *log = None;
+                }
+                true
+            });
+            for partition in hosted.partitions() {
                 self.read(directory, partition);
             }
         }
 
         let totals = self.topics.values().filter_map(|(topic, logs)| {
-            let bytes = logs.iter().flatten().copied().reduce(u64::saturating_add)?;
+            let bytes = logs.iter().flatten().map(|log| log.bytes).reduce(u64::saturating_add)?;
             Some((topic.id, (Arc::clone(topic), bytes)))
         });
         totals.collect_map()
@@ -52,15 +70,56 @@ impl LogSizes {
             self.topics.entry(partition.topic.id).or_insert_with(|| (Arc::clone(&partition.topic), Vec::new()));
         let index = partition.index as usize;
         logs.resize(logs.len().max(index + 1), None);
-        logs[index] = (partition.directory().index == directory).then(|| partition.observe_log().size());
+
+        let read = || Reading { bytes: partition.observe_log().size(), is_in_sync: partition.is_in_sync() };
+        let current = (partition.directory().index == directory).then(read);
+        if let (Some(before), Some(after)) = (std::mem::replace(&mut logs[index], current), current)
+            && before.is_in_sync
+            && after.is_in_sync
+        {
+            self.writes.add(before.bytes, after.bytes);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use milena_types::BrokerId;
+
     use super::*;
+    use crate::partition::Leadership;
     use crate::testing::image::id;
-    use crate::testing::partitions::{append, topic};
+    use crate::testing::partitions::{EPOCH, append, led_by, topic};
+
+    #[test]
+    fn the_copy_of_a_replica_is_no_write() {
+        let replicas = topic(&[&[&[1]]]);
+        let partition = Arc::clone(replicas.topics().partitions().next().unwrap());
+        let batch = partition.log().size();
+        let mut sizes = LogSizes::default();
+        let mut written = || {
+            // Without the last visit, all logs are read.
+            sizes.visit = Visit::default();
+            sizes.measure(0, &replicas);
+            sizes.writes.grown
+        };
+        assert_eq!(written(), 0);
+        append(&partition, &[1]);
+        assert_eq!(written(), batch);
+
+        // The append stands for those of a follower outside the ISR.
+        append(&partition, &[1]);
+        let outside = Leadership { replicas: BrokerId::list_from_wire(&[1, 2]).to_vec(), ..led_by(2, EPOCH + 1, &[2]) };
+        partition.apply_leadership(&outside).unwrap();
+        assert_eq!(written(), batch);
+
+        // What it has copied until it was in sync does not count either.
+        partition.apply_leadership(&led_by(1, EPOCH + 2, &[1])).unwrap();
+        append(&partition, &[1]);
+        assert_eq!(written(), batch);
+        append(&partition, &[1]);
+        assert_eq!(written(), 2 * batch);
+    }
 
     #[test]
     fn idle_logs_count_until_their_topic_is_removed() {

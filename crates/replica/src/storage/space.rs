@@ -24,7 +24,7 @@ pub struct SpaceReport {
     pub space: FreeSpace,
     /// Whether producers are rejected.
     pub is_full: bool,
-    /// The time until the logs on its volume reach the floor; `None` unless they grow.
+    /// The time until the logs on its volume reach the floor; `None` unless they keep growing.
     pub time_left: Option<Duration>,
     /// The topics that grow fastest, with their bytes per hour.
     pub growing: Vec<(String, i64)>,
