@@ -193,6 +193,7 @@ impl LifecycleDriver {
                 .collect(),
             logs_recovered,
             shutdown_requested,
+            lacks_majority: self.channel.lacks_majority(),
         }
     }
 

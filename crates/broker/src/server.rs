@@ -57,6 +57,8 @@ use crate::withdrawal::Withdrawal;
 
 /// How long shutdown waits for in-flight requests.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same without a quorum. The requests that are still open then mostly wait for nodes that are gone.
+const NO_MAJORITY_STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What a broker is started with.
 pub struct BrokerSetup {
@@ -331,7 +333,8 @@ impl Broker {
             _ = components.controlled_shutdown().await;
         }
         components.monitor.set_state(BrokerState::ShuttingDown);
-        server.shutdown(STOP_TIMEOUT).await;
+        let lacks_majority = components.channel.lacks_majority();
+        server.shutdown(if lacks_majority { NO_MAJORITY_STOP_TIMEOUT } else { STOP_TIMEOUT }).await;
         components.stop_log_work().await;
         let shut_down = components.controlled_shutdown().await;
         components.stop_cluster_tasks().await;

@@ -12,6 +12,7 @@ mod publisher;
 mod security;
 mod snapshots;
 mod traffic;
+mod unreachable;
 
 use std::future::pending;
 use std::sync::Arc;
@@ -44,6 +45,7 @@ use publisher::Publisher;
 use security::SecurityUpdater;
 pub(crate) use snapshots::Snapshots;
 use traffic::Traffic;
+use unreachable::Unreachable;
 
 /// Limit on the controller requests of one round.
 const MAX_REQUESTS_PER_ROUND: usize = 100;
@@ -110,6 +112,7 @@ impl Quorum {
             ),
             snapshots: Snapshots::new(env),
             calls: JoinSet::new(),
+            unreachable: Unreachable::default(),
             leader: leader.clone(),
             former_cluster: Arc::clone(&former_cluster),
             policies: Arc::clone(&policies),
@@ -187,6 +190,7 @@ struct QuorumTask {
     calls: JoinSet<(ApiKey, Result<Vec<u8>, RpcError>)>,
     hosts: Hosts,
     probes: Probes,
+    unreachable: Unreachable,
     former_cluster: Arc<FormerCluster>,
     metrics: Arc<QuorumMetrics>,
     traffic: Arc<Traffic>,
@@ -216,7 +220,10 @@ impl QuorumTask {
         self.driver.resign();
         let timeout = self.network.request_timeout();
         let hand_over = async {
-            while self.driver.log().engine().is_resigning() && !self.driver.log().has_failed() {
+            while self.driver.log().engine().is_resigning()
+                && !self.driver.log().has_failed()
+                && !self.leader.lacks_majority()
+            {
                 self.run_round().await;
             }
         };
@@ -285,6 +292,7 @@ impl QuorumTask {
         if let Some(epoch) = self.leader.update(self.driver.log()) {
             self.publisher.progress.on_leader(epoch);
         }
+        self.leader.set_lacks_majority(self.unreachable.lacks_majority(self.driver.log()));
         self.security.follow(self.driver.log(), &output.updates);
         self.metrics.update(self.driver.log(), &output.updates);
         publish_policies(&self.policies, self.driver.log());
@@ -316,6 +324,7 @@ impl QuorumTask {
     }
 
     fn on_outcome(&mut self, outcome: &Outcome) {
+        self.unreachable.on_outcome(&outcome.address, outcome.has_response());
         if outcome.is_lost_fetch() {
             self.publisher.progress.on_disconnected();
         }

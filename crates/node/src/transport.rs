@@ -67,4 +67,8 @@ impl ControllerTransport for ActiveController {
         let is_local = self.leader.current().is_some_and(|leader| leader.id == self.node_id);
         self.peer.api_versions().filter(|_| !is_local)
     }
+
+    fn lacks_majority(&self) -> bool {
+        self.leader.lacks_majority()
+    }
 }

@@ -48,6 +48,11 @@ pub trait ControllerTransport: Send + Sync {
     fn api_versions(&self) -> Option<Arc<NodeApiVersions>> {
         None
     }
+
+    /// Whether so many voters are unreachable that the others cannot elect a controller.
+    fn lacks_majority(&self) -> bool {
+        false
+    }
 }
 
 /// Sends this broker's requests to the controller.
@@ -130,6 +135,11 @@ impl ControllerChannel {
     /// See [`ControllerTransport::api_versions`].
     pub fn api_versions(&self) -> Option<Arc<NodeApiVersions>> {
         self.transport.api_versions()
+    }
+
+    /// See [`ControllerTransport::lacks_majority`].
+    pub fn lacks_majority(&self) -> bool {
+        self.transport.lacks_majority()
     }
 
     /// Whether the controller that has last responded is on another node.

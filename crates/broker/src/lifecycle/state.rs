@@ -15,6 +15,8 @@ const MIN_RETRY_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// Limit on a controlled shutdown that the controller does not grant, as in Kafka.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a controlled shutdown waits while the quorum lacks a majority. A voter may only have dropped a connection.
+const NO_MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The heartbeat interval while the broker waits for the controller to let it proceed.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The heartbeat interval while the report on other brokers is urgent.
@@ -71,6 +73,8 @@ pub(super) struct BrokerFacts {
     pub active_peers: Vec<BrokerEpoch>,
     pub logs_recovered: bool,
     pub shutdown_requested: bool,
+    /// Whether too few voters are reachable to elect a controller. Nothing announces a change.
+    pub lacks_majority: bool,
 }
 
 /// The facts that a registration carries.
@@ -177,6 +181,10 @@ pub(super) struct Lifecycle {
     has_failed: bool,
     /// Since when the controller lacks a failed directory.
     unreported_since: Option<Duration>,
+    /// When the facts were last observed.
+    observed_at: Duration,
+    /// Since when the controlled shutdown has been without a majority.
+    no_majority_since: Option<Duration>,
 }
 
 impl Lifecycle {
@@ -200,6 +208,8 @@ impl Lifecycle {
             was_unfenced: false,
             has_failed: false,
             unreported_since: None,
+            observed_at: now,
+            no_majority_since: None,
         }
     }
 
@@ -209,7 +219,10 @@ impl Lifecycle {
 
     /// When to send [`Event::Facts`] at the latest.
     pub(super) fn next_deadline(&self) -> Option<Duration> {
-        self.heartbeat_deadline().into_iter().chain(self.report_deadline()).min()
+        // A heartbeat to a silent controller takes seconds to fail, so the majority is checked meanwhile.
+        let is_stopping = self.state == BrokerState::PendingControlledShutdown;
+        let majority_check = is_stopping.then(|| self.observed_at + POLL_INTERVAL);
+        [self.heartbeat_deadline(), self.report_deadline(), majority_check].into_iter().flatten().min()
     }
 
     pub(super) fn step(&mut self, now: Duration, event: Event, effects: &mut Vec<Effect>) {
@@ -255,6 +268,10 @@ impl Lifecycle {
             self.state = if is_unfenced { BrokerState::PendingControlledShutdown } else { BrokerState::ShuttingDown };
             (self.began, self.heartbeats.due, self.heartbeats.backoff) = (now, now, None);
         }
+
+        let is_blocked = facts.lacks_majority && self.state == BrokerState::PendingControlledShutdown;
+        self.no_majority_since = is_blocked.then(|| self.no_majority_since.unwrap_or(now));
+        self.observed_at = now;
         (self.facts, self.wants_report) = (facts, true);
     }
 
@@ -318,7 +335,9 @@ impl Lifecycle {
     }
 
     fn check_timeouts(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        if self.state == BrokerState::PendingControlledShutdown && now - self.began >= CONTROLLED_SHUTDOWN_TIMEOUT {
+        let is_late = now - self.began >= CONTROLLED_SHUTDOWN_TIMEOUT
+            || self.no_majority_since.is_some_and(|since| now - since >= NO_MAJORITY_TIMEOUT);
+        if self.state == BrokerState::PendingControlledShutdown && is_late {
             self.abandon_controlled_shutdown(effects);
         }
         let reported = self.accepted.as_ref().map_or(&[][..], |accepted| &accepted.offline_dirs);

@@ -1,6 +1,6 @@
 //! Tells other tasks where the active controller is.
 
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ struct Shared {
     leader: Mutex<Option<Leader>>,
     /// A voter returns to its last leader after each pre-vote that it loses.
     logged_epoch: AtomicI32,
+    lacks_majority: AtomicBool,
     changed: Notify,
     fetched: Notify,
 }
@@ -53,6 +54,15 @@ impl LeaderHandle {
     /// Returns once no fetch has succeeded for `timeout`.
     pub(crate) async fn silent_for(&self, timeout: Duration) {
         while tokio::time::timeout(timeout, self.0.fetched.notified()).await.is_ok() {}
+    }
+
+    /// Whether so many voters are unreachable that the others cannot elect a leader.
+    pub(crate) fn lacks_majority(&self) -> bool {
+        self.0.lacks_majority.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_lacks_majority(&self, lacks_majority: bool) {
+        self.0.lacks_majority.store(lacks_majority, Ordering::Relaxed);
     }
 
     pub(super) fn on_fetched(&self) {

@@ -33,6 +33,11 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
+    /// Whether there is a response, if only one that rejects the request's version.
+    pub(super) fn has_response(&self) -> bool {
+        matches!(self.result, Ok(_) | Err(RpcError::UnsupportedVersion { .. }))
+    }
+
     /// Whether this is a fetch without a response.
     pub(super) fn is_lost_fetch(&self) -> bool {
         self.key == ApiKey::FETCH && self.result.is_err()

@@ -23,6 +23,7 @@ mod share;
 mod short_replica;
 mod slow_fsyncs;
 mod small_files;
+mod stops;
 mod tiered;
 mod topology;
 mod watcher;

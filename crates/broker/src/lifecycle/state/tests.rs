@@ -35,6 +35,7 @@ impl Broker {
             active_peers: Vec::new(),
             logs_recovered: false,
             shutdown_requested: false,
+            lacks_majority: false,
         };
         Self {
             lifecycle: Lifecycle::new(timeouts, facts.clone(), Duration::ZERO),
@@ -227,6 +228,23 @@ fn a_controlled_shutdown_without_a_controller_ends_with_the_session() {
         (fail(&mut broker), broker.lifecycle.state()),
         (vec![Effect::ControlledShutdownAbandoned], ShuttingDown)
     );
+}
+
+#[test]
+fn a_controlled_shutdown_ends_soon_without_a_majority_even_while_a_heartbeat_is_in_flight() {
+    let mut broker = Broker::running();
+    broker.change(|facts| facts.lacks_majority = true);
+    heartbeat(broker.change(|facts| facts.shutdown_requested = true));
+    assert_eq!(broker.lifecycle.next_deadline(), Some(broker.now + POLL_INTERVAL));
+
+    // A majority that returns in time gets its election.
+    assert_eq!(broker.wait(NO_MAJORITY_TIMEOUT / 2), []);
+    broker.change(|facts| facts.lacks_majority = false);
+    assert_eq!(broker.wait(5 * SECOND), []);
+
+    assert_eq!(broker.change(|facts| facts.lacks_majority = true), []);
+    assert_eq!(broker.wait(NO_MAJORITY_TIMEOUT), [Effect::ControlledShutdownAbandoned]);
+    assert_eq!((broker.lifecycle.state(), broker.lifecycle.next_deadline()), (ShuttingDown, None));
 }
 
 #[test]
