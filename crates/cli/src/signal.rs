@@ -1,20 +1,33 @@
-//! Signals that request a graceful shutdown.
+//! Signals that end a command, or request its graceful shutdown.
 
 use std::future::{pending, poll_fn};
 use std::io::IsTerminal;
 use std::pin::{Pin, pin};
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 use std::{io, process, thread};
 
+use signal_hook::flag::register_conditional_shutdown;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::watch;
 
+use crate::output::print_error;
+
 /// A repeat of the same signal within this time is ignored, because `timeout` signals the program and then its process
 /// group.
 const REPEAT_WINDOW: Duration = Duration::from_millis(250);
+
+/// Limit on a clean shutdown, which may wait for a broker that is gone. Docker and systemd send only one signal.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Ctrl-C and SIGTERM.
+const SHUTDOWN: [Signal; 2] = [Signal::Interrupt, Signal::Terminate];
+
+/// True until a command listens for signals itself.
+static IS_UNHANDLED: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
 
 /// A shutdown signal and its number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +41,8 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// Waits for the first Ctrl-C or SIGTERM since this was first called. A second one ends the program at once.
+    /// Waits for the first Ctrl-C or SIGTERM since this was first called. The program ends at a second one, and at the
+    /// latest five seconds after the first.
     pub fn shutdown_requested() -> impl Future<Output = Self> {
         static FIRST: OnceLock<watch::Receiver<Option<Signal>>> = OnceLock::new();
         let mut first = FIRST.get_or_init(spawn_listener).clone();
@@ -57,19 +71,50 @@ impl Signal {
     }
 }
 
+/// Has Ctrl-C and SIGTERM end process 1, such as a container's command, as they end any other. The kernel discards a signal
+/// for which that process has no handler. [`Signals::listen`] takes over from this.
+pub fn end_process_one_by_default() {
+    if process::id() == 1 {
+        for signal in SHUTDOWN {
+            exit_at(signal, signal.code(), Arc::clone(&IS_UNHANDLED));
+        }
+    }
+}
+
+/// Has Ctrl-C and SIGTERM end the program at once with code 0, for a service that has nothing to finish.
+pub fn succeed_at_shutdown() {
+    for signal in SHUTDOWN {
+        exit_at(signal, 0, Arc::new(AtomicBool::new(true)));
+    }
+    IS_UNHANDLED.store(false, Ordering::SeqCst);
+}
+
+/// Exits from the signal's handler while `condition` is true, so it needs no thread and interrupts any wait.
+fn exit_at(signal: Signal, code: u8, condition: Arc<AtomicBool>) {
+    register_conditional_shutdown(signal as i32, code.into(), condition).expect("these signals can be handled");
+}
+
 /// Listens on a separate thread, because the command's thread may be blocked writing to standard output.
 fn spawn_listener() -> watch::Receiver<Option<Signal>> {
     let (sender, receiver) = watch::channel(None);
-    let Ok(mut signals) = Signals::listen(&[Signal::Interrupt, Signal::Terminate]) else { return receiver };
+    let Ok(mut signals) = Signals::listen(&SHUTDOWN) else { return receiver };
     thread::spawn(move || {
         let (first, received_at) = (signals.wait(), Instant::now());
         sender.send_replace(Some(first));
-        loop {
-            let next = signals.wait();
+
+        let deadline = received_at + SHUTDOWN_TIMEOUT;
+        while let Ok(next) = signals.wait_unless(async { tokio::time::sleep_until(deadline.into()).await }) {
             if next != first || received_at.elapsed() > REPEAT_WINDOW {
                 process::exit(next.code().into());
             }
         }
+
+        // Standard error may be blocked too.
+        let message =
+            format!("error: no clean shutdown after {}; the outcome of the last requests is unknown\n", first.name());
+        thread::spawn(move || print_error(&message));
+        thread::sleep(REPEAT_WINDOW);
+        process::exit(first.code().into());
     });
     receiver
 }
@@ -104,6 +149,9 @@ impl Signals {
         };
         let handled = signals.iter().filter(|&&signal| signal != Signal::HangUp || !ignores_hang_up());
         let streams = handled.map(listen).collect::<io::Result<_>>()?;
+
+        // Only now, so that each signal has one of the two handlers.
+        IS_UNHANDLED.store(false, Ordering::SeqCst);
         Ok(Self { runtime, streams })
     }
 

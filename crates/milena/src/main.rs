@@ -22,7 +22,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use milena_cli::commands::{consume, perf, produce};
-use milena_cli::{command_line, failure, output};
+use milena_cli::{command_line, failure, output, signal};
 use milena_cli_admin::{
     acl, apply, cluster, completion, config, doctor, export, group, mirror, offsets, profile, quota, schema, top,
     topic, txn, user,
@@ -106,6 +106,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    signal::end_process_one_by_default();
     kubernetes::enable_providers();
     milena_objects::enable_msk_login();
     let line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();

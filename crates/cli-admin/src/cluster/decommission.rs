@@ -12,7 +12,7 @@ use milena_operations::throttle::broker;
 use milena_protocol::{ErrorCode, Uuid};
 use serde_json::json;
 
-use super::execute::Execution;
+use super::execute::{Execution, unless_interrupted};
 use super::{cut_files, moves};
 
 const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
@@ -54,15 +54,18 @@ pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) ->
     moves::print(&moves, output);
     if execution.execute {
         execution.run(admin, &moves).await?;
-        // Topics that were created meanwhile may have replicas on the node, and other voters may have failed.
-        let mut rest = moves::plan(admin, goal).await?;
-        while !rest.is_empty() {
-            execution.run(admin, &rest).await?;
-            rest = moves::plan(admin, goal).await?;
-        }
-        output.note(&format!("node {node} has no replicas"));
-        steps = Steps::read(admin, &rest.state, node).await?;
-        steps.apply(admin, node).await?;
+        let finish = async {
+            // Topics that were created meanwhile may have replicas on the node, and other voters may have failed.
+            let mut rest = moves::plan(admin, goal).await?;
+            while !rest.is_empty() {
+                execution.run(admin, &rest).await?;
+                rest = moves::plan(admin, goal).await?;
+            }
+            output.note(&format!("node {node} has no replicas"));
+            steps = Steps::read(admin, &rest.state, node).await?;
+            steps.apply(admin, node).await
+        };
+        unless_interrupted(finish).await?;
     }
     let cut_files = cut_files::report(admin, &moves.state.brokers, &[node], output).await;
     let verb = if execution.execute { "was" } else { "will be" };

@@ -23,11 +23,18 @@ pub(crate) struct Execution {
 impl Execution {
     /// Moves the partitions, removes the throttles and elects the preferred leaders.
     pub(crate) async fn run(&self, admin: &Admin, moves: &Moves) -> Result<()> {
-        let outcome = tokio::select! {
-            outcome = with_progress(admin, moves, self.throttle) => outcome,
-            signal = Signal::shutdown_requested() => Err(anyhow!("{} received", signal.name())),
-        };
-        outcome.context(UNFINISHED)
+        unless_interrupted(with_progress(admin, moves, self.throttle)).await.context(UNFINISHED)
+    }
+}
+
+/// Fails at a signal. The handler of [`Execution::run`] stays installed, so the steps that follow it need this too.
+pub(crate) async fn unless_interrupted<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let signal = Signal::shutdown_requested();
+    tokio::select! {
+        // An inner call has the more specific message.
+        biased;
+        outcome = work => outcome,
+        signal = signal => Err(anyhow!("{} received", signal.name())),
     }
 }
 

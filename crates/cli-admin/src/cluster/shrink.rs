@@ -15,7 +15,7 @@ use milena_ordered::{CollectOrdered, SortIndirect};
 use serde_json::json;
 
 use super::decommission::{remove_voter, setting, unregister_broker, unregister_controller};
-use super::execute::Execution;
+use super::execute::{Execution, unless_interrupted};
 use super::{POLL_INTERVAL, cut_files};
 
 /// Arguments of `milena cluster shrink`.
@@ -54,7 +54,7 @@ pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) ->
     let registered = state.brokers.clone();
     match (execute, arguments.unregister) {
         (false, _) => output.note(DRY_RUN),
-        (true, false) => arguments.drain(admin, state, output).await?,
+        (true, false) => unless_interrupted(arguments.drain(admin, state, output)).await?,
         (true, true) => arguments.unregister(admin, state, output).await?,
     }
     let cut_files = cut_files::report(admin, &registered, &arguments.brokers, output).await;

@@ -220,6 +220,7 @@ fn a_second_signal_ends_a_consumer_whose_standard_output_is_blocked() {
         kill_process(Pid::from_child(&consumer), Signal::INT).expect("the process is running");
         let output = terminate(consumer);
         assert!(matches!(output.status.code(), Some(130 | 143)), "{line}: {output:?}");
+        assert!(!String::from_utf8_lossy(&output.stderr).contains("no clean shutdown"), "{line}: {output:?}");
     }
 }
 

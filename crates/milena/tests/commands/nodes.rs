@@ -19,13 +19,25 @@ impl Process {
     }
 
     pub(super) fn spawn_with(dir: &Path, arguments: &str, variables: &[(&str, &str)]) -> Self {
-        let log = NamedTempFile::new().unwrap();
-        let output = || log.as_file().try_clone().unwrap();
         let mut command = isolated(binary());
-        command.current_dir(dir).arg("start").args(arguments.split_whitespace()).stdout(output()).stderr(output());
+        command.current_dir(dir).arg("start").args(arguments.split_whitespace());
         // The default port may belong to a registry on the developer's machine.
         command.args((!arguments.contains("registry")).then_some("--no-registry"));
-        Self { child: process::Process::spawn(command.envs(variables.iter().copied())).unwrap(), log }
+        Self::of(command.envs(variables.iter().copied()))
+    }
+
+    /// Runs any command, with both outputs in the log.
+    pub(super) fn of(command: &mut Command) -> Self {
+        let log = NamedTempFile::new().unwrap();
+        let output = || log.as_file().try_clone().unwrap();
+        Self { child: process::Process::spawn(command.stdout(output()).stderr(output())).unwrap(), log }
+    }
+
+    /// Sends a signal to the only child of a wrapper such as `unshare --fork`.
+    pub(super) fn signal_child(&mut self, signal: Signal) {
+        let id = self.child.child().id();
+        let child = std::fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap();
+        kill_process(Pid::from_raw(child.trim().parse().unwrap()).unwrap(), signal).unwrap();
     }
 
     /// Waits for a line with this prefix, and returns its remainder.

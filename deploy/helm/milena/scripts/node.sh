@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Runs a node. It adds the settings that differ by pod to its arguments, which are those of `milena start`.
 source "$(dirname "$0")/common.sh"
+trap 'exit 143' TERM
 
 # Sets the users whose passwords have changed in the Secret since this pod started.
 set_users() {

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
 use milena::services::bind;
 use milena_cli::output::print;
-use milena_cli::signal::{Signal, Signals};
+use milena_cli::signal::succeed_at_shutdown;
 use milena_http::{Handler, Server, StatusCode};
 use milena_http_client::{BlockingClient, Limits, Proxies};
 use milena_node::Monitor;
@@ -42,7 +42,9 @@ pub struct Arguments {
 /// Runs until SIGTERM. Its own probe succeeds while all pods are up to date and ready, which `helm --wait` relies on.
 pub(super) fn run(arguments: &Arguments) -> Result<ExitCode> {
     let rollout = Rollout { arguments, namespace: own_namespace()? };
-    let mut signals = Signals::listen(&[Signal::Interrupt, Signal::Terminate])?;
+    // A round may wait for Kubernetes and for each pod, and keeps no state.
+    succeed_at_shutdown();
+
     let is_done = Arc::new(AtomicBool::new(false));
     let _server = serve_probe(Arc::clone(&is_done)).with_context(|| format!("cannot listen on port {PROBE_PORT}"))?;
     let mut previous = String::new();
@@ -54,9 +56,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode> {
             print(&format!("{:.0} {line}\n", Timestamp::now()));
             previous = line;
         }
-        if signals.wait_unless(async { tokio::time::sleep(INTERVAL).await }).is_ok() {
-            return Ok(ExitCode::SUCCESS);
-        }
+        std::thread::sleep(INTERVAL);
     }
 }
 
