@@ -12,6 +12,7 @@ mod commands {
     pub mod start;
     pub mod storage;
 }
+mod host;
 mod kubernetes;
 mod node_failure;
 #[cfg(test)]

@@ -7,10 +7,13 @@ use milena_log::LogError;
 use milena_node::NodeError;
 use milena_storage_tools::holder;
 
+use crate::host::sandbox;
+
 /// As [`failure::text`], with the suggested fixes for a node's errors.
 pub fn text(error: &anyhow::Error) -> String {
-    let advice = advice(error).map(|advice| format!("  {}\n", escape(&advice)));
-    failure::text(error) + &advice.unwrap_or_default()
+    let text = failure::text(error);
+    let advice = sandbox::advice(&text).or_else(|| advice(error));
+    text + &advice.map(|advice| format!("  {}\n", escape(&advice))).unwrap_or_default()
 }
 
 /// A suggested fix for a startup error or a locked log directory.

@@ -59,15 +59,17 @@ fn run(server: &Server, line: &str) -> String {
     if !status.success() {
         text += &format!("[exit code {}]\n", status.code().unwrap_or(-1));
     }
-    normalize_disk_usage(&without_forecast(&text.replace(&server.addr().to_string(), "localhost:9092")))
+    let text = text.replace(&server.addr().to_string(), "localhost:9092");
+    normalize_disk_usage(&without_temporary_dir(&text))
 }
 
-/// Removes the disk forecast of `doctor` and `cluster health`. The broker has one only after a second sample of its
-/// logs' sizes, which it takes sooner if other programs write to the disk.
-fn without_forecast(text: &str) -> String {
-    let start = r"; |\n +warning: \S+ on broker 1 has .+ of free space, and a minimum of .+: ";
-    let forecast = format!(r"({start})(under )?\d+\.\d hours left at the current rate; growing: .+");
-    regex_lite::Regex::new(&forecast).expect("a valid regex").replace(text, "").into_owned()
+/// Removes the warning of `doctor` that the test's broker has its data in a temporary folder.
+fn without_temporary_dir(text: &str) -> String {
+    let warning = regex_lite::Regex::new(r"(?m)^warning +paths +broker 1: the data directory .+\n +Unless .+\n");
+    match warning.expect("a valid regex").replace(text, "") {
+        rest if rest == text => text.to_owned(),
+        rest => rest.replace(", 1 warning", ", 0 warnings").replace(", 2 warnings", ", 1 warning"),
+    }
 }
 
 /// What `doctor` would say on the page's disk, however full this machine's is.

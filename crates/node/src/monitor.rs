@@ -1,7 +1,9 @@
 //! The handle through which a program observes a node.
 
+use std::sync::Arc;
+
 use milena_api::Policies;
-use milena_broker::BrokerMonitor;
+use milena_broker::{BrokerMonitor, PathWarning, PathWarnings};
 use milena_config::BrokerConfig;
 use milena_metrics::{Distribution, Exposition, Registry};
 use milena_replica::metrics::LOCK_TIMEOUT;
@@ -19,6 +21,7 @@ pub struct Monitor {
     registry: Registry,
     id: BrokerId,
     is_broker: bool,
+    path_warnings: Arc<PathWarnings>,
 }
 
 /// The requests of a broker since its start.
@@ -32,7 +35,14 @@ pub struct Totals {
 impl Monitor {
     /// A monitor for a node that will start with `config` and an [attached](Self::attach) environment.
     pub fn new(config: &BrokerConfig) -> Self {
-        Self { registry: Registry::default(), id: config.node_id(), is_broker: config.is_broker() }
+        let registry = Registry::default();
+        let path_warnings = registry.register(Arc::default());
+        Self { registry, id: config.node_id(), is_broker: config.is_broker(), path_warnings }
+    }
+
+    /// Has the broker report these to `milena doctor`. Only the first call counts.
+    pub fn set_path_warnings(&self, warnings: Vec<PathWarning>) {
+        _ = self.path_warnings.0.set(warnings);
     }
 
     /// Has the node that starts with `env` report to this monitor.

@@ -3,6 +3,7 @@
 mod cluster;
 mod coordinators;
 mod mirrors;
+mod paths;
 mod placement;
 mod policies;
 mod quorum;
@@ -14,6 +15,7 @@ mod writes;
 
 pub use cluster::{check, connect_failure};
 pub use mirrors::check_mirrors;
+pub use paths::PATHS_CHECK;
 pub use quorum::can_stop;
 pub use remote::STORE_CHECK;
 

@@ -128,6 +128,8 @@ pub struct Reports {
     pub remote: RemoteReports,
     /// The log directories, by broker.
     pub spaces: Vec<DirectorySpace>,
+    /// The problems and remedies of paths that the host deletes or protects, for the brokers that check theirs.
+    pub path_warnings: BTreeMap<i32, Vec<(String, String)>>,
     /// The bytes in stray directories, for the brokers that have any.
     pub stray_bytes: BTreeMap<i32, u64>,
     /// The silent and slow brokers, by id.
@@ -172,6 +174,10 @@ impl Reports {
         }));
         response.remote.iter().for_each(|report| self.remote.add(broker, report));
         self.spaces.extend(response.spaces.iter().map(|report| DirectorySpace::new(broker, report)));
+        if let Some(warnings) = &response.path_warnings {
+            let warnings = warnings.iter().map(|it| (it.problem.to_string(), it.advice.to_string()));
+            self.path_warnings.insert(broker, warnings.collect());
+        }
         if response.stray_bytes > 0 {
             self.stray_bytes.insert(broker, response.stray_bytes.unsigned_abs());
         }

@@ -16,7 +16,7 @@ use milena_io::{Disk, RealDisk};
 use milena_log::{DirKind, LogDirectory, LogError, PartitionDirName};
 use milena_node::check_supported;
 use milena_operations::abbreviate;
-use milena_operations::doctor::{Findings, Level, check_disk_space};
+use milena_operations::doctor::{Findings, Level, PATHS_CHECK, check_disk_space};
 use milena_remote::settings::Settings;
 use milena_storage_tools::holder::holder;
 use milena_storage_tools::stored_configs::with_stored_configs;
@@ -80,6 +80,9 @@ pub fn check(Node { config, data_dir, remote_storage }: Node, findings: &mut Fin
             }
             for setting in with_stored_configs(&config).iter().flat_map(|it| hidden::find(it.statics(), it.dynamic())) {
                 findings.add(Level::Warning, "settings", setting.to_string(), setting.remedy(config.node_id().0));
+            }
+            for warning in crate::host::path_warnings(&config) {
+                findings.add(Level::Warning, PATHS_CHECK, warning.problem, &warning.advice);
             }
             let dir = Path::new(config.metadata_log_dir());
             match node_count(dir) {

@@ -9,6 +9,7 @@ mod http;
 mod local;
 mod logging;
 mod member;
+mod paths;
 mod peer_tls;
 mod process;
 mod rejoin;
@@ -136,7 +137,11 @@ fn run_node(
     if arguments.secure {
         secure::check(&config)?;
     }
+    if arguments.auto_format {
+        crate::host::check_new_node(&config)?;
+    }
     let monitor = Monitor::new(&config);
+    paths::report(arguments, &[(&config, &monitor)]);
     let mut http = HttpServers::start(&[(&config, &monitor)], &defaults)?;
     set_registry(&mut settings, &mut config, http.registry_setting())?;
     let join = |list| {

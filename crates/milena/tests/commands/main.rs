@@ -13,6 +13,8 @@ mod ephemeral;
 mod escaping;
 mod group_types;
 mod healing;
+#[cfg(target_os = "linux")]
+mod host;
 mod image;
 mod input;
 mod joining;

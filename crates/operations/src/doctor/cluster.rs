@@ -13,8 +13,8 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
 use super::{
-    Findings, Level, Stores, check_volume, coordinators, mirrors, placement, quorum, relay, remote, replicas, settings,
-    writes,
+    Findings, Level, Stores, check_volume, coordinators, mirrors, paths, placement, quorum, relay, remote, replicas,
+    settings, writes,
 };
 use crate::abbreviate;
 use crate::cluster_state::{
@@ -307,6 +307,7 @@ async fn log_dirs(admin: &Admin, brokers: &[i32], reports: &Reports, findings: &
             }
             Ok(dirs) => dirs,
         };
+        paths::check(broker, dirs.iter().map(|dir| dir.path.as_str()), reports, findings);
         for dir in dirs {
             let location = format!("{} on broker {broker}", dir.path);
             if let Some(error) = dir.error {

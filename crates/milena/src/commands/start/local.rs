@@ -12,8 +12,8 @@ use milena_cli::settings;
 
 use super::http::{DefaultListeners, HttpServers};
 use super::{
-    Arguments, INTERRUPTED, STOPPED, ephemeral, host_and_port, listen_for_signals, print_line, report_signal, secure,
-    systemd,
+    Arguments, INTERRUPTED, STOPPED, ephemeral, host_and_port, listen_for_signals, paths, print_line,
+    report_signal, secure, systemd,
 };
 
 /// Not the directory of a single node, so that both can be tried from one place.
@@ -43,6 +43,7 @@ pub(super) fn run(
         false => LocalCluster::prepare(&layout, &shared, &BTreeMap::new())?,
     };
     cluster.without_effect().into_iter().for_each(|it| warn(&it.message));
+    paths::report(arguments, &cluster.monitors());
     let mut http = HttpServers::start(&cluster.monitors(), &defaults)?;
     cluster.set_registry(http.registry_setting())?;
     let ready = signals.block_on(async |signal| cluster.start(async { report_signal(signal.await) }).await);

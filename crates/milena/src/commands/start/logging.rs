@@ -18,6 +18,8 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent};
 use tracing_subscriber::{EnvFilter, Registry};
 
+use crate::host::sandbox;
+
 /// Whether `MILENA_LOG_FORMAT` is `json`.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 static IS_ON_STDERR: AtomicBool = AtomicBool::new(false);
@@ -121,7 +123,10 @@ struct LogLine;
 
 impl Write for LogLine {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let line = String::from_utf8_lossy(bytes);
+        let mut line = String::from_utf8_lossy(bytes);
+        if let Some(advice) = sandbox::log_advice(&line) {
+            line = with_advice(&line, &advice).into();
+        }
         // JSON is redacted field by field, so that it stays valid.
         let shown = if IS_JSON.load(Ordering::Relaxed) { escaped(&line) } else { escaped(&redact(&line)) };
         write(&shown)?;
@@ -130,6 +135,15 @@ impl Write for LogLine {
 
     fn flush(&mut self) -> io::Result<()> {
         io::stdout().flush()
+    }
+}
+
+/// Adds the field `advice` to a formatted line.
+fn with_advice(line: &str, advice: &str) -> String {
+    let (line, advice) = (line.trim_end(), serde_json::Value::from(advice));
+    match line.strip_suffix('}').filter(|_| IS_JSON.load(Ordering::Relaxed)) {
+        Some(fields) => format!("{fields},\"advice\":{advice}}}\n"),
+        None => format!("{line} advice={advice}\n"),
     }
 }
 

@@ -150,8 +150,9 @@ fn expect_no_harm(node: &Server) -> Result<()> {
 fn expect_no_finding(stage: &Stage<'_>) -> Result<()> {
     let warnings = || {
         let mut findings: Vec<Value> = serde_json::from_value(stage.milena(&["doctor"], 0)?)?;
-        // The machine's disk may really be nearly full.
-        findings.retain(|finding| finding["level"] == "warning" && finding["check"] != "disk space");
+        // The machine's disk may really be nearly full, and the data really is in a temporary folder.
+        let is_of_machine = |finding: &Value| finding["check"] == "disk space" || finding["check"] == "paths";
+        findings.retain(|finding| finding["level"] == "warning" && !is_of_machine(finding));
         Ok(findings)
     };
     poll("doctor to have no warning", warnings, Vec::is_empty).map(drop)

@@ -3,7 +3,8 @@
 
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::extended::describe_log_dirs_response::{
-    BrokerTraffic, DescribeLogDirsResponse, DirectorySpace, GrowingTopic, LeaderlessLog, ReplicaCondition, SickBroker,
+    BrokerTraffic, DescribeLogDirsResponse, DirectorySpace, GrowingTopic, LeaderlessLog, PathWarning, ReplicaCondition,
+    SickBroker,
 };
 use milena_replica::metrics::Traffic;
 use milena_replica::storage::Storage;
@@ -12,6 +13,7 @@ use milena_types::{BrokerId, Condition};
 use crate::failover::Failover;
 use crate::handlers::services::Reporters;
 use crate::log_progress::LogProgress;
+use crate::path_warnings::PathWarnings;
 
 pub(super) fn report(reporters: &Reporters) -> DescribeLogDirsResponse<'static> {
     let Reporters { storage, metadata, progress, failover, remote, .. } = reporters;
@@ -22,6 +24,7 @@ pub(super) fn report(reporters: &Reporters) -> DescribeLogDirsResponse<'static> 
         sick_brokers: sick_brokers(failover, metadata),
         exemption: failover.exemption().unwrap_or_default().into(),
         spaces: spaces(storage),
+        path_warnings: Some(path_warnings(storage)),
         stray_bytes: storage.stray_bytes().try_into().unwrap_or(i64::MAX),
         traffic: Some(traffic(storage)),
         software_version: env!("CARGO_PKG_VERSION").into(),
@@ -76,6 +79,12 @@ fn spaces(storage: &Storage) -> Vec<DirectorySpace<'static>> {
         growing: report.growing.into_iter().map(growing).collect(),
     });
     spaces.collect()
+}
+
+fn path_warnings(storage: &Storage) -> Vec<PathWarning<'static>> {
+    let found = storage.env().metrics().find::<PathWarnings>();
+    let warnings = found.iter().filter_map(|it| it.0.get()).flatten();
+    warnings.map(|it| PathWarning { problem: it.problem.clone().into(), advice: it.advice.clone().into() }).collect()
 }
 
 fn traffic(storage: &Storage) -> BrokerTraffic {
