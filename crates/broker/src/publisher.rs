@@ -306,12 +306,17 @@ fn changed_partitions(delta: &Delta) -> impl Iterator<Item = PartitionId> {
 /// The configuration with the dynamic settings of `image` applied. Invalid dynamic values are ignored.
 pub(crate) fn with_dynamic(config: &BrokerConfig, image: &Image, node_id: BrokerId) -> BrokerConfig {
     let reported = hidden::find(config.statics(), config.dynamic());
+    let memory_warning = |config: &BrokerConfig| config.memory_budget()?.warning();
+    let reported_memory = memory_warning(config);
     let (config, errors) = config.with_dynamic(dynamic_config(image, node_id));
     for error in errors.iter().chain(config.policies().errors()) {
         tracing::warn!(%error, "a dynamic setting has no effect");
     }
     for setting in hidden::find(config.statics(), config.dynamic()).iter().filter(|it| !reported.contains(it)) {
         tracing::warn!("{setting}. {}", setting.remedy(node_id.0));
+    }
+    if let Some(warning) = memory_warning(&config).filter(|it| Some(it) != reported_memory.as_ref()) {
+        tracing::warn!("{warning}. {}", milena_config::broker::MemoryBudget::ADVICE);
     }
     let keys = milena_config::effect::dynamic_without_effect(&config);
     if !keys.is_empty() {

@@ -32,6 +32,8 @@ pub fn net_config(config: &BrokerConfig) -> NetConfig {
         receive_buffer_bytes: given(config.explicit_socket_receive_buffer_bytes()),
         backlog: u32::try_from(config.socket_listen_backlog_size()).unwrap_or(50),
         max_receive_memory_bytes: receive_memory.unwrap_or(defaults.max_receive_memory_bytes),
+        may_overdraw: config.memory_budget().is_some(),
+        max_default_reactors: config.memory_budget().map_or(usize::MAX, |budget| budget.max_network_threads()),
         inter_broker_listener: Some(config.inter_broker_listener_name().to_uppercase().into()),
         // A start that waits for other nodes can take long. Refused clients go to another broker meanwhile.
         refuse_until_started: true,

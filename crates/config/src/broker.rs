@@ -6,6 +6,7 @@ mod checks;
 mod getters;
 mod layers;
 pub mod listeners;
+mod memory;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,13 +16,14 @@ use std::sync::{Arc, OnceLock};
 use milena_ordered::CollectOrdered;
 
 pub use listeners::{Listener, SecurityProtocol, Voter};
+pub use memory::MemoryBudget;
 
 use crate::Overrides;
 use crate::broker_key;
 use crate::definition::{self, Definition};
 use crate::error::ConfigError;
 use crate::policy::Policies;
-use crate::settings::{Origin, Settings, StartError, built_in_assignor};
+use crate::settings::{MemoryLimit, Origin, Settings, StartError, built_in_assignor};
 use crate::value::{FromValue, Value};
 
 /// Dynamic broker configuration as stored in the metadata image.
@@ -72,6 +74,9 @@ pub struct BrokerConfig {
     advertised_controllers: Vec<Listener>,
     voters: Vec<Voter>,
     built_in_defaults: bool,
+    memory_limit: Option<MemoryLimit>,
+    /// The defaults that the memory limit has lowered, whether or not a dynamic value overrides them.
+    lowered_defaults: BTreeMap<&'static str, Value>,
     /// Parsed on first use, and shared with the derived configs that have the same keys of policies.
     policies: Arc<OnceLock<Policies>>,
 }
@@ -119,14 +124,22 @@ impl BrokerConfig {
             return Err(errors.into_iter().filter(is_reported).map(located).collect());
         }
         let layers = Layers { effective: statics.clone(), statics, dynamic: DynamicConfig::default() };
-        Self::assemble(layers, values, !settings.has_file()).map_err(|error| vec![located(error)])
+        Self::assemble(layers, values, !settings.has_file(), settings.memory_limit)
+            .map_err(|error| vec![located(error)])
     }
 
     fn assemble(
         layers: Layers,
-        values: BTreeMap<&'static str, Value>,
+        mut values: BTreeMap<&'static str, Value>,
         built_in_defaults: bool,
+        memory_limit: Option<MemoryLimit>,
     ) -> Result<Self, ConfigError> {
+        let lowered_defaults =
+            memory_limit.map(|limit| memory::lowered_defaults(limit, &layers.statics, &values)).unwrap_or_default();
+        for (name, value) in lowered_defaults.iter().filter(|(name, _)| !layers.effective.contains_key(**name)) {
+            values.insert(name, value.clone());
+        }
+
         let typed = getters::Typed::new(&values);
         let mut config = Self {
             statics: layers.statics,
@@ -139,6 +152,8 @@ impl BrokerConfig {
             advertised_controllers: Vec::new(),
             voters: Vec::new(),
             built_in_defaults,
+            memory_limit,
+            lowered_defaults,
             policies: Arc::default(),
         };
         config.listeners = listeners::listeners(&config)?;
@@ -157,6 +172,11 @@ impl BrokerConfig {
     /// Kafka's text of the effective value: `None` for null and for passwords.
     pub(crate) fn text(&self, name: &str) -> Option<String> {
         self.value(name).text()
+    }
+
+    /// Kafka's text of a key's default, if the memory limit has lowered it.
+    pub(crate) fn lowered_default(&self, name: &str) -> Option<String> {
+        self.lowered_defaults.get(name)?.text()
     }
 
     /// Raw static settings by name, unknown ones included.

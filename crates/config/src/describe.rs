@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::Overrides;
-use crate::broker::BrokerConfig;
+use crate::broker::{BrokerConfig, MemoryBudget};
 use crate::broker_key::described_definition;
 use crate::definition::{self, Definition, UpdateMode};
 use crate::documentation;
@@ -177,7 +177,21 @@ pub fn broker(broker: &BrokerConfig, options: Options<'_>) -> Vec<Entry> {
         let written = broker.dynamic().broker.get(name).filter(|_| is_text);
         (name.as_str(), Some(written.unwrap_or(value).clone()))
     });
-    known.chain(others).map(|(name, value)| broker_entry(broker, name, value, true, options)).collect()
+    let entries = known.chain(others).map(|(name, value)| broker_entry(broker, name, value, true, options));
+    entries.chain(memory_budget(broker, options)).collect()
+}
+
+/// The memory budget and its warning, if the request asks for them. They are no settings, so tools must not copy them.
+fn memory_budget(broker: &BrokerConfig, options: Options<'_>) -> Vec<Entry> {
+    let Some(budget) = broker.memory_budget() else { return Vec::new() };
+    let mut entries = Vec::new();
+    if options.names(MemoryBudget::KEY) {
+        entries.push(Entry::report(MemoryBudget::KEY, &budget.to_string(), Source::Default));
+    }
+    if options.names(MemoryBudget::WARNING_KEY) {
+        entries.extend(budget.warning().map(|text| Entry::report(MemoryBudget::WARNING_KEY, &text, Source::Default)));
+    }
+    entries
 }
 
 /// Describes the dynamic cluster-wide default (the resource with the empty name).
@@ -309,7 +323,7 @@ fn broker_synonyms(broker: &BrokerConfig, name: &str) -> Vec<Synonym> {
     for name in &names {
         // Dynamic-only keys are not part of the static definitions, so they have no default synonym.
         let default = definition::broker().get(name).filter(|d| d.update_mode != UpdateMode::DynamicOnly);
-        if let Some(value) = default.and_then(Definition::default_text) {
+        if let Some(value) = broker.lowered_default(name).or_else(|| default?.default_text()) {
             synonyms.push(Synonym { name: (*name).to_owned(), value: shown(value), source: Source::Default });
         }
     }

@@ -123,8 +123,9 @@ fn edit_list(edit: &Edit<'_>, current: Option<&String>) -> Result<String, AlterE
 /// The checks that a running broker's components apply on reconfiguration.
 fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String> {
     check_listeners(old, new)?;
+    // Kafka's default counts in place of a lowered one, so that a memory limit refuses no change.
     for name in THREAD_COUNTS {
-        check_threads(name, old.integer(name), new.integer(name))?;
+        check_threads(name, old.integer_without_limit(name), new.integer_without_limit(name))?;
     }
     for listener in new.broker_listeners() {
         let name = "num.network.threads";

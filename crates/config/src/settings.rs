@@ -128,6 +128,21 @@ impl fmt::Display for StartError {
 
 impl std::error::Error for StartError {}
 
+/// The memory that a process may use, such as the limit of its container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemoryLimit {
+    /// The limit.
+    pub bytes: u64,
+    /// The number of nodes in the process, which share it equally.
+    pub nodes: u16,
+}
+
+impl MemoryLimit {
+    pub(crate) fn per_node(self) -> u64 {
+        self.bytes / u64::from(self.nodes.max(1))
+    }
+}
+
 /// The raw static settings by name.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
@@ -139,12 +154,18 @@ pub struct Settings {
     references: Option<BTreeMap<String, String>>,
     /// Warnings from reading and resolving.
     notes: Vec<Warning>,
+    pub(crate) memory_limit: Option<MemoryLimit>,
 }
 
 impl Settings {
     /// Creates empty settings.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Lowers the defaults of the large buffers, so that they fit this limit.
+    pub fn set_memory_limit(&mut self, limit: Option<MemoryLimit>) {
+        self.memory_limit = limit;
     }
 
     /// Adds the text of a properties file. For a duplicate name, the last entry wins.

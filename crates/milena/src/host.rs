@@ -1,5 +1,6 @@
 //! What the host does to a node: it may delete its paths, keep the process from them, or limit its memory.
 
+pub mod cgroup;
 mod mounts;
 pub mod sandbox;
 mod temporary;

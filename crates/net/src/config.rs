@@ -75,6 +75,11 @@ pub struct NetConfig {
     /// `max_unsent_bytes`. At the limit, connections that need more memory are not read (`queued.max.request.bytes`).
     /// An eighth more is [reserved](crate::Service::may_use_reserve) for replication, and another for clients.
     pub max_receive_memory_bytes: u64,
+    /// Whether one partly read frame at a time is read to its end at that limit. A small limit needs this, because
+    /// partly read frames alone can reach it.
+    pub may_overdraw: bool,
+    /// Bounds the default of [`Self::reactors`], because each reactor keeps free buffers.
+    pub max_default_reactors: usize,
     /// At the memory limit, connections that hold memory and have made no progress for this long are closed.
     /// Connections whose frame or reply started this long ago are closed one at a time. The clients' reserve opens
     /// after a twentieth of it.
@@ -111,6 +116,8 @@ impl Default for NetConfig {
             spread_load: None,
             max_frame_bytes: 100 << 20,
             max_receive_memory_bytes: 512 << 20,
+            may_overdraw: false,
+            max_default_reactors: usize::MAX,
             stalled_frame_timeout: Duration::from_secs(10),
             max_in_flight: 1000,
             max_unsent_bytes: 1 << 20,

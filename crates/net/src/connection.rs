@@ -309,10 +309,14 @@ impl<S: Service> Connection<S> {
             if self.client.received.fits(max_frame_bytes) && !matches!(self.reservation, Reservation::Reading(_)) {
                 Allowance::UpTo(usize::MAX)
             } else {
-                let admit = |head: &[u8], size| match self.client.session.service.may_use_reserve(head) {
-                    true => shared.reserves.for_replication(size, waiter()),
-                    false if self.reactor.has_lasting_shortage() => shared.reserves.for_client(size),
-                    false => None,
+                let may_overdraw = shared.config.may_overdraw && self.client.received.len() > HEAD_BYTES;
+                let admit = |head: &[u8], size| {
+                    let grant = match self.client.session.service.may_use_reserve(head) {
+                        true => shared.reserves.for_replication(size, waiter()),
+                        false if self.reactor.has_lasting_shortage() => shared.reserves.for_client(size),
+                        false => None,
+                    };
+                    if grant.is_none() && may_overdraw { shared.reserves.overdraw(waiter) } else { grant }
                 };
                 let head = self.client.received.head(max_frame_bytes);
                 self.reservation.allowance(head, self.client.received.bytes_mut(), admit)

@@ -310,6 +310,12 @@ impl Claim {
         claim
     }
 
+    /// Claims the whole memory, unless a part is claimed. Of several reactors that try at once, only one succeeds.
+    pub(crate) fn of_all(memory: &Arc<ReceiveMemory>) -> Option<Self> {
+        memory.claimed.compare_exchange(0, memory.limit, Ordering::SeqCst, Ordering::SeqCst).ok()?;
+        Some(Self { memory: Arc::clone(memory), bytes: AtomicU64::new(memory.limit) })
+    }
+
     /// Grows the claim to `bytes`, unless it is larger.
     pub(crate) fn raise_to(&mut self, bytes: u64) {
         let missing = bytes.saturating_sub(*self.bytes.get_mut());

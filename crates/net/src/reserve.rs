@@ -4,6 +4,9 @@
 //! A connection that waits for memory still reads the head of its next frame. If the service
 //! [recognizes](crate::Service::may_use_reserve) it, the frame is read on a separate budget, one frame at a time.
 //! When the shortage lasts, other frames of an ordinary size get a budget too, so that slow peers can't keep clients out.
+//!
+//! With [`may_overdraw`](crate::NetConfig::may_overdraw), one partly read frame at a time exceeds the memory, whatever its size.
+//! Otherwise the frames that fill it would wait for each other.
 
 use std::sync::Arc;
 
@@ -31,6 +34,8 @@ pub(crate) enum Allowance {
 pub(crate) struct Reserves {
     replication: Arc<ReceiveMemory>,
     clients: Arc<ReceiveMemory>,
+    /// Counts frames instead of bytes, up to one.
+    overdraft: Arc<ReceiveMemory>,
 }
 
 /// A frame's part of a reserve.
@@ -41,12 +46,15 @@ pub(crate) enum Grant {
     },
     /// It also covers the reply, which can be much larger than its request.
     Client(Claim),
+    Overdraft {
+        _claim: Claim,
+    },
 }
 
 impl Reserves {
     pub(crate) fn new(memory_limit: u64) -> Self {
         let reserve = || Arc::new(ReceiveMemory::new(memory_limit / RESERVE_DIVISOR));
-        Self { replication: reserve(), clients: reserve() }
+        Self { replication: reserve(), clients: reserve(), overdraft: Arc::new(ReceiveMemory::new(1)) }
     }
 
     /// Admits a frame that replication needs. If the reserve is exhausted, registers for a wake-up.
@@ -66,7 +74,20 @@ impl Reserves {
         fits.then(|| Grant::Client(Claim::new(reserve, size)))
     }
 
+    /// Admits a frame of any size. If another one has the overdraft, registers for a wake-up.
+    pub(crate) fn overdraw(&self, waiter: impl Fn() -> Waiter) -> Option<Grant> {
+        loop {
+            if let Some(claim) = Claim::of_all(&self.overdraft) {
+                return Some(Grant::Overdraft { _claim: claim });
+            }
+            if self.overdraft.wait(waiter()) {
+                return None;
+            }
+        }
+    }
+
     pub(crate) fn cancel_wait(&self, id: u64) {
+        self.overdraft.cancel_wait(id);
         self.replication.cancel_wait(id);
     }
 }

@@ -58,7 +58,7 @@ impl ServerState {
         let memory = Arc::new(ReceiveMemory::new(config.max_receive_memory_bytes));
         let reserves = Reserves::new(config.max_receive_memory_bytes);
         let security = Arc::clone(env.security());
-        let reactors = config.reactors.unwrap_or_else(|| env.cores()).max(1);
+        let reactors = config.reactors.unwrap_or_else(|| env.cores().min(config.max_default_reactors)).max(1);
         Self {
             reactors,
             placement: Placement::new(reactors, config.spread_load.filter(|_| !env.is_simulated())),

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod coordinators;
+mod memory;
 mod mirrors;
 mod paths;
 mod placement;

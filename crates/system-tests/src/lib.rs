@@ -15,6 +15,7 @@ mod kerberos;
 mod kubernetes;
 mod languages;
 mod lints;
+mod memory;
 mod mirror;
 pub mod monitoring;
 pub mod packages;
@@ -48,6 +49,7 @@ pub fn tests() -> Vec<Test> {
         compat::tests,
         tiered::tests,
         relay::tests,
+        memory::tests,
         mirror::tests,
         policies::tests,
         kerberos::tests,

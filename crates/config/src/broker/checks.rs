@@ -204,8 +204,14 @@ fn connections(config: &BrokerConfig) -> Result<(), ConfigError> {
     require(config.max_connections_per_ip() != 0 || !overrides.is_empty(), "max.connections.per.ip", || {
         "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides property is set.".to_owned()
     })?;
+
+    // Under a memory limit, one request at a time may exceed the request memory.
+    let name = "queued.max.request.bytes";
+    if config.lowered_default(name).is_some() {
+        return Ok(());
+    }
     let queued = config.queued_max_request_bytes();
-    require(queued <= 0 || queued >= i64::from(config.socket_request_max_bytes()), "queued.max.request.bytes", || {
+    require(queued <= 0 || queued >= i64::from(config.socket_request_max_bytes()), name, || {
         "queued.max.request.bytes must be larger or equal to socket.request.max.bytes".to_owned()
     })
 }

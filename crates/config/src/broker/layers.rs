@@ -71,12 +71,13 @@ impl BrokerConfig {
             return Err(error);
         }
         let layers = Layers { statics: self.statics.clone(), dynamic, effective };
-        let mut config = Self::assemble(layers, values, self.built_in_defaults).map_err(|error| {
-            match written.get(error.name()) {
+        let mut config =
+            Self::assemble(layers, values, self.built_in_defaults, self.memory_limit).map_err(|error| match written
+                .get(error.name())
+            {
                 Some(reference) if resolved.get(error.name()) != Some(reference) => error.redacted(reference),
                 _ => error,
-            }
-        })?;
+            })?;
 
         if policy::entries(&self.dynamic.default).eq(policy::entries(&config.dynamic.default)) {
             config.policies.clone_from(&self.policies);

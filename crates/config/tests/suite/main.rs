@@ -3,6 +3,7 @@
 mod alter;
 mod conf;
 mod describe;
+mod memory;
 mod mirror;
 mod policy;
 mod reads;

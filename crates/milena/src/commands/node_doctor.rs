@@ -1,5 +1,6 @@
 //! Checks a local node, running or not: its configs, its directories and the OS limits.
 
+mod memory;
 mod remote;
 mod security;
 
@@ -81,6 +82,7 @@ pub fn check(Node { config, data_dir, remote_storage }: Node, findings: &mut Fin
             for setting in with_stored_configs(&config).iter().flat_map(|it| hidden::find(it.statics(), it.dynamic())) {
                 findings.add(Level::Warning, "settings", setting.to_string(), setting.remedy(config.node_id().0));
             }
+            memory::check(&settings, &config, findings);
             for warning in crate::host::path_warnings(&config) {
                 findings.add(Level::Warning, PATHS_CHECK, warning.problem, &warning.advice);
             }

@@ -9,6 +9,7 @@ mod http;
 mod local;
 mod logging;
 mod member;
+mod memory;
 mod paths;
 mod peer_tls;
 mod process;
@@ -235,8 +236,10 @@ fn configure(
     };
     let secure_host = arguments.secure.then(|| secure::client_host(&settings));
     let defaults = DefaultListeners::apply(secure_host.as_deref(), &mut settings);
+    memory::apply_limit(arguments, &mut settings);
     let config = settings::validate(&settings)?;
     check_supported(&config)?;
+    memory::report(&config);
     settings.without_effect().into_iter().for_each(|warning| warn(&warning.message));
     if arguments.node_id.is_none() {
         for setting in settings::unreachable_replicas(&config) {

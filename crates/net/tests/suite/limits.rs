@@ -147,6 +147,27 @@ fn at_the_memory_limit_only_frames_that_fit_their_buffer_are_read() {
     }
 }
 
+/// A process with so little memory that one receive buffer exhausts it.
+fn small_process() -> NetConfig {
+    NetConfig { max_receive_memory_bytes: 100_000, may_overdraw: true, max_default_reactors: 1, ..config() }
+}
+
+#[test]
+fn in_a_small_process_frames_larger_than_the_memory_limit_are_served_in_turn() {
+    let running = Running::start(NetConfig { stalled_frame_timeout: Duration::from_secs(3600), ..small_process() });
+    std::thread::scope(|scope| {
+        for mut client in [(); 8].map(|()| running.connect()) {
+            scope.spawn(move || client.echo(&vec![1; 2_000_000]));
+        }
+    });
+}
+
+#[test]
+fn a_small_process_has_fewer_reactors_by_default() {
+    let reactors = |reactors| bind(NetConfig { reactors, ..small_process() }).unwrap().reactors();
+    assert_eq!([None, Some(3)].map(reactors), [1, 3]);
+}
+
 #[test]
 fn at_the_memory_limit_a_stalled_frame_closes_its_connection() {
     let running = Running::start(NetConfig {

@@ -153,6 +153,7 @@ async fn data(
         }
         (listed.iter().flatten().any(|group| group.kind.eq_ignore_ascii_case("share")), mirrors)
     };
+    let mut of_memory = Findings::default();
     let (factors, (has_share_groups, mirrors), open, relays, moves, ..) = tokio::join!(
         replication_factors(admin, &brokers),
         groups,
@@ -162,6 +163,7 @@ async fn data(
         coordinators::long_transactions(admin, &mut of_transactions),
         throttles(admin, topics, &mut of_throttles),
         settings::check_hidden(admin, &brokers, &mut of_settings),
+        Box::pin(super::memory::check(admin, &brokers, &mut of_memory)),
         settings::check_acls(admin, &mut of_acls),
         Box::pin(super::policies::check(admin, &brokers, topics, &mut of_policies)),
         log_dirs(admin, &brokers, reports, findings),
@@ -171,7 +173,7 @@ async fn data(
     findings.append([of_throttles, of_writes]);
     internal_topics(topics, registered, &factors, has_share_groups, findings);
     coordinators::hanging_transactions(&open, &mirrors, &mut of_transactions);
-    findings.append([of_transactions, of_groups, of_settings, of_policies, of_acls, of_mirrors]);
+    findings.append([of_transactions, of_groups, of_settings, of_memory, of_policies, of_acls, of_mirrors]);
     relay::check(&relays, findings);
 }
 

@@ -12,7 +12,7 @@ use milena_cli::settings;
 
 use super::http::{DefaultListeners, HttpServers};
 use super::{
-    Arguments, INTERRUPTED, STOPPED, ephemeral, host_and_port, listen_for_signals, paths, print_line,
+    Arguments, INTERRUPTED, STOPPED, ephemeral, host_and_port, listen_for_signals, memory, paths, print_line,
     report_signal, secure, systemd,
 };
 
@@ -36,6 +36,7 @@ pub(super) fn run(
     // After a restart of all nodes, the first one back leads most partitions until this check.
     set_defaults(&mut shared, "--nodes", [("leader.imbalance.check.interval.seconds", "10".to_owned())]);
     let defaults = DefaultListeners::apply(is_secure.then_some(host), &mut shared);
+    memory::apply_limit(arguments, &mut shared);
     let mut signals = listen_for_signals()?;
     let layout = Layout { nodes, dir, host, port, is_secure };
     let mut cluster = match is_secure {
@@ -43,6 +44,7 @@ pub(super) fn run(
         false => LocalCluster::prepare(&layout, &shared, &BTreeMap::new())?,
     };
     cluster.without_effect().into_iter().for_each(|it| warn(&it.message));
+    memory::report(cluster.monitors()[0].0);
     paths::report(arguments, &cluster.monitors());
     let mut http = HttpServers::start(&cluster.monitors(), &defaults)?;
     cluster.set_registry(http.registry_setting())?;

@@ -22,7 +22,7 @@ use crate::segment::TopicIdPartition;
 const GATHERING_TIME: Duration = Duration::from_millis(500);
 /// Limit on the retries of one request. After that, the job fails and is repeated.
 const PATIENCE: Duration = Duration::from_secs(10);
-const BUFFER_BYTES: usize = 128 << 20;
+const MAX_BUFFER_BYTES: usize = 128 << 20;
 
 /// A partition whose leader has no records.
 pub(super) struct Emptied {
@@ -76,7 +76,9 @@ async fn store_all(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> 
     let positions = Vec::from_iter((0..partitions.len()).filter(is_wanted));
 
     let wanted = positions.iter().map(|position| (&partitions[*position].id, &tails[*position])).collect();
-    let mode = Mode::Store { buffer_bytes: BUFFER_BYTES };
+    // The relay's buffers follow a memory limit, and a smaller one here only takes more passes.
+    let relay_bytes = 2 * parts.config.load().milena_relay_buffer_bytes().unsigned_abs() as usize;
+    let mode = Mode::Store { buffer_bytes: relay_bytes.min(MAX_BUFFER_BYTES) };
     let mut export = Export::new(parts.storage.env(), &parts.store, wanted, mode, PATIENCE);
     let mut results = Vec::from_iter(partitions.iter().map(|_| Ok(())));
     while let Some((ended, exported)) = export.next_ended().await {

@@ -1,0 +1,223 @@
+//! Lowers the defaults of the large buffers to fit a memory limit, and adds up the values in effect.
+//!
+//! The buffers get half of the limit. The other half is for partitions, the allocator's slack and the page cache.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::BrokerConfig;
+use crate::Overrides;
+use crate::definition;
+use crate::settings::MemoryLimit;
+use crate::value::Value;
+
+const MIB: u64 = 1 << 20;
+/// The least that a process needs beside its buffers.
+const BASE_BYTES: u64 = 32 * MIB;
+/// A network thread keeps up to 20 MiB of free buffers, and the allocator keeps more for it.
+const BYTES_PER_NETWORK_THREAD: u64 = 64 * MIB;
+/// What the broker makes of `queued.max.request.bytes=-1`.
+const DEFAULT_REQUEST_BYTES: u64 = 512 * MIB;
+/// An upload holds two parts of 8 MiB.
+const UPLOAD_BYTES: u64 = 16 * MIB;
+/// A store runs no more uploads at a time, whatever the setting.
+const MAX_UPLOADS: u64 = 4;
+
+type Values = BTreeMap<&'static str, Value>;
+
+/// A large use of memory that one setting bounds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Buffer {
+    Requests,
+    Cleaner,
+    RemoteCache,
+    Relay,
+    Uploads,
+}
+
+impl Buffer {
+    const ALL: [Self; 5] = [Self::Requests, Self::Cleaner, Self::RemoteCache, Self::Relay, Self::Uploads];
+
+    fn key(self) -> &'static str {
+        match self {
+            Self::Requests => "queued.max.request.bytes",
+            Self::Cleaner => "log.cleaner.dedupe.buffer.size",
+            Self::RemoteCache => "milena.remote.cache.bytes",
+            Self::Relay => "milena.relay.buffer.bytes",
+            Self::Uploads => "remote.log.manager.copier.thread.pool.size",
+        }
+    }
+
+    /// Its number of shares.
+    fn weight(self) -> u64 {
+        if self == Self::Requests { 2 } else { 1 }
+    }
+
+    /// The most memory that it takes with this value of its setting.
+    fn bytes(self, value: u64) -> u64 {
+        match self {
+            // Each of the two reserves adds an eighth.
+            Self::Requests => value + value / 4,
+            // The bitmap of superseded offsets adds a sixteenth.
+            Self::Cleaner => value + value / 16,
+            Self::RemoteCache => value,
+            // Uploads and downloads have a buffer each.
+            Self::Relay => 2 * value,
+            Self::Uploads => value.min(MAX_UPLOADS) * UPLOAD_BYTES,
+        }
+    }
+
+    /// The largest value that takes at most `bytes`, or else the smallest one that works.
+    fn value_within(self, bytes: u64, values: &Values) -> u64 {
+        let whole_mib = |bytes: u64| bytes / MIB * MIB;
+        match self {
+            Self::Requests => whole_mib(bytes / 5 * 4).max(4 * MIB),
+            Self::Cleaner => {
+                // Each thread's table must hold the keys of a whole batch.
+                let threads = values["log.cleaner.threads"].integer().unwrap_or(1).max(1).unsigned_abs();
+                whole_mib(bytes / 17 * 16).max(4 * MIB * threads)
+            }
+            Self::RemoteCache => whole_mib(bytes).max(4 * MIB),
+            Self::Relay => whole_mib(bytes / 2).max(16 * MIB),
+            Self::Uploads if bytes >= MAX_UPLOADS * UPLOAD_BYTES => u64::MAX,
+            Self::Uploads => (bytes / UPLOAD_BYTES).max(1),
+        }
+    }
+
+    fn number(self, value: &Value) -> u64 {
+        let number = value.integer().and_then(|number| u64::try_from(number).ok());
+        number.unwrap_or(if self == Self::Requests { DEFAULT_REQUEST_BYTES } else { 0 })
+    }
+
+    fn is_used(self, values: &Values) -> bool {
+        let is_broker = matches!(&values["process.roles"], Value::List(roles) if roles.iter().any(|it| it == "broker"));
+        match self {
+            Self::Requests => true,
+            Self::Cleaner => is_broker,
+            _ => is_broker && values["remote.log.storage.system.enable"] == Value::Boolean(true),
+        }
+    }
+}
+
+/// The defaults that `limit` lowers, for the keys without a static value. Dynamic values take nothing from the other
+/// buffers, because those keep their size while the node runs.
+pub(super) fn lowered_defaults(limit: MemoryLimit, statics: &Overrides, values: &Values) -> Values {
+    // Settings may take another quarter of the limit before the other buffers get less.
+    let mut available = limit.per_node() / 4 * 3;
+    let mut unset = Vec::new();
+    for buffer in Buffer::ALL {
+        let definition = definition::broker().get(buffer.key()).expect("a buffer's key is in the catalog");
+        match statics.get(buffer.key()).and_then(|text| definition.parse(text).ok()) {
+            Some(value) if buffer.is_used(values) => {
+                available = available.saturating_sub(buffer.bytes(buffer.number(&value)));
+            }
+            Some(_) => {}
+            None => unset.push((buffer, definition)),
+        }
+    }
+
+    let all_shares: u64 = Buffer::ALL.into_iter().map(Buffer::weight).sum();
+    let unset_shares: u64 = unset.iter().map(|(buffer, _)| buffer.weight()).sum();
+    let share = (limit.per_node() / 2 / all_shares).min(available / unset_shares.max(1));
+
+    let mut lowered = Values::new();
+    for (buffer, definition) in unset {
+        let value = buffer.value_within(share * buffer.weight(), values);
+        if value < buffer.number(&definition.default) {
+            let value = definition.parse(&value.to_string()).expect("the smallest value of a buffer is valid");
+            lowered.insert(buffer.key(), value);
+        }
+    }
+    lowered
+}
+
+/// How a node uses its memory limit. It displays as one line.
+#[derive(Debug, Clone, Copy)]
+pub struct MemoryBudget<'a> {
+    config: &'a BrokerConfig,
+    limit: MemoryLimit,
+}
+
+impl BrokerConfig {
+    /// The budget with the values in effect; `None` without a memory limit.
+    pub fn memory_budget(&self) -> Option<MemoryBudget<'_>> {
+        self.memory_limit.map(|limit| MemoryBudget { config: self, limit })
+    }
+
+    /// The value that a key would have without a memory limit.
+    pub(crate) fn integer_without_limit(&self, name: &str) -> Option<i64> {
+        let is_lowered = self.lowered_defaults.contains_key(name) && !self.effective.contains_key(name);
+        if is_lowered { definition::broker().get(name)?.default.integer() } else { self.integer(name) }
+    }
+}
+
+impl MemoryBudget<'_> {
+    /// DescribeConfigs reports the budget under this name, to a request that lists it.
+    pub const KEY: &'static str = "milena.memory.budget";
+    /// The same for its [warning](Self::warning).
+    pub const WARNING_KEY: &'static str = "milena.memory.budget.warning";
+    /// The remedy for a warning.
+    pub const ADVICE: &'static str = "The kernel may kill the node under load. Raise the limit, or remove the settings so that their defaults fit it.";
+
+    /// The most network threads, unless `num.network.threads` is set.
+    pub fn max_network_threads(&self) -> usize {
+        usize::try_from(self.limit.per_node() / BYTES_PER_NETWORK_THREAD).unwrap_or(usize::MAX).max(1)
+    }
+
+    /// Why the values in effect cannot fit, if they cannot.
+    pub fn warning(&self) -> Option<String> {
+        let needed = self.buffer_bytes().saturating_add(BASE_BYTES);
+        if needed <= self.limit.bytes {
+            return None;
+        }
+
+        let set = Vec::from_iter(self.used().filter(|it| self.is_set(it.key())).map(|it| self.setting(it)));
+        let cause = if set.is_empty() { "its smallest buffers".to_owned() } else { set.join(", ") };
+        let (limit, needed) = (mib(self.limit.bytes), mib(needed));
+        Some(format!("the memory limit of {limit} is too low: with {cause}, the node may need {needed}"))
+    }
+
+    fn is_set(&self, key: &str) -> bool {
+        self.config.effective.contains_key(key)
+    }
+
+    fn used(&self) -> impl Iterator<Item = Buffer> {
+        Buffer::ALL.into_iter().filter(|buffer| buffer.is_used(&self.config.values))
+    }
+
+    fn value(&self, buffer: Buffer) -> u64 {
+        buffer.number(self.config.value(buffer.key()))
+    }
+
+    /// The memory of all nodes' buffers when they are full.
+    fn buffer_bytes(&self) -> u64 {
+        let per_node = self.used().map(|buffer| buffer.bytes(self.value(buffer))).fold(0, u64::saturating_add);
+        per_node.saturating_mul(self.limit.nodes.into())
+    }
+
+    fn setting(&self, buffer: Buffer) -> String {
+        let value = self.value(buffer);
+        format!("{}={}", buffer.key(), if buffer == Buffer::Uploads { value.to_string() } else { mib(value) })
+    }
+}
+
+impl fmt::Display for MemoryBudget<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the memory limit is {}", mib(self.limit.bytes))?;
+        if self.limit.nodes > 1 {
+            write!(f, " for {} nodes", self.limit.nodes)?;
+        }
+
+        write!(f, ", of which buffers take up to {}", mib(self.buffer_bytes()))?;
+        for (index, buffer) in self.used().enumerate() {
+            let separator = if index == 0 { ':' } else { ',' };
+            let origin = if self.is_set(buffer.key()) { " (set)" } else { "" };
+            write!(f, "{separator} {}{origin}", self.setting(buffer))?;
+        }
+        Ok(())
+    }
+}
+
+fn mib(bytes: u64) -> String {
+    format!("{} MiB", bytes.div_ceil(MIB))
+}
