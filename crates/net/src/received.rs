@@ -72,7 +72,9 @@ impl ReceiveBuffer {
         // The buffer never grows far beyond the bytes received, whatever length the prefix claims.
         let allowed = len.saturating_mul(GROWTH).max(self.last_large_frame).max(READ_BUFFER_BYTES);
         let size = need.max(self.last_large_frame).clamp(READ_BUFFER_BYTES, allowed).max(len + 1);
-        if self.buffer.len() < size {
+        // A step after each read would copy a large frame hundreds of times.
+        let is_due = size >= need || self.end == self.buffer.len();
+        if self.buffer.len() < size && is_due {
             let mut longer = pool.take(size);
             longer[..len].copy_from_slice(&self.buffer[self.start..self.end]);
             pool.put(std::mem::replace(&mut self.buffer, longer));
@@ -196,6 +198,18 @@ mod tests {
             assert!(received.held() <= limit as u64, "{} bytes for {arrived}", received.held());
         }
         assert_eq!((received.held(), received.len()), (0, 0));
+    }
+
+    #[test]
+    fn a_large_frame_is_copied_only_a_few_times() {
+        let (mut received, mut pool) = (ReceiveBuffer::default(), BufferPool::default());
+        let mut sizes = Vec::new();
+        for piece in framed(30 << 20).chunks(64 << 10) {
+            receive(&mut received, &mut pool, piece);
+            sizes.push(received.held() >> 20);
+        }
+        sizes.dedup();
+        assert_eq!(sizes, [0, 1, 4, 16, 30, 0]);
     }
 
     #[test]
