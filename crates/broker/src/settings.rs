@@ -25,7 +25,10 @@ pub fn net_config(config: &BrokerConfig) -> NetConfig {
         listeners: config.broker_listeners().map(listener_config).collect(),
         reactors: given(config.explicit_num_network_threads()),
         spread_load: shares_reactor.then_some(SPREAD_LOAD),
-        max_frame_bytes: limit(config.socket_request_max_bytes()),
+        max_frame_bytes: match config.memory_budget() {
+            Some(budget) => usize::try_from(budget.largest_request()).unwrap_or(usize::MAX),
+            None => limit(config.socket_request_max_bytes()),
+        },
         max_idle: config.connections_max_idle(),
         connections: connection_limits(config),
         send_buffer_bytes: given(config.explicit_socket_send_buffer_bytes()),

@@ -10,7 +10,7 @@ use std::{fs, thread};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use milena_testkit::batch::{Batch, Record};
-use milena_testkit::client::RawClient;
+use milena_testkit::client::{Event, RawClient};
 use milena_testkit::objects::{ObjectServer, S3_KEY, S3_SECRET};
 use milena_testkit::requests::{Produce, create_topic};
 use milena_testkit::server::{Options, Server};
@@ -42,7 +42,7 @@ const TIERED: [(&str, &str); 3] =
 pub(crate) fn tests() -> Vec<Test> {
     vec![
         Test::new("memory/loads", Part::Clusters, &[Tool::Minio], survives_all_loads_at_once),
-        Test::new("memory/large-requests", Part::Clusters, &[], serves_large_requests),
+        Test::new("memory/large-requests", Part::Clusters, &[], serves_or_rejects_large_requests),
         Test::new("memory/budget", Part::Clusters, &[], reports_its_budget),
     ]
 }
@@ -126,18 +126,24 @@ fn await_compaction(server: &Server) -> Result<()> {
     Ok(())
 }
 
-fn serves_large_requests(options: &Options) -> Result<()> {
+fn serves_or_rejects_large_requests(options: &Options) -> Result<()> {
     with_limited_node(options.clone(), |server| {
         create_topic(&mut server.client()?, "large", 1, &[("max.message.bytes", "104857600")])?;
         ready::leader(&mut server.client()?, "large", [0])?;
 
         // Each is larger than the whole request memory.
-        let request = request("large", 0, 41 * MIB)?;
+        let request = request("large", 0, 47 * MIB)?;
         let addr = server.addr();
         thread::scope(|scope| {
             let senders = [(); 4].map(|()| scope.spawn(|| produce(&mut connect(addr)?, &request)));
             expect_all(senders.map(joined).into())
-        })
+        })?;
+
+        let mut client = connect(addr)?;
+        client.send_bytes(&(65u32 << 20).to_be_bytes())?;
+        let event = client.next_event(client.timeout)?;
+        ensure!(matches!(event, Event::Closed), "a request that cannot fit was not rejected: {event:?}");
+        Ok(())
     })
 }
 

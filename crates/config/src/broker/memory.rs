@@ -16,12 +16,16 @@ const MIB: u64 = 1 << 20;
 const BASE_BYTES: u64 = 32 * MIB;
 /// A network thread keeps up to 20 MiB of free buffers, and the allocator keeps more for it.
 const BYTES_PER_NETWORK_THREAD: u64 = 64 * MIB;
+/// However small the limit, requests of this size are read.
+const MIN_REQUEST_BYTES: u64 = 8 * MIB;
 /// What the broker makes of `queued.max.request.bytes=-1`.
 const DEFAULT_REQUEST_BYTES: u64 = 512 * MIB;
 /// An upload holds two parts of 8 MiB.
 const UPLOAD_BYTES: u64 = 16 * MIB;
 /// A store runs no more uploads at a time, whatever the setting.
 const MAX_UPLOADS: u64 = 4;
+
+const MAX_REQUEST_KEY: &str = "socket.request.max.bytes";
 
 type Values = BTreeMap<&'static str, Value>;
 
@@ -157,24 +161,38 @@ impl MemoryBudget<'_> {
     /// The same for its [warning](Self::warning).
     pub const WARNING_KEY: &'static str = "milena.memory.budget.warning";
     /// The remedy for a warning.
-    pub const ADVICE: &'static str = "The kernel may kill the node under load. Raise the limit, or remove the settings so that their defaults fit it.";
+    pub const ADVICE: &'static str = "The kernel may kill the node under load. Raise the limit, or lower what is set.";
 
     /// The most network threads, unless `num.network.threads` is set.
     pub fn max_network_threads(&self) -> usize {
         usize::try_from(self.limit.per_node() / BYTES_PER_NETWORK_THREAD).unwrap_or(usize::MAX).max(1)
     }
 
+    /// The largest request that the node reads, in bytes. Unless the setting asks for it, that is none which would get
+    /// the process killed.
+    pub fn largest_request(&self) -> u64 {
+        let configured = u64::from(self.config.socket_request_max_bytes().unsigned_abs());
+        if self.is_set(MAX_REQUEST_KEY) { configured } else { configured.min(self.fitting_request()) }
+    }
+
+    /// A large request is copied once, for the thread that serves it.
+    fn fitting_request(&self) -> u64 {
+        (self.limit.bytes.saturating_sub(BASE_BYTES) / 2).max(MIN_REQUEST_BYTES)
+    }
+
     /// Why the values in effect cannot fit, if they cannot.
     pub fn warning(&self) -> Option<String> {
+        let limit = mib(self.limit.bytes);
         let needed = self.buffer_bytes().saturating_add(BASE_BYTES);
         if needed <= self.limit.bytes {
-            return None;
+            let largest = self.largest_request();
+            let problem = || format!("the memory limit of {limit} is too low for {MAX_REQUEST_KEY}={}", mib(largest));
+            return (largest > self.fitting_request()).then(problem);
         }
 
         let set = Vec::from_iter(self.used().filter(|it| self.is_set(it.key())).map(|it| self.setting(it)));
         let cause = if set.is_empty() { "its smallest buffers".to_owned() } else { set.join(", ") };
-        let (limit, needed) = (mib(self.limit.bytes), mib(needed));
-        Some(format!("the memory limit of {limit} is too low: with {cause}, the node may need {needed}"))
+        Some(format!("the memory limit of {limit} is too low: with {cause}, the node may need {}", mib(needed)))
     }
 
     fn is_set(&self, key: &str) -> bool {
@@ -209,12 +227,13 @@ impl fmt::Display for MemoryBudget<'_> {
         }
 
         write!(f, ", of which buffers take up to {}", mib(self.buffer_bytes()))?;
+        let first_separator = if self.limit.nodes > 1 { "; for each node:" } else { ":" };
         for (index, buffer) in self.used().enumerate() {
-            let separator = if index == 0 { ':' } else { ',' };
+            let separator = if index == 0 { first_separator } else { "," };
             let origin = if self.is_set(buffer.key()) { " (set)" } else { "" };
             write!(f, "{separator} {}{origin}", self.setting(buffer))?;
         }
-        Ok(())
+        write!(f, "; a request may have {}", mib(self.largest_request()))
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use milena_config::broker::{DynamicConfig, MemoryBudget};
 use milena_config::describe::{self, Options, Source};
 use milena_config::settings::MemoryLimit;
-use milena_config::{BrokerConfig, Settings};
+use milena_config::{BrokerConfig, Settings, dynamic};
 
 const MIB: i64 = 1 << 20;
 const CLEANER: &str = "log.cleaner.dedupe.buffer.size";
@@ -77,7 +77,7 @@ fn the_budget_is_one_line_with_the_buffers_in_use() {
     assert_eq!(
         limited(128, "").memory_budget().unwrap().to_string(),
         "the memory limit is 128 MiB, of which buffers take up to 32 MiB: queued.max.request.bytes=17 MiB, \
-         log.cleaner.dedupe.buffer.size=10 MiB"
+         log.cleaner.dedupe.buffer.size=10 MiB; a request may have 48 MiB"
     );
 }
 
@@ -95,6 +95,7 @@ fn a_static_setting_wins_and_a_large_one_leaves_less_to_the_others() {
         ("queued.max.request.bytes", -1),
         ("milena.remote.cache.bytes", 128 * MIB),
         ("milena.relay.buffer.bytes", 64 * MIB),
+        ("socket.request.max.bytes", 100 * MIB),
     ] {
         let warning = warning(&limited(128, &format!("{STORE}{key}={value}"))).unwrap();
         assert!(warning.contains("128 MiB is too low") && warning.contains(key), "{warning}");
@@ -109,6 +110,20 @@ fn only_a_request_memory_that_is_set_must_hold_the_largest_request() {
     settings.set_memory_limit(Some(MemoryLimit { bytes: 128 << 20, nodes: 1 }));
     settings.environment([("KAFKA_QUEUED_MAX_REQUEST_BYTES".to_owned(), "17825792".to_owned())]);
     assert!(BrokerConfig::load(&settings).is_err());
+}
+
+#[test]
+fn a_request_that_cannot_fit_is_read_only_if_the_setting_asks_for_it() {
+    let largest = |mib, text| limited(mib, text).memory_budget().unwrap().largest_request() >> 20;
+    assert_eq!([0, 128, 232, 4096].map(|mib| largest(mib, "")), [8, 48, 100, 100]);
+    assert_eq!(largest(128, "socket.request.max.bytes=62914560"), 60);
+}
+
+#[test]
+fn a_lowered_number_of_copies_refuses_no_change() {
+    let default = [("remote.log.manager.copier.thread.pool.size".to_owned(), "10".to_owned())].into();
+    let changed = dynamic::check_replacement(&limited(128, STORE), false, &default).unwrap();
+    assert_eq!(sizes(&changed)[4], 10);
 }
 
 #[test]
