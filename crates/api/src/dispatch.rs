@@ -8,7 +8,7 @@ use std::time::Duration;
 use milena_metadata::error_response;
 use milena_net::{
     BoundServer, ConnectionEvent, Connections, DetachedReplies, Frames, NetError, Outgoing, Peer, Pipelining, Replies,
-    Reply, ReplyErrors, Server, Service, Stall,
+    Reply, ReplyErrors, Server, Service, Stall, copy_frame,
 };
 use milena_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
 use milena_protocol::{ApiKey, ErrorCode, reused};
@@ -320,7 +320,7 @@ impl Dispatch {
         replies: &mut Replies<'_>,
     ) {
         let (handler, client) = (Arc::clone(handler), Arc::clone(session));
-        let (mut frame, claim) = (frame.to_vec(), replies.claim(frame.len()));
+        let (mut frame, claim) = (copy_frame(frame), replies.claim(frame.len()));
         let serve = Box::new(move |replies: &mut Replies<'_>| {
             let _of_the_copy = claim;
             handler.serve_batch(&mut [&mut frame], &client, throttle_ms, replies)

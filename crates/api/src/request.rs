@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use milena_net::{Claim, Outgoing, Replies};
+use milena_net::{Claim, Outgoing, Replies, copy_frame};
 use milena_protocol::messages::ResponseHeader;
 use milena_protocol::{Message, Reader, Writer, response_header_version};
 
@@ -82,7 +82,7 @@ impl OwnedRequest {
     /// limit until it is dropped.
     pub fn new(call: &Call<'_>, replies: &Replies<'_>) -> Self {
         let (header, session, len) = (owned(&call.header), Arc::clone(call.session), call.body.len());
-        Self { header, bytes: call.body.into(), body: 0..len, session, claim: Some(replies.claim(len)) }
+        Self { header, bytes: copy_frame(call.body), body: 0..len, session, claim: Some(replies.claim(len)) }
     }
 
     /// Parses a frame that came from within this process.

@@ -80,6 +80,7 @@ pub use listener_set::ListenerSet;
 pub use metrics::{ConnectionEvent, ReplyErrors, ReplyTimer};
 pub use milena_io::FileOwner;
 pub use outgoing::{FileRange, Outgoing};
+pub use pool::copy_frame;
 pub use replies::{MAX_TURN_COST, Replies};
 pub use reply::{Pipelining, Reply};
 pub use server::{BoundServer, Server};

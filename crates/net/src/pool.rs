@@ -7,12 +7,32 @@ use crate::round::{BRIEF_BYTES, MAX_DELAYED_SENDS};
 pub(crate) const READ_BUFFER_BYTES: usize = 256 << 10;
 /// Largest buffer that is pooled, in bytes.
 pub(crate) const MAX_KEPT_BYTES: usize = 4 << 20;
+/// glibc maps an allocation of more than 32 MiB by itself, and unmaps it when it is freed. After freeing a smaller one, it
+/// keeps up to twice that size for each thread, which a memory limit does not allow.
+const OWN_MAPPING_BYTES: usize = 33 << 20;
 /// Maximum pooled buffers of each kind: `READ_BUFFER_BYTES`, larger ones, and long output.
 const MAX_KEPT: [usize; 3] = [16, 4, 4];
 /// Largest capacity of a buffer for brief output, in bytes: a vector grows by doubling.
 const MAX_BRIEF_OUTPUT_BYTES: usize = 2 * BRIEF_BYTES;
 /// Largest capacity of an output buffer that is kept, in bytes.
 const MAX_KEPT_OUTPUT_BYTES: usize = 1 << 20;
+
+/// A copy of a frame, or of a part of one. The memory of a very large one returns to the system when it is dropped.
+pub fn copy_frame(bytes: &[u8]) -> Vec<u8> {
+    if bytes.len() <= MAX_KEPT_BYTES {
+        return bytes.to_vec();
+    }
+    let mut copy = mapped(bytes.len());
+    copy.copy_from_slice(bytes);
+    copy
+}
+
+/// `len` zeros in a mapping of their own. The spare capacity is never touched, and so takes no memory.
+fn mapped(len: usize) -> Vec<u8> {
+    let mut buffer = vec![0; len.max(OWN_MAPPING_BYTES)];
+    buffer.truncate(len);
+    buffer
+}
 
 /// Free buffers.
 #[derive(Debug, Default)]
@@ -66,8 +86,10 @@ impl BufferPool {
         if len <= READ_BUFFER_BYTES {
             return self.standard.pop().unwrap_or_else(|| vec![0; READ_BUFFER_BYTES]);
         }
-        let rounded = if len <= MAX_KEPT_BYTES { len.next_power_of_two() } else { len };
-        self.large.take(len).unwrap_or_else(|| vec![0; rounded])
+        if len > MAX_KEPT_BYTES {
+            return mapped(len);
+        }
+        self.large.take(len).unwrap_or_else(|| vec![0; len.next_power_of_two()])
     }
 
     /// Returns a receive buffer to the pool.

@@ -132,14 +132,18 @@ fn serves_or_rejects_large_requests(options: &Options) -> Result<()> {
         ready::leader(&mut server.client()?, "large", [0])?;
 
         // Each is larger than the whole request memory.
-        let request = request("large", 0, 47 * MIB)?;
+        let large = request("large", 0, 24 * MIB)?;
         let addr = server.addr();
         thread::scope(|scope| {
-            let senders = [(); 4].map(|()| scope.spawn(|| produce(&mut connect(addr)?, &request)));
+            let senders = [(); 4].map(|()| scope.spawn(|| produce(&mut connect(addr)?, &large)));
             expect_all(senders.map(joined).into())
         })?;
 
+        // The largest one fits only if the memory of the others was returned.
         let mut client = connect(addr)?;
+        let largest = request("large", 0, 47 * MIB)?;
+        (0..3).try_for_each(|_| produce(&mut client, &largest))?;
+
         client.send_bytes(&(65u32 << 20).to_be_bytes())?;
         let event = client.next_event(client.timeout)?;
         ensure!(matches!(event, Event::Closed), "a request that cannot fit was not rejected: {event:?}");
