@@ -78,6 +78,9 @@ impl Release<'_> {
 
     /// Replaces a pod and its volume `data`.
     pub(super) fn lose_volume(&self, pod: &str) -> Result<()> {
-        self.cluster.kubectl(&format!("delete pvc/data-{pod} pod/{pod}")).map(drop)
+        self.cluster.kubectl(&format!("delete pvc/data-{pod} pod/{pod}"))?;
+
+        // Kubernetes may create the pod just before the old claim is gone. It adds a new one only when the set changes.
+        self.cluster.kubectl(&format!("annotate statefulsets --all --overwrite replaced={pod}")).map(drop)
     }
 }
