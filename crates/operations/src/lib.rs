@@ -13,6 +13,7 @@ pub mod fixtures;
 pub mod groups;
 pub mod heal;
 pub mod internal_records;
+pub mod inventory;
 pub mod json_text;
 pub mod mirror;
 pub mod numbers;
