@@ -99,8 +99,8 @@ pub const TABLE: &[Row] = &[
         kind: Kind::Policies,
         name: "policies",
         storage: configs(&["BROKER"]),
-        mirror: Named("set them with `milena policy set`"),
-        restore: Named("set them with `milena policy set`"),
+        mirror: Named("set them with `milena config set broker default`"),
+        restore: Named("set them with `milena config set broker default`"),
     },
     Row {
         kind: Kind::Acls,
