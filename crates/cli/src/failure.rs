@@ -120,7 +120,7 @@ pub fn text(error: &anyhow::Error) -> String {
 /// A suggested fix for an error of a schema registry.
 fn registry_advice(error: &anyhow::Error) -> Option<&'static str> {
     match error.downcast_ref()? {
-        SchemaError::Unavailable(reason) if reason.contains("UnknownIssuer") => Some(
+        error if SchemaError::is_untrusted(error) => Some(
             "A registry has its own TLS settings: set schema.registry.ssl.truststore.location and .type. \
              basic.auth.credentials.source=SASL_INHERIT logs in as the Kafka user.",
         ),
@@ -131,9 +131,8 @@ fn registry_advice(error: &anyhow::Error) -> Option<&'static str> {
 
 /// A suggested fix, if a registry's message is about an undefined type, import or `$ref`.
 pub fn reference_advice(message: &str) -> Option<&'static str> {
-    let is_missing =
-        ["or its references", "and the import ", "the schema's references"].iter().any(|it| message.contains(it));
-    is_missing.then_some("If another file defines it, register that first and pass --reference NAME=SUBJECT.")
+    milena_schema::names_missing_reference(message)
+        .then_some("If another file defines it, register that first and pass --reference NAME=SUBJECT.")
 }
 
 /// Whether the error comes from a broker that never responded.
@@ -155,7 +154,7 @@ fn advice(error: &Error) -> Option<&'static str> {
                  certificate names this host and has not expired. It may also require ssl.keystore.location.",
             );
         }
-        _ if error.to_string().contains("the listener uses TLS") => {
+        _ if error.needs_tls() => {
             return Some(
                 "Pass --command-config a file with security.protocol=SSL or SASL_SSL, such as the admin.properties of \
                  `milena start --secure`.",

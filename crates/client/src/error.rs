@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use milena_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode};
 use milena_records::{BatchError, BuildError, RecordError};
-use milena_rpc::RpcError;
+use milena_rpc::{AuthenticationCause, RpcError, is_tls_alert};
 
 use crate::topic_partition::TopicPartition;
 
@@ -181,12 +181,32 @@ impl Error {
 
     /// Whether the cause is a failed TLS handshake. The broker has then checked no password or token.
     pub fn is_tls_failure(&self) -> bool {
+        self.has_cause(AuthenticationCause::Tls)
+    }
+
+    /// Whether the listener lacks the SASL mechanism. The broker has then checked no password or token.
+    #[doc(hidden)]
+    pub fn lacks_mechanism(&self) -> bool {
+        self.has_cause(AuthenticationCause::NoMechanism)
+    }
+
+    /// Whether the listener has TLS, and this client has not.
+    #[doc(hidden)]
+    pub fn needs_tls(&self) -> bool {
+        matches!(self.root(), Self::Connect { source, .. } | Self::Disconnected { source, .. } if is_tls_alert(source))
+    }
+
+    fn has_cause(&self, cause: AuthenticationCause) -> bool {
+        matches!(self.root(), Self::Authentication { reason, .. } if AuthenticationCause::of(reason) == cause)
+    }
+
+    /// The innermost cause.
+    fn root(&self) -> &Self {
         match self {
-            Self::Authentication { reason, .. } => reason.starts_with("TLS handshake failed"),
             Self::Partition { cause, .. }
             | Self::Transaction { cause, .. }
-            | Self::Timeout { last: Some(cause), .. } => cause.is_tls_failure(),
-            _ => false,
+            | Self::Timeout { last: Some(cause), .. } => cause.root(),
+            _ => self,
         }
     }
 

@@ -3,21 +3,28 @@
 mod checkpoint;
 mod client;
 mod configs;
+mod groups;
+mod halt;
+mod notice;
 mod retention;
 mod settings;
 mod topic;
+mod undo;
 mod vendor;
 
 pub use crate::name_filter::NameFilter;
 pub use checkpoint::{Checkpoint, SourceEpoch};
 pub use client::{CLIENT_KEYS, check_client};
 pub use configs::{COPIED_CONFIGS, ConfigOwner, CopyConfigs, TIMESTAMP_DIFFERENCE};
+pub use groups::{CopiedGroup, GroupUpdate};
+pub use halt::Halt;
+pub use notice::NoticeKind;
 pub use retention::{KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Retention, is_kept};
 pub use settings::{Mirror, key};
 pub use topic::{
-    Origin, Promotion, RejoinPoint, State, TOPIC_KEY, TRUNCATED_AT, TopicMirror, halt_key, halts, rejoin_points,
-    rejoin_points_key,
+    Origin, Promotion, RejoinPoint, State, TOPIC_KEY, TopicMirror, halt_key, halts, rejoin_points, rejoin_points_key,
 };
+pub use undo::Undo;
 pub use vendor::Adjustment;
 
 use milena_ordered::CollectOrdered;

@@ -15,11 +15,12 @@ pub(crate) type Result<T, E = PageError> = std::result::Result<T, E>;
 pub(crate) struct PageError {
     pub(crate) status: StatusCode,
     message: String,
+    lacks_mechanism: bool,
 }
 
 impl PageError {
     pub(crate) fn new(status: StatusCode, message: impl Display) -> Self {
-        Self { status, message: message.to_string() }
+        Self { status, message: message.to_string(), lacks_mechanism: false }
     }
 
     pub(crate) fn invalid(message: impl Display) -> Self {
@@ -49,7 +50,7 @@ impl PageError {
 
     /// Whether the listener lacks the SASL mechanism, which the client reports as a failed authentication too.
     pub(crate) fn lacks_mechanism(&self) -> bool {
-        self.message.contains("the listener has ")
+        self.lacks_mechanism
     }
 
     pub(crate) fn internal(message: impl Display) -> Self {
@@ -70,7 +71,9 @@ impl From<Error> for PageError {
                 let text = message.as_deref().filter(|text| !text.is_empty()).unwrap_or(code.text());
                 Self::new(status, format!("{text} ({})", code.name()))
             }
-            Error::Authentication { .. } if !error.is_tls_failure() => Self::new(StatusCode::UNAUTHORIZED, error),
+            Error::Authentication { .. } if !error.is_tls_failure() => {
+                Self { lacks_mechanism: error.lacks_mechanism(), ..Self::new(StatusCode::UNAUTHORIZED, &error) }
+            }
             Error::Request(_) | Error::RecordTooLarge { .. } | Error::Config { .. } => Self::invalid(error),
             _ => Self::new(StatusCode::BAD_GATEWAY, error),
         }

@@ -10,7 +10,7 @@ use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, extended};
 use crate::cluster::sessions::BrokerSessions;
 use crate::cluster::{features, heartbeat, producer_ids, registration, unregister_broker, unregister_controller};
 use crate::configs::alter;
-use crate::configs::mirror::change_mirror;
+use crate::configs::mirror::{MirrorRequest, change_mirror};
 use crate::guarded::{GuardedRecords, GuardedView};
 use crate::limits::{check_response_size, has_too_many_entries};
 use crate::mirrors;
@@ -95,14 +95,14 @@ pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision
         return Ok((Records::new(), reject(request, ErrorCode::POLICY_VIOLATION)?));
     }
 
-    // The change of a mirror comes in a tagged field, and must be the request's only change.
+    // The change of a mirror comes in a tagged field.
     if request.key == ApiKey::INCREMENTAL_ALTER_CONFIGS
         && let extended::IncrementalAlterConfigsRequest { mirror: Some(change), resources, validate_only } =
             request.decode()?
     {
-        let is_alone = if resources.is_empty() { Ok(()) } else { Err(ErrorCode::INVALID_REQUEST) };
-        let admitted = mirrors::authorize_change(&request.sender.caller, &change).and(is_alone);
-        let decision = admitted.map(|()| change_mirror(view, cluster_id, &change, validate_only, rng));
+        let mirror = MirrorRequest { change: &change, groups: &resources, validate_only, now_ms: wall_ms };
+        let admitted = mirrors::authorize_change(&request.sender.caller, &change, &resources);
+        let decision = admitted.map(|()| change_mirror(view, cluster_id, &mirror, rng));
         return encode_or_reject(request, decision);
     }
 

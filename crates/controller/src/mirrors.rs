@@ -5,8 +5,9 @@ pub(crate) mod transition;
 
 use milena_acl::{Caller, Operation};
 use milena_config::mirror::key;
+use milena_metadata::ConfigResourceType;
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
+use milena_protocol::extended::incremental_alter_configs_request::{AlterConfigsResource, MirrorChange};
 
 use crate::error::{ApiError, truncated};
 
@@ -16,11 +17,21 @@ pub(crate) fn authorize(caller: &Caller) -> Result<(), ErrorCode> {
 }
 
 /// As [`authorize`]. The source's brokers get the mirror's secrets, so only a broker may name them: it can read those anyway.
-pub(crate) fn authorize_change(caller: &Caller, change: &MirrorChange<'_>) -> Result<(), ErrorCode> {
-    if change.settings.iter().any(|setting| setting.name == key::SOURCE_BROKERS) {
-        return caller.cluster(Operation::ClusterAction).map(drop);
+/// The request's `resources` can only be the groups whose configs a broker copies.
+pub(crate) fn authorize_change(
+    caller: &Caller,
+    change: &MirrorChange<'_>,
+    resources: &[AlterConfigsResource<'_>],
+) -> Result<(), ErrorCode> {
+    authorize(caller)?;
+    if resources.iter().any(|resource| resource.resource_type != ConfigResourceType::GROUP.0) {
+        return Err(ErrorCode::INVALID_REQUEST);
     }
-    authorize(caller)
+
+    if !resources.is_empty() || change.settings.iter().any(|setting| setting.name == key::SOURCE_BROKERS) {
+        caller.cluster(Operation::ClusterAction)?;
+    }
+    Ok(())
 }
 
 /// Explains why the configs that a topic takes from its source are invalid here.

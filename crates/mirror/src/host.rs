@@ -9,7 +9,7 @@ use milena_metadata::ApiError;
 use milena_peers::controller_channel::ControllerChannel;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
+use milena_protocol::extended::incremental_alter_configs_request::{AlterConfigsResource, MirrorChange};
 use milena_protocol::extended::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
@@ -48,7 +48,16 @@ impl Host {
 
     /// Has the controller commit a change, and waits briefly for this broker's metadata to have it.
     pub(crate) async fn change(&self, change: MirrorChange<'_>) -> Result<(), ApiError> {
-        let request = IncrementalAlterConfigsRequest { mirror: Some(change), ..Default::default() };
+        self.change_with_groups(change, Vec::new()).await
+    }
+
+    /// As [`change`](Self::change), and alters the configs of groups in the same commit.
+    pub(crate) async fn change_with_groups(
+        &self,
+        change: MirrorChange<'_>,
+        groups: Vec<AlterConfigsResource<'_>>,
+    ) -> Result<(), ApiError> {
+        let request = IncrementalAlterConfigsRequest { mirror: Some(change), resources: groups, validate_only: false };
         let response = self.channel.call(1, request).await.map_err(ApiError::described)?;
         let response: IncrementalAlterConfigsResponse<'_> = response.decode().map_err(ApiError::described)?;
         let ignored = || ApiError::new(ErrorCode::UNSUPPORTED_VERSION, "The active controller has no mirroring.");

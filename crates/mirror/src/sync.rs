@@ -5,13 +5,16 @@
 //! |---|---|
 //! | `source`, `local` | the requests to each cluster |
 //! | `view`, `offsets` | the mirror's local topics; the offsets of a group |
-//! | `topics`, `configs`, `acls`, `groups` | copying each of them |
+//! | `topics`, `configs`, `acls`, `groups`, `group_configs` | copying each of them |
+//! | `emptied` | the halt of all that a source without its state would remove |
 //! | `progress` | when a reading of the group offsets may be committed, and what is complete then |
 //! | `promotion`, `stranded` | ending a promotion; what the source has taken since |
 //! | `notices` | what is not copied, and why |
 
 mod acls;
 mod configs;
+mod emptied;
+mod group_configs;
 mod groups;
 mod local;
 mod notices;
@@ -29,13 +32,14 @@ use milena_config::mirror::{Mirror, State};
 use milena_protocol::extended::describe_log_dirs_response::{SyncStatus, SyncedTopic};
 use tokio::time::{Instant, sleep};
 
+use self::emptied::Undecided;
 use self::groups::Pass;
 use self::local::Target;
 use self::notices::{Kind, Notices};
 use self::progress::{Progress, Reading};
 use self::source::{Ends, GroupReading, Source};
 use self::view::ByTopic;
-use crate::context::{Context, SourceError};
+use crate::context::Context;
 
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 /// For each partition, offset or ACL that a round has read: over a hundred times the CPU time that it takes.
@@ -68,6 +72,7 @@ struct Memory {
     configs: configs::Rotation,
     acls: acls::Copier,
     groups: groups::Copier,
+    group_configs: group_configs::Copier,
     stranded: stranded::Counter,
     progress: Progress,
     ends: ByTopic<Ends>,
@@ -90,7 +95,7 @@ impl Rounds<'_> {
             } else {
                 match self.round(&mirror).await {
                     Ok(count) => items = count,
-                    Err(error) => self.memory.held_back_by = format!("the source cannot be read: {error}"),
+                    Err(error) => self.memory.held_back_by = error.to_string(),
                 }
             }
             self.publish();
@@ -100,7 +105,7 @@ impl Rounds<'_> {
     }
 
     /// Returns the number of items that it has read.
-    async fn round(&mut self, mirror: &Mirror) -> Result<usize, SourceError> {
+    async fn round(&mut self, mirror: &Mirror) -> Result<usize, Undecided> {
         let Self { context, target, notices, .. } = *self;
         if self.memory.pending.is_some() {
             self.advance().await;
@@ -113,7 +118,8 @@ impl Rounds<'_> {
             None if copies => Some(source.groups(&mirror.groups, self.memory.groups.known()).await?),
             _ => None,
         };
-        let cluster = source.cluster().await?;
+        // The halt is stored before any new topic of an emptied source is copied.
+        let (cluster, is_emptied) = emptied::check(&source, target).await?;
         let missing = topics::copy(mirror, &source, &cluster, target, notices).await;
         let view = target.view();
         let ends = source.ends(&cluster, &view).await;
@@ -122,10 +128,13 @@ impl Rounds<'_> {
         let is_fresh = groups.is_some();
         if let Some(mut groups) = groups {
             items += groups.items();
+            groups.is_emptied = is_emptied;
+            self.memory.group_configs.listed = groups.ids();
             groups.narrow(&cluster, &view);
             groups.advance_drained(&self.memory.ends, &ends);
             self.memory.pending = Some((self.memory.progress.reading(started_ms, missing), groups));
         }
+        self.memory.group_configs.copy(&source, target, notices).await;
         self.advance().await;
         if is_fresh && self.memory.pending.is_some() {
             sleep(ARRIVAL_WAIT).await;

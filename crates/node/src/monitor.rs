@@ -12,6 +12,7 @@ use milena_types::{BrokerId, Offset};
 
 use crate::quorum::QuorumMetrics;
 
+// A rollout reads these two reasons from pods that run another release, so their texts are frozen.
 const NO_QUORUM: &str = "waiting for the controller quorum";
 const NOT_RUNNING: &str = "starting or stopping";
 
@@ -98,5 +99,15 @@ impl Monitor {
         // A hung write must not keep the console's threads.
         drop(replica.try_log_for(LOCK_TIMEOUT)?);
         Some(replica.read_view(|log| log.view_of_all(), |view| view.describe_segments()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reasons_that_a_rollout_reads_have_their_released_texts() {
+        assert_eq!([NO_QUORUM, NOT_RUNNING], ["waiting for the controller quorum", "starting or stopping"]);
     }
 }

@@ -1,7 +1,7 @@
 //! The kinds of state that a cluster has, and what a mirror and a restore do with each.
 //!
-//! Each carries a kind, or names it in its plan whenever the source has any. A test fails for a metadata record, a config
-//! resource or a coordinator's topic that no row claims, and generates `docs/reference/cluster-state.md` from the rows.
+//! Each carries a kind, or names it in its plan whenever the source has any. A test fails for a metadata record or a config
+//! resource that no row claims, and another generates `docs/reference/cluster-state.md` from the rows.
 
 use Transfer::{Carried, Named, Own};
 
@@ -134,7 +134,7 @@ pub const TABLE: &[Row] = &[
         kind: Kind::GroupConfigs,
         name: "group configs",
         storage: configs(&["GROUP"]),
-        mirror: Carried("those of the selected groups"),
+        mirror: Carried("those of the selected groups, if the login may read them"),
         restore: Carried("all that the new cluster accepts"),
     },
     Row {

@@ -2,7 +2,7 @@
 //! and responses arrive in request order.
 
 mod driver;
-mod frames;
+pub(crate) mod frames;
 mod handshake;
 mod negotiation;
 /// Pending and received responses.

@@ -1,5 +1,6 @@
 //! The error type of connections.
 
+use std::fmt;
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -68,6 +69,36 @@ pub enum RpcError {
     Code(ErrorCode),
 }
 
+/// Why an authentication has failed. The client's error has only a text, so each cause begins it with words of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AuthenticationCause {
+    /// The TLS handshake has failed, so no login was checked.
+    Tls,
+    /// The listener lacks the SASL mechanism, so no login was checked.
+    NoMechanism,
+    /// One side has rejected the other's credentials, or the client could not get its own.
+    Rejected,
+}
+
+impl AuthenticationCause {
+    /// The cause of an [`RpcError::Authentication`] with this `reason`.
+    pub fn of(reason: &str) -> Self {
+        [Self::Tls, Self::NoMechanism].into_iter().find(|it| reason.starts_with(it.prefix())).unwrap_or(Self::Rejected)
+    }
+
+    pub(crate) fn error(self, address: &Arc<str>, rest: impl fmt::Display) -> RpcError {
+        RpcError::authentication(address, format_args!("{}{rest}", self.prefix()))
+    }
+
+    const fn prefix(self) -> &'static str {
+        match self {
+            Self::Tls => "TLS handshake failed",
+            Self::NoMechanism => "the listener has ",
+            Self::Rejected => "",
+        }
+    }
+}
+
 impl RpcError {
     pub(crate) fn authentication(address: &Arc<str>, reason: impl ToString) -> Self {
         Self::Authentication { address: Arc::clone(address), reason: reason.to_string().into() }
@@ -77,7 +108,7 @@ impl RpcError {
     pub(crate) fn during_setup(address: &Arc<str>, source: io::Error) -> Self {
         match source.get_ref().and_then(|error| error.downcast_ref::<tokio_rustls::rustls::Error>()) {
             Some(error) => {
-                Self::authentication(address, format!("TLS handshake failed: {}", milena_security::explain(error)))
+                AuthenticationCause::Tls.error(address, format_args!(": {}", milena_security::explain(error)))
             }
             None => Self::disconnected(address, source),
         }

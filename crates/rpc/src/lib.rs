@@ -26,9 +26,10 @@ mod transport;
 /// API version negotiation.
 mod versions;
 
+pub use connection::frames::is_tls_alert;
 pub use connection::response::{PendingFrame, PendingResponse, Response, decode_response};
 pub use connection::{Connection, ConnectionConfig, ExpectedNode, RequestFrame};
-pub use error::RpcError;
+pub use error::{AuthenticationCause, RpcError};
 pub use metrics::ConnectionMetrics;
 pub use peer::Peer;
 pub use race::{CONNECT_DELAY, first_success};

@@ -159,7 +159,22 @@ pub enum SchemaError {
     Lossy(String),
 }
 
+// A registry sends its errors as text, also one of another release, so these phrases are frozen.
+const UNDEFINED_TYPE: &str = "or its references";
+const MISSING_IMPORT: &str = "and the import ";
+const UNLISTED_REFERENCE: &str = "the schema's references";
+
+/// Whether a registry's message is about an undefined type, import or `$ref`.
+pub fn names_missing_reference(message: &str) -> bool {
+    [UNDEFINED_TYPE, MISSING_IMPORT, UNLISTED_REFERENCE].iter().any(|phrase| message.contains(phrase))
+}
+
 impl SchemaError {
+    /// Whether the truststore lacks the issuer of the registry's certificate. That is the name of rustls's error.
+    pub fn is_untrusted(&self) -> bool {
+        matches!(self, Self::Unavailable(reason) if reason.contains("UnknownIssuer"))
+    }
+
     fn schema(cause: impl ToString) -> Self {
         Self::Schema(cause.to_string())
     }

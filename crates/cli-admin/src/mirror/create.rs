@@ -57,6 +57,9 @@ impl Create {
             output.note(&counted(plan.acls as u64, "ACL", "ACLs"));
         }
         let patterns = patterns::show(output, &plan.patterns);
+        if !plan.unlisted.is_empty() {
+            output.note(&format!("not copied, and not listed by the source: {}", plan.unlisted.join(", ")));
+        }
         plan.warnings.iter().for_each(|warning| warn(warning));
         MirrorError::check(&plan.obstacles)?;
         if self.execution.execute {
@@ -71,6 +74,7 @@ impl Create {
             "patterns": patterns,
             "acls": plan.acls,
             "warnings": plan.warnings,
+            "unlisted": plan.unlisted,
         });
         let verb = if plan.exists { "exists already" } else { "created" };
         let result = format!("mirror {name} {verb}; `milena mirror describe {name}` shows its progress");

@@ -80,9 +80,10 @@ impl Describe {
         if self.partitions {
             output.table(&partition_table(output, &topics));
         }
-        let notices = mirror.notices().iter().map(ToString::to_string);
+        let notices = mirror.notice_lines(|_| true);
         mirror
             .problems()
+            .chain(mirror.emptied_source().map(str::to_owned))
             .chain(topics.into_iter().flat_map(problems))
             .chain(notices)
             .for_each(|line| output.note(&line));
@@ -107,6 +108,7 @@ fn document(output: Output, report: &Report, mirror: &MirrorReport, topics: &[&T
         "groups": sync.map(|sync| sync.groups),
         "acls": sync.map(|sync| sync.acls),
         "source_problems": Value::from_iter(problems),
+        "source_emptied": mirror.emptied_source().is_some(),
         "notices": Value::from_iter(notices),
         "settings": Map::from_iter(settings(mirror).map(|(key, value)| (key.clone(), setting(key, value)))),
         "topics": topic_table(output, topics).value(),
@@ -169,9 +171,11 @@ fn problems(topic: &TopicReport) -> impl Iterator<Item = String> {
 
 /// The settings that nothing else shows.
 fn settings(mirror: &MirrorReport) -> impl Iterator<Item = (&String, &String)> {
-    let is_shown =
-        |name: &str| [key::BOOTSTRAP_SERVERS, key::CLUSTER_ID].contains(&name) || name.starts_with(key::PROMOTED);
-    mirror.keys.iter().filter(move |(name, _)| !is_shown(name))
+    let is_shown = |name: &str| {
+        [key::BOOTSTRAP_SERVERS, key::CLUSTER_ID, key::SOURCE_EMPTIED].contains(&name)
+            || name.starts_with(key::PROMOTED)
+    };
+    mirror.keys.iter().filter(move |(name, _)| !is_shown(name) && !Mirror::is_bookkeeping(name))
 }
 
 /// The value of a setting, unless it is secret.

@@ -6,7 +6,7 @@ use milena_client::Admin;
 use milena_config::mirror::MAX_GAP;
 use milena_operations::abbreviate;
 use milena_operations::mirror::promote::{self, Promotion};
-use milena_operations::mirror::{MirrorReport, Report, State, TopicReport};
+use milena_operations::mirror::{MirrorReport, NoticeKind, Report, State, TopicReport};
 use serde_json::json;
 
 use super::describe::{completeness, lag, state};
@@ -56,6 +56,8 @@ impl Promote {
                 output.table(&aborted);
             }
         }
+        let not_copied = promote::not_copied(&mirror.settings);
+        output.note(&format!("not copied, if the source has any: {}", not_copied.join(", ")));
         warn_of_losses(mirror, &given_up);
         let mut pending = promotion.pending(&report)?;
         let mut promoted = 0;
@@ -77,6 +79,8 @@ impl Promote {
             "topics": table.value(),
             "aborted_transactions": aborted.value(),
             "pending": pending,
+            "not_copied": not_copied,
+            "source_emptied": mirror.emptied_source().is_some(),
         });
         let result = format!("{} promoted and writable", counted(promoted as u64, "topic is", "topics are"));
         conclude(output, document, self.execution.execute, &result);
@@ -120,7 +124,10 @@ fn warn_of_losses(mirror: &MirrorReport, topics: &[&TopicReport]) {
     warn_of("the open transactions are unknown where no leader responds", |it| {
         it.partitions.iter().any(|partition| partition.leader.is_none())
     });
-    for notice in mirror.notices().iter().filter(|notice| notice.kind.ends_with("-failed")) {
-        warn(&notice.to_string());
+    if let Some(halt) = mirror.emptied_source() {
+        warn(halt);
+    }
+    for line in mirror.notice_lines(|notice| notice.known_kind().is_none_or(NoticeKind::affects_promotion)) {
+        warn(&line);
     }
 }

@@ -87,6 +87,9 @@ fn warn_of_effects(plan: &Plan, mirror: &str, history: History) {
     if history == History::Delete && !deleted.is_empty() {
         warn(&format!("only this cluster has the offsets {deleted}, and --delete-history deletes them"));
     }
+    if plan.trusts_emptied_source {
+        warn("the source was emptied, and the rejoin removes the copied ACLs and group configs that it lacks");
+    }
     if !plan.shortened.is_empty() {
         warn(&format!(
             "these topics adopt the source's shorter retention, and keep it after a promotion until `milena config set` \

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::below;
+use super::{CopiedGroup, below};
 use crate::Overrides;
 use crate::name_filter::{NameFilter, matches};
 
 const PREFIX: &str = "milena.mirror.";
+/// A string of a record has up to 32,767 bytes.
+const MAX_GROUP_ID_BYTES: usize = 32_000;
 
 /// The keys below `milena.mirror.NAME.`. A list has one entry per line, because a group's name may have commas.
 pub mod key {
@@ -37,6 +39,12 @@ pub mod key {
     pub const PROMOTED: &str = "promoted";
     /// Followed by the name of a promoted topic.
     pub const PROMOTED_TOPIC: &str = "promoted.topic.";
+    /// Whether the source has lost all copied topics, so that its ACLs and group configs are no longer copied.
+    pub const SOURCE_EMPTIED: &str = "source.emptied";
+    /// Followed by a config, a colon and a group. It has the value that was last copied.
+    pub const GROUP_CONFIG: &str = "group.config.";
+    /// Followed by a group whose configs have not been compared since a rejoin.
+    pub const REJOINED_GROUP: &str = "group.rejoined.";
     /// Followed by a topic config that overrides the source's.
     pub const TOPIC_CONFIG: &str = "topic.config.";
     /// Followed by a property of the source's client.
@@ -76,6 +84,10 @@ pub struct Mirror {
     pub is_promoted: bool,
     /// They are not created again after a deletion.
     pub promoted_topics: BTreeSet<String>,
+    /// Whether the source has lost all copied topics. Nothing that it lacks is then removed here, until a topic rejoins.
+    pub is_source_emptied: bool,
+    /// The groups whose configs follow the source, by id.
+    pub copied_groups: BTreeMap<String, CopiedGroup>,
 }
 
 impl Mirror {
@@ -92,6 +104,12 @@ impl Mirror {
     /// Whether the value of a setting must not be shown.
     pub fn is_secret(setting: &str) -> bool {
         setting.strip_prefix(key::CLIENT).is_some_and(|name| !matches!(name, "security.protocol" | "sasl.mechanism"))
+    }
+
+    /// Whether only the brokers need a setting, so that reports leave it out.
+    pub fn is_bookkeeping(setting: &str) -> bool {
+        setting == key::SOURCE_BROKERS
+            || [key::GROUP_CONFIG, key::REJOINED_GROUP].iter().any(|it| setting.starts_with(it))
     }
 
     /// The mirrors in the cluster-wide configs, by name.
@@ -121,17 +139,29 @@ impl Mirror {
             key::THROTTLE => self.throttle = Some(value.parse().ok().filter(|rate| *rate > 0)?),
             key::PAUSED => self.is_paused = value.parse().ok()?,
             key::PROMOTED => self.is_promoted = value.parse().ok()?,
+            key::SOURCE_EMPTIED => self.is_source_emptied = value.parse().ok()?,
             _ => {
                 if let Some(topic) = setting.strip_prefix(key::PROMOTED_TOPIC) {
                     self.promoted_topics.insert(topic.to_owned());
                 } else if let Some(name) = setting.strip_prefix(key::TOPIC_CONFIG) {
                     self.topic_configs.insert(name.to_owned(), value.to_owned());
+                } else if let Some(group) = setting.strip_prefix(key::REJOINED_GROUP) {
+                    self.copied_groups.entry(group.to_owned()).or_default().has_rejoined = true;
+                } else if let Some(config) = setting.strip_prefix(key::GROUP_CONFIG) {
+                    let (name, group) = config.split_once(':')?;
+                    let copied = self.copied_groups.entry(group.to_owned()).or_default();
+                    copied.values.insert(name.to_owned(), value.to_owned());
                 } else {
                     self.client.insert(setting.strip_prefix(key::CLIENT)?.to_owned(), value.to_owned());
                 }
             }
         }
         Some(())
+    }
+
+    /// Whether the mirror copies the configs of this group. The id is a part of a setting's name, which has a limit.
+    pub fn selects_group_configs(&self, group: &str) -> bool {
+        (1..=MAX_GROUP_ID_BYTES).contains(&group.len()) && self.groups.matches(group)
     }
 
     /// Whether the mirror creates this topic of the source. Only a pattern that begins with `__` selects such a name.

@@ -177,9 +177,6 @@ pub fn halt_key(partition: i32) -> String {
     format!("{HALT_PREFIX}{partition}")
 }
 
-/// The reason of a halt at a truncation of the source, which its offset follows.
-pub const TRUNCATED_AT: &str = "the source's leader epochs show that it has truncated its log at offset ";
-
 /// The halted partitions in a topic's configs, with the reasons.
 pub fn halts(topic: &Overrides) -> impl Iterator<Item = (i32, &str)> {
     by_partition(topic, HALT_PREFIX)

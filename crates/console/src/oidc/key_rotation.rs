@@ -66,7 +66,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_rejected_token_is_retried_and_only_for_the_time_of_a_fetch() {
-        let rejection = |text| PageError::new(StatusCode::UNAUTHORIZED, text);
+        let rejection = |text: &str| {
+            PageError::from(milena_client::Error::Authentication { address: "a:1".into(), reason: text.into() })
+        };
         for (error, accepted_from, expected) in [
             (rejection("invalid_token"), 0, (true, 0)),
             (rejection("invalid_token"), 12, (true, 12)),

@@ -1,18 +1,21 @@
 //! Changes of mirrors and their topics, which come in a tagged field of IncrementalAlterConfigs.
 
+mod groups;
+mod protection;
 mod settings;
 mod topics;
 
 use milena_config::Overrides;
-use milena_config::mirror::{Mirror, PRODUCER_ID_FLOOR_KEY, State, TopicMirror};
+use milena_config::mirror::{Mirror, PRODUCER_ID_FLOOR_KEY, State, TopicMirror, key};
 use milena_io::Rng;
 use milena_metadata::{ConfigResource, Image, PRODUCER_ID_STEP};
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::IncrementalAlterConfigsResponse;
-use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
+use milena_protocol::extended::incremental_alter_configs_request::{AlterConfigsResource, MirrorChange};
 use milena_protocol::extended::incremental_alter_configs_response::MirrorResult;
 use milena_protocol::messages::{BeginTransactionRecord, ConfigRecord, EndTransactionRecord};
 
+use self::protection::Protection;
 use crate::config_records::clear_elr_records;
 use crate::duplicates::Duplicates;
 use crate::error::ApiError;
@@ -26,16 +29,24 @@ use crate::view::{Records, View};
 /// The first mirror raises the next producer id by one of these numbers of steps.
 const PRODUCER_ID_STEPS: std::ops::Range<u32> = 1 << 12..1 << 20;
 
+/// A request with the change of a mirror.
+pub(crate) struct MirrorRequest<'a> {
+    pub(crate) change: &'a MirrorChange<'a>,
+    /// The group configs that the mirror copies.
+    pub(crate) groups: &'a [AlterConfigsResource<'a>],
+    pub(crate) validate_only: bool,
+    pub(crate) now_ms: i64,
+}
+
 /// Handles an authorized change. All of it takes effect, or nothing.
 pub(crate) fn change_mirror(
     view: View<'_>,
     cluster_id: &str,
-    change: &MirrorChange<'_>,
-    validate_only: bool,
+    request: &MirrorRequest<'_>,
     rng: &mut dyn Rng,
 ) -> (Records, IncrementalAlterConfigsResponse<'static>) {
-    let (records, error) = match decide(view, cluster_id, change, rng) {
-        Ok(_) if validate_only => (Records::new(), ApiError::code(ErrorCode::NONE)),
+    let (records, error) = match decide(view, cluster_id, request, rng) {
+        Ok(_) if request.validate_only => (Records::new(), ApiError::code(ErrorCode::NONE)),
         Ok(records) => (records, ApiError::code(ErrorCode::NONE)),
         Err(error) => (Records::new(), error),
     };
@@ -49,8 +60,14 @@ pub(crate) fn change_mirror(
     (records, IncrementalAlterConfigsResponse { mirror: Some(result), ..Default::default() })
 }
 
-/// The records of a change: those of its topics, of its ACLs, and last of the mirror's settings.
-fn decide(view: View<'_>, cluster_id: &str, change: &MirrorChange<'_>, rng: &mut dyn Rng) -> Result<Records, ApiError> {
+/// The records of a change: those of its topics, of its groups, of its ACLs, and last of the mirror's settings.
+fn decide(
+    view: View<'_>,
+    cluster_id: &str,
+    request: &MirrorRequest<'_>,
+    rng: &mut dyn Rng,
+) -> Result<Records, ApiError> {
+    let change = request.change;
     check_shape(change)?;
 
     let stored = settings::stored(view.image, &change.name);
@@ -65,17 +82,29 @@ fn decide(view: View<'_>, cluster_id: &str, change: &MirrorChange<'_>, rng: &mut
     }
 
     let checks = ConfigChecks::new(view.image, view.config, view.reports, view.work);
+    let protection = Protection { view, checks: &checks, now_ms: request.now_ms };
     for topic in &change.topics {
-        let changed = topics::change(view, &mirror, topic, &checks, &mut settings);
+        let changed = topics::change(view, &mirror, topic, &protection, &mut settings);
         records.extend(changed.map_err(|error| about_topic(&topic.name, error))?);
     }
     records.extend(clear_elr_records(view.image.features(), &records));
+
+    records.extend(groups::change(view, &mirror, request.groups)?);
+    if change.topics.iter().any(|topic| topic.state.as_deref() == Some(State::Copying.name())) {
+        // With a rejoin, the operator has chosen the source's state over this cluster's.
+        settings.remove(key::SOURCE_EMPTIED);
+        groups::rejoin(view, &mirror, &mut settings);
+    }
 
     if let Some(acls) = &change.acls {
         // The change that ends the copying may still remove the ACLs.
         let copies_acls = |mirror: &Mirror| mirror.copies_acls && !mirror.is_promoted;
         if !copies_acls(&old) && !copies_acls(&mirror) {
             return Err(stale(format!("Mirror {} does not copy ACLs.", mirror.name)));
+        }
+        // A broker of an earlier release does not know of this halt.
+        if mirror.is_source_emptied {
+            return Err(stale(format!("The source of mirror {} was emptied.", mirror.name)));
         }
         records.extend(copied_acls::replace(view, &mirror, acls, rng)?);
     }

@@ -17,6 +17,7 @@ mod healing;
 mod host;
 mod image;
 mod input;
+mod inventory;
 mod joining;
 mod kafka_storage;
 mod lag;

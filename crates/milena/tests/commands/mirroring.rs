@@ -2,6 +2,7 @@
 
 mod configs;
 mod patterns;
+mod state;
 
 use super::authorization::with_authorizer;
 use super::nodes::{assert_output, await_output, outcome, run_json};

@@ -168,3 +168,32 @@ fn a_protected_copy_expires_only_what_its_source_has_deleted() {
     wait_until("the old record expires", || records(&target, "old").is_empty());
     assert_eq!([records(&target, "kept"), records(&target, "new")], ["v\n"; 2]);
 }
+
+#[test]
+fn a_protected_copy_follows_its_source_back_after_a_slip_and_no_further() {
+    let source = server();
+    let target = target_options().start().unwrap();
+    set_policy(&target, "protect=true");
+    run(&source, "topic create t -c cleanup.policy=compact -c retention.ms=5000000");
+    run(&target, &format!("mirror create m --from {} --execute", source.addr()));
+
+    // The values that the source gets, and those that the copy then has.
+    let steps = [
+        (["delete", "-1"], ["", "-1"]),
+        (["compact,delete", "1000"], ["", "-1"]),
+        (["compact", "5000000"], ["compact", "5000000"]),
+        (["delete", "9000000"], ["", "9000000"]),
+        (["compact", "9500000"], ["compact", "9500000"]),
+        (["compact", "5000000"], ["compact", "9500000"]),
+    ];
+    for (size, ([policy, retention], expected)) in (50_000..).zip(steps) {
+        // The size is not protected, so it shows that the mirror has compared the configs.
+        run(
+            &source,
+            &format!("config set topic t cleanup.policy={policy} retention.ms={retention} max.message.bytes={size}"),
+        );
+        await_output(&target, "topic describe t", 0, &format!("max.message.bytes={size}"));
+        let configs = &run_json(&target, "topic describe t")[0]["configs"];
+        assert_eq!([&configs["cleanup.policy"], &configs["retention.ms"]], expected, "{policy}, {retention}");
+    }
+}

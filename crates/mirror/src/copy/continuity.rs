@@ -3,33 +3,9 @@
 
 use std::ops::Range;
 
-use milena_config::mirror::{MAX_GAP, TRUNCATED_AT};
+pub(super) use milena_config::mirror::Halt;
+use milena_config::mirror::MAX_GAP;
 use milena_types::Offset;
-
-/// Why a partition stops copying.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Halt {
-    #[error("the source has a different record at offset {0}")]
-    Diverged(Offset),
-    #[error("the source ends at offset {source_end}, below this log's end at {log_end}")]
-    Ahead { source_end: Offset, log_end: Offset },
-    #[error("{}{}", TRUNCATED_AT, .0)]
-    Truncated(Offset),
-    #[error("the topic was deleted at the source")]
-    Deleted,
-    #[error("the topic was deleted and created again at the source, which gave it a new id")]
-    Recreated,
-    #[error("the source's topic no longer has this partition")]
-    NoPartition,
-    #[error("the transaction at offset {0} is still open here, and the source has no marker for it")]
-    MissingMarker(Offset),
-    #[error(
-        "the source has compacted offset {0} while the copy was behind for longer than delete.retention.ms, so a tombstone or marker may be gone"
-    )]
-    MissingTombstone(Offset),
-    #[error("the source continues at offset {0}, and the gap before it is too large to fill")]
-    Gap(Offset),
-}
 
 /// The offsets of the source's log, at or after a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

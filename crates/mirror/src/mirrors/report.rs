@@ -75,7 +75,7 @@ fn configured(host: &Host, name: &str) -> Option<MirrorStatus<'static>> {
 }
 
 fn settings(image: &Image, is_wanted: impl Fn(&str) -> bool) -> Vec<MirrorKey<'static>> {
-    let is_users = |setting: &str| !Mirror::is_secret(setting) && setting != key::SOURCE_BROKERS;
+    let is_users = |setting: &str| !Mirror::is_secret(setting) && !Mirror::is_bookkeeping(setting);
     let is_shown = |key| Mirror::split_key(key).is_some_and(|(name, setting)| is_wanted(name) && is_users(setting));
     let shown = image.configs().cluster().into_iter().flatten().filter(|&(key, _)| is_shown(key));
     shown.map(|(name, value)| MirrorKey { name: name.clone().into(), value: value.clone().into() }).collect()

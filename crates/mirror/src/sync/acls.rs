@@ -9,6 +9,7 @@ use milena_protocol::extended::describe_log_dirs_request::{DescribeLogDirsReques
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedAcl, MirrorChange};
 use milena_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 
+use super::emptied;
 use super::local::Target;
 use super::notices::{Kind, Notices};
 use super::source::Source;
@@ -39,6 +40,9 @@ impl Copier {
         notices.clear(&[Kind::AclsFailed]);
         if !mirror.copies_acls || mirror.is_promoted {
             self.sent = None;
+            return;
+        }
+        if mirror.is_source_emptied {
             return;
         }
         let request = DescribeAclsRequest {
@@ -76,6 +80,11 @@ impl Copier {
                         format_args!("the source's mirrors are unknown: {error}"),
                     );
                 }
+            }
+            match emptied::check(source, target).await {
+                Ok((_, false)) => {}
+                Ok((_, true)) => return,
+                Err(error) => return notices.add(Kind::AclsFailed, "", error),
             }
             for acls in steps(&current.0, &current.1) {
                 let change = MirrorChange { name: mirror.name.clone().into(), acls: Some(acls), ..Default::default() };

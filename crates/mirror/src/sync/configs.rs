@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use milena_client::Error;
 use milena_config::mirror::{
-    Adjustment, COPIED_CONFIGS, CopyConfigs, Mirror, TIMESTAMP_DIFFERENCE, TOPIC_KEY, is_kept,
+    Adjustment, COPIED_CONFIGS, CopyConfigs, Mirror, TIMESTAMP_DIFFERENCE, TOPIC_KEY, Undo, is_kept,
 };
-use milena_config::policy::Violation;
+use milena_config::policy::{Policies, QUERY_KEY, Violation};
 use milena_config::topic::effective_value;
 use milena_config::{BrokerConfig, Overrides, definition};
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, TopicChange};
@@ -25,7 +25,7 @@ pub(super) enum UnknownConfigs {
 }
 
 pub(super) async fn describe(source: &Source<'_>, names: &[Arc<str>]) -> ByTopic<Result<Overrides, Error>> {
-    source.configs(names, &[&COPIED_CONFIGS[..], &[TIMESTAMP_DIFFERENCE, TOPIC_KEY]].concat()).await
+    source.configs(names, &[&COPIED_CONFIGS[..], &[TIMESTAMP_DIFFERENCE, TOPIC_KEY, QUERY_KEY]].concat()).await
 }
 
 /// The configs that the mirror sets on a topic. It leaves all others alone.
@@ -63,6 +63,19 @@ fn common_cleanup(broker: &BrokerConfig, topic: &LocalTopic, key: &str, value: &
     (topic.configs.get(key) != Some(&common)).then_some(common)
 }
 
+/// The rules that the source's policies have for a topic, and that no policy here has for it.
+fn missing_rules(broker: &BrokerConfig, topic: &str, described: &Overrides) -> Vec<String> {
+    let mut missing = Vec::new();
+    for policy in Policies::parse(&[described]).all() {
+        for (setting, value) in &policy.rules {
+            if !broker.policies().of(topic).any(|local| local.rules.get(setting) == Some(value)) {
+                missing.push(format!("{}={value}", milena_config::policy::key(&policy.name, setting)));
+            }
+        }
+    }
+    missing
+}
+
 /// Compares some of the topics in each round.
 #[derive(Default)]
 pub(super) struct Rotation {
@@ -74,6 +87,7 @@ pub(super) struct Rotation {
     adjustments: ByTopic<Vec<Adjustment>>,
     /// The configs that were skipped, because they would weaken a protected copy.
     skipped: ByTopic<Vec<Violation>>,
+    missing_rules: ByTopic<Vec<String>>,
 }
 
 impl Rotation {
@@ -103,24 +117,17 @@ impl Rotation {
             self.failures.remove(&name);
             self.skipped.remove(&name);
             let topic = &view[&name];
+            if let Ok(described) = &described {
+                let missing = missing_rules(&target.context.host.metadata.config(), &name, described);
+                self.missing_rules.insert(Arc::clone(&name), missing);
+            }
             let wanted = wanted(mirror, &name, described).unwrap_or_else(|error| {
                 self.failures.insert(Arc::clone(&name), error.to_string());
                 CopyConfigs::default()
             });
             self.adjustments.insert(name, wanted.adjustments);
 
-            let followed = wanted.values.into_iter().filter(|(key, _)| !is_kept(&topic.configs, key));
-            let different = followed.filter(|(key, value)| topic.configs.get(key) != Some(value));
-            let mut configs = Vec::new();
-            for (key, value) in different {
-                let broker = target.context.host.metadata.config();
-                let mut allowed = Some(value.clone());
-                if let Some(violation) = protection(&broker, topic, &key, &value) {
-                    self.skipped.entry(Arc::clone(&topic.name)).or_default().push(violation);
-                    allowed = common_cleanup(&broker, topic, &key, &value);
-                }
-                configs.extend(allowed.map(|value| CopiedConfig { name: key.into(), value: Some(value.into()) }));
-            }
+            let configs = self.changes(target, topic, wanted.values);
             if !configs.is_empty() {
                 changes.push(TopicChange { configs, ..topic.change() });
             }
@@ -135,11 +142,38 @@ impl Rotation {
         self.failures.retain(|name, _| follows(name));
         self.adjustments.retain(|name, adjustments| !adjustments.is_empty() && follows(name));
         self.skipped.retain(|name, _| follows(name));
+        // A halted topic may be the last copy, and needs its protection most.
+        self.missing_rules
+            .retain(|name, rules| !rules.is_empty() && view.get(name).is_some_and(|it| it.state.is_mirrored()));
         self.report(notices);
     }
 
+    /// The `wanted` values that the copy lacks and may take.
+    fn changes(&mut self, target: &Target<'_>, topic: &LocalTopic, wanted: Overrides) -> Vec<CopiedConfig<'static>> {
+        let host = &target.context.host;
+        let broker = host.metadata.config();
+        let followed = wanted.into_iter().filter(|(key, _)| !is_kept(&topic.configs, key));
+
+        let mut configs = Vec::new();
+        for (key, value) in followed.filter(|(key, value)| topic.configs.get(key) != Some(value)) {
+            let mut allowed = Some(value.clone());
+            if let Some(violation) = protection(&broker, topic, &key, &value)
+                && !Undo::allows(&topic.configs, &key, &value, host.env.now_ms())
+            {
+                self.skipped.entry(Arc::clone(&topic.name)).or_default().push(violation);
+                allowed = common_cleanup(&broker, topic, &key, &value);
+            }
+            configs.extend(allowed.map(|value| CopiedConfig { name: key.into(), value: Some(value.into()) }));
+        }
+        configs
+    }
+
     fn report(&self, notices: &Notices) {
-        notices.clear(&[Kind::ConfigFailed, Kind::ConfigAdjusted, Kind::ConfigProtected]);
+        notices.clear(&[Kind::ConfigFailed, Kind::ConfigAdjusted, Kind::ConfigProtected, Kind::PolicyMissing]);
+        for (name, rules) in &self.missing_rules {
+            let detail = format!("policies are not copied, and the source has {} for it", rules.join(" "));
+            notices.add(Kind::PolicyMissing, name, detail);
+        }
         for (name, cause) in &self.failures {
             notices.add(Kind::ConfigFailed, name, cause);
         }

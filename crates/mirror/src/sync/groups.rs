@@ -59,7 +59,7 @@ impl Copier {
     pub(super) async fn copy(&mut self, pass: &Pass<'_>, reading: &GroupReading, notices: &Notices) -> Delays {
         notices.clear(&[Kind::GroupFailed, Kind::GroupActive, Kind::GroupAhead]);
         let mut delays = Delays { of_all: reading.gap.clone(), ..Default::default() };
-        self.known.retain(|group| reading.gap.is_some() || reading.groups.contains_key(group));
+        self.known.retain(|group| reading.gap.is_some() || reading.is_emptied || reading.groups.contains_key(group));
         let mut readable = Vec::new();
         for (group, offsets) in &reading.groups {
             match offsets {

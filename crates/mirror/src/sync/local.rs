@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use milena_config::mirror::State;
+use milena_config::mirror::{Mirror, State};
 use milena_metadata::{ApiError, Configs, Image, Topics};
 use milena_ordered::CollectOrdered;
 use milena_peers::topic_client::{Route, TopicClient};
@@ -67,6 +67,12 @@ impl<'a> Target<'a> {
         configs.clone_from(image.configs());
         topics.clone_from(image.topics());
         Rc::clone(view)
+    }
+
+    /// The mirror's settings in the latest metadata. Those of the context follow a moment later.
+    pub(super) fn stored_mirror(&self) -> Mirror {
+        let cluster = self.context.host.metadata.image().configs().cluster().map(Mirror::all);
+        cluster.and_then(|mut mirrors| mirrors.remove(&self.context.name)).unwrap_or_default()
     }
 
     pub(super) fn is_local(&self, broker: BrokerId) -> bool {

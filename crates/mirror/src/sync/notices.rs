@@ -4,45 +4,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+pub(super) use milena_config::mirror::NoticeKind as Kind;
 use milena_protocol::extended::describe_log_dirs_response::SyncNotice;
 
-/// Further notices of a kind are only counted.
+/// Further notices of a kind are only counted, unless commands decide by them.
 const MAX_PER_KIND: usize = 20;
 /// A text may quote a group id or an error of the source, each of which can fill a string field.
 const MAX_TEXT_BYTES: usize = 1024;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
-    TopicFailed,
-    TopicMissing,
-    ConfigFailed,
-    GroupFailed,
-    AclsFailed,
-    TopicExists,
-    TopicLoop,
-    GroupActive,
-    GroupAhead,
-    ConfigAdjusted,
-    ConfigProtected,
-}
-
-impl Kind {
-    fn name(self) -> &'static str {
-        match self {
-            Self::TopicFailed => "topic-failed",
-            Self::TopicMissing => "topic-missing",
-            Self::ConfigFailed => "config-failed",
-            Self::GroupFailed => "group-failed",
-            Self::AclsFailed => "acls-failed",
-            Self::TopicExists => "topic-exists",
-            Self::TopicLoop => "topic-loop",
-            Self::GroupActive => "group-active",
-            Self::GroupAhead => "group-ahead",
-            Self::ConfigAdjusted => "config-adjusted",
-            Self::ConfigProtected => "config-protected",
-        }
-    }
-}
 
 /// The notices of each kind, with their number.
 #[derive(Default)]
@@ -57,7 +25,7 @@ impl Notices {
         let mut kinds = self.0.borrow_mut();
         let (listed, count) = kinds.entry(kind).or_default();
         *count += 1;
-        if listed.len() < MAX_PER_KIND {
+        if listed.len() < MAX_PER_KIND || kind.is_uncopied_topic() {
             listed.push(notice(kind, resource, &detail.to_string()));
         }
     }
@@ -96,5 +64,14 @@ mod tests {
         assert_eq!(report[19..].iter().map(|it| &*it.detail).collect::<Vec<_>>(), ["denied", "and 5 more", "taken"]);
         notices.clear(&[Kind::GroupFailed]);
         assert_eq!(notices.report(), report[21..]);
+    }
+
+    #[test]
+    fn every_topic_without_a_copy_is_named() {
+        for kind in [Kind::TopicFailed, Kind::TopicExists, Kind::TopicLoop] {
+            let notices = Notices::default();
+            (0..25).for_each(|index| notices.add(kind, &format!("t{index}"), "why"));
+            assert_eq!(notices.report().last().unwrap().resource, "t24");
+        }
     }
 }

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod ends;
+mod group_configs;
 mod groups;
 
 use std::cell::Cell;

@@ -180,7 +180,10 @@ impl Batch {
     }
 
     async fn create(self, target: &Target<'_>, notices: &Notices) {
-        let Some(first) = self.request.topics.first().map(|topic| topic.name.clone()) else { return };
+        let names = Vec::from_iter(self.request.topics.iter().map(|topic| topic.name.clone()));
+        if names.is_empty() {
+            return;
+        }
         let fail = |name: &str, error: ApiError| {
             notices.add(Kind::TopicFailed, name, format_args!("it is not created: {error}"))
         };
@@ -188,7 +191,12 @@ impl Batch {
         let response: CreateTopicsResponse<'_> =
             match response.as_ref().map_err(|code| *code).and_then(|it| it.decode()) {
                 Ok(response) => response,
-                Err(code) => return fail(&first, ApiError::described(code)),
+                Err(code) => {
+                    for name in &names {
+                        fail(name, ApiError::described(code));
+                    }
+                    return;
+                }
             };
         let mut created = None;
         for topic in &response.topics {

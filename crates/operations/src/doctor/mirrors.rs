@@ -7,15 +7,12 @@ use milena_client::Admin;
 use super::{Findings, Level};
 use crate::abbreviate;
 use crate::cluster_state::is_denied;
-use crate::mirror::{MirrorReport, Notice, PartitionReport, Report, State, SyncReport, TopicReport};
+use crate::mirror::{MirrorReport, Notice, NoticeKind, PartitionReport, Report, State, SyncReport, TopicReport};
 use crate::recovery::brokers;
 
 const CHECK: &str = "mirrors";
 /// The age of "complete as of" above which a mirror is behind, as in the alert rules.
 const MAX_AGE_MS: i64 = 300_000;
-/// The kinds of notices that a migration or a failback brings with it.
-const EXPECTED_NOTICES: [&str; 5] =
-    ["topic-loop", "group-active", "group-ahead", "config-adjusted", "config-protected"];
 
 /// Reads the report and checks it. It is empty after a failure.
 pub(super) async fn read(admin: &Admin, findings: &mut Findings) -> Report {
@@ -69,6 +66,11 @@ impl<'a> MirrorCheck<'a> {
     fn run(&mut self, report: &Report) {
         self.missing_records();
         self.promotion();
+        if let Some(halt) = self.mirror.emptied_source() {
+            let advice = "If the source is lost, fail over with `milena mirror promote MIRROR --force`. Otherwise give it \
+                          its ACLs and group configs first, and then run `milena mirror rejoin MIRROR --topic '*'`.";
+            self.add(Level::Warning, &format!("reports that {halt}"), advice);
+        }
         // After the promotion of the whole mirror, the source may be gone.
         let needs_source =
             self.topics.iter().any(|topic| topic.state.is_mirrored()) || !self.mirror.settings.is_promoted;
@@ -185,7 +187,8 @@ impl<'a> MirrorCheck<'a> {
             kinds.entry(&notice.kind).or_default().push(notice);
         }
         for (kind, notices) in kinds {
-            let level = if EXPECTED_NOTICES.contains(&kind) { Level::Note } else { Level::Warning };
+            let level =
+                if NoticeKind::parse(kind).is_some_and(NoticeKind::is_expected) { Level::Note } else { Level::Warning };
             let Notice { resource, detail, .. } = notices[0];
             let subject = format!("{kind} {resource}");
             let others = if notices.len() > 1 { " and others" } else { "" };

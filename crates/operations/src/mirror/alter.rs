@@ -13,7 +13,7 @@ use super::configs::{self, NewCopy, Proposal};
 use super::logs::check_source;
 use super::patterns::{self, AT_SOURCE, GROUPS, PatternMatch, TOPICS};
 use super::selection::filter;
-use super::{Mirror, MirrorError, MirrorReport, Report, Settings, TopicReport, Wait, key};
+use super::{Mirror, MirrorError, MirrorReport, Notice, NoticeKind, Report, Settings, TopicReport, Wait, key};
 use crate::{SCHEMAS_TOPIC, abbreviate};
 
 const TOPIC_PATTERNS: [&str; 2] = [key::TOPICS, key::EXCLUDED_TOPICS];
@@ -138,8 +138,8 @@ impl Planner<'_> {
 
     /// The mirror's topics, and those of the source that the brokers cannot create.
     fn known_topics(&self) -> Vec<String> {
-        let kinds = ["topic-exists", "topic-failed", "topic-loop"];
-        let reported = self.old.notices().iter().filter(|it| kinds.contains(&&*it.kind) && !it.resource.is_empty());
+        let is_uncopied = |notice: &Notice| notice.known_kind().is_some_and(NoticeKind::is_uncopied_topic);
+        let reported = self.old.notices().iter().filter(|it| is_uncopied(it) && !it.resource.is_empty());
         let copies = self.report.topics_of(self.old).map(|topic| &topic.name);
         copies.chain(reported.map(|it| &it.resource)).collect_set().into_iter().cloned().collect()
     }

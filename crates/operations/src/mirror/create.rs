@@ -1,9 +1,10 @@
 //! Checks a source, and creates a mirror of it.
 
 mod acls;
+mod left_behind;
 mod rights;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::Admin;
 use milena_client::admin::TopicListing;
@@ -41,6 +42,8 @@ pub struct Plan {
     pub acls: usize,
     /// Effects that the user may not expect.
     pub warnings: Vec<String>,
+    /// The kinds of state that are not copied, and that the source does not list for this login.
+    pub unlisted: Vec<&'static str>,
     /// Why the plan cannot be executed, with the remedies.
     pub obstacles: Vec<String>,
     settings: Settings,
@@ -70,7 +73,12 @@ impl Plan {
     }
 
     fn is_same(&self, existing: &MirrorReport) -> bool {
-        let without_client = |mirror: &Mirror| Mirror { client: Overrides::default(), ..mirror.clone() };
+        let without_client = |mirror: &Mirror| Mirror {
+            client: Overrides::default(),
+            copied_groups: BTreeMap::new(),
+            is_source_emptied: false,
+            ..mirror.clone()
+        };
         without_client(&existing.settings) == without_client(&self.mirror)
     }
 
@@ -164,6 +172,7 @@ pub async fn plan(
     Box::pin(rights::check(source, &cluster, &mut plan)).await.map_err(MirrorError::Source)?;
     plan.warnings.extend(plan.patterns.iter().filter_map(|it| it.warning.clone()));
     Box::pin(acls::check(target, source, &mut plan, &own_topics, needs_authorizer)).await?;
+    Box::pin(left_behind::check(target, source, &mut plan)).await;
     Ok(plan)
 }
 

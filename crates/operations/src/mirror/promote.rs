@@ -11,8 +11,9 @@ use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange,
 use tokio::time::Instant;
 
 use super::change::{of_settings, send, transition};
-use super::{MirrorError, Report, Settings, State, TopicReport, Wait, key};
+use super::{Mirror, MirrorError, Report, Settings, State, TopicReport, Wait, key};
 use crate::abbreviate;
+use crate::inventory::{Kind, TABLE};
 
 /// A request for a promotion.
 #[derive(Debug, Clone, Default)]
@@ -58,6 +59,16 @@ impl Promotion {
         let settings: Settings = whole.into_iter().collect_map();
         send(target, MirrorChange { topics: topics.collect(), ..of_settings(&self.mirror, &settings) }, false).await
     }
+}
+
+/// The kinds of state that a mirror leaves at its source. That may be down, so it is unknown which of them it has.
+pub fn not_copied(mirror: &Mirror) -> Vec<&'static str> {
+    let mut names = Vec::from_iter(TABLE.iter().filter(|row| row.mirror.remedy().is_some()).map(|row| row.name));
+    names.push(if mirror.copies_acls { "ACLs on the cluster" } else { Kind::Acls.row().name });
+    if !mirror.topics.matches(crate::SCHEMAS_TOPIC) {
+        names.push(Kind::Schemas.row().name);
+    }
+    names
 }
 
 /// Promotes the topics, and returns once they take writes. Unless it is forced, it first waits until nothing is missing.

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use milena_client::{Admin, TopicPartition};
-use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, TopicChange};
+use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, MirrorSetting, TopicChange};
 
 pub use self::groups::GroupPlan;
 pub use self::history::History;
@@ -20,7 +20,7 @@ use super::change::send;
 use super::logs::{TopicLogs, check_source};
 use super::reader::CONCURRENT_PARTITIONS;
 use super::selection::local_topics;
-use super::{MirrorError, Report, State, Wait, freeze};
+use super::{MirrorError, Report, State, Wait, freeze, key};
 use crate::abbreviate;
 
 /// The effects of a rejoin.
@@ -34,6 +34,8 @@ pub struct Plan {
     pub obstacles: Vec<String>,
     /// Whether the mirror was promoted, and will copy new topics and ACLs again.
     pub resumes_mirror: bool,
+    /// Whether the source was emptied, and its ACLs and group configs will replace their copies.
+    pub trusts_emptied_source: bool,
     /// Whether the mirror is paused, and so copies nothing after the rejoin.
     pub is_paused: bool,
     /// The topics that adopt a shorter retention with [`History::Delete`], each with that config.
@@ -131,6 +133,7 @@ pub async fn plan(
         }
     }
     plan.resumes_mirror = mirror.settings.is_promoted && !plan.partitions.is_empty();
+    plan.trusts_emptied_source = mirror.settings.is_source_emptied;
     plan.groups = groups::plan(target, source, &mirror.settings, &plan.partitions).await?;
     let active = plan.groups.iter().filter(|group| group.has_members);
     plan.obstacles
@@ -173,10 +176,13 @@ pub async fn execute(
 }
 
 async fn store(target: &Admin, name: &str, plan: &Plan) -> Result<i64, MirrorError> {
-    if plan.changes.is_empty() {
+    if plan.changes.is_empty() && !plan.trusts_emptied_source {
         return Ok(0);
     }
-    let change = MirrorChange { name: name.into(), topics: plan.changes.clone(), ..Default::default() };
+    // The halt also ends if no topic needs a rejoin, as after the source has only hidden them for a while.
+    let ended = plan.trusts_emptied_source.then(|| MirrorSetting { name: key::SOURCE_EMPTIED.into(), value: None });
+    let settings = Vec::from_iter(ended);
+    let change = MirrorChange { name: name.into(), settings, topics: plan.changes.clone(), ..Default::default() };
     send(target, change.clone(), true).await?;
     // The offsets go first, because a second run finds nothing to do for a topic that has its cuts.
     for group in &plan.groups {

@@ -1,7 +1,6 @@
 //! The state of mirrors, from a tagged field of DescribeLogDirs.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -12,6 +11,8 @@ use milena_ordered::CollectOrdered;
 use milena_protocol::extended::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
 use milena_protocol::extended::describe_log_dirs_response as wire;
 use milena_protocol::{ErrorCode, Uuid};
+
+use super::notices::{self, Notice};
 
 /// A broker may be down and not fenced yet.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,17 +66,6 @@ pub struct SyncReport {
     pub acls: i32,
     /// The resources that are not copied.
     pub notices: Vec<Notice>,
-}
-
-/// A resource that is not copied. The texts are a broker's, and can be anything.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Notice {
-    /// The class of the cause.
-    pub kind: String,
-    /// The name of a topic or a group.
-    pub resource: String,
-    /// The cause.
-    pub detail: String,
 }
 
 /// A frozen, copied or promoted topic.
@@ -279,16 +269,22 @@ impl MirrorReport {
             .map(|(broker, problem)| format!("broker {broker} cannot read the source: {problem}"))
     }
 
+    /// A sentence, if the copying of ACLs and group configs has halted.
+    pub fn emptied_source(&self) -> Option<&'static str> {
+        (self.settings.is_source_emptied && !self.settings.is_promoted).then_some(
+            "the source was emptied: it had none of the copied topics, so its ACLs and group configs are not copied until \
+             a `rejoin`, and the earlier copies stay",
+        )
+    }
+
+    /// The notices as lines for a reader: the first few of each kind, and the number of the others.
+    pub fn notice_lines(&self, is_shown: impl Fn(&Notice) -> bool) -> Vec<String> {
+        notices::lines(&Vec::from_iter(self.notices().iter().filter(|notice| is_shown(notice))))
+    }
+
     /// The resources that are not copied.
     pub fn notices(&self) -> &[Notice] {
         self.sync.as_ref().map_or(&[], |sync| &sync.notices)
-    }
-}
-
-impl fmt::Display for Notice {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { kind, resource, detail } = self;
-        if resource.is_empty() { write!(f, "{kind}: {detail}") } else { write!(f, "{kind} {resource}: {detail}") }
     }
 }
 

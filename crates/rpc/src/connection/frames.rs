@@ -50,12 +50,23 @@ pub(crate) struct InvalidFrameSize {
 impl fmt::Display for InvalidFrameSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { size, max } = self;
-        match size.to_be_bytes() {
-            // These are the first bytes of a TLS alert, and no size.
-            [0x15, 3, ..] => f.write_str("the listener uses TLS, and this client does not; check security.protocol"),
-            _ => write!(f, "invalid response size of {size} bytes; the limit is {max} (receive.message.max.bytes)"),
+        if self.is_tls_alert() {
+            return f.write_str("the listener uses TLS, and this client does not; check security.protocol");
         }
+        write!(f, "invalid response size of {size} bytes; the limit is {max} (receive.message.max.bytes)")
     }
+}
+
+impl InvalidFrameSize {
+    /// These are the first bytes of a TLS alert, and no size.
+    fn is_tls_alert(self) -> bool {
+        matches!(self.size.to_be_bytes(), [0x15, 3, ..])
+    }
+}
+
+/// Whether a connection without TLS was lost because its listener has TLS.
+pub fn is_tls_alert(error: &io::Error) -> bool {
+    error.get_ref().and_then(|cause| cause.downcast_ref::<InvalidFrameSize>()).is_some_and(|size| size.is_tls_alert())
 }
 
 impl FrameReader {

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 use super::ConnectionConfig;
 use super::handshake::exchange;
 use super::response::decode_response;
-use crate::error::RpcError;
+use crate::error::{AuthenticationCause, RpcError};
 use crate::transport::Transport;
 use crate::versions::NodeApiVersions;
 
@@ -92,15 +92,12 @@ impl SaslSession {
             ErrorCode::NONE => {}
             ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
                 let enabled = response.mechanisms.join(", ");
-                return Err(RpcError::authentication(
-                    address,
-                    format!("the listener has {enabled:?}, not {mechanism}"),
-                ));
+                return Err(AuthenticationCause::NoMechanism.error(address, format!("{enabled:?}, not {mechanism}")));
             }
             // Kafka rejects a second re-authentication within a second. A new connection succeeds.
             code if self.renew_at.is_some() => return Err(lost(io::Error::other(code.name()))),
             code => {
-                return Err(RpcError::authentication(address, format!("the listener has no SASL ({})", code.name())));
+                return Err(AuthenticationCause::NoMechanism.error(address, format!("no SASL ({})", code.name())));
             }
         }
         let (mut steps, mut message) = Self::begin(&self.login, address).await?;

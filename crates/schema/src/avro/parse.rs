@@ -37,7 +37,7 @@ impl Schema {
         parser.is_strict = checks != Checks::Lenient;
         let root = parser.any_type(&documents[references.root()], "")?;
         if let Some((name, _)) = parser.undefined.iter().min_by_key(|(_, id)| id.0) {
-            return invalid(format!("the type {} is not defined in the schema or its references", name.full()));
+            return invalid(format!("the type {} is not defined in the schema {}", name.full(), crate::UNDEFINED_TYPE));
         }
         let mut schema = Self { root, types: std::mem::take(&mut parser.types), conflict: None };
         schema.conflict = parser.conflict(&schema);

@@ -214,7 +214,7 @@ impl<'d> Resources<'d> {
                 [] if Draft::of_url(location).is_some() => return Ok(Located { json: &ANYTHING, resource }),
                 [] => {
                     self.missing = url;
-                    return Err(invalid("is not among the schema's references"));
+                    return Err(invalid(format!("is not among {}", crate::UNLISTED_REFERENCE).as_str()));
                 }
             };
         }

@@ -205,7 +205,8 @@ impl<'f> Linker<'f> {
     /// Resolves a type for the field or method `user`.
     fn resolve(&mut self, scope: Scope, user: &str, name: &str) -> Result<Kind> {
         let Some(kind) = self.model.resolve_in(scope.file, scope.symbol, name) else {
-            let hint = self.files.missing.as_ref().map(|path| format!(", and the import {path} is not found"));
+            let hint =
+                self.files.missing.as_ref().map(|path| format!(", {}{path} is not found", crate::MISSING_IMPORT));
             return Err(self.error(
                 scope,
                 user,

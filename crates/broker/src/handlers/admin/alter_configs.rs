@@ -58,6 +58,10 @@ fn split(call: &Call<'_>, decide: impl FnOnce(&[Alteration<'_>], bool) -> Outcom
 /// # Errors
 /// When the request is malformed.
 pub fn check_controller_configs(call: &Call<'_>, image: &GuardedImage<'_>, node: BrokerId) -> Checked {
+    // The resources beside a mirror's change are part of it, and the controller's thread checks them.
+    if mirror::has_change(call)? {
+        return Ok((Outcomes::new(), Some(call.body.to_vec())));
+    }
     split(call, |alterations, validate_only| check::check_on_controller(alterations, image, node, validate_only))
 }
 

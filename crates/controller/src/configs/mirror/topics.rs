@@ -14,12 +14,13 @@ use milena_protocol::extended::incremental_alter_configs_request::{
 };
 use milena_types::{LeaderEpoch, Offset};
 
+use super::protection::Protection;
 use super::{config_records, set};
 use crate::error::{ApiError, config_error};
 use crate::mirrors::transition::{self, Current, Next};
 use crate::mirrors::{config_conflict, invalid, stale, support};
 use crate::partitions::rollback::with_epoch;
-use crate::policies::{ConfigChecks, violated};
+use crate::policies::violated;
 use crate::view::{Records, View};
 
 /// A longer reason for a halt is truncated, so that a batch holds as many halts as other records.
@@ -31,7 +32,7 @@ pub(super) fn change(
     view: View<'_>,
     mirror: &Mirror,
     change: &TopicChange<'_>,
-    checks: &ConfigChecks<'_>,
+    protection: &Protection<'_>,
     settings: &mut Overrides,
 ) -> Result<Records, ApiError> {
     // The change names the topic id and the state on which its sender has decided.
@@ -67,7 +68,7 @@ pub(super) fn change(
     let mut configs = Overrides::clone(&stored);
     set(&mut configs, TOPIC_KEY, value.map(|value| value.to_string()).as_deref());
     set_configs(view, topic, &change.configs, &mut configs)?;
-    checks.check_copy(&topic.name, &configs).map_err(violated)?;
+    protection.check(mirror, change, &stored, &mut configs)?;
 
     if state == Some(State::Promoted) {
         configs.remove(KEEPS_HISTORY_KEY);

@@ -31,13 +31,22 @@ pub(in crate::sync) struct GroupReading {
     pub groups: Fetched,
     /// Why groups may be missing.
     pub gap: Option<String>,
+    /// Whether the source has lost its state, so that a missing group was not deleted.
+    pub is_emptied: bool,
     brokers: BTreeSet<i32>,
+    listed: Vec<String>,
 }
 
 impl GroupReading {
     /// A group costs about as much as ten offsets.
     pub(in crate::sync) fn items(&self) -> usize {
         self.groups.values().flatten().map(|offsets| 10 + positions(offsets).count()).sum()
+    }
+
+    /// The groups that the source has. One that was asked for by name counts only with offsets.
+    pub(in crate::sync) fn ids(&self) -> BTreeSet<String> {
+        let with_offsets = self.groups.iter().filter(|(_, offsets)| offsets.as_ref().is_ok_and(|it| !it.is_empty()));
+        with_offsets.map(|(group, _)| &group.id).chain(&self.listed).cloned().collect_set()
     }
 
     /// Keeps the offsets of the copied topics, and checks the listing against later metadata.
@@ -106,6 +115,8 @@ impl Source<'_> {
                 }
             }
         }
+        reading.listed = reading.groups.keys().map(|group| group.id.clone()).collect();
+
         let unlisted = reading.unlisted(filter, known);
         for groups in unlisted.chunks(MAX_GROUPS) {
             if reading.gap.is_some() {

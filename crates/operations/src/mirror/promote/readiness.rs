@@ -26,7 +26,7 @@ use std::time::Duration;
 use super::Promotion;
 use crate::abbreviate;
 use crate::mirror::selection::filter;
-use crate::mirror::{MirrorError, MirrorReport, Report, State, SyncReport, TopicReport};
+use crate::mirror::{MirrorError, MirrorReport, Notice, NoticeKind, Report, State, SyncReport, TopicReport};
 
 /// For how long the source must have taken no record, counted from the start of the promotion at the earliest.
 const QUIET_MS: i64 = 5000;
@@ -55,10 +55,9 @@ pub(super) fn pending(
         return Ok(pending);
     }
 
-    let selection = filter(&promotion.topics);
-    let failed = mirror.notices().iter().filter(|it| it.kind == "topic-failed" && selection.matches(&it.resource));
     pending.extend(taken_names(mirror, &promotion.topics));
-    pending.extend(failed.map(|notice| format!("topic {}: {}", notice.resource, notice.detail)));
+    let failed = |notice: &Notice| format!("topic {}: {}", notice.resource, notice.detail);
+    pending.extend(selected_notices(mirror, NoticeKind::TopicFailed, &promotion.topics, failed));
     pending.extend(topics.iter().filter_map(|topic| backlog(topic)));
     pending.extend(topics.iter().filter_map(|topic| topic.missing_history()));
 
@@ -123,11 +122,33 @@ fn source_problems(mirror: &MirrorReport) -> Vec<String> {
 
 /// The selected topics of the source that are not copied, because this cluster has a topic of the same name.
 fn taken_names(mirror: &MirrorReport, patterns: &[String]) -> Vec<String> {
-    let selection = filter(patterns);
-    let names = mirror.notices().iter().filter(|it| it.kind == "topic-exists").map(|it| &it.resource);
-    let selected = names.filter(|name| !name.is_empty() && selection.matches(name));
     let remedy = "`rejoin` it, or leave it out with `alter --exclude`";
-    selected.map(|name| format!("topic {name} is not copied, because it exists here; {remedy}")).collect()
+    let taken = |notice: &Notice| format!("topic {} is not copied, because it exists here; {remedy}", notice.resource);
+    selected_notices(mirror, NoticeKind::TopicExists, patterns, taken)
+}
+
+/// One condition for each notice of a kind that names a selected topic, or may stand for one.
+fn selected_notices(
+    mirror: &MirrorReport,
+    kind: NoticeKind,
+    patterns: &[String],
+    condition: impl Fn(&Notice) -> String,
+) -> Vec<String> {
+    let selection = filter(patterns);
+    // A name in full is that of a copy, so it is not taken. Only the copy's new partitions can fail.
+    let may_be_hidden =
+        kind == NoticeKind::TopicFailed || patterns.is_empty() || patterns.iter().any(|it| it.contains('*'));
+
+    let mut conditions = Vec::new();
+    for notice in mirror.notices().iter().filter(|notice| notice.known_kind() == Some(kind)) {
+        if notice.resource.is_empty() && may_be_hidden {
+            let remedy = "exclude some from the mirror, or upgrade the brokers";
+            conditions.push(format!("a broker does not name all topics that are not copied ({notice}); {remedy}"));
+        } else if !notice.resource.is_empty() && selection.matches(&notice.resource) {
+            conditions.push(condition(notice));
+        }
+    }
+    conditions
 }
 
 fn held_back(sync: &SyncReport) -> String {
@@ -168,7 +189,7 @@ mod tests {
     use milena_protocol::Uuid;
 
     use super::*;
-    use crate::mirror::{Notice, PartitionReport};
+    use crate::mirror::PartitionReport;
 
     /// Just enough for a promotion that began at 10,000 ms.
     fn ready() -> (MirrorReport, TopicReport) {
@@ -232,6 +253,17 @@ mod tests {
             assert!(planned.contains(expected), "{expected}: {planned}");
             assert_eq!(verdict(edit, Promotion { is_forced: true, ..Default::default() }), "");
         }
+    }
+
+    #[test]
+    fn a_list_that_an_earlier_release_has_cut_holds_back_a_pattern() {
+        let edits: [Edit; 2] =
+            [|mirror, _| notify(mirror, "topic-exists", ""), |mirror, _| notify(mirror, "topic-failed", "")];
+        let of = |pattern: &str| Promotion { topics: vec![pattern.to_owned()], ..Default::default() };
+        for edit in edits {
+            assert!(verdict(edit, of("t*")).contains("does not name all topics"));
+        }
+        assert_eq!(verdict(edits[0], of("t")), "");
     }
 
     #[test]

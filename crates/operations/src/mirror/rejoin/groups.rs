@@ -53,8 +53,11 @@ pub(super) async fn plan(
         let lowered = committed
             .into_iter()
             .filter_map(|(partition, old)| {
-                let new = highest_offset(partitions[&partition], at_source.get(&partition).copied());
-                (new < old).then_some((partition, (old, new)))
+                let plan = partitions[&partition];
+                let new = highest_offset(plan, at_source.get(&partition).copied()).min(old);
+                // A share group also has acknowledgements beyond its start offset, which would apply to the records that
+                // replace the truncated ones. Setting the start offset drops them, also if it stays the same.
+                (new < old || (group.kind == SHARE && plan.given_up() > 0)).then_some((partition, (old, new)))
             })
             .collect_map();
         let mut assigned = members.iter().flat_map(|member| &member.assignment).filter_map(|it| partitions.get(it));

@@ -2,7 +2,7 @@
 
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
-use milena_config::mirror::{KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Origin, TOPIC_KEY, TRUNCATED_AT, TopicMirror};
+use milena_config::mirror::{Halt, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Origin, TOPIC_KEY, TopicMirror};
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, PartitionCut, TopicChange};
 
 use super::history::{History, stricter_config};
@@ -53,7 +53,7 @@ impl Rejoined<'_> {
 
     /// Where the source has truncated what this partition had copied.
     fn truncation(&self, index: usize) -> Option<i64> {
-        self.reported()?.partitions.get(index)?.halt.as_deref()?.strip_prefix(TRUNCATED_AT)?.parse().ok()
+        Some(Halt::parse(self.reported()?.partitions.get(index)?.halt.as_deref()?)?.truncation()?.0)
     }
 
     /// Whether the copy lacks old records that it should have. The leader's report would not tell after a restart.

@@ -66,6 +66,62 @@ fn the_start_offset_of_a_share_group_is_copied() {
 }
 
 #[test]
+fn a_share_group_gets_the_records_that_replace_those_it_has_acknowledged() {
+    /// Releases the first record and accepts the others. Returns their offsets.
+    fn work(sim: &mut Simulation, site: &Site) -> Vec<i64> {
+        site.block_on(sim, async |clients| {
+            // A fetch ends with its segment. Each worker holds its records, so that the next one gets the later ones.
+            let mut workers = Vec::new();
+            loop {
+                let builder = client(&clients).share_consumer().group_id("queue");
+                let mut consumer = builder.acknowledgement_mode(AcknowledgementMode::Explicit).build().unwrap();
+                consumer.subscribe([TOPIC]).unwrap();
+                let records = consumer.poll(A_WHILE).await.unwrap();
+                let is_last = records.is_none();
+                workers.push((consumer, records));
+                if is_last {
+                    break;
+                }
+            }
+
+            let mut offsets = Vec::new();
+            for (mut consumer, records) in workers {
+                if let Some(records) = &records {
+                    for offset in records.iter().map(|record| record.offset) {
+                        let kind = if offset == 0 { AcknowledgeType::Release } else { AcknowledgeType::Accept };
+                        consumer.acknowledge(records, offset, kind).unwrap();
+                        offsets.push(offset);
+                    }
+                }
+                consumer.close(A_WHILE).await.unwrap();
+            }
+            offsets
+        })
+    }
+
+    run(0, |sim| {
+        let [source, target] = &[0, 1].map(|index| Site::start(sim, index, 1, share::PROPERTIES));
+        let link = Link { source, target };
+        link.follow(sim, "a", &[]);
+        let start = [(TopicPartition::new(TOPIC, 0), 0)];
+        source.admin(sim, async move |admin| admin.alter_share_offsets("queue", &start).await).unwrap();
+        link.run(sim, Command::AwaitComplete);
+
+        for (end, word) in [(2, "b"), (3, "c")] {
+            link.run(sim, Command::Force { gap: 0 });
+            target.write(sim, TOPIC, "drill");
+            assert_eq!(work(sim, target), Vec::from_iter(0..end));
+
+            source.write(sim, TOPIC, word);
+            link.run(sim, Command::Rejoin(&[TOPIC]));
+            link.run(sim, Command::AwaitComplete);
+        }
+        link.run(sim, Command::Promote);
+        assert_eq!(work(sim, target), [0, 1, 2]);
+    });
+}
+
+#[test]
 #[ignore = "long; `cargo xtask test` runs it"]
 fn a_share_group_passes_fillers_and_its_dead_letters_wait_for_a_frozen_queue() {
     run(0, |sim| {

@@ -10,10 +10,11 @@ mod halts;
 mod model;
 mod rejoin;
 mod snapshot;
+mod state;
 mod steps;
 mod switches;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_config::mirror::key;
@@ -39,6 +40,8 @@ const PROPERTIES: &str = "
     offsets.topic.num.partitions=1
     transaction.state.log.num.partitions=1
     num.network.threads=1
+    group.share.min.heartbeat.interval.ms=100
+    group.share.heartbeat.interval.ms=200
     log.retention.check.interval.ms=1000
     log.cleaner.min.cleanable.ratio=0.01
     log.flush.offset.checkpoint.interval.ms=60000
@@ -87,6 +90,8 @@ enum Harm {
     StrayRecord,
     MissingTopic,
     WrongOffset,
+    /// A share group never gets a record, because it has acknowledged another at that offset.
+    SkippedJob,
     StaleConfig,
     /// The mirror has overwritten an acknowledged config change.
     UndoneConfig,
@@ -115,6 +120,8 @@ struct Cluster<'a> {
     kept: BTreeSet<&'static str>,
     /// Whether it has an object store.
     has_store: bool,
+    /// By group and key, while it takes writes.
+    group_configs: BTreeMap<(String, String), String>,
 }
 
 struct Week<'a> {
@@ -123,6 +130,7 @@ struct Week<'a> {
     active: Cluster<'a>,
     standby: Cluster<'a>,
     application: Application,
+    jobs: state::Jobs,
     /// A node that stays down during the following steps.
     absent: Option<Node>,
     /// A topic whose source has lost records today.
@@ -136,7 +144,16 @@ struct Week<'a> {
 
 impl<'a> Cluster<'a> {
     fn new(site: &'a Site, has_store: bool, (retention, mirror): (Retention, Pairs)) -> Self {
-        Self { site, topics: Topics::new(), mirror, retention, has_mirror: false, kept: BTreeSet::new(), has_store }
+        Self {
+            site,
+            topics: Topics::new(),
+            mirror,
+            retention,
+            has_mirror: false,
+            kept: BTreeSet::new(),
+            has_store,
+            group_configs: BTreeMap::new(),
+        }
     }
 
     /// Who decides when a copy's records expire.
@@ -227,6 +244,7 @@ fn run_week(sim: &mut Simulation, days: usize) {
         active: Cluster::new(a, stores[0], (Retention::Source, &[ADDRESS_OF_B])),
         standby: Cluster::new(b, stores[1], mirror),
         application: Application::new(sim.random_below(100) < 20),
+        jobs: state::Jobs::default(),
         absent: None,
         diverged: None,
         has_unclean_election: false,

@@ -19,6 +19,8 @@ const DAY_MS: i64 = 86_400_000;
 pub(super) const LEDGER: &str = "ledger";
 /// Its records are backdated, so that a retention of one day removes them after some seconds.
 pub(super) const EVENTS: &str = "events";
+/// A share group reads it. Only a rejoin removes any of its records.
+pub(super) const JOBS: &str = "jobs";
 const EVENT_AGE_MS: i64 = DAY_MS - 8000;
 const ONE_DAY: &str = "86400000";
 const THIRTY_DAYS: &str = "2592000000";
@@ -92,12 +94,15 @@ impl Week<'_> {
         self.create_topic(Role::Active, COMPACTED, "-1", &compaction);
         self.create_topic(Role::Active, EVENTS, ONE_DAY, &[]);
         self.create_topic(Role::Active, LEDGER, "-1", &[]);
+        self.create_topic(Role::Active, JOBS, "-1", &[]);
         self.tier(Role::Active);
 
         let timestamp = self.sim.now_ms() - 100 * DAY_MS;
         let history = Vec::from_iter((0..3).map(|_| Draft { timestamp, ..self.draft(LEDGER) }));
         self.send(Role::Active, history);
         self.commit(Role::Active, LEDGER, 3);
+        self.write_to(Role::Active, &[JOBS]);
+        self.start_groups();
         self.work(Role::Active);
     }
 
@@ -159,10 +164,11 @@ impl Week<'_> {
             }
             pause(self.sim, 200);
         }
+        self.use_groups(role);
     }
 
     pub(super) fn write(&mut self, role: Role) {
-        let mut topics = vec![LEDGER, EVENTS, COMPACTED, COMPACTED, COMPACTED];
+        let mut topics = vec![LEDGER, EVENTS, JOBS, COMPACTED, COMPACTED, COMPACTED];
         topics.push(self.any_topic(role));
         self.write_to(role, &topics);
     }
@@ -345,7 +351,7 @@ impl Week<'_> {
     /// Deletes the older half of a topic without transactions.
     fn delete_records(&mut self, role: Role) {
         let name = self.any_topic(role);
-        if [LEDGER, COMPACTED].contains(&name) {
+        if [LEDGER, COMPACTED, JOBS].contains(&name) {
             return;
         }
 

@@ -39,6 +39,7 @@ impl Week<'_> {
     }
 
     pub(super) fn check_end(&mut self) -> Result<(), Stop> {
+        self.run_worker(Role::Active);
         self.command(Command::Verify)?;
 
         let excused = self.has_unclean_election.then_some("a leader was elected without the committed offsets");
@@ -70,7 +71,8 @@ impl Week<'_> {
         let mut waited_seconds = 0;
         let copy = loop {
             let copy = snapshot::read(self.sim, self.standby.site);
-            let findings = self.compare_copy(source, &copy);
+            let mut findings = self.compare_copy(source, &copy);
+            findings.extend(self.compare_group_configs());
             let may_follow = |(harm, _): &(Harm, String)| matches!(harm, Harm::DeletedRecord | Harm::StaleConfig);
             if !findings.iter().any(may_follow) || waited_seconds == MAX_FOLLOW_SECONDS {
                 self.report_all(self.standby.site.domain, findings)?;

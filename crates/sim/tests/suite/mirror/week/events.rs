@@ -31,6 +31,7 @@ pub(super) const ALL: &[Event] = &[
     Event { name: "a drill", weight: 3, run: |week| week.drill() },
     Event { name: "a failover", weight: 4, run: |week| week.fail_over() },
     Event { name: "a planned switch", weight: 3, run: |week| week.switch_over() },
+    Event { name: "two failovers, each with its way back", weight: 1, run: there_and_back_twice },
 ];
 
 pub(super) fn choose(sim: &mut Simulation) -> &'static Event {
@@ -129,6 +130,17 @@ fn config_change_on_copy(week: &mut Week<'_>) -> Result<(), Stop> {
         if value != VALUE {
             week.report(Harm::UndoneConfig, &format!("{KEY} is {value} again"));
         }
+    }
+    Ok(())
+}
+
+fn there_and_back_twice(week: &mut Week<'_>) -> Result<(), Stop> {
+    for _ in 0..2 {
+        week.fail_over()?;
+        week.check_evening()?;
+        week.switch_over()?;
+        week.check_evening()?;
+        week.begin_day();
     }
     Ok(())
 }

@@ -68,7 +68,8 @@ impl Week<'_> {
 
         let source = self.check_writable(Role::Active)?;
         let copy = snapshot::read(self.sim, self.standby.site);
-        self.report_all(self.standby.site.domain, self.compare_copy(&source, &copy))?;
+        let findings = [self.compare_copy(&source, &copy), self.compare_group_configs()].concat();
+        self.report_all(self.standby.site.domain, findings)?;
         self.adopt(&copy);
         if self.chance(70) {
             self.delete_mirror()?;
@@ -122,6 +123,7 @@ impl Week<'_> {
             self.standby.topics.insert(name, topic);
         }
         self.standby.kept.clear();
+        self.adopt_group_configs();
     }
 
     fn move_application(&mut self) {
