@@ -50,11 +50,17 @@ public class WordCount {
         return "w" + (long) number * number % WORDS;
     }
 
+    /** With -Drelayed=true, a restore brings all of the input. */
+    static Map<String, String> configs(String topic) {
+        boolean isRelayed = topic.equals(SOURCE) && Boolean.getBoolean("relayed");
+        return isRelayed ? Map.of("remote.storage.enable", "true", "milena.relay.enable", "true") : Map.of();
+    }
+
     /** Writes one part of the lines. */
     static void feed(String bootstrap, int part) throws Exception {
         if (part == 0) try (Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap))) {
             List<String> names = List.of(SOURCE, TARGET);
-            admin.createTopics(names.stream().map(name -> new NewTopic(name, PARTITIONS, (short) REPLICAS)).toList()).all().get();
+            admin.createTopics(names.stream().map(name -> new NewTopic(name, PARTITIONS, (short) REPLICAS).configs(configs(name))).toList()).all().get();
         }
         Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "linger.ms", 5);
         try (KafkaProducer<String, String> producer =

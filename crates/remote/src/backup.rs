@@ -1,6 +1,7 @@
 //! The backups of cluster metadata in a bucket: `+milena/backups/INCARNATION/NUMBER-BROKER.json`. A cluster writes and
 //! deletes only below its own [incarnation](crate::ownership::incarnation).
 
+mod left_behind;
 mod loss;
 mod manifest;
 mod retention;
@@ -18,6 +19,7 @@ pub use milena_peers::producer_ids::PRODUCER_ID_STEP;
 use milena_protocol::Uuid;
 use milena_types::BrokerId;
 
+pub use self::left_behind::LeftBehind;
 pub use self::loss::Loss;
 pub(crate) use self::loss::{lacks_offsets, lacks_schemas};
 pub(crate) use self::manifest::is_tiered;
@@ -138,8 +140,18 @@ impl Backups {
     /// The records of `_schemas` in a backup, in the order of the log.
     pub async fn read_schemas(&self, backup: &Backup) -> io::Result<Vec<SchemaRecord>> {
         let Some(registry) = &backup.registry else { return Ok(Vec::new()) };
-        let key = self.schemas_key(backup.incarnation, &registry.object);
-        document::read(&*self.objects, &key)
+        self.read_schemas_at(&self.schemas_key(backup.incarnation, &registry.object)).await
+    }
+
+    /// The keys of the copies of `_schemas` that a cluster has written after a backup, oldest first.
+    pub async fn schemas_after(&self, backup: &Backup) -> io::Result<Vec<String>> {
+        let first = self.schemas_key(backup.incarnation, &format!("{:020}", backup.number.saturating_add(1)));
+        Ok(self.list_schemas(backup.incarnation).await?.into_iter().filter(|key| *key >= first).collect())
+    }
+
+    /// The records of one copy of `_schemas`.
+    pub async fn read_schemas_at(&self, key: &str) -> io::Result<Vec<SchemaRecord>> {
+        document::read(&*self.objects, key)
             .await?
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("{key} is missing")))
     }

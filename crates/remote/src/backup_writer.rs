@@ -366,5 +366,6 @@ fn has_changed(old: &Image, new: &Image) -> bool {
             || old.acls() != new.acls()
             || old.client_quotas() != new.client_quotas()
             || old.scram() != new.scram()
+            || old.delegation_tokens() != new.delegation_tokens()
             || old.cluster() != new.cluster())
 }

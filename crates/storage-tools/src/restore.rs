@@ -1,16 +1,19 @@
 //! `milena cluster restore`. The segments stay where they are: the new cluster claims a topic and creates it with its old
 //! id, and each leader continues from the objects as it does after losing its disk.
 
+mod applications;
 mod bucket;
 mod configs;
 mod execute;
 mod extent;
+mod left_behind;
 mod list;
 mod offsets;
 mod own;
 mod plan;
 mod reclaim;
 mod report;
+mod rights;
 mod schemas;
 mod settings;
 mod tail;
@@ -80,6 +83,7 @@ impl<'a> Restore<'a> {
         let target = Target::read(admin, self.timeout).await?;
         let bucket = Bucket::read(self.env.clone(), self.open_store()?, target.incarnation, self.timeout).await?;
         let mut plan = self.plan(&bucket, &target).await?;
+        applications::plan(&mut plan, self.arguments, &bucket, &target).await?;
         report::print_plan(&plan, self.output);
 
         plan.is_executed = self.arguments.execute && plan.refusals.is_empty();

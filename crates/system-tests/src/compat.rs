@@ -18,7 +18,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 use milena_testkit::server::{Options, Server};
-use milena_testkit::tool::Tool::{GoClient, Kafka, Kcat, NodeClient, PythonPackages};
+use milena_testkit::tool::Tool::{GoClient, Kafka, Kcat, NodeClient, PythonPackages, Streams};
 use milena_testkit::{cache, oracle};
 use serde_json::json;
 
@@ -72,6 +72,7 @@ pub(crate) fn tests() -> Vec<Test> {
     let mut tests = vec![
         Test::new("compat/clients", Part::Default, &[Kafka, PythonPackages], |it| run_clients(it, &["java", "python"])),
         Test::new("compat/all-clients", Part::Compatibility, &all, |it| run_clients(it, &NAMES)),
+        Test::new("compat/streams-restore", Part::Compatibility, &[Kafka, Streams], streams::restore::replay),
     ];
     tests.extend(
         APPS.iter().map(|app| Test::new(format!("compat/{}", app.name), app.part, app.tools, |it| app.run(it))),

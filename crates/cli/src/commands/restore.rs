@@ -31,11 +31,14 @@ pub struct Arguments {
     #[arg(long, value_name = "NUMBER")]
     pub backup: Option<u64>,
     /// Lists the backups in the store, and needs no cluster.
-    #[arg(long, conflicts_with_all = ["topics", "source", "backup", "set", "rehearse", "execute"])]
+    #[arg(long, conflicts_with_all = ["topics", "source", "backup", "set", "replay", "rehearse", "execute"])]
     pub list: bool,
     /// Overrides a config of the restored tiered topics, such as retention.ms=-1; can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<String>,
+    /// Lets a stateful application rebuild its state: its group gets the start of its inputs as offsets; can be repeated.
+    #[arg(long, value_name = "GROUP")]
+    pub replay: Vec<String>,
     /// Takes the topics from a cluster that may still be running, or back from one that has restored them.
     #[arg(long)]
     pub force: bool,

@@ -1,10 +1,14 @@
 //! Backups and `milena cluster restore`, with a directory as the store. All servers have the same cluster id.
 
+mod applications;
 mod drills;
 mod faults;
 mod lost_disk;
 mod mirrored;
 mod relayed;
+mod rights;
+mod schema_ids;
+mod state;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -68,6 +72,19 @@ impl Store {
         };
         wait_for("a backup", || find().context("there is none")).unwrap()
     }
+}
+
+/// Restarts a server, and returns the number of the backup of its stop. Its options must be those of [`rare_backups`].
+fn back_up_now(server: &mut Server, store: &Store) -> Value {
+    server.stop().unwrap();
+    let number = run_json(server, &store.restore("--list"))[0]["backup"].take();
+    server.start().unwrap();
+    number
+}
+
+/// Only changes of the metadata and stops cause backups, so an older one stays among the newest.
+fn rare_backups(options: Options) -> Options {
+    options.set("milena.remote.backup.interval.ms", "3600000")
 }
 
 fn quick() -> Options {

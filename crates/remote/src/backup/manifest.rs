@@ -8,7 +8,7 @@ use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use serde::{Deserialize, Serialize};
 
-use super::Loss;
+use super::{LeftBehind, Loss};
 use crate::ownership::Claim;
 use crate::rehearsal::is_rehearsed;
 use crate::{catalog, document};
@@ -49,6 +49,10 @@ pub struct Backup {
     pub quotas: Vec<(QuotaEntity, QuotaValues)>,
     /// The names of the SCRAM users.
     pub users: BTreeSet<String>,
+    /// The other state that it does not carry. `None` in the backup of an earlier release.
+    pub left_behind: Option<LeftBehind>,
+    /// The untiered topics in which each consumer group has offsets. They are read only while a topic is tiered.
+    pub untiered_inputs: BTreeMap<String, BTreeSet<String>>,
     /// The copy of `_schemas`, if that topic exists.
     pub registry: Option<RegistryBackup>,
     /// How far the logs of the coordinators reached when all offsets were last read, by topic and partition.
@@ -179,11 +183,24 @@ impl Backup {
             acls: acls.collect(),
             quotas: image.client_quotas().iter().map(|(entity, it)| (entity.clone(), QuotaValues::clone(it))).collect(),
             users: image.scram().iter().map(|(_, user, _)| user.to_owned()).collect_set(),
+            left_behind: Some(LeftBehind::new(image, config)),
+            untiered_inputs: previous.untiered_inputs,
             registry: previous.registry,
             coordinator_ends: previous.coordinator_ends,
             coordinator_reads: Some(previous.coordinator_reads.unwrap_or_default()),
             losses: previous.losses,
             ..Self::default()
+        }
+    }
+
+    /// Notes which of the topics that a group has offsets in are not tiered.
+    pub(crate) fn set_untiered_inputs<'t>(&mut self, group: &str, topics: impl Iterator<Item = &'t String>) {
+        let untiered = topics.filter(|name| self.topics.get(*name).is_some_and(|topic| !topic.is_tiered));
+        let untiered = untiered.cloned().collect_set();
+        if untiered.is_empty() {
+            self.untiered_inputs.remove(group);
+        } else {
+            self.untiered_inputs.insert(group.to_owned(), untiered);
         }
     }
 

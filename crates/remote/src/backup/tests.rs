@@ -138,5 +138,9 @@ fn a_backup_has_no_key_of_a_mirror() {
     let config = milena_config::BrokerConfig::load(&milena_config::Settings::new()).unwrap();
     let backup = Backup::new(&image, &config, Backup::default());
     assert_eq!(Vec::from_iter(backup.topics["t"].configs.keys()), ["retention.ms"]);
-    assert!(!serde_json::to_string(&backup).unwrap().contains("mirror"));
+
+    // It has only the name, so that a restore can list it.
+    assert_eq!(backup.left_behind.as_ref().unwrap().mirrors, ["m".to_owned()].into());
+    let text = serde_json::to_string(&backup).unwrap();
+    assert!(!text.replace("\"mirrors\":", "").contains("mirror") && !text.contains("password"), "{text}");
 }

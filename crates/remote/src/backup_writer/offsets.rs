@@ -126,7 +126,8 @@ fn queries(image: &Image, backup: &Backup) -> BTreeMap<Option<BrokerId>, Query> 
         queries.entry(log.leader).or_default().coordinator_logs.push(log);
     }
     let count = i32::try_from(offsets_topic.partitions.len()).unwrap_or(i32::MAX).max(1);
-    for (kind, id, _) in backup.topics.values().flat_map(|topic| topic.group_offsets()) {
+    let known = backup.topics.values().flat_map(|topic| topic.group_offsets()).map(|(kind, id, _)| (kind, id));
+    for (kind, id) in known.chain(backup.untiered_inputs.keys().map(|id| (GroupKind::Consumer, id))) {
         let coordinator = offsets_topic.partition(partition_for(id, count)).and_then(|partition| partition.leader);
         queries.entry(coordinator).or_default().groups.entry(kind).or_default().insert(id.clone());
     }
@@ -275,6 +276,9 @@ impl Report {
                 stored.retain(|id, _| !groups.contains_key(id));
             }
             for (id, topics) in groups {
+                if kind == GroupKind::Consumer {
+                    backup.set_untiered_inputs(&id, topics.keys());
+                }
                 for (name, mut offsets) in topics {
                     offsets.retain(|_, (offset, _)| *offset >= 0);
                     if let Some(topic) = backup.topics.get_mut(&name).filter(|it| it.is_tiered && !offsets.is_empty()) {

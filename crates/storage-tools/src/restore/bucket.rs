@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use futures_util::TryStreamExt;
 use jiff::Timestamp;
 use milena_cli::failure::{Multiple, NotFound};
+use milena_metadata::SCHEMAS_TOPIC;
 use milena_operations::abbreviate;
 use milena_protocol::Uuid;
 use milena_remote::backup::shutdown::Decisions;
@@ -134,6 +135,25 @@ impl Bucket {
         retry(self.patience, async |_| self.backups.mark_restored(self.own.incarnation, source, part).await).await
     }
 
+    /// The newest backups of the other clusters that have had a part of the backup of `source`, also through one another.
+    pub(crate) async fn successors(&self, source: Uuid, part: &str) -> io::Result<Vec<&Backup>> {
+        let mut candidates = Vec::from_iter(self.others.values().filter(|it| it.incarnation != source));
+        let mut successors = Vec::new();
+        let mut pending = vec![source];
+        while let Some(from) = pending.pop() {
+            for other in std::mem::take(&mut candidates) {
+                if retry(self.patience, async |_| self.backups.is_restored(other.incarnation, from, part).await).await?
+                {
+                    pending.push(other.incarnation);
+                    successors.push(other);
+                } else {
+                    candidates.push(other);
+                }
+            }
+        }
+        Ok(successors)
+    }
+
     /// The backup with this id, or else the only one that is current for any of `topics`.
     pub(crate) fn source(&self, id: Option<&str>, topics: &[String]) -> Result<Option<&Backup>> {
         let is_candidate = |backup: &&Backup| match id {
@@ -199,6 +219,12 @@ impl Bucket {
     pub(crate) async fn older(&self, newest: &Backup, number: u64) -> Result<Backup> {
         let mut backup = self.numbered(newest.incarnation, number).await?;
         backup.next_producer_id = newest.next_producer_id;
+        if backup.registry.is_none()
+            && let Some(topic) = newest.topics.get(SCHEMAS_TOPIC)
+        {
+            backup.topics.insert(SCHEMAS_TOPIC.to_owned(), topic.clone());
+            backup.registry.clone_from(&newest.registry);
+        }
         for (name, topic) in &mut backup.topics {
             let Some(later) = newest.topics.get(name).filter(|it| it.id == topic.id && it.is_tiered) else { continue };
             topic.leader_epoch = later.leader_epoch;

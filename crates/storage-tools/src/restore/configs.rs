@@ -8,7 +8,7 @@ use milena_metadata::ConfigMap;
 use milena_protocol::ErrorCode;
 
 pub(crate) const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
-const CLEANUP_POLICY: &str = "cleanup.policy";
+pub(crate) const CLEANUP_POLICY: &str = "cleanup.policy";
 /// They decide which records are deleted, so any other config gives way to them.
 const REQUIRED: [&str; 4] = [CLEANUP_POLICY, REMOTE_STORAGE_ENABLE, "retention.bytes", "retention.ms"];
 /// Values that conflict with no other config, which a broker's defaults might.

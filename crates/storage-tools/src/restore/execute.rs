@@ -16,11 +16,11 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::bucket::Bucket;
-use super::offsets;
 use super::plan::{Action, Plan, TopicPlan};
 use super::settings::alter;
 use super::tail::{self, Outcomes, Tails};
 use super::target::{POLL_INTERVAL, Target};
+use super::{applications, offsets};
 
 /// Limit on the wait for the next leader, which first reads the metadata of all its segments.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(300);
@@ -48,13 +48,16 @@ pub(crate) async fn run(plan: &mut Plan, bucket: &Bucket, target: &Target<'_>, o
     };
     tokio::join!(biased; store, create);
 
+    // The ACLs may take away this client's rights.
+    let failed_replays = applications::replay(plan, bucket, target.admin).await;
+
     let mut errors = plan.settings.apply(target.admin).await;
     let has_empty_topics = plan.topics.iter().all(|it| it.topic.is_tiered || it.error.is_none());
     // A later restore on the cluster of a rehearsal must bring what has been added since.
-    if let Some(source) = plan.source.as_ref().filter(|_| errors.is_empty() && has_empty_topics && !plan.is_rehearsal) {
-        errors.extend(plan.settings.mark_restored(bucket, source.incarnation).await.err());
+    if let Some(source) = plan.source.as_ref().filter(|_| errors.is_empty() && !plan.is_rehearsal) {
+        errors.extend(plan.settings.mark_restored(bucket, source.incarnation, has_empty_topics).await.err());
     }
-    plan.errors = errors.iter().map(failure::message).collect();
+    plan.errors = errors.iter().chain(&failed_replays).map(failure::message).collect();
     for topic in plan.topics.iter_mut().filter(|topic| topic.is_restoring()) {
         match claim(topic, bucket, true).await {
             Ok(()) => output.note(&format!("topic {} restored", topic.name)),
@@ -100,6 +103,14 @@ async fn bring_online(
         let topic = &mut plan.topics[position];
         let restored = async {
             await_leaders(topic, target.admin, &mut progress, &mut last_progress).await?;
+            // The plan of a later run reads no segments, so the leaders tell where the groups' epochs end.
+            if topic.action == Action::Resume {
+                let known = topic.warnings.len();
+                topic.rewind_groups_to(&offsets::epoch_ends(topic, target.admin).await?);
+                for warning in topic.warnings.split_off(known) {
+                    topic.warn(warning);
+                }
+            }
             offsets::restore(topic, target.admin).await
         };
         match restored.await {
@@ -123,7 +134,7 @@ async fn settle(plan: &mut TopicPlan, outcomes: Outcomes, bucket: &Bucket, skips
 async fn create(plan: &TopicPlan, overrides: &[(String, String)], target: &Target<'_>) -> Result<()> {
     let TopicPlan { name, topic, .. } = plan;
     match plan.action {
-        Action::Skip | Action::Reclaim | Action::Add => return Ok(()),
+        Action::Skip | Action::Keep | Action::Reclaim | Action::Add => return Ok(()),
         Action::Resume if overrides.is_empty() => {}
         Action::Resume => set_configs(name, overrides, target.admin).await?,
         Action::Restore | Action::CreateEmpty => {

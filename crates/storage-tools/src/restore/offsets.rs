@@ -1,12 +1,15 @@
 //! Restores the offsets of groups. An offset that the cluster has is kept.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use milena_client::{Admin, CommittedOffset, Error, TopicPartition};
+use anyhow::{Context, Result, bail};
+use milena_client::admin::OffsetSpec;
+use milena_client::{Admin, CommittedOffset, Error, TopicPartition, check};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
+use milena_protocol::messages::OffsetForLeaderEpochRequest;
+use milena_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use milena_remote::backup::GroupKind;
 use tokio::time::Instant;
 
@@ -18,9 +21,9 @@ const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(30);
 const LASTING_ERRORS: [ErrorCode; 3] =
     [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::UNSUPPORTED_VERSION, ErrorCode::OFFSET_METADATA_TOO_LARGE];
 
-/// The partitions for which groups have offsets. Each group is requested once.
+/// The offsets that groups have. Each group is requested once.
 #[derive(Default)]
-pub(crate) struct Existing(BTreeMap<(GroupKind, String), BTreeSet<TopicPartition>>);
+pub(crate) struct Existing(BTreeMap<(GroupKind, String), BTreeMap<TopicPartition, i64>>);
 
 impl Existing {
     pub(crate) async fn of(
@@ -28,27 +31,30 @@ impl Existing {
         admin: &Admin,
         kind: GroupKind,
         group: &str,
-    ) -> Result<&BTreeSet<TopicPartition>> {
+    ) -> Result<&BTreeMap<TopicPartition, i64>> {
         let key = (kind, group.to_owned());
         if !self.0.contains_key(&key) {
-            let partitions = match partitions_of(admin, kind, group).await {
-                Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => BTreeSet::new(),
-                partitions => partitions?,
+            let offsets = match offsets_of(admin, kind, group).await {
+                Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => BTreeMap::new(),
+                offsets => offsets?,
             };
-            self.0.insert(key.clone(), partitions);
+            self.0.insert(key.clone(), offsets);
         }
         Ok(&self.0[&key])
     }
 }
 
-async fn partitions_of(admin: &Admin, kind: GroupKind, group: &str) -> Result<BTreeSet<TopicPartition>, Error> {
+async fn offsets_of(admin: &Admin, kind: GroupKind, group: &str) -> Result<BTreeMap<TopicPartition, i64>, Error> {
     Ok(match kind {
-        GroupKind::Consumer => {
-            admin.committed_offsets(group).await?.into_iter().map(|(partition, _)| partition).collect_set()
-        }
+        GroupKind::Consumer => admin
+            .committed_offsets(group)
+            .await?
+            .into_iter()
+            .map(|(partition, it)| (partition, it.offset))
+            .collect_map(),
         GroupKind::Share => {
             let starts = admin.share_offsets(group).await?.into_iter();
-            starts.filter_map(|(partition, it)| it.start_offset.and(Some(partition))).collect_set()
+            starts.filter_map(|(partition, it)| Some((partition, it.start_offset?))).collect_map()
         }
     })
 }
@@ -61,15 +67,10 @@ pub(crate) async fn restore(plan: &mut TopicPlan, admin: &Admin) -> Result<()> {
             let offset = offset.min(extent.offsets.end).max(extent.offsets.start);
             Some((TopicPartition::new(&*plan.name, index), CommittedOffset { offset, leader_epoch: None, metadata }))
         });
-        let started = Instant::now();
-        let result = loop {
-            let result = set_missing_offsets(admin, kind, group, offsets.clone().collect()).await;
-            // The coordinator may not know the topic yet.
-            if !result.as_ref().is_err_and(Error::is_retriable) || started.elapsed() > COORDINATOR_TIMEOUT {
-                break result;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+        let is_replaced = |at: &TopicPartition| {
+            kind == GroupKind::Share && plan.lowered_shares.contains(&(group.clone(), at.partition))
         };
+        let result = set(admin, kind, group, &Vec::from_iter(offsets), is_replaced).await;
         match result {
             Err(error) if error.code().is_some_and(|code| LASTING_ERRORS.contains(&code)) => {
                 plan.warn(format!("the offsets of group {group} cannot be restored: {error}"));
@@ -82,14 +83,34 @@ pub(crate) async fn restore(plan: &mut TopicPlan, admin: &Admin) -> Result<()> {
     Ok(())
 }
 
-async fn set_missing_offsets(
+/// Sets the offsets that a group lacks, and those that `is_replaced`.
+pub(crate) async fn set(
+    admin: &Admin,
+    kind: GroupKind,
+    group: &str,
+    offsets: &[(TopicPartition, CommittedOffset)],
+    is_replaced: impl Fn(&TopicPartition) -> bool,
+) -> Result<(), Error> {
+    let started = Instant::now();
+    loop {
+        let result = set_once(admin, kind, group, offsets.to_vec(), &is_replaced).await;
+        // The coordinator may not know the topic yet.
+        if !result.as_ref().is_err_and(Error::is_retriable) || started.elapsed() > COORDINATOR_TIMEOUT {
+            return result;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn set_once(
     admin: &Admin,
     kind: GroupKind,
     group: &str,
     mut offsets: Vec<(TopicPartition, CommittedOffset)>,
+    is_replaced: impl Fn(&TopicPartition) -> bool,
 ) -> Result<(), Error> {
-    let existing = partitions_of(admin, kind, group).await?;
-    offsets.retain(|(partition, _)| !existing.contains(partition));
+    let existing = offsets_of(admin, kind, group).await?;
+    offsets.retain(|(partition, _)| !existing.contains_key(partition) || is_replaced(partition));
     let outcomes = match kind {
         _ if offsets.is_empty() => return Ok(()),
         GroupKind::Consumer => admin.alter_offsets(group, &offsets).await?,
@@ -99,4 +120,43 @@ async fn set_missing_offsets(
         }
     };
     outcomes.into_iter().try_for_each(|(_, outcome)| outcome)
+}
+
+pub(crate) async fn list(
+    admin: &Admin,
+    partitions: &[TopicPartition],
+    spec: OffsetSpec,
+) -> Result<BTreeMap<TopicPartition, i64>> {
+    let mut offsets = BTreeMap::new();
+    for (partition, listed) in admin.list_offsets(partitions.iter().map(|it| (it.clone(), spec)).collect()).await {
+        match listed {
+            Ok(listed) => offsets.insert(partition, listed.offset.unwrap_or(0)),
+            Err(error) => bail!("{partition} is unavailable; `milena doctor` shows the cause: {error}"),
+        };
+    }
+    Ok(offsets)
+}
+
+/// Asks the leaders where the epochs end in which the groups' offsets were read.
+pub(crate) async fn epoch_ends(plan: &TopicPlan, admin: &Admin) -> Result<BTreeMap<(i32, i32), i64>> {
+    let mut ends = BTreeMap::new();
+    for (index, epoch) in plan.offset_epochs() {
+        let partition = TopicPartition::new(&*plan.name, index);
+        let end = end_of_epoch(admin, &partition, epoch).await.context(partition)?;
+        ends.extend(end.map(|end| ((index, epoch), end)));
+    }
+    Ok(ends)
+}
+
+/// Where the records end that were written up to a leader epoch, if the leader knows it.
+async fn end_of_epoch(admin: &Admin, at: &TopicPartition, leader_epoch: i32) -> Result<Option<i64>> {
+    let partitions = vec![OffsetForLeaderPartition { partition: at.partition, current_leader_epoch: -1, leader_epoch }];
+    let topics = vec![OffsetForLeaderTopic { topic: at.topic.to_string().into(), partitions }];
+    let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+    let call = admin.client().call(milena_client::Target::Leader(&at.topic, at.partition), &request).versions(3..);
+    let end = call.read(|response| {
+        let found = response.topics.iter().flat_map(|topic| &topic.partitions).next();
+        found.map_or(Ok(-1), |it| check(it.error_code, None).map(|()| it.end_offset))
+    });
+    Ok(Some(end.await?).filter(|end| *end >= 0))
 }

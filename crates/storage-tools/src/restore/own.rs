@@ -1,25 +1,21 @@
 //! Restores from a cluster's own backup, after it has lost records but not its metadata. That adds the group offsets and
 //! the schemas that it lacks, and replaces none. Its leaders get the records from the store by themselves.
 
-use std::collections::BTreeMap;
-
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use milena_cli::commands::restore::Arguments;
 use milena_cli::failure::{self, NotFound, usage};
 use milena_client::admin::OffsetSpec;
-use milena_client::{Admin, TopicPartition, check};
+use milena_client::{Admin, TopicPartition};
 use milena_metadata::SCHEMAS_TOPIC;
 use milena_operations::enumerate;
-use milena_protocol::messages::OffsetForLeaderEpochRequest;
-use milena_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
-use milena_remote::backup::{Backup, Loss};
+use milena_remote::backup::{Backup, GroupKind, Loss};
 
 use super::bucket::{Bucket, is_named};
 use super::extent::Extent;
-use super::offsets;
 use super::plan::{Action, Plan, TopicPlan};
 use super::schemas::Schemas;
 use super::target::Target;
+use super::{applications, offsets};
 
 /// Whether `--source` names the cluster itself. A new cluster may have the id of an old one, which is then meant.
 pub(crate) fn is_named_as_source(id: &str, bucket: &Bucket) -> bool {
@@ -44,6 +40,8 @@ pub(crate) async fn plan(arguments: &Arguments, bucket: &Bucket, target: &Target
 
     let mut plan = Plan { is_own: true, ..Plan::default() };
     let mut existing = offsets::Existing::default();
+    // After a restore of this backup, a share group has gone on from the right offset.
+    let may_lower = !bucket.is_restored(source.incarnation, &Loss::marker(source.number)).await?;
     for (name, topic) in &source.topics {
         if !wanted.is_empty() && !wanted.iter().any(|it| is_named(name, topic, it)) {
             continue;
@@ -53,7 +51,7 @@ pub(crate) async fn plan(arguments: &Arguments, bucket: &Bucket, target: &Target
         let examined = if topic.takes_schemas() {
             plan_schemas(&mut topic, &source, bucket, target).await.map(|schemas| plan.schemas = schemas)
         } else {
-            plan_offsets(&mut topic, &mut existing, target).await
+            plan_offsets(&mut topic, &mut existing, may_lower, target).await
         };
         examined.unwrap_or_else(|error| topic.fail(&error));
         if topic.action != Action::Skip || topic.error.is_some() {
@@ -71,20 +69,36 @@ async fn plan_schemas(plan: &mut TopicPlan, source: &Backup, bucket: &Bucket, ta
     Ok(schemas)
 }
 
-/// Leaves a topic only the offsets that its groups lack.
-async fn plan_offsets(plan: &mut TopicPlan, existing: &mut offsets::Existing, target: &Target<'_>) -> Result<()> {
+/// Leaves a topic only the offsets that its groups lack, and with `may_lower` those of share groups that are too high.
+async fn plan_offsets(
+    plan: &mut TopicPlan,
+    existing: &mut offsets::Existing,
+    may_lower: bool,
+    target: &Target<'_>,
+) -> Result<()> {
     // A topic that was deleted since has taken its offsets with it.
     if target.topics.get(&plan.name) != Some(&plan.topic.id) {
         return Ok(());
     }
 
+    // A share group whose state has survived would skip the records that replace those which it has acknowledged.
+    let mut survivors = Vec::new();
     for (kind, groups) in &mut plan.topic.groups {
         for (group, offsets) in &mut *groups {
             let known = existing.of(target.admin, *kind, group).await.with_context(|| format!("group {group}"))?;
-            offsets.retain(|index, _| !known.contains(&TopicPartition::new(&*plan.name, *index)));
+            offsets.retain(|index, (offset, _)| {
+                let Some(current) = known.get(&TopicPartition::new(&*plan.name, *index)) else { return true };
+                let has_survived = may_lower && *kind == GroupKind::Share && current >= offset;
+                survivors.extend(has_survived.then(|| (group.clone(), *index, *offset)));
+                has_survived
+            });
         }
-        groups.retain(|_, offsets| !offsets.is_empty());
     }
+
+    let epoch_ends = offsets::epoch_ends(plan, target.admin).await?;
+    plan.rewind_groups_to(&epoch_ends);
+    keep_lowered(plan, survivors);
+
     let groups = Vec::from_iter(plan.topic.group_offsets().map(|(_, id, _)| id));
     if groups.is_empty() {
         return Ok(());
@@ -97,48 +111,34 @@ async fn plan_offsets(plan: &mut TopicPlan, existing: &mut offsets::Existing, ta
         enumerate(active)
     );
     plan.extents = extents(plan, target.admin).await?;
-    let mut epoch_ends = BTreeMap::new();
-    for (index, epoch) in plan.offset_epochs() {
-        let partition = TopicPartition::new(&*plan.name, index);
-        let end = end_of_epoch(target.admin, &partition, epoch).await.context(partition)?;
-        epoch_ends.extend(end.map(|end| ((index, epoch), end)));
-    }
-    plan.rewind_groups_to(&epoch_ends);
     plan.action = Action::Add;
     Ok(())
+}
+
+/// Drops those of the surviving start offsets that no rewind has lowered, and then the groups without an offset.
+fn keep_lowered(plan: &mut TopicPlan, survivors: Vec<(String, i32, i64)>) {
+    for (group, index, backed_up) in survivors {
+        let shares = plan.topic.groups.get_mut(&GroupKind::Share);
+        let Some(offsets) = shares.and_then(|groups| groups.get_mut(&group)) else { continue };
+        if offsets[&index].0 < backed_up {
+            plan.lowered_shares.insert((group, index));
+        } else {
+            offsets.remove(&index);
+        }
+    }
+
+    for groups in plan.topic.groups.values_mut() {
+        groups.retain(|_, offsets| !offsets.is_empty());
+    }
 }
 
 /// The offsets that each partition has now.
 async fn extents(plan: &TopicPlan, admin: &Admin) -> Result<Vec<Extent>> {
     let indexes = 0..plan.topic.log_start_offsets.len() as i32;
     let partitions = Vec::from_iter(indexes.map(|index| TopicPartition::new(&*plan.name, index)));
-    let starts = list(admin, &partitions, OffsetSpec::Earliest).await?;
-    let ends = list(admin, &partitions, OffsetSpec::Latest).await?;
+    let starts = offsets::list(admin, &partitions, OffsetSpec::Earliest).await?;
+    let ends = offsets::list(admin, &partitions, OffsetSpec::Latest).await?;
     Ok(partitions.iter().map(|it| Extent { offsets: starts[it]..ends[it], ..Extent::default() }).collect())
-}
-
-async fn list(admin: &Admin, partitions: &[TopicPartition], spec: OffsetSpec) -> Result<BTreeMap<TopicPartition, i64>> {
-    let mut offsets = BTreeMap::new();
-    for (partition, listed) in admin.list_offsets(partitions.iter().map(|it| (it.clone(), spec)).collect()).await {
-        match listed {
-            Ok(listed) => offsets.insert(partition, listed.offset.unwrap_or(0)),
-            Err(error) => bail!("{partition} is unavailable; `milena doctor` shows the cause: {error}"),
-        };
-    }
-    Ok(offsets)
-}
-
-/// Where the records end that were written up to a leader epoch, if the leader knows it.
-async fn end_of_epoch(admin: &Admin, at: &TopicPartition, leader_epoch: i32) -> Result<Option<i64>> {
-    let partitions = vec![OffsetForLeaderPartition { partition: at.partition, current_leader_epoch: -1, leader_epoch }];
-    let topics = vec![OffsetForLeaderTopic { topic: at.topic.to_string().into(), partitions }];
-    let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-    let call = admin.client().call(milena_client::Target::Leader(&at.topic, at.partition), &request).versions(3..);
-    let end = call.read(|response| {
-        let found = response.topics.iter().flat_map(|topic| &topic.partitions).next();
-        found.map_or(Ok(-1), |it| check(it.error_code, None).map(|()| it.end_offset))
-    });
-    Ok(Some(end.await?).filter(|end| *end >= 0))
 }
 
 /// Records failures in the plan. A run for all topics that has none ends the advice of `doctor`.
@@ -152,7 +152,11 @@ pub(crate) async fn execute(plan: &mut Plan, arguments: &Arguments, bucket: &Buc
         added.unwrap_or_else(|error| topic.fail(&error));
     }
 
-    let is_complete = arguments.topics.is_empty() && plan.topics.iter().all(|topic| topic.error.is_none());
+    let failed_replays = applications::replay(plan, bucket, target.admin).await;
+    plan.errors.extend(failed_replays.iter().map(failure::message));
+
+    let is_complete =
+        arguments.topics.is_empty() && plan.errors.is_empty() && plan.topics.iter().all(|topic| topic.error.is_none());
     if let Some(source) = plan.source.as_ref().filter(|_| is_complete)
         && let Err(error) = bucket.mark_restored(source.incarnation, &Loss::marker(source.number)).await
     {

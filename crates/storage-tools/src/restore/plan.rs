@@ -1,26 +1,29 @@
 //! Decides what a restore does with each topic. It changes nothing.
 
+mod action;
+mod choice;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use milena_cli::commands::restore::Arguments;
-use milena_cli::failure::{self, NotFound};
+use milena_cli::failure;
 use milena_cli::output::{Progress, warn};
 use milena_log::counted;
 use milena_metadata::{ConfigMap, SCHEMAS_TOPIC};
 use milena_operations::enumerate;
-use milena_ordered::{CollectOrdered, SortIndirect};
+use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_remote::backup::shutdown::Decisions;
 use milena_remote::backup::{Backup, GroupOffsets, PRODUCER_ID_STEP, TopicBackup};
 use milena_remote::ownership::{Claim, RESTORED_EPOCH_MARGIN};
-use milena_remote::rehearsal;
 use milena_remote::segment::TopicIdPartition;
 
-use super::bucket::{Bucket, LastCommits, is_named};
+use super::applications::Replay;
+use super::bucket::{Bucket, LastCommits};
 use super::configs::{self, REMOTE_STORAGE_ENABLE};
 use super::extent::{self, Extent};
 use super::schemas::Schemas;
@@ -33,8 +36,6 @@ const MIN_ISR: &str = "min.insync.replicas";
 const CONCURRENCY: usize = 8;
 /// Limit on the partitions that keys can add to a topic.
 const MAX_PARTITIONS: usize = 10_000;
-/// The replication factor of a topic that is in no backup.
-const DEFAULT_REPLICAS: usize = 3;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Action {
@@ -48,7 +49,9 @@ pub(crate) enum Action {
     Add,
     /// Create a topic that was not tiered.
     CreateEmpty,
-    /// An earlier run has done it, or a topic without records exists.
+    /// Leave a topic that was not tiered, and exists with other settings.
+    Keep,
+    /// An earlier run has done it, or a topic that was not tiered exists with the same settings.
     #[default]
     Skip,
 }
@@ -66,6 +69,8 @@ pub(crate) struct TopicPlan {
     /// By partition.
     pub extents: Vec<Extent>,
     pub next_producer_id: i64,
+    /// The share groups and partitions whose start offsets replace those that the cluster has.
+    pub lowered_shares: BTreeSet<(String, i32)>,
     pub warnings: Vec<String>,
     pub error: Option<String>,
 }
@@ -182,6 +187,9 @@ pub(crate) struct Plan {
     pub decisions: Decisions,
     pub settings: Missing,
     pub schemas: Schemas,
+    pub replays: Vec<Replay>,
+    /// A line for each kind of state that the source had and no backup carries.
+    pub left_behind: Vec<String>,
     /// The topics with objects that are in no backup and were not chosen.
     pub unlisted: Vec<String>,
     pub warnings: Vec<String>,
@@ -194,7 +202,7 @@ pub(crate) struct Plan {
 impl Plan {
     /// Whether it neither changes a topic nor fails to.
     pub(crate) fn is_idle(&self) -> bool {
-        self.topics.iter().all(|topic| topic.action == Action::Skip && topic.error.is_none())
+        self.topics.iter().all(|topic| matches!(topic.action, Action::Skip | Action::Keep) && topic.error.is_none())
     }
 
     /// Such a plan does nothing else.
@@ -218,7 +226,7 @@ impl Planner<'_> {
         plan.warnings.extend(last_commits.warnings);
 
         if let Some(source) = self.source.filter(|_| self.arguments.topics.is_empty()) {
-            plan.settings = Missing::all(source, self.bucket, self.target.admin).await?;
+            plan.settings = Missing::all(source, self.bucket, self.target).await?;
         }
         let partitions: usize = plan.topics.iter().map(|it| it.topic.log_start_offsets.len()).sum();
         let mut progress = Progress::new(partitions as u64, "partitions examined");
@@ -247,104 +255,17 @@ impl Planner<'_> {
             }
         }
         if let Some(source) = self.source.filter(|_| !self.arguments.topics.is_empty()) {
+            if plan.topics.iter().all(|it| it.name != SCHEMAS_TOPIC) && plan.topics.iter().any(TopicPlan::is_restoring)
+            {
+                plan.warnings.extend(Schemas::warning_of_omission(source, self.bucket).await?);
+            }
+
             // An untiered topic that exists may be the new cluster's own.
-            let restored = plan.topics.iter().filter(|it| it.topic.is_tiered || it.action != Action::Skip);
+            let restored = plan.topics.iter().filter(|it| it.topic.is_tiered || it.action == Action::CreateEmpty);
             let restored = restored.filter(|it| it.error.is_none()).map(|it| (&*it.name, it.topic.id));
             plan.settings = Missing::of_topics(source, restored.collect(), self.bucket, self.target.admin).await?;
         }
         Ok(plan)
-    }
-
-    async fn choose_topics(&self) -> Result<Plan> {
-        let mut warnings = Vec::from_iter(self.bucket.unreadable.iter().map(ToString::to_string));
-        warnings.extend(self.source.into_iter().flat_map(|source| self.warnings_of_choice(source)));
-        let mut plan = Plan {
-            source: self.source.cloned(),
-            overrides: self.overrides.to_vec(),
-            is_rehearsal: self.arguments.rehearse,
-            skips_unreadable: self.arguments.skip_unreadable,
-            warnings,
-            ..Plan::default()
-        };
-        let known = self.known_topics().await?;
-        let wanted = &self.arguments.topics;
-        let mut chosen = BTreeSet::new();
-        for wanted in wanted {
-            let named = known.iter().filter(|it| is_named(&it.name, &it.topic, wanted));
-            let (unlisted, listed): (Vec<_>, Vec<_>) = named.partition(|it| it.source.is_zero());
-            match (&*listed, &*unlisted) {
-                ([only, ..], _) | ([], [only]) => chosen.insert(only.topic.id),
-                ([], []) => return Err(NotFound(format!("topic {wanted} is not in the backup")).into()),
-                _ => bail!(
-                    "several topics were named {wanted}; choose an id: {}",
-                    enumerate(unlisted.iter().map(|it| it.topic.id))
-                ),
-            };
-        }
-        for topic in known {
-            if chosen.contains(&topic.topic.id) || wanted.is_empty() && !topic.source.is_zero() {
-                plan.topics.push(topic);
-            } else if topic.source.is_zero() && self.target.topics.get(&topic.name) != Some(&topic.topic.id) {
-                plan.unlisted.push(format!("{} (id {})", topic.name, topic.topic.id));
-            }
-        }
-        if plan.topics.is_empty() && self.source.is_none() {
-            let mut causes = vec![format!("{} has no backup of another cluster's topics", self.bucket.store)];
-            causes.extend(plan.warnings.into_iter().take(1));
-            if !plan.unlisted.is_empty() {
-                causes.push(format!("--topic restores the segments of {}", enumerate(plan.unlisted)));
-            }
-            return Err(NotFound(causes.join("; ")).into());
-        }
-        Ok(plan)
-    }
-
-    /// What another backup of the same cluster has, and this one lacks.
-    fn warnings_of_choice(&self, source: &Backup) -> Vec<String> {
-        let mut warnings =
-            Vec::from_iter(source.pending_losses().map(|loss| {
-                format!("the cluster had lost group offsets or schemas; --backup {} has them", loss.backup)
-            }));
-
-        let newest = &self.bucket.others[&source.incarnation];
-        if source.number != newest.number {
-            warnings.push(format!(
-                "backup {} is newer, and no later run adds its group offsets to the topics that this one restores",
-                newest.number
-            ));
-        }
-
-        let ids = source.topics.values().map(|topic| topic.id).collect_set();
-        let later = enumerate(newest.topics.iter().filter(|(_, topic)| !ids.contains(&topic.id)).map(|(name, _)| name));
-        if !later.is_empty() {
-            warnings.push(format!(
-                "only later backups have these topics; restore them with --topic and without --backup: {later}"
-            ));
-        }
-        warnings
-    }
-
-    /// The topics of the backup, and those that have objects and are in no cluster's backup.
-    async fn known_topics(&self) -> Result<Vec<TopicPlan>> {
-        let mut known = BTreeMap::new();
-        if let Some(source) = self.source {
-            for (name, topic) in source.topics.clone() {
-                known.insert(topic.id, TopicPlan { name, topic, source: source.incarnation, ..TopicPlan::default() });
-            }
-        }
-        let listed = self.bucket.others.values().flat_map(|it| it.topics.values()).map(|it| it.id).collect_set();
-        for (id, (name, highest)) in self.bucket.stored_topics().await? {
-            if !listed.contains(&id) {
-                known.insert(id, unlisted(&name, id, self.target.brokers));
-            }
-            let Some(plan) = known.get_mut(&id) else { continue };
-            // Partitions may have been added, and tiering enabled, after the backup.
-            plan.add_partitions(highest);
-            plan.topic.is_tiered |= !plan.topic.configs.contains_key("remote.log.delete.on.disable");
-        }
-        let mut known = Vec::from_iter(known.into_values());
-        known.sort_indirect_by(|one, other| one.name.cmp(&other.name));
-        Ok(known)
     }
 
     /// Chooses the action, and finds the segments.
@@ -357,6 +278,7 @@ impl Planner<'_> {
         };
         match plan.action {
             Action::Skip | Action::Reclaim | Action::Add => {}
+            Action::Keep => self.compare_existing(plan).await?,
             Action::Resume => {
                 let offsets = plan.claim.offsets.iter().cloned();
                 plan.extents = offsets.map(|offsets| Extent { offsets, ..Extent::default() }).collect();
@@ -380,7 +302,7 @@ impl Planner<'_> {
     /// Decides how a topic is created, once its records are known.
     async fn complete(&self, plan: &mut TopicPlan) -> Result<()> {
         match plan.action {
-            Action::Skip | Action::Reclaim | Action::Add | Action::Resume => return Ok(()),
+            Action::Skip | Action::Keep | Action::Reclaim | Action::Add | Action::Resume => return Ok(()),
             Action::CreateEmpty => {}
             Action::Restore => {
                 self.continue_after_records(plan);
@@ -395,55 +317,6 @@ impl Planner<'_> {
             async |configs: &ConfigMap| self.target.create(name, topic, configs, *next_producer_id, true).await;
         let overrides = if topic.is_tiered { self.overrides } else { &[] };
         topic.configs = configs::fit(&topic.configs, overrides, validate, warnings).await?;
-        Ok(())
-    }
-
-    fn action(&self, plan: &TopicPlan, is_repeated: bool) -> Result<Action> {
-        let id = plan.topic.id;
-        let existing = self.target.topics.get(&plan.name).copied();
-        if !plan.topic.is_tiered {
-            return Ok(if existing.is_some() || is_repeated { Action::Skip } else { Action::CreateEmpty });
-        }
-        match self.bucket.claims.get(&id).filter(|claim| claim.owner == self.target.incarnation) {
-            Some(claim) if claim.is_complete => return Ok(Action::Skip),
-            Some(_) if existing == Some(id) => return Ok(Action::Resume),
-            _ => {}
-        }
-        self.check_new(plan).map(|()| Action::Restore)
-    }
-
-    /// Also gives the topic the id of its rehearsal.
-    async fn rehearsal_action(&self, plan: &mut TopicPlan) -> Result<Action> {
-        let id =
-            rehearsal::id_for(plan.topic.id).context("a rehearsal needs a topic id that is a UUID of version 4")?;
-        let mut action = Action::Skip;
-        if self.target.topics.get(&plan.name) != Some(&id) {
-            self.check_new(plan)?;
-            action = Action::Restore;
-        } else if let Some(claim) = self.bucket.ownership.last_claim(id).await?
-            && claim.owner == self.target.incarnation
-            && !claim.is_complete
-        {
-            plan.claim = Claim::clone(&claim);
-            action = Action::Resume;
-        }
-        plan.topic.id = id;
-        Ok(action)
-    }
-
-    /// Checks that the cluster lacks a topic, and that the source is its newest backup.
-    fn check_new(&self, plan: &TopicPlan) -> Result<()> {
-        let id = plan.topic.id;
-        let existing = self.target.topics.get(&plan.name).copied();
-        ensure!(
-            !existing.is_some_and(rehearsal::is_rehearsed),
-            "this cluster has a rehearsal of it; delete that first"
-        );
-        ensure!(existing != Some(id), "this cluster still has the original topic; restore it on a new cluster");
-        ensure!(existing.is_none(), "this cluster has another topic of that name; delete it first");
-        if let Some(holder) = self.bucket.holder(id).filter(|holder| *holder != plan.source && !plan.source.is_zero()) {
-            bail!("it was restored on another cluster, whose backup is newer; pass --source {holder}");
-        }
         Ok(())
     }
 
@@ -525,17 +398,6 @@ pub(crate) fn reused_ids(bucket: &Bucket, mut ids: impl Iterator<Item = i64>) ->
     let next = bucket.own.next_producer_id;
     let warning = "producers that are connected to this cluster may have the ids of old ones; restart them before they write to it";
     ids.any(|id| (next - next % PRODUCER_ID_STEP..next).contains(&id)).then(|| warning.to_owned())
-}
-
-/// A topic of which only the objects are known.
-fn unlisted(name: &str, id: Uuid, brokers: usize) -> TopicPlan {
-    let configs = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
-    let configs = configs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-    let topic =
-        TopicBackup { id, configs, replication_factor: brokers.min(DEFAULT_REPLICAS), ..TopicBackup::default() };
-    let warning =
-        "it is in no backup, so it gets unlimited retention and no group offsets, and may lack its last partitions";
-    TopicPlan { name: name.to_owned(), topic, warnings: vec![warning.to_owned()], ..TopicPlan::default() }
 }
 
 /// A partition may end with a segment that the previous restore went without. Its groups have read other records there.

@@ -1,5 +1,7 @@
 //! Takes back the topics that this cluster has, and another has claimed. Their records and offsets stay as they are.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result};
 use milena_cli::commands::restore::Arguments;
 use milena_cli::output::Output;
@@ -12,6 +14,8 @@ use milena_remote::ownership::Claim;
 use super::bucket::{Bucket, is_named};
 use super::execute::claim;
 use super::plan::{Action, Plan, TopicPlan};
+use super::rights::{Rights, acls_of};
+use super::settings::ACLS;
 use super::target::Target;
 
 /// `None` unless the arguments choose such a topic.
@@ -33,6 +37,12 @@ pub(crate) async fn plan(arguments: &Arguments, bucket: &Bucket, target: &Target
         topic.add_partitions(stored.get(&topic.topic.id).map_or(0, |(_, highest)| *highest));
         examine(topic, bucket, target).await.unwrap_or_else(|error| topic.fail(&error));
     }
+
+    // The other cluster has served the clients, so rights may have been revoked there.
+    let latest = bucket.successors(target.incarnation, ACLS).await?;
+    let rights = Rights { existing: &acls_of(&bucket.own), restored: &BTreeSet::new(), latest: &latest };
+    plan.warnings.extend(rights.warnings(|_| true));
+
     if !arguments.force {
         let refusal = "another cluster owns these topics; stop it, and pass --force to take them back";
         plan.refusals.insert(refusal.to_owned());

@@ -49,6 +49,13 @@ pub(crate) fn print_plan(plan: &Plan, output: Output) {
             counted(versions as u64, "schema version", "schema versions")
         ));
     }
+    for replay in &plan.replays {
+        output.note(&format!(
+            "to replay: group {} from the start of {}",
+            replay.group,
+            enumerate(replay.inputs.keys())
+        ));
+    }
     if let offsets @ 1.. = plan.relayed_offsets {
         let effect = if plan.is_rehearsal { "only a real restore takes" } else { "to take" };
         let offsets = counted(offsets, "offset", "offsets");
@@ -70,6 +77,7 @@ pub(crate) fn value(plan: &Plan) -> Value {
         "quotas": plan.settings.quotas.len(),
         "group_configs": plan.settings.group_configs.len(),
         "schema_versions": plan.schemas.versions(),
+        "replays": Vec::from_iter(plan.replays.iter().map(|it| &it.group)),
         "relayed_offsets": plan.relayed_offsets,
         "not_restored": not_restored(plan, Output::new(Format::Json)),
         "warnings": warnings(plan),
@@ -140,6 +148,7 @@ fn action(topic: &TopicPlan) -> &'static str {
         Action::Reclaim => "reclaim",
         Action::Add => "add",
         Action::CreateEmpty => "create-empty",
+        Action::Keep => "keep",
         Action::Skip => "skip",
     }
 }
@@ -174,7 +183,6 @@ fn not_restored(plan: &Plan, output: Output) -> Vec<String> {
     let has_schemas = plan.source.as_ref().is_some_and(|source| source.registry.is_some());
     let has_records = |it: &TopicPlan| it.topic.is_tiered || (has_schemas && it.takes_schemas());
     let untiered = plan.topics.iter().filter(|it| !has_records(it)).map(|it| it.name.clone());
-    let users = plan.source.iter().flat_map(|source| source.users.clone());
     // Every partition has a tail, so only this list is shortened for the eye.
     let tails = if output.is_table() { abbreviate(tails) } else { enumerate(tails) };
     let lists = [
@@ -182,7 +190,6 @@ fn not_restored(plan: &Plan, output: Output) -> Vec<String> {
         ("the records in these tails that were committed at the backup", enumerate(losses)),
         ("the records and group offsets of compacted and other untiered topics", enumerate(untiered)),
         ("topics with segments that are in no backup, unless --topic names them", enumerate(&plan.unlisted)),
-        ("SCRAM users", enumerate(users)),
     ];
 
     let lists = lists.into_iter().filter(|(_, items)| !items.is_empty());
@@ -191,7 +198,7 @@ fn not_restored(plan: &Plan, output: Output) -> Vec<String> {
     if has_schemas && plan.topics.iter().all(|it| it.name != SCHEMAS_TOPIC) {
         lines.push(format!("the schemas, unless --topic names {SCHEMAS_TOPIC}"));
     }
-    lines.push("users' passwords, delegation tokens, broker configs and transactional ids".to_owned());
+    lines.extend_from_slice(&plan.left_behind);
     lines
 }
 

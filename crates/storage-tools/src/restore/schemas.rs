@@ -1,5 +1,7 @@
 //! Restores the records of `_schemas`. Writing them again changes nothing, so a later run repeats an interrupted one.
 
+mod ids;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -42,11 +44,24 @@ impl Schemas {
         if bucket.is_restored(source.incarnation, PART).await? {
             return Ok(Self::default());
         }
-        let schemas = Self { source: source.incarnation, records: backed_up(source, bucket, warnings).await? };
+        let mut records = backed_up(source, bucket, warnings).await?;
+        ids::protect(&mut records, source, bucket, warnings).await?;
+
+        let schemas = Self { source: source.incarnation, records };
         if !schemas.records.is_empty() && target.topics.contains_key(SCHEMAS_TOPIC) {
             schemas.check_no_others(target.admin).await?;
         }
         Ok(schemas)
+    }
+
+    /// For a restore of some topics without the registry's.
+    pub(crate) async fn warning_of_omission(source: &Backup, bucket: &Bucket) -> Result<Option<String>> {
+        let is_omitted = source.registry.is_some() && !bucket.is_restored(source.incarnation, PART).await?;
+        Ok(is_omitted.then(|| {
+            format!(
+                "without --topic {SCHEMAS_TOPIC}, the schema ids in the restored records may name other schemas here"
+            )
+        }))
     }
 
     /// The records of a cluster's own backup whose keys it has lost.
@@ -68,7 +83,10 @@ impl Schemas {
             .await?;
         }
 
-        let (records, clashes) = without_existing(backed_up(source, bucket, warnings).await?, &existing);
+        let (mut records, clashes) = without_existing(backed_up(source, bucket, warnings).await?, &existing);
+        if !records.is_empty() {
+            ids::protect_own(&mut records, &existing, source, bucket, warnings).await?;
+        }
         if !clashes.is_empty() {
             warnings.push(format!(
                 "newer schemas have the numbers or the ids of these, which are left out: {}",
@@ -180,7 +198,7 @@ fn without_existing(
     let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
     let versions = existing.iter().filter(|(key, _)| is_version(key.as_bytes()));
     let versions = versions.filter_map(|(key, value)| Some((key, parse(value.as_ref()?)))).collect_map();
-    let by_id = versions.values().map(|version| (version["id"].as_i64(), version)).collect_map();
+    let by_id = versions.values().map(|version| (ids::qualified(version), version)).collect_map();
     let subjects = versions.values().filter_map(|version| version["subject"].as_str()).collect_set();
 
     let mut missing = Vec::new();
@@ -191,7 +209,7 @@ fn without_existing(
         let value = parse(value);
         let is_harmless = match fields["keytype"].as_str() {
             Some("SCHEMA") => {
-                let mut rivals = versions.get(key).into_iter().chain(by_id.get(&value["id"].as_i64()).copied());
+                let mut rivals = versions.get(key).into_iter().chain(by_id.get(&ids::qualified(&value)).copied());
                 let clashes_with = |rival: &Value| rival["id"] != value["id"] || rival["schema"] != value["schema"];
                 let has_clash = rivals.any(clashes_with);
                 if has_clash {
@@ -248,6 +266,7 @@ mod tests {
             ("another version", version("a", 2, 2, "old"), true, false),
             ("the same schema in another subject", version("b", 1, 1, "new"), true, false),
             ("its number is taken", version("a", 1, 2, "old"), false, true),
+            ("its id in another context", version(":.other:b", 1, 1, "old"), true, false),
             ("its id is taken", version("b", 1, 1, "old"), false, true),
             ("the deletion of a subject in use", deletion("a"), false, false),
             ("the deletion of another", deletion("b"), true, false),

@@ -4,18 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
 use milena_client::admin::{
-    Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, ConfigChange, ConfigResource,
-    ConfigSource, QuotaEntity, Quotas, ResourceType,
+    Acl, AclFilter, AclPermission, ConfigChange, ConfigResource, ConfigSource, QuotaEntity, Quotas, ResourceType,
 };
 use milena_client::{Admin, Error};
 use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::{ErrorCode, Uuid};
-use milena_remote::backup::{AclBackup, Backup};
+use milena_remote::backup::Backup;
 
 use super::bucket::Bucket;
+use super::rights::{Rights, acls_of, applies_to_topic, named_topic};
+use super::target::Target;
 
 /// The parts of a backup that are restored once. ACLs are separate, because an authorizer may be added later.
-const ACLS: &str = "acls";
+pub(crate) const ACLS: &str = "acls";
 const SETTINGS: &str = "settings";
 /// A controller limits the records of one operation.
 const ACLS_PER_REQUEST: usize = 5000;
@@ -37,12 +38,28 @@ pub(crate) struct Missing {
 }
 
 impl Missing {
-    pub(crate) async fn all(source: &Backup, bucket: &Bucket, admin: &Admin) -> Result<Self> {
-        let is_restored = |part| bucket.is_restored(source.incarnation, part);
+    pub(crate) async fn all(source: &Backup, bucket: &Bucket, target: &Target<'_>) -> Result<Self> {
+        let admin = target.admin;
+        let is_restored = async |part: &str| bucket.is_restored(source.incarnation, part).await;
         let mut missing = Self { were_restored: is_restored(SETTINGS).await?, ..Self::default() };
-        if !is_restored(ACLS).await? && missing.add_acls(source.acls.iter().map(acl).collect_set(), admin).await? {
-            missing.parts.push(ACLS.to_owned());
+
+        if !is_restored(ACLS).await? {
+            // A run with `--topic` has added some, and the operator may have deleted them since.
+            let mut acls = acls_of(source);
+            let named = acls.iter().filter_map(named_topic).map(str::to_owned).collect_set();
+            let mut done = BTreeSet::new();
+            for (name, topic) in source.topics.iter().filter(|(name, _)| named.contains(*name)) {
+                if target.topics.contains_key(name) && is_restored(&format!("{ACLS}-{}", topic.id)).await? {
+                    done.insert(&**name);
+                }
+            }
+            acls.retain(|acl| named_topic(acl).is_none_or(|name| !done.contains(name)));
+
+            if missing.add_acls(&acls, |_| true, source, bucket, admin).await? {
+                missing.parts.push(ACLS.to_owned());
+            }
         }
+
         if !missing.were_restored {
             missing.add_quotas(source, admin).await.context("describing quotas")?;
             missing.add_group_configs(source, admin).await.context("describing group configs")?;
@@ -71,19 +88,24 @@ impl Missing {
                 parts.insert(name, part);
             }
         }
-        let acls = source.acls.iter().map(acl).filter(|acl| {
-            acl.resource_type == AclResourceType::TOPIC
-                && acl.pattern_type == AclPatternType::LITERAL
-                && parts.contains_key(&*acl.resource_name)
-        });
-        if missing.add_acls(acls.collect_set(), admin).await? {
+        let mut acls = acls_of(source);
+        acls.retain(|acl| named_topic(acl).is_some_and(|name| parts.contains_key(name)));
+        let relevant = |acl: &Acl| parts.keys().any(|name| applies_to_topic(acl, name));
+        if missing.add_acls(&acls, relevant, source, bucket, admin).await? {
             missing.parts.extend(parts.into_values());
         }
         Ok(missing)
     }
 
-    /// Returns whether they can be restored.
-    async fn add_acls(&mut self, acls: BTreeSet<Acl>, admin: &Admin) -> Result<bool> {
+    /// Returns whether they can be restored. Warns of the revoked rights among the `relevant` ACLs.
+    async fn add_acls(
+        &mut self,
+        acls: &BTreeSet<Acl>,
+        relevant: impl Fn(&Acl) -> bool,
+        source: &Backup,
+        bucket: &Bucket,
+        admin: &Admin,
+    ) -> Result<bool> {
         match admin.describe_acls(&AclFilter::default()).await {
             Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
                 self.omitted.extend(acls.first().map(|_| "ACLs, because this cluster has no authorizer"));
@@ -93,6 +115,15 @@ impl Missing {
                 let existing = existing.context("describing ACLs")?.into_iter().collect_set();
                 self.acls = acls.difference(&existing).cloned().collect();
                 self.warnings.extend(self.acls.iter().filter_map(milena_operations::acls::warning));
+
+                // A cluster that has taken its topics back is ahead of those that had restored them.
+                let newest = &bucket.others[&source.incarnation];
+                let mut latest = bucket.successors(source.incarnation, ACLS).await?;
+                latest.retain(|backup| backup.time_ms > newest.time_ms);
+                latest.push(newest);
+                self.warnings
+                    .extend(Rights { existing: &existing, restored: acls, latest: &latest }.warnings(relevant));
+
                 // An interruption must not leave an allowance without its exception.
                 self.acls.sort_indirect_by_key(|acl| acl.permission != AclPermission::DENY);
                 Ok(true)
@@ -178,9 +209,9 @@ impl Missing {
         Ok(())
     }
 
-    /// Records that later runs leave these settings alone.
-    pub(crate) async fn mark_restored(&self, bucket: &Bucket, source: Uuid) -> Result<()> {
-        for part in &self.parts {
+    /// Records that later runs leave these settings alone. Those must still create the untiered topics that this one lacks.
+    pub(crate) async fn mark_restored(&self, bucket: &Bucket, source: Uuid, has_empty_topics: bool) -> Result<()> {
+        for part in self.parts.iter().filter(|part| has_empty_topics || *part != SETTINGS) {
             bucket.mark_restored(source, part).await?;
         }
         Ok(())
@@ -195,16 +226,4 @@ pub(crate) async fn alter(
 ) -> Result<(), Error> {
     let outcomes = admin.alter_configs(vec![(resource.clone(), changes.to_vec())], validate_only).await?;
     outcomes.into_iter().try_for_each(|(_, outcome)| outcome)
-}
-
-fn acl(acl: &AclBackup) -> Acl {
-    Acl {
-        resource_type: AclResourceType(acl.resource_type),
-        resource_name: acl.resource_name.clone(),
-        pattern_type: AclPatternType(acl.pattern_type),
-        principal: acl.principal.clone(),
-        host: acl.host.clone(),
-        operation: AclOperation(acl.operation),
-        permission: AclPermission(acl.permission_type),
-    }
 }

@@ -1,5 +1,7 @@
 //! Kafka Streams with exactly-once processing, killed twice.
 
+pub(super) mod restore;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};

@@ -58,6 +58,9 @@ const FREQUENT_MAINTENANCE: &[&str] = &[
 ];
 /// The simulated store stands in for the URL.
 pub(super) const STORE: &str = "milena.remote.storage.url=file:///bucket";
+/// For the ACLs and the share group that the restores at the end of such a week must bring.
+const RESTORED_STATE: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+                              super.users=User:ANONYMOUS\nshare.coordinator.state.topic.num.partitions=1";
 
 /// They start in this order, so the later ones apply to the topics of the earlier ones. Most weeks have neither acks=0 nor
 /// acks=1, because those keep their brokers from being replaced early.
@@ -74,8 +77,13 @@ pub(super) const ALL: &[Switch] = &[
     Switch { name: "compaction", percent: 50, properties: &[], start: table::start },
     Switch { name: "retention", percent: 20, properties: &[], start: topics::start_retention },
     Switch { name: "short-lived topics", percent: 60, properties: &[], start: topics::start_churn },
-    Switch { name: "tiering", percent: 30, properties: &[STORE], start: store::start_tiering },
-    Switch { name: "the relay", percent: 25, properties: &[STORE, relay::PROPERTIES], start: store::start_relay },
+    Switch { name: "tiering", percent: 30, properties: &[STORE, RESTORED_STATE], start: store::start_tiering },
+    Switch {
+        name: "the relay",
+        percent: 25,
+        properties: &[STORE, RESTORED_STATE, relay::PROPERTIES],
+        start: store::start_relay,
+    },
     Switch { name: "policies", percent: 40, properties: policies::PROPERTIES, start: |_| Box::new(policies::Policies) },
     Switch { name: "healing", percent: 40, properties: &[], start: healing::start },
     Switch { name: "throttles", percent: 40, properties: &[], start: settings::start_throttles },

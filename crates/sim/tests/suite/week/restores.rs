@@ -2,9 +2,10 @@
 //! it on a new one. That one may then meet the same end.
 //!
 //! Consumers must read what they could read before, up to the end that the plan has printed. That end is at least the
-//! recovery point which the leaders had reported.
+//! recovery point which the leaders had reported. The [state beside the records](state) must be right too.
 
 mod counters;
+mod state;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -16,11 +17,12 @@ use milena_cli::commands::restore::Arguments;
 use milena_client::{Client, CommittedOffset, Error, Record, TopicPartition};
 use milena_objects::Faults;
 use milena_operations::recovery::Reports;
-use milena_remote::backup::Backups;
+use milena_remote::backup::{Backup, Backups};
 use milena_sim::{ClientFactory, Crash, Simulation};
 use serde_json::Value;
 
 use self::counters::Counters;
+use self::state::State;
 use super::{SECOND, Week, admin};
 use crate::history::{Logs, RecordId};
 use crate::load::pause;
@@ -69,13 +71,15 @@ impl Week<'_> {
         let partitions = Vec::from_iter(tiered.map(|(topic, index)| TopicPartition::new(&**topic, *index)));
 
         let mut site = Site { domain: "", topology: self.topology };
-        let count = self.sim.pick(&[1, 1, 2]);
+        let mut state = State::default();
+        let count = self.sim.pick(&[1, 2]);
         for (domain, nodes) in SUCCESSORS.into_iter().take(count) {
-            let estate = site.end(self.sim, &partitions, self.journal.has_relay.get());
+            let estate = site.end(self.sim, &partitions, self.journal.has_relay.get(), &mut state);
             site = Site::start(self.sim, domain, nodes, &self.properties);
 
             let plan = site.restore(self.sim);
             site.check(self.sim, &partitions, &estate, &plan);
+            state.check(self.sim, site, &plan);
         }
     }
 }
@@ -102,7 +106,7 @@ impl Site {
     }
 
     /// Lets clients write for some seconds, and then stops or crashes all nodes.
-    fn end(self, sim: &mut Simulation, partitions: &[TopicPartition], has_relay: bool) -> Estate {
+    fn end(self, sim: &mut Simulation, partitions: &[TopicPartition], has_relay: bool, state: &mut State) -> Estate {
         self.await_backup(sim, partitions);
         let is_healthy = sim.random_below(2) == 0;
         let is_stop = sim.random_below(2) == 0;
@@ -114,6 +118,7 @@ impl Site {
         let writer = sim.spawn(&name, async move |clients| write(&clients, &shared).await);
         sim.run_for(SECOND);
         pause(sim, 8000);
+        state.change(sim, self);
         if !is_healthy {
             let faults = if sim.random_below(3) == 0 { Faults::outage() } else { passable_faults(sim) };
             self.set_store_faults(sim, &faults);
@@ -138,6 +143,8 @@ impl Site {
             let faults = if sim.random_below(2) == 0 { Faults::outage() } else { passable_faults(sim) };
             self.set_store_faults(sim, &faults);
         }
+        // No backup may have this one.
+        state.register_schema(sim, self);
         let is_orderly = is_stop && is_healthy;
         let counters = (is_orderly && has_relay).then(|| Counters::start(sim, self));
         self.take_down(sim, is_stop);
@@ -155,15 +162,20 @@ impl Site {
 
     /// A topic that no backup has comes back only by name, and without its relayed records.
     fn await_backup(self, sim: &mut Simulation, partitions: &[TopicPartition]) {
-        let backups = Backups::new(Arc::new(sim.store().client()), "");
         let partitions = partitions.to_vec();
+        self.await_backup_with(sim, async move |_, backup| {
+            partitions.iter().all(|it| backup.topics.get(&*it.topic).is_some_and(|topic| topic.is_tiered))
+        });
+    }
+
+    fn await_backup_with(self, sim: &mut Simulation, is_wanted: impl AsyncFn(&Backups, &Backup) -> bool + 'static) {
+        let backups = Backups::new(Arc::new(sim.store().client()), "");
         self.run(sim, async move |client| {
             let topics = client.admin().list_topics().await.unwrap();
             let cluster = topics.iter().find(|topic| topic.name == "__remote_log_metadata").unwrap().id;
             loop {
                 let newest = backups.read(cluster, &backups.list(cluster).await.unwrap()).await.unwrap();
-                let topics = newest.backup.unwrap_or_default().topics;
-                if partitions.iter().all(|it| topics.get(&*it.topic).is_some_and(|topic| topic.is_tiered)) {
+                if is_wanted(&backups, &newest.backup.unwrap_or_default()).await {
                     return;
                 }
                 tokio::time::sleep(SECOND).await;

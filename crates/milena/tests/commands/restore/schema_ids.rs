@@ -1,0 +1,101 @@
+//! An id never names two schemas.
+
+use milena_testkit::{ports, registry};
+
+use super::*;
+
+/// A node with a schema registry.
+struct Node {
+    server: Server,
+    address: String,
+}
+
+impl Node {
+    fn start(options: Options) -> Self {
+        let address = format!("127.0.0.1:{}", ports::free());
+        let options = options.set("milena.registry.listener", &address).set("super.users", "User:ANONYMOUS");
+        let node = Self { server: options.start().unwrap(), address };
+        registry::await_ready(&node.address).unwrap();
+        node
+    }
+
+    fn register(&self, subject: &str, name: &str) -> i64 {
+        registry::await_ready(&self.address).unwrap();
+        let schema = json!({ "type": "enum", "name": "E", "symbols": ["A"], "doc": name }).to_string();
+        let line = format!("POST /subjects/{subject}/versions");
+        registry::call(&self.address, &line, &json!({ "schema": schema })).unwrap()["id"].as_i64().unwrap()
+    }
+
+    fn get(&self, path: &str) -> Value {
+        wait_for(path, || registry::call(&self.address, &format!("GET {path}"), &Value::Null)).unwrap()
+    }
+}
+
+#[test]
+fn an_older_backup_keeps_its_subjects_and_resolves_the_ids_of_later_schemas() {
+    let store = Store::new();
+    let mut old = Node::start(rare_backups(store.options()));
+    tiered_topic(&old.server, "t", "ab");
+    old.register("a", "first");
+    let number = back_up_now(&mut old.server, &store);
+    let later = old.register("a", "second");
+    // The newest backup has no schemas, and the one before it has them all.
+    old.server.stop().unwrap();
+    old.server.set("milena.registry.listener", "").unwrap();
+    old.server.start().unwrap();
+    run(&old.server, "topic delete _schemas");
+    old.server.stop().unwrap();
+
+    let new = Node::start(store.options());
+    let plan = run_json(&new.server, &store.restore(&format!("--backup {number} --force --execute")));
+    assert_has(&plan["warnings"], &["later schemas", &format!("(id {later})")]);
+    assert_has(&new.get(&format!("/schemas/ids/{later}")), &["second"]);
+    assert_eq!(new.get("/subjects/a/versions"), json!([1]));
+    assert!(new.register("b", "third") > later);
+}
+
+#[test]
+fn a_backup_from_before_the_first_schema_gets_the_newest_schemas() {
+    let store = Store::new();
+    let mut old = Node::start(rare_backups(store.options()));
+    tiered_topic(&old.server, "t", "ab");
+    let number = back_up_now(&mut old.server, &store);
+    let later = old.register("a", "first");
+    old.server.stop().unwrap();
+
+    let new = Node::start(store.options());
+    assert_output(&new.server, &store.restore("--topic t --force"), 0, "may name other schemas");
+    run(&new.server, &store.restore(&format!("--backup {number} --force --execute")));
+    assert_has(&new.get(&format!("/schemas/ids/{later}")), &["first"]);
+}
+
+#[test]
+fn the_id_of_a_schema_that_no_backup_has_is_not_given_out_again_by_any_restore() {
+    let store = Store::new();
+    let mut node = Node::start(store.options());
+    tiered_topic(&node.server, "t", "ab");
+    node.register("a", "backed up");
+    store.await_backup(false);
+    store.await_backup(false);
+
+    // The second restore takes the backup of the first cluster again, and the third that of the second cluster.
+    let mut ids = BTreeSet::new();
+    let mut clusters = Vec::new();
+    for (source, topics) in [(0, "t,_schemas"), (0, "_schemas"), (1, "t,_schemas")] {
+        clusters.push(run_json(&node.server, "topic describe __remote_log_metadata")[0]["id"].take());
+        let flags = format!("--source={} --topic {topics}", clusters[source].as_str().unwrap());
+        node.server.stop().unwrap();
+        node.server.set("milena.remote.backup.interval.ms", "0").unwrap();
+        node.server.start().unwrap();
+        for subject in ["late", ":.context:late"] {
+            let id = node.register(subject, &format!("number {}", ids.len()));
+            assert!(ids.insert((subject, id)), "{subject} gets id {id} again: {ids:?}");
+        }
+        node.server.kill().unwrap();
+
+        node = Node::start(store.options());
+        run(&node.server, &store.restore(&format!("{flags} --force --execute")));
+    }
+    let id = node.register("late", "last");
+    assert!(!ids.contains(&("late", id)), "{id} is among {ids:?}");
+}
