@@ -11,6 +11,7 @@ mod quorum;
 mod relay;
 mod remote;
 mod replicas;
+mod rpo;
 mod settings;
 mod writes;
 

@@ -4,6 +4,7 @@ pub mod backup;
 mod backup_writer;
 pub mod catalog;
 mod document;
+pub mod history;
 pub mod layout;
 pub mod lifecycle;
 pub mod lineage;

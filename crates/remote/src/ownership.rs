@@ -19,6 +19,7 @@ use milena_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::history::History;
 use crate::layout::is_lasting;
 use crate::rehearsal::is_rehearsed;
 use crate::segment::TopicIdPartition;
@@ -64,6 +65,9 @@ pub struct Claim {
     /// The segments of clusters that the topic was taken back from. Their leader epochs would make them the newest.
     #[serde(default, with = "document::uuids")]
     pub abandoned: BTreeSet<Uuid>,
+    /// For each partition whose truncated records the restore has left out, the history that it has followed.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub histories: BTreeMap<i32, History>,
 }
 
 impl Claim {

@@ -1,5 +1,7 @@
 //! Rebuilds the metadata of a partition's segments from their objects.
 
+mod rewind;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,6 +16,7 @@ use milena_types::{BrokerId, Offset};
 
 use crate::layout::{IndexKind, Layout, Manifest, ObjectKind, Scan, SegmentKey, SegmentStore, corrupt, is_lasting};
 use crate::segment::{RemoteSegment, SegmentState, TopicIdPartition};
+pub use rewind::rewind;
 
 /// The segments of one partition that are examined at a time.
 const CONCURRENCY: usize = 16;
@@ -239,6 +242,24 @@ async fn last_offset(store: &SegmentStore, manifest: &Manifest) -> io::Result<Op
         last = found.or(last);
     }
     Ok(last.map(Offset))
+}
+
+/// The state at `end`, which is within `segment` or at its end. `segments` are those of its partition.
+///
+/// # Errors
+/// The store's, or `InvalidData`.
+pub async fn state_at(
+    store: &SegmentStore,
+    segments: &[&RemoteSegment],
+    segment: &RemoteSegment,
+    end: Offset,
+) -> io::Result<RemoteState> {
+    let state = rewind(store, segments, state_after(store, segment).await?, end).await?;
+    if state.epochs().is_empty() {
+        let name = format!("segment {} of {}", segment.id, segment.partition);
+        return Err(corrupt(&name, format_args!("has no leader epoch below offset {end}")));
+    }
+    Ok(state)
 }
 
 /// The leader epochs and the producers at the end of a segment.

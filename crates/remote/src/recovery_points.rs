@@ -1,16 +1,22 @@
 //! The recovery point of each tiered partition that this broker leads: the offset up to which the store has its log.
 //!
 //! It counts the finished segments and this leader's own uploads of the relay, so it is a lower bound. After an election a
-//! restore may also find the objects of the previous leader.
+//! restore may also find the objects of the previous leader. The same visit rolls the [`active`] segment at `segment.ms`.
+
+mod active;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
+use milena_config::BrokerConfig;
 use milena_io::FileExt;
+use milena_log::Log;
 use milena_metadata::PartitionId;
 use milena_metrics::{Collector, Exposition, Labels};
-use milena_protocol::extended::describe_log_dirs_response::RecoveryPoint;
+use milena_peers::metadata_cache::MetadataCache;
+use milena_protocol::extended::describe_log_dirs_response::{LeaderEpochStart, RecoveryPoint};
 use milena_records::AnyBatch;
 use milena_replica::partition::{Isolation, Partition};
 use milena_replica::replicas::Replicas;
@@ -18,11 +24,20 @@ use milena_runtime::Env;
 use milena_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 
+use crate::rehearsal::is_rehearsed;
+use active::{Segment, Waiting};
+
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A hung write keeps its log locked. Its partition then keeps its last recovery point.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(20);
 /// Up to this age, a bound is precise enough, and no record is read for its timestamp.
 const MAX_ESTIMATE_MS: i64 = 3000;
+/// Limit on the leader epochs of one recovery point.
+const MAX_EPOCHS: usize = 32;
+/// The age that the relay keeps the unstored records below, while the store is healthy.
+const RELAYED_RPO_MS: i64 = 6000;
+/// The time that a roll and a copy may take before the RPO counts as too high.
+const MIN_COPY_MS: i64 = 20_000;
 
 #[derive(Default)]
 pub(crate) struct RecoveryPoints {
@@ -43,6 +58,7 @@ struct Reading {
     has_relay: bool,
     point: RecoveryPoint,
     age: Age,
+    waiting: Option<Waiting>,
 }
 
 /// Tells when the oldest record was written that the store lacks. Its timestamp is the producer's, so it counts only
@@ -69,13 +85,18 @@ impl RecoveryPoints {
     }
 
     /// Runs until it is dropped. It blocks on the logs.
-    pub(crate) async fn run(&self, env: &Env, replicas: &Replicas) {
+    pub(crate) async fn run(&self, env: &Env, metadata: &MetadataCache, replicas: &Replicas) {
         loop {
             // A tiered partition is never idle.
             let active = replicas.active();
+            let config = Arc::clone(&metadata.config());
             let mut readings = BTreeMap::new();
             for partition in active.iter().filter(|it| it.is_leader() && it.settings().log.tiering.is_some()) {
-                readings.extend(self.read(partition, env.now_ms()).map(|reading| (partition.id(), reading)));
+                let Some(mut reading) = self.read(partition, &config, env.now_ms()) else { continue };
+                if let Some(waiting) = &mut reading.waiting {
+                    roll_if_due(partition, waiting, env.now_ms());
+                }
+                readings.insert(partition.id(), reading);
             }
             drop(active);
             *self.readings.lock() = readings;
@@ -84,20 +105,29 @@ impl RecoveryPoints {
             let topics = replicas.topics();
             self.uploads.lock().retain(|(topic_id, index), _| {
                 let partition = topics.by_id(*topic_id).and_then(|topic| topic.partition(*index));
-                partition.is_some_and(|it| it.is_leader() && keeps_objects(it))
+                partition.is_some_and(|it| it.is_leader() && copies_segments(it))
             });
             drop(topics);
             tokio::time::sleep(INTERVAL).await;
         }
     }
 
-    fn read(&self, partition: &Partition, now_ms: i64) -> Option<Reading> {
+    fn read(&self, partition: &Partition, config: &BrokerConfig, now_ms: i64) -> Option<Reading> {
         let epoch = partition.leader_epoch();
         let last = self.readings.lock().get(&partition.id()).cloned();
-        // Only copied segments leave the disk, which a leader knows before it has read the catalog.
-        let copied_to =
-            partition.try_log_for(LOCK_TIMEOUT).map(|log| log.copied_to().max(log.local_log_start_offset()));
-        let copied_to = copied_to.or(last.as_ref().map(|last| Offset(last.point.offset)))?;
+
+        let (copied_to, leader_epochs, active) = if let Some(log) = partition.try_log_for(LOCK_TIMEOUT) {
+            // Only copied segments leave the disk, which a leader knows before it has read the catalog.
+            let copied_to = log.copied_to().max(log.local_log_start_offset());
+            (copied_to, last_epochs(&log, epoch, copied_to), Segment::of(&log))
+        } else {
+            let last = last.as_ref()?;
+            (Offset(last.point.offset), Vec::new(), last.waiting.map(|waiting| waiting.segment))
+        };
+        let waiting = active.map(|segment| {
+            let start_ms = || if last.is_some() { now_ms } else { inherited_start_ms(partition, segment, now_ms) };
+            Waiting::new(segment, last.as_ref().and_then(|last| last.waiting), now_ms, start_ms)
+        });
 
         let stored_to = match self.uploads.lock().get_mut(&partition.id()) {
             Some(uploads) if uploads.epoch == epoch => uploads.continuation(copied_to),
@@ -108,14 +138,76 @@ impl RecoveryPoints {
         let offset = stored_to.min(high_watermark);
 
         let mut age = last.filter(|last| last.point.leader_epoch == epoch.0).map(|last| last.age).unwrap_or_default();
-        let age_ms = age.update(offset..high_watermark, now_ms, || timestamp_at(partition, offset));
-        let point = RecoveryPoint { offset: offset.0, high_watermark: high_watermark.0, leader_epoch: epoch.0, age_ms };
-        Some(Reading { topic: partition.topic.name.clone(), has_relay: partition.relay().is_enabled(), point, age })
+        let point = RecoveryPoint {
+            offset: offset.0,
+            high_watermark: high_watermark.0,
+            leader_epoch: epoch.0,
+            age_ms: age.update(offset..high_watermark, now_ms, || written_ms(partition, offset, waiting)),
+            leader_epochs,
+            max_age_ms: max_age_ms(partition, config).unwrap_or(0),
+        };
+        let has_relay = partition.relay().is_enabled();
+        Some(Reading { topic: partition.topic.name.clone(), has_relay, point, age, waiting })
     }
 }
 
-/// Whether the sweep keeps the relay's objects of a partition until segments have their records.
-fn keeps_objects(partition: &Partition) -> bool {
+/// When the first uncopied record of a segment was written, if that was before this broker led.
+fn inherited_start_ms(partition: &Partition, segment: Segment, now_ms: i64) -> i64 {
+    let modified_ms = partition.tiering().segment_modified_ms(segment.base).unwrap_or(now_ms);
+    segment.estimate_start(timestamp_at(partition, segment.uncopied_from), modified_ms)
+}
+
+/// The timestamp of a record, unless the age of the active segment contradicts it.
+fn written_ms(partition: &Partition, offset: Offset, waiting: Option<Waiting>) -> Option<i64> {
+    match waiting.filter(|waiting| offset >= waiting.segment.uncopied_from) {
+        Some(waiting) if offset == waiting.segment.uncopied_from => Some(waiting.since_ms),
+        waiting => timestamp_at(partition, offset).max(waiting.map(|waiting| waiting.since_ms)),
+    }
+}
+
+fn roll_if_due(partition: &Arc<Partition>, waiting: &mut Waiting, now_ms: i64) {
+    if copies_segments(partition)
+        && waiting.take_turn(now_ms)
+        && let Err(error) = partition.roll_segment(waiting.segment.base)
+    {
+        tracing::warn!(%partition, %error, "a segment can't be rolled, so a restore may lack its records");
+    }
+}
+
+/// The highest age of an unstored record that the settings explain. `None` if they set no limit.
+fn max_age_ms(partition: &Partition, config: &BrokerConfig) -> Option<i64> {
+    let settings = partition.settings();
+    let tiering = settings.log.tiering.filter(|_| !is_rehearsed(partition.topic.id))?;
+
+    // A restore finds the relay's objects only through a backup.
+    let is_relayed = partition.relay().is_enabled() && !config.milena_remote_backup_interval().is_zero();
+    let target_ms = match tiering.copy_lag_ms {
+        _ if is_relayed => RELAYED_RPO_MS,
+        lag_ms @ 0.. => settings.log.segment_ms.saturating_add(lag_ms),
+        _ => return None,
+    };
+
+    // A copy waits for the next round, also the one that closes a gap of the relay, and a longer segment takes longer.
+    let round_ms = i64::try_from(config.remote_log_manager_task_interval().as_millis()).ok()?;
+    Some(target_ms.saturating_add(round_ms).saturating_add(MIN_COPY_MS.max(target_ms / 10)))
+}
+
+/// The [history](crate::history) of the log that leads in `epoch`, from its last copied record on. The segment with that
+/// record shows the earlier epochs.
+fn last_epochs(log: &Log, epoch: LeaderEpoch, copied_to: Offset) -> Vec<LeaderEpochStart> {
+    let epochs = log.leader_epochs();
+    // A hole may hide an epoch, whose records would then count as truncated.
+    if log.awaits_repair() || !log.has_all_epochs() || epochs.last().is_none_or(|last| last.epoch != epoch) {
+        return Vec::new();
+    }
+
+    let first = epochs.partition_point(|entry| entry.start_offset < copied_to).saturating_sub(1);
+    let first = first.max(epochs.len().saturating_sub(MAX_EPOCHS));
+    epochs[first..].iter().map(|it| LeaderEpochStart { epoch: it.epoch.0, start_offset: it.start_offset.0 }).collect()
+}
+
+/// Whether rolled segments go to the store. Only then does the sweep keep the relay's objects until segments have their records.
+fn copies_segments(partition: &Partition) -> bool {
     partition.settings().log.tiering.is_some_and(|tiering| !tiering.copy_disabled)
 }
 

@@ -21,7 +21,7 @@ pub fn is_rehearsed(topic_id: Uuid) -> bool {
 }
 
 /// The id in the keys of a topic's segments.
-pub(crate) fn original(topic_id: Uuid) -> Uuid {
+pub fn original(topic_id: Uuid) -> Uuid {
     replace_version(topic_id, REHEARSED, RANDOM).unwrap_or(topic_id)
 }
 

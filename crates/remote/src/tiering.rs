@@ -144,9 +144,10 @@ impl Tiering {
 
     fn start_recovery_points(&self) -> io::Result<Task> {
         let manager = Arc::clone(&self.manager);
+        let metadata = Arc::clone(&self.client.metadata);
         self.client.env.spawn("remote-rpo", |shutdown| async move {
             let Host { storage, replicas, .. } = manager.host();
-            shutdown.unless_requested(manager.recovery_points.run(storage.env(), replicas)).await;
+            shutdown.unless_requested(manager.recovery_points.run(storage.env(), &metadata, replicas)).await;
         })
     }
 

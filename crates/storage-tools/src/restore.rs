@@ -7,6 +7,7 @@ mod configs;
 mod execute;
 mod extent;
 mod left_behind;
+mod history;
 mod list;
 mod offsets;
 mod own;

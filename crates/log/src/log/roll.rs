@@ -118,7 +118,7 @@ impl Log {
 
     /// `segment.ms` less the active segment's jitter, ms.
     #[inline]
-    pub(super) fn max_segment_age(&self) -> i64 {
+    pub fn max_segment_age(&self) -> i64 {
         self.config.segment_ms.saturating_sub(self.jitter(self.active().base_offset))
     }
 

@@ -63,6 +63,7 @@ fn the_commands_show_both_tiers_and_a_failing_copy() {
     assert!(words("offsets t --by-topic").ends_with(" 2.29 MiB"));
     assert!(!words("topic describe plain").contains("REMOTE") && !words("offsets plain").contains("REMOTE"));
     assert_output(&server, "doctor", 0, "can write, read and delete");
+    assert_output(&server, "doctor", 0, " s, in t-0");
     for line in ["offsets", "topic describe", "topic delete *"] {
         assert!(!words(line).contains("__remote_log_metadata"), "{line}");
     }

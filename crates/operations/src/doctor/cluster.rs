@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::{
     Findings, Level, Stores, check_volume, coordinators, mirrors, paths, placement, quorum, relay, remote, replicas,
-    settings, writes,
+    rpo, settings, writes,
 };
 use crate::abbreviate;
 use crate::cluster_state::{
@@ -103,6 +103,7 @@ pub async fn check(admin: &Admin, budget: Duration, stores: Stores, findings: &m
     controller_and_clock(quorum, before, after, findings);
     findings.append([of_data, of_stores]);
     remote::check(&reports.remote, findings);
+    rpo::check(&reports.remote, findings);
     if is_stale {
         doubt_metadata(findings);
     }

@@ -9,6 +9,7 @@ use milena_protocol::Uuid;
 use serde::{Deserialize, Serialize};
 
 use super::{LeftBehind, Loss};
+use crate::history::History;
 use crate::ownership::Claim;
 use crate::rehearsal::is_rehearsed;
 use crate::{catalog, document};
@@ -109,6 +110,8 @@ pub struct TopicBackup {
     pub log_start_offsets: Vec<i64>,
     /// By partition. A Kafka leader reports none.
     pub recovery_points: BTreeMap<i32, RecoveryPointBackup>,
+    /// By partition, from the last leader that has reported one.
+    pub histories: BTreeMap<i32, History>,
     /// The leader epoch of each partition when the groups' offsets were read.
     pub offset_epochs: Vec<i32>,
     /// The same for each group whose offsets are those of an earlier backup, or of a shutdown snapshot.

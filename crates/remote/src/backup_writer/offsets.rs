@@ -26,6 +26,7 @@ use tokio::time::timeout;
 
 use super::coordinators;
 use crate::backup::{Backup, GroupKind, GroupOffsets, Loss, RecoveryPointBackup, lacks_offsets};
+use crate::history::History;
 
 /// The last version of OffsetFetch with topic names.
 const OFFSET_FETCH_VERSION: i16 = 9;
@@ -43,7 +44,7 @@ struct Query {
 #[derive(Default)]
 struct Report {
     log_starts: Vec<(String, i32, i64)>,
-    recovery_points: Vec<(String, i32, RecoveryPointBackup)>,
+    recovery_points: Vec<(String, i32, RecoveryPointBackup, History)>,
     /// By kind, group id and topic.
     groups: BTreeMap<GroupKind, BTreeMap<String, BTreeMap<String, GroupOffsets>>>,
     coordinator_ends: Vec<coordinators::End>,
@@ -164,7 +165,8 @@ impl Report {
                 high_watermark: it.high_watermark,
                 leader_epoch: it.leader_epoch,
             };
-            self.recovery_points.push((partition.topic.into_owned(), partition.partition, point));
+            let history = History(it.leader_epochs.iter().map(|entry| (entry.epoch, entry.start_offset)).collect());
+            self.recovery_points.push((partition.topic.into_owned(), partition.partition, point, history));
         }
         Ok(())
     }
@@ -263,11 +265,14 @@ impl Report {
             }
         }
 
-        for (name, index, point) in self.recovery_points {
+        for (name, index, point, history) in self.recovery_points {
             let Some(topic) = backup.topics.get_mut(&name).filter(|it| it.is_tiered) else { continue };
             // A deposed leader may report a partition too.
             if topic.recovery_points.get(&index).is_none_or(|known| known.leader_epoch <= point.leader_epoch) {
                 topic.recovery_points.insert(index, point);
+                if history.latest().is_some() {
+                    topic.histories.insert(index, history);
+                }
             }
         }
 

@@ -1,21 +1,16 @@
 //! The leader epochs and the producers with which a follower restarts its log.
 
-use std::ops::Range;
 use std::sync::Arc;
 
-use milena_log::ProducerReplay;
-use milena_records::any_batches;
 use milena_replica::fetcher::{RemoteStateFuture, RemoteTier};
 use milena_replica::partition::Partition;
 use milena_types::{LeaderEpoch, Offset};
 use tokio::time::timeout;
 
-use super::cache::Cache;
 use super::{JOB_TIMEOUT, ReadError, Reader, spans, state_after};
 use crate::catalog::Segments;
-use crate::layout::{Scan, SegmentStore, corrupt};
-use crate::lineage::Lineage;
 use crate::metrics::Meter;
+use crate::rebuild::rewind;
 use crate::segment::RemoteSegment;
 
 impl RemoteTier for Reader {
@@ -38,11 +33,8 @@ impl Reader {
             let segments = segments.map_err(|_| ReadError::NotReady)?;
             let segment = shortest(&segments, epoch, offset).ok_or(ReadError::NoSegment(offset))?;
             let state = timeout(JOB_TIMEOUT, state_after(&cache, segment)).await??;
-            if state.next_offset() <= limit {
-                return Ok(state);
-            }
-            let producers = producers_at(&cache, &segments, Lineage::new(state.epochs(), limit), limit).await?;
-            Ok(state.rewound(limit, &producers))
+            let all = Vec::from_iter(segments.iter().map(Arc::as_ref));
+            Ok(rewind(&cache.store, &all, state, limit).await?)
         }));
         let metrics = Arc::clone(&self.metrics);
         metrics.count(&id.topic, Meter::AuxStateRequests, 1);
@@ -53,59 +45,4 @@ impl Reader {
 /// The rest of a longer copy may be of another lineage.
 fn shortest(segments: &Segments, epoch: LeaderEpoch, offset: Offset) -> Option<&Arc<RemoteSegment>> {
     segments.containing(epoch, offset).min_by_key(|segment| segment.last_offset)
-}
-
-/// Replays the batches up to `end`, from the last snapshot in the lineage or else from the first remote record.
-async fn producers_at(
-    cache: &Arc<Cache>,
-    segments: &Segments,
-    lineage: Lineage<'_>,
-    end: Offset,
-) -> Result<ProducerReplay, ReadError> {
-    let mut producers = ProducerReplay::default();
-    let mut replayed = Vec::new();
-    let mut start = end;
-    while let Some(segment) = lineage.epoch_at(start - 1).and_then(|epoch| shortest(segments, epoch, start - 1)) {
-        if lineage.contains(segment) {
-            producers = ProducerReplay::after(&state_after(cache, segment).await?);
-            start = segment.last_offset + 1;
-            break;
-        }
-        replayed.push((segment, start));
-        start = segment.start_offset;
-    }
-    while let Some((segment, to)) = replayed.pop() {
-        producers = replay(&cache.store, segment, start..to, producers).await?;
-        start = start.max(to);
-    }
-    Ok(producers)
-}
-
-async fn replay(
-    store: &SegmentStore,
-    segment: &RemoteSegment,
-    Range { start, end }: Range<Offset>,
-    mut producers: ProducerReplay,
-) -> Result<ProducerReplay, ReadError> {
-    let manifest = store.manifest(segment).await?;
-    let mut scan = Scan::new(store, &manifest, 0);
-    while !scan.is_at_end() {
-        let key = manifest.log_key();
-        let apply = move |bytes: &[u8]| {
-            for batch in any_batches(bytes).flatten().filter(|batch| batch.base_offset() >= start.0) {
-                if batch.base_offset() >= end.0 {
-                    return Ok((producers, true));
-                }
-                batch.verify_crc().map_err(|error| corrupt(&key, error))?;
-                batch.as_batch().into_iter().for_each(|batch| producers.apply(batch));
-            }
-            Ok((producers, false))
-        };
-        let (advanced, is_done) = scan.next(apply).await?.expect("the scan is not at its end");
-        producers = advanced;
-        if is_done {
-            break;
-        }
-    }
-    Ok(producers)
 }

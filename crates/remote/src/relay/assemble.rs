@@ -20,18 +20,19 @@ pub(super) fn assemble(ranges: &[AppendedRange], buffers: &Buffers) -> (Vec<Byte
     let mut indexes = Vec::with_capacity(ranges.len());
     let mut position = 0;
     for (index, range) in ranges.iter().enumerate() {
-        let start = range.offsets.start.max(range.partition.log_start_offset());
         let is_in_remote_tier = || range.partition.tiering().highest_remote_offset() >= Some(range.offsets.end - 1);
-        if start >= range.offsets.end || (range.followers.is_empty() && is_in_remote_tier()) {
+        if range.followers.is_empty() && is_in_remote_tier() {
             continue;
         }
 
-        let found = read(range, start, &mut buffer.as_mut()[position..position + range.bytes]);
+        let space = &mut buffer.as_mut()[position..position + range.bytes];
+        let found = read_local(range, space);
         let reaches_end = found.as_ref().is_some_and(|(offsets, _)| offsets.end == range.offsets.end);
-        if !reaches_end {
+        if !reaches_end && local_start(range) < range.offsets.end {
             range.partition.relay().note_gap(range.offsets.end);
         }
-        let Some((offsets, records)) = found else { continue };
+        let Some((offsets, length)) = found else { continue };
+        let records = &space[..length];
 
         let is_whole = offsets == range.offsets;
         let entry = Entry {
@@ -60,9 +61,26 @@ pub(super) fn assemble(ranges: &[AppendedRange], buffers: &Buffers) -> (Vec<Byte
     (pieces, stored)
 }
 
-/// The batches of a range from `start` on, as far as its log still has them, and their offsets. A leader that has been
-/// replaced truncates its uncommitted records, and no other broker uploads those before them.
-fn read<'b>(range: &AppendedRange, start: Offset, buffer: &'b mut [u8]) -> Option<(Range<Offset>, &'b [u8])> {
+/// The first offset of a range that is on the disk. The earlier ones are deleted, or in a remote segment.
+fn local_start(range: &AppendedRange) -> Offset {
+    range.offsets.start.max(range.partition.log_start_offset()).max(range.partition.local_log_start_offset())
+}
+
+/// Reads the part of a range that is on the disk. Retention may remove a segment meanwhile, and the read then begins again.
+fn read_local(range: &AppendedRange, buffer: &mut [u8]) -> Option<(Range<Offset>, usize)> {
+    loop {
+        let start = local_start(range);
+        let found = read(range, start, buffer);
+        let is_complete = found.as_ref().is_some_and(|(offsets, _)| offsets.end == range.offsets.end);
+        if is_complete || start >= range.offsets.end || local_start(range) <= start {
+            return found;
+        }
+    }
+}
+
+/// Reads the batches of a range from `start` on, as far as its log still has them, and returns their offsets and their size.
+/// A leader that has been replaced truncates its uncommitted records, and no other broker uploads those before them.
+fn read(range: &AppendedRange, start: Offset, buffer: &mut [u8]) -> Option<(Range<Offset>, usize)> {
     let mut first = None;
     let mut offset = start;
     let mut filled = 0;
@@ -79,7 +97,7 @@ fn read<'b>(range: &AppendedRange, start: Offset, buffer: &'b mut [u8]) -> Optio
         offset = offsets.end;
         filled += length;
     }
-    Some((first?..offset, &buffer[..filled]))
+    Some((first?..offset, filled))
 }
 
 /// Reads from one segment, and returns the offsets and the size of the batches of the range's epoch. The log may have been

@@ -17,6 +17,7 @@ use milena_protocol::Uuid;
 use milena_types::{LeaderEpoch, Offset};
 
 use super::object::{self, Entry};
+use crate::history::History;
 use crate::layout::{SegmentStore, is_lasting};
 use crate::rehearsal;
 use crate::retry::retry;
@@ -51,6 +52,10 @@ pub struct RelayedRecords {
     state: Option<RemoteState>,
     ranges: Vec<Located>,
     beginnings: chain::Beginnings,
+    /// It takes only the records that this keeps.
+    pub history: History,
+    /// The latest leader epoch of the partition in any object, unless that is before the newest segment's.
+    pub latest_epoch: Option<LeaderEpoch>,
     /// Where the records end that a gap cuts off.
     pub unreachable_end: Option<Offset>,
     /// Whether this is the last known partition of its topic, and the objects have later ones.
@@ -94,6 +99,7 @@ impl RelayedRecords {
     fn add(&mut self, range: Located) {
         // Also a range that a segment has may show a rollback.
         self.beginnings.add(&range);
+        self.latest_epoch = self.latest_epoch.max(Some(range.entry.epoch));
         if range.entry.offsets.end > self.start {
             self.ranges.push(range);
         }
@@ -101,6 +107,7 @@ impl RelayedRecords {
 
     fn choose(&mut self) {
         self.beginnings.drop_rolled_back(&mut self.ranges);
+        chain::drop_truncated(&mut self.ranges, &self.history);
         self.ranges.retain(|range| range.entry.offsets.end > self.start);
 
         let newest = |ranges: &[Located]| ranges.iter().map(|it| (it.entry.epoch, it.entry.offsets.end)).max();

@@ -217,6 +217,15 @@ impl<'a> TieringView<'a> {
         timestamp.map_err(|error| self.report_error(error))
     }
 
+    /// When a segment was last written, in milliseconds since the Unix epoch. May block on disk I/O.
+    ///
+    /// # Errors
+    /// If its file can't be examined.
+    pub fn segment_modified_ms(self, base_offset: Offset) -> Result<i64, LogError> {
+        self.partition.check_online()?;
+        self.partition.read_optimistically(|log| log.view_from(base_offset), LogView::first_modified_ms).0
+    }
+
     /// Verifies a rolled segment below the last stable offset for its copy. Blocks on disk I/O, without the log's lock.
     ///
     /// # Errors

@@ -3,6 +3,8 @@
 mod behind;
 mod deleted;
 mod metadata;
+mod quiet;
+mod truncated;
 mod unclean;
 
 use std::time::Duration;
@@ -31,8 +33,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Tiers existing topics.
 pub(crate) fn enable(sim: &mut Simulation, topics: &[&str]) {
-    let changes = CONFIGS.map(|(key, value)| ConfigChange::Set(key.into(), value.into()));
-    let changes = topics.iter().map(|topic| (ConfigResource::topic(*topic), changes.to_vec())).collect();
+    configure(sim, topics, &CONFIGS);
+}
+
+pub(crate) fn configure(sim: &mut Simulation, topics: &[&str], configs: &[(&str, &str)]) {
+    let changes = Vec::from_iter(configs.iter().map(|&(key, value)| ConfigChange::Set(key.into(), value.into())));
+    let changes = topics.iter().map(|topic| (ConfigResource::topic(*topic), changes.clone())).collect();
     let altered = sim.block_on(async |clients| client(&clients).admin().alter_configs(changes, false).await);
     altered.unwrap().into_iter().for_each(|(_, outcome)| outcome.unwrap());
 }

@@ -10,8 +10,9 @@ use milena_log::{RemoteState, counted};
 use milena_operations::enumerate;
 use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
+use milena_remote::history::History;
 use milena_remote::layout::{SegmentStore, is_lasting, is_withheld};
-use milena_remote::lineage::{Lineage, newest};
+use milena_remote::lineage::Lineage;
 use milena_remote::rebuild::{self, Found, Search, Unreadable};
 use milena_remote::relay::tail::RelayedRecords;
 use milena_remote::segment::{RemoteSegment, TopicIdPartition};
@@ -44,13 +45,15 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    /// Passes over the segments that are `abandoned` or beyond `max_epoch`. Retries until it has made no progress for `patience`.
+    /// Passes over the segments that are `abandoned` or beyond `max_epoch`, and the records that `history` does not keep.
+    /// Retries until it has made no progress for `patience`.
     pub(crate) async fn read(
         store: &SegmentStore,
         partition: TopicIdPartition,
         log_start: i64,
         abandoned: &BTreeSet<Uuid>,
         max_epoch: i32,
+        history: &History,
         patience: Duration,
     ) -> io::Result<Self> {
         let search = Search::with_logs();
@@ -66,7 +69,7 @@ impl Extent {
                 let epochs = found.segments.iter().map(last_epoch).collect_map();
                 found.segments.retain(|segment| !abandoned.contains(&segment.id) && epochs[&segment.id] <= max_epoch);
                 found.unreadable.retain(|segment| !abandoned.contains(&segment.id));
-                Ok(Self { epochs, ..Self::of(store, found, log_start, skips).await? })
+                Ok(Self { epochs, ..Self::of(store, found, log_start, history, skips).await? })
             };
             match attempt.await {
                 Err(_) if search.progress() > before => {
@@ -93,6 +96,7 @@ impl Extent {
         store: &SegmentStore,
         found: Found,
         log_start: i64,
+        history: &History,
         mut skips: fn(&io::Error) -> bool,
     ) -> io::Result<Self> {
         let Found { mut segments, mut unreadable, incomplete } = found;
@@ -101,10 +105,11 @@ impl Extent {
         }
         let tail = RelayedRecords::after(Offset(log_start), None);
         let mut extent = Self { offsets: log_start..log_start, log_start, unreadable, tail, ..Self::default() };
-        while let Some(last) = newest(&segments).cloned() {
-            match rebuild::state_after(store, &last).await {
+        while let Some((last, end)) = history.newest(&segments).map(|(last, end)| (last.clone(), end)) {
+            let state = rebuild::state_at(store, &Vec::from_iter(&segments), &last, end).await;
+            match state {
                 Ok(state) => {
-                    if last.last_offset.0 >= log_start {
+                    if end.0 > log_start {
                         extent = Self { last_id: last.id, ..extent.follow(&segments, &state) };
                     }
                     extent.tail = RelayedRecords::after(Offset(log_start), Some(state));
@@ -119,6 +124,7 @@ impl Extent {
                 Err(error) => return Err(error),
             }
         }
+        extent.tail.history = history.clone();
         let is_lost =
             |offset: i64| !extent.offsets.contains(&offset) || extent.gaps.iter().any(|gap| gap.contains(&offset));
         extent.unreadable.extend(

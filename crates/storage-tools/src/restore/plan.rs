@@ -19,6 +19,7 @@ use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_remote::backup::shutdown::Decisions;
 use milena_remote::backup::{Backup, GroupOffsets, PRODUCER_ID_STEP, TopicBackup};
+use milena_remote::history::History;
 use milena_remote::ownership::{Claim, RESTORED_EPOCH_MARGIN};
 use milena_remote::segment::TopicIdPartition;
 
@@ -99,9 +100,10 @@ impl TopicPlan {
     }
 
     pub(crate) async fn read_extents(&self, bucket: &Bucket, max_epoch: i32) -> io::Result<Vec<Extent>> {
+        let all = History::default();
         let extents = (0..).zip(&self.topic.log_start_offsets).map(|(partition, log_start)| {
             let partition = self.partition(partition);
-            Extent::read(&bucket.store, partition, *log_start, &self.claim.abandoned, max_epoch, bucket.patience)
+            Extent::read(&bucket.store, partition, *log_start, &self.claim.abandoned, max_epoch, &all, bucket.patience)
         });
         stream::iter(extents).buffered(CONCURRENCY).try_collect().await
     }

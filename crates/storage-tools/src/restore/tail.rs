@@ -6,6 +6,9 @@ use std::io;
 use anyhow::{Context, Result, ensure};
 use milena_cli::output::Progress;
 use milena_log::counted;
+use milena_metadata::PartitionId;
+use milena_ordered::CollectOrdered;
+use milena_protocol::Uuid;
 use milena_remote::backup::shutdown::Decisions;
 use milena_remote::layout::is_withheld;
 use milena_remote::relay::tail::{self, Export, Exported, Mode, RelayedRecords};
@@ -13,6 +16,7 @@ use milena_remote::segment::TopicIdPartition;
 
 use super::bucket::Bucket;
 use super::extent::{Extent, aborts};
+use super::history;
 use super::plan::{Action, Plan, TopicPlan, reused_ids};
 
 /// The records that wait in memory for their segments.
@@ -22,28 +26,32 @@ const WITHHELD: &str = "an object of the relay cannot be read; correct the cause
 /// The outcomes of a topic's tails, by partition.
 pub(crate) type Outcomes = BTreeMap<usize, io::Result<Exported>>;
 
-/// Finds the tails of all topics in one pass over the source's objects. A rehearsal only counts them, because it must
-/// write no segments.
+/// Finds the tails of all topics in one pass over the source's objects, and leaves out what later leaders have truncated. A
+/// rehearsal only counts the tails, because it must write no segments.
 pub(crate) async fn find(plan: &mut Plan, bucket: &Bucket) -> Result<()> {
+    let Some(source) = plan.source.as_ref().map(|source| source.incarnation) else { return Ok(()) };
     let is_restored = |topic: &&mut TopicPlan| topic.error.is_none() && topic.action == Action::Restore;
     let tails = Vec::from_iter(plan.topics.iter_mut().filter(is_restored).flat_map(|topic| {
         let id = topic.topic.id;
         (0..).zip(&mut topic.extents).map(move |(index, extent)| ((id, index), &mut extent.tail))
     }));
-    let Some(source) = plan.source.as_ref().filter(|_| !tails.is_empty()) else { return Ok(()) };
-    let objects = tail::list(&bucket.store, source.incarnation, bucket.patience).await;
-    let objects = objects.context("listing the relay's objects")?;
-    if objects.is_empty() {
-        return Ok(());
+    let mut faults = fill(tails, source, bucket).await?;
+
+    // Only the first pass shows whether a backup knows the last leader, so the few partitions in question need a second.
+    let mut truncated = Vec::new();
+    for topic in plan.topics.iter_mut().filter(is_restored) {
+        match history::leave_out_truncated(topic, bucket, plan.skips_unreadable).await {
+            Ok(indexes) => truncated.push((topic, indexes)),
+            Err(error) => topic.fail(&error),
+        }
     }
-    let mut progress = Progress::new(objects.len() as u64, "objects of the relay examined");
-    let faults = tail::find(&bucket.store, objects, tails, bucket.patience, || progress.add(1)).await;
-    progress.end();
-    let faults = faults.context("reading the relay's objects")?;
+    faults.extend(fill_again(truncated, source, bucket).await?);
+
     if let Some(error) = faults.iter().find(|error| is_withheld(error) && !plan.skips_unreadable) {
         plan.refusals.insert(format!("{WITHHELD}: {error}"));
     } else if let Some(first) = faults.first() {
-        let count = counted(faults.len() as u64, "unreadable object", "unreadable objects");
+        let count = faults.iter().map(ToString::to_string).collect_set().len();
+        let count = counted(count as u64, "unreadable object", "unreadable objects");
         plan.warnings.push(format!("the relay has {count}: {first}"));
     }
 
@@ -54,6 +62,45 @@ pub(crate) async fn find(plan: &mut Plan, bucket: &Bucket) -> Result<()> {
         plan.topics.iter_mut().filter(is_restored).flat_map(|it| &mut it.extents).for_each(Extent::include_tail);
     }
     Ok(())
+}
+
+/// Fills these tails from the objects of the cluster `source`. Returns the faults of the unreadable objects.
+async fn fill(tails: Vec<(PartitionId, &mut RelayedRecords)>, source: Uuid, bucket: &Bucket) -> Result<Vec<io::Error>> {
+    if tails.is_empty() {
+        return Ok(Vec::new());
+    }
+    let objects = tail::list(&bucket.store, source, bucket.patience).await.context("listing the relay's objects")?;
+    if objects.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let mut progress = Progress::new(objects.len() as u64, "objects of the relay examined");
+    let faults = tail::find(&bucket.store, objects, tails, bucket.patience, || progress.add(1)).await;
+    progress.end();
+    faults.context("reading the relay's objects")
+}
+
+/// Fills the tails of some partitions of each topic, whose extents were read again.
+async fn fill_again(
+    mut topics: Vec<(&mut TopicPlan, Vec<i32>)>,
+    source: Uuid,
+    bucket: &Bucket,
+) -> Result<Vec<io::Error>> {
+    let mut tails = Vec::new();
+    for (topic, indexes) in &mut topics {
+        let id = topic.topic.id;
+        let extents = (0..).zip(&mut topic.extents).filter(|(index, _)| indexes.contains(index));
+        tails.extend(extents.map(|(index, extent)| ((id, index), &mut extent.tail)));
+    }
+    let faults = fill(tails, source, bucket).await?;
+
+    // This pass has taken the other partitions for unknown ones.
+    for (topic, _) in topics {
+        for extent in topic.extents.iter_mut().rev().skip(1) {
+            extent.tail.has_unknown_successors = false;
+        }
+    }
+    Ok(faults)
 }
 
 /// The tails that a run exports.

@@ -150,6 +150,14 @@ impl LogView {
         timestamp_or_modified(&self.files, segment, segment.newest(&self.files)?.timestamp)
     }
 
+    /// When the first segment was last written, ms since 1970.
+    ///
+    /// # Errors
+    /// [`LogError::Io`].
+    pub fn first_modified_ms(&self) -> Result<i64> {
+        timestamp_or_modified(&self.files, &self.segments[0], -1)
+    }
+
     /// The producer state at the base offset of one of the segments.
     pub(super) fn producers_at(&self, base_offset: Offset) -> Result<Producers> {
         let Self { files, segments, .. } = self;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
+use milena_log::RemoteState;
 use milena_metadata::may_span_step;
 use milena_replica::partition::{RemoteCheck, TieredLog};
 use milena_types::{LeaderEpoch, Offset};
@@ -13,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use super::tails::Emptied;
 use super::{Context, JobError, Result};
 use crate::catalog::{self, Segments};
+use crate::history::History;
 use crate::layout::is_lasting;
 use crate::lifecycle::engine::Role;
 use crate::lifecycle::survey::Survey;
@@ -91,10 +93,7 @@ impl Context<'_> {
 
         self.recover().await?;
         let known = self.segments()?;
-        let state = match successor(&self.log, &known) {
-            Some(newest) => Some(rebuild::state_after(&self.parts.store, newest).await?),
-            None => None,
-        };
+        let state = self.remote_end(&known, &self.restored_history(&known).await?).await?.map(|(_, state)| state);
         let backed_up = self.resources.log_starts.get(self.parts, &self.id).await?;
         let log_start = self.log.log_start.max(backed_up.unwrap_or_default());
         let emptied = Emptied { id: self.id.clone(), log: Arc::clone(&self.log), log_start, state };
@@ -127,8 +126,8 @@ impl Context<'_> {
     async fn compare(&self, restored: Option<Offset>, backed_up: Option<Offset>) -> Result<RemoteCheck> {
         let known_start = restored.max(backed_up);
         let known = self.segments()?;
-        if let Some(newest) = successor(&self.log, &known) {
-            let state = rebuild::state_after(&self.parts.store, newest).await?;
+        let history = self.restored_history(&known).await?;
+        if let Some((newest, state)) = self.remote_end(&known, &history).await? {
             // The epochs begin at the log start as of that copy, which excludes the segments that awaited deletion.
             let lineage = Lineage::new(state.epochs(), state.next_offset());
             let first = finished(&known).find(|segment| lineage.shared(segment).is_some()).unwrap_or(newest);
@@ -139,14 +138,41 @@ impl Context<'_> {
         }
         let survey = Survey::new(&self.log, &known);
         if survey.lineage().last_epoch().is_none() {
-            // The offsets of expired segments are not used again.
-            let highest = known.highest_offset_up_to(self.log.leader_epoch);
+            // The offsets of expired segments are not used again, unlike those of truncated ones.
+            let is_truncated = history.latest().is_some();
+            let highest = known.highest_offset_up_to(self.log.leader_epoch).filter(|_| !is_truncated);
             let start = known_start.max(highest.map(|highest| highest.saturating_add(1)));
             if let Some(start) = start.filter(|start| *start > self.log.log_end) {
                 return Ok(RemoteCheck::StartAt(start));
             }
         }
         Ok(RemoteCheck::Covered { remote_end: survey.highest_remote_offset().map(|highest| highest + 1) })
+    }
+
+    /// The history that a restore has followed, if the log would otherwise continue after records from before it.
+    async fn restored_history(&self, known: &Segments) -> Result<History> {
+        let Some(newest) = successor(&self.log, known).filter(|_| may_be_restored(self.log.leader_epoch)) else {
+            return Ok(History::default());
+        };
+        let history = self.claim().await?.histories.get(&self.id.partition).cloned();
+        Ok(history.filter(|it| Lineage::of_segment(newest).last_epoch() <= it.latest()).unwrap_or_default())
+    }
+
+    /// The segment with the last remote record of this history, and the state after that record. `None` unless the remote
+    /// segments reach further than the log.
+    async fn remote_end<'s>(
+        &self,
+        known: &'s Segments,
+        history: &History,
+    ) -> Result<Option<(&'s RemoteSegment, RemoteState)>> {
+        let last = match successor(&self.log, known) {
+            Some(_) if history.latest().is_some() => history.newest(finished(known)),
+            newest => newest.map(|newest| (newest, newest.last_offset.saturating_add(1))),
+        };
+        let Some((segment, end)) = last else { return Ok(None) };
+
+        let segments = Vec::from_iter(finished(known));
+        Ok(Some((segment, rebuild::state_at(&self.parts.store, &segments, segment, end).await?)))
     }
 
     /// The partition's log start offset in a current backup. A leader does not wait for one that it can never read.

@@ -8,6 +8,7 @@ use std::ops::Range;
 use milena_types::{LeaderEpoch, Offset};
 
 use super::Located;
+use crate::history::History;
 use crate::relay::object::Entry;
 
 /// The consecutive ranges of one leader epoch that can be reached from the start.
@@ -118,6 +119,16 @@ impl Beginnings {
             cut(ranges, offset, |range| range.entry.epoch == epoch && self.0[&(epoch, range.process)].0 < began_ms);
         }
     }
+}
+
+/// Removes the records that the log with this history does not have.
+pub(super) fn drop_truncated(ranges: &mut Vec<Located>, history: &History) {
+    ranges.retain_mut(|range| {
+        let Some(end) = history.kept_end(range.entry.epoch, range.entry.offsets.clone()) else { return false };
+        range.may_end_in_batch |= end < range.entry.offsets.end;
+        range.entry.offsets.end = end;
+        true
+    });
 }
 
 /// Removes the records from `end` on from some of the ranges.

@@ -49,14 +49,23 @@ impl<'a> Restores<'a> {
     /// Restores a copy of the bucket, checks the result, and returns the age of the oldest acknowledged record that it lacks.
     fn loss(&mut self) -> Duration {
         self.note_logs();
+        let now = Instant::now();
+        let (batches, end) = self.restore_copy();
+        assert!(self.logs.iter().any(|log| log.range(..end).eq(&batches)), "no leader had the log that ends at {end}");
+        self.age_at(end, now)
+    }
+
+    fn restore_copy(&mut self) -> (Batches, i64) {
         let sim = &mut *self.zones.sim;
         let copy = MemoryStore::default();
-        let now = Instant::now();
         sim.store().keys().iter().for_each(|key| copy.insert(key, sim.store().object(key).unwrap()));
         let partition = self.partition.clone();
         let cluster = self.cluster;
-        let (batches, end) = sim.block_on(async move |_| restore(copy, &partition, cluster).await);
-        assert!(self.logs.iter().any(|log| log.range(..end).eq(&batches)), "no leader had the log that ends at {end}");
+        sim.block_on(async move |_| restore(copy, &partition, cluster).await)
+    }
+
+    /// The age of the first acknowledged record from `end` on.
+    fn age_at(&self, end: i64, now: Instant) -> Duration {
         let writes = self.writer.acknowledged.borrow();
         writes.iter().find(|write| write.offset >= end).map_or(Duration::ZERO, |write| now - write.sent)
     }
@@ -147,6 +156,30 @@ fn the_records_of_failed_uploads_and_of_a_pause_are_uploaded_again() {
             zones.disturb_store(zones.brokers, &Faults::delay(STORE_DELAY));
             zones.sim.run_for(8 * SECOND);
             restores.expect_last_seconds(1);
+        });
+    }
+}
+
+/// With one rack, the records wait for seconds, in which their segments are copied and leave the disk.
+#[test]
+#[ignore = "long; `cargo xtask test` runs it"]
+fn a_short_local_retention_leaves_no_gap() {
+    for retention in ["local.retention.bytes", "local.retention.ms"] {
+        run(0, |sim| {
+            let properties = "broker.rack=same\nlog.initial.task.delay.ms=0\nlog.retention.check.interval.ms=200";
+            let mut restores = Restores::start(sim, properties, &[]);
+
+            // A gap causes only one roll in five minutes. The short segments end at various times within a wait.
+            for seconds in [7, 8, 9] {
+                for (limit, segment_ms, seconds) in [("1", "500", seconds), ("-2", "600000", 12)] {
+                    tiered::configure(restores.zones.sim, &[TOPIC], &[(retention, limit), ("segment.ms", segment_ms)]);
+                    restores.zones.sim.run_for(seconds * SECOND);
+                }
+                let now = Instant::now();
+                let (_, end) = restores.restore_copy();
+                let loss = restores.age_at(end, now);
+                assert!(loss < 6 * SECOND, "{retention}: {loss:?}");
+            }
         });
     }
 }

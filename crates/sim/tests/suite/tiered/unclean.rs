@@ -19,7 +19,7 @@ use crate::workload::{CLOSE_TIMEOUT, POLL_TIMEOUT, client};
 
 pub(super) const TOPIC: &str = "t";
 /// The third broker never fails, so copies go on while only one replica runs.
-const PROPERTIES: &str = "
+pub(super) const PROPERTIES: &str = "
     log.dirs=/data
     log.initial.task.delay.ms=100
     rlmm.config.remote.log.metadata.topic.min.isr=1
@@ -71,12 +71,12 @@ impl Writes {
     }
 }
 
-async fn send(clients: &ClientFactory, number: u32) -> Option<i64> {
+pub(super) async fn send(clients: &ClientFactory, number: u32) -> Option<i64> {
     let producer = client(clients).producer().build().unwrap();
     producer.send(&Record::to(TOPIC).value(&number.to_be_bytes())).await.ok()?.await.ok()?.offset
 }
 
-async fn read(clients: ClientFactory) -> Vec<u32> {
+pub(super) async fn read(clients: ClientFactory) -> Vec<u32> {
     let partitions = [TopicPartition::new(TOPIC, 0)];
     let mut consumer = client(&clients).consumer().offset_reset(OffsetReset::None).build().unwrap();
     let end = consumer.end_offsets(&partitions).await.remove(0).1.unwrap();

@@ -75,7 +75,8 @@ impl Week<'_> {
     /// Whether a warning describes a backlog of today, or a node that today's event has hit and that has not recovered.
     fn is_true(&self, warning: &Finding) -> bool {
         let message = &warning.message;
-        if let Some((_, lagging)) = message.strip_prefix("copy lag: ").and_then(|rest| rest.split_once(" in ")) {
+        let lagging = message.strip_prefix("copy lag: ").and_then(|rest| Some(rest.split_once(" in ")?.1));
+        if let Some(lagging) = lagging.or(message.strip_prefix("the RPO has grown in ")) {
             return lagging.split(", ").all(|it| it.rsplit_once('-').map(|(topic, _)| topic) == self.newly_tiered);
         }
 
