@@ -1,13 +1,16 @@
 //! `milena mirror`. The logic is in `milena_operations::mirror`.
 
+mod allows;
 mod alter;
 mod create;
 mod describe;
+mod failback;
 mod freeze;
 mod options;
 mod patterns;
 mod promote;
 mod rejoin;
+mod resync;
 mod source;
 mod verify;
 
@@ -57,6 +60,10 @@ enum Command {
     Rejoin(rejoin::Rejoin),
     /// Makes topics of this cluster read-only, before their mirror is promoted. Producers wait.
     Freeze(freeze::Freeze),
+    /// Makes this cluster the source's standby again: creates the mirror if it is missing, rejoins all topics, and waits for the copy.
+    Resync(resync::Resync),
+    /// Switches to this cluster without a loss: freezes the topics at the source, promotes them here, and deletes the mirror.
+    Failback(failback::Failback),
 }
 
 /// Runs the command.
@@ -80,6 +87,8 @@ impl Command {
             Self::Promote(promote) => promote.run(admin, output).await,
             Self::Rejoin(rejoin) => rejoin.run(admin, at).await,
             Self::Freeze(freeze) => freeze.run(admin, output).await,
+            Self::Resync(resync) => Box::pin(resync.run(admin, at)).await,
+            Self::Failback(failback) => Box::pin(failback.run(admin, at)).await,
         }?;
         Ok(ExitCode::SUCCESS)
     }

@@ -22,7 +22,8 @@ pub use notice::NoticeKind;
 pub use retention::{KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Retention, is_kept};
 pub use settings::{Mirror, key};
 pub use topic::{
-    Origin, Promotion, RejoinPoint, State, TOPIC_KEY, TopicMirror, halt_key, halts, rejoin_points, rejoin_points_key,
+    CUTS_REMOTE_KEY, Origin, Promotion, RejoinPoint, State, TOPIC_KEY, TopicMirror, halt_key, halts, rejoin_points,
+    rejoin_points_key,
 };
 pub use undo::Undo;
 pub use vendor::Adjustment;

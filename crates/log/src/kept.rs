@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use milena_io::{Disk, File, FileExt, OpenMode};
 use milena_types::Offset;
@@ -88,11 +89,100 @@ pub fn copy_kept_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<u64> {
     Ok(len)
 }
 
+/// A `.cut` file whose batches come from elsewhere than the disk. It gets its name only when it is whole.
+pub struct KeptFile {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    offset: Offset,
+    partial: PathBuf,
+    file: Arc<dyn File>,
+    len: u64,
+}
+
+impl KeptFile {
+    /// Begins the file for the batches from `offset` on, in a partition's directory.
+    ///
+    /// # Errors
+    /// [`LogError::Io`](crate::LogError::Io).
+    pub fn create(disk: Arc<dyn Disk>, dir: PathBuf, offset: Offset) -> Result<Self> {
+        // Startup removes a partial file. That of a failed attempt may still exist.
+        let partial = dir.join(segment_name(offset, &format!("{LOG}{CUT}{CLEANED}")));
+        _ = disk.remove_file(&partial);
+        let file = disk.open(&partial, OpenMode::CreateNew).context("creating", &partial)?;
+        Ok(Self { disk, dir, offset, partial, file, len: 0 })
+    }
+
+    /// The partition's directory when the file was begun.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Adds batches.
+    ///
+    /// # Errors
+    /// [`LogError::Io`](crate::LogError::Io).
+    pub fn append(&mut self, bytes: &[u8]) -> Result<()> {
+        self.file.write_at(bytes, self.len).context("writing", &self.partial)?;
+        self.len += bytes.len() as u64;
+        Ok(())
+    }
+
+    /// Makes the batches durable in a `.cut` file. That is an existing one if it has the same bytes, as it has after a
+    /// crash, or after a truncation of the same segment.
+    ///
+    /// # Errors
+    /// [`LogError::Io`](crate::LogError::Io).
+    pub fn finish(&self) -> Result<()> {
+        let mut number = 1;
+        loop {
+            let path = self.dir.join(numbered_name(self.offset, number));
+            if self.disk.metadata(&path).context("checking", &path)?.is_none() {
+                if self.len > 0 {
+                    self.file.sync_data().context("syncing", &self.partial)?;
+                    self.disk.rename(&self.partial, &path).context("renaming to", &path)?;
+                }
+                break;
+            }
+
+            let existing = self.disk.open(&path, OpenMode::Write).context("opening", &path)?;
+            if self.equals(&*existing).context("comparing with", &path)? {
+                existing.sync_data().context("syncing", &path)?;
+                break;
+            }
+            number += 1;
+        }
+
+        _ = self.disk.remove_file(&self.partial);
+        self.disk.sync_dir(&self.dir).context("syncing", &self.dir)
+    }
+
+    fn equals(&self, other: &dyn File) -> std::io::Result<bool> {
+        if other.len()? != self.len {
+            return Ok(false);
+        }
+
+        for at in (0..self.len).step_by(CHUNK as usize) {
+            let mut ours = vec![0; CHUNK.min(self.len - at) as usize];
+            let mut theirs = ours.clone();
+            self.file.read_exact_at(&mut ours, at)?;
+            other.read_exact_at(&mut theirs, at)?;
+            if ours != theirs {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+fn numbered_name(offset: Offset, number: u32) -> String {
+    segment_name(offset, &format!("{LOG}.{number}{CUT}"))
+}
+
 /// An unused file name for data truncated from `offset` on.
 fn free_name(files: &PartitionFiles, offset: Offset) -> Result<PathBuf> {
     let mut number = 1;
     loop {
-        let path = files.dir.join(segment_name(offset, &format!("{LOG}.{number}.cut")));
+        let path = files.dir.join(numbered_name(offset, number));
         if files.disk.metadata(&path).context("checking", &path)?.is_none() {
             return Ok(path);
         }

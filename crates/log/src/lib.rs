@@ -64,7 +64,7 @@ pub use damage::{Damage, DamageKind};
 pub use directory::{Checkpoint, CheckpointOffsets, CleanMarker, LogDirectory, PartitionDir};
 pub use epochs::{EpochEnd, EpochEntry};
 pub use error::{LogError, Result};
-pub use kept::{copy_kept_file, kept_bytes, kept_offsets, remove_all_but_kept, uncopied_kept_file};
+pub use kept::{KeptFile, copy_kept_file, kept_bytes, kept_offsets, remove_all_but_kept, uncopied_kept_file};
 pub use log::{
     Accepted, BatchCopy, Patch, RepairHost, ReplicaParams, ScrubCursor, Scrubbed, correct_epochs, may_hold_marker,
     rebuild_segment_indexes, replay_restored, scrub,

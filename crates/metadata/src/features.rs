@@ -77,12 +77,15 @@ pub const MIRROR_VERSION: &str = "milena.mirror.version";
 /// `--keep-history`.
 pub const KEPT_HISTORY_LEVEL: i16 = 2;
 
+/// The level of [`MIRROR_VERSION`] from which a node saves the remote records that a rejoin gives up.
+pub const REMOTE_CUT_LEVEL: i16 = 3;
+
 /// A node that registers this feature enforces topic policies. Like [`MIRROR_VERSION`], it is never finalized.
 pub const POLICY_VERSION: &str = "milena.policy.version";
 
 /// The features in a node's registration: [`features`], [`MIRROR_VERSION`] and [`POLICY_VERSION`].
 pub fn registered_features() -> impl Iterator<Item = &'static Feature> + Clone {
-    static MIRRORING: Feature = plain(MIRROR_VERSION, KEPT_HISTORY_LEVEL, &[]);
+    static MIRRORING: Feature = plain(MIRROR_VERSION, REMOTE_CUT_LEVEL, &[]);
     static POLICIES: Feature = plain(POLICY_VERSION, 1, &[]);
     FEATURES.iter().chain([&MIRRORING, &POLICIES])
 }

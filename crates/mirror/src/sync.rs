@@ -17,6 +17,7 @@ mod emptied;
 mod group_configs;
 mod groups;
 mod local;
+mod local_allows;
 mod notices;
 mod offsets;
 mod progress;

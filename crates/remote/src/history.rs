@@ -11,8 +11,7 @@ use std::ops::Range;
 use milena_types::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
-use crate::lineage::Lineage;
-use crate::segment::{RemoteSegment, SegmentState};
+use crate::segment::RemoteSegment;
 
 /// The last leader epochs of a leader's log with their start offsets, in ascending order and with none left out. An empty
 /// history keeps all records.
@@ -50,21 +49,10 @@ impl History {
         None
     }
 
-    /// As [`lineage::newest`](crate::lineage::newest), but only kept records count. Also returns the offset after them.
-    pub fn newest<'s>(
-        &self,
-        segments: impl IntoIterator<Item = &'s RemoteSegment>,
-    ) -> Option<(&'s RemoteSegment, Offset)> {
-        let finished = segments.into_iter().filter(|segment| segment.state == SegmentState::CopyFinished);
-        let kept = finished.filter_map(|segment| {
-            let epochs = Vec::from_iter(segment.epochs.iter().map(|entry| (entry.epoch, entry.start_offset)));
-            Some((segment, self.kept_end_of_log(&epochs, segment.last_offset.saturating_add(1))?))
-        });
-
-        // The state at the end of a segment is stored, while that within it must be computed.
-        kept.max_by_key(|&(segment, end)| {
-            (Lineage::of_segment(segment).epoch_at(end - 1), end, end > segment.last_offset, segment.id)
-        })
+    /// The same for the records of a segment up to `end`.
+    pub(crate) fn kept_end_of_segment(&self, segment: &RemoteSegment, end: Offset) -> Option<Offset> {
+        let epochs = Vec::from_iter(segment.epochs.iter().map(|entry| (entry.epoch, entry.start_offset)));
+        self.kept_end_of_log(&epochs, end)
     }
 }
 
@@ -72,6 +60,14 @@ impl History {
 mod tests {
     use super::*;
     use crate::lineage::tests::segment;
+    use crate::stranded::Cuts;
+
+    fn newest<'s>(
+        history: &History,
+        segments: impl IntoIterator<Item = &'s RemoteSegment>,
+    ) -> Option<(&'s RemoteSegment, Offset)> {
+        Cuts::default().newest(history, segments).map(|kept| (kept.segment, kept.end))
+    }
 
     #[test]
     fn a_segment_is_kept_up_to_its_last_record_that_the_log_has() {
@@ -87,15 +83,15 @@ mod tests {
             ("of the latest leader", segment(&[(7, 40)], 90), Some(90)),
             ("of a later leader", segment(&[(3, 20), (8, 50)], 60), Some(60)),
         ] {
-            assert_eq!(history.newest([&segment]).map(|(_, end)| end.0), end, "{case}");
-            assert_eq!(History::default().newest([&segment]), Some((&segment, segment.last_offset + 1)), "{case}");
+            assert_eq!(newest(&history, [&segment]).map(|(_, end)| end.0), end, "{case}");
+            assert_eq!(newest(&History::default(), [&segment]), Some((&segment, segment.last_offset + 1)), "{case}");
         }
     }
 
     #[test]
     fn the_newest_segment_has_the_latest_kept_record_and_is_whole_if_possible() {
         let segments = [segment(&[(0, 0)], 90), segment(&[(0, 0)], 50), segment(&[(1, 20)], 30)];
-        assert_eq!(History(vec![(0, 0), (2, 50)]).newest(&segments), Some((&segments[1], Offset(50))));
-        assert_eq!(History(vec![(0, 0), (2, 60)]).newest(&segments), Some((&segments[0], Offset(60))));
+        assert_eq!(newest(&History(vec![(0, 0), (2, 50)]), &segments), Some((&segments[1], Offset(50))));
+        assert_eq!(newest(&History(vec![(0, 0), (2, 60)]), &segments), Some((&segments[0], Offset(60))));
     }
 }

@@ -21,5 +21,6 @@ pub mod report;
 pub mod retry;
 pub mod segment;
 pub mod settings;
+pub mod stranded;
 pub mod tiering;
 pub mod verify;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use milena_log::EpochEntry;
 use milena_types::{LeaderEpoch, Offset};
 
-use crate::segment::{RemoteSegment, SegmentState};
+use crate::segment::RemoteSegment;
 
 /// The leader epochs of a log, from its start to its end.
 #[derive(Debug, Clone, Copy)]
@@ -62,19 +62,13 @@ impl<'a> Lineage<'a> {
     }
 }
 
-/// The finished segment that ends the latest leader's lineage. A leader without a log continues after it.
-pub fn newest<'s>(segments: impl IntoIterator<Item = &'s RemoteSegment>) -> Option<&'s RemoteSegment> {
-    let finished = segments.into_iter().filter(|segment| segment.state == SegmentState::CopyFinished);
-    finished.max_by_key(|segment| (Lineage::of_segment(segment).last_epoch(), segment.last_offset, segment.id))
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use milena_protocol::Uuid;
     use milena_types::BrokerId;
 
     use super::*;
-    use crate::segment::TopicIdPartition;
+    use crate::segment::{SegmentState, TopicIdPartition};
 
     pub(crate) fn epochs(entries: &[(i32, i64)]) -> Vec<EpochEntry> {
         let entry = |&(epoch, start)| EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(start) };
@@ -122,12 +116,5 @@ pub(crate) mod tests {
             assert_eq!(lineage.shared(&segment), end.map(|end| segment.start_offset..Offset(end)), "{case}");
             assert_eq!(lineage.contains(&segment), end == Some(segment.last_offset.0 + 1), "{case}");
         }
-    }
-
-    #[test]
-    fn the_newest_segment_has_the_latest_epoch_and_not_the_highest_offset() {
-        let unfinished = RemoteSegment { state: SegmentState::CopyStarted, ..segment(&[(2, 20)], 30) };
-        let segments = [segment(&[(1, 0)], 90), segment(&[(2, 10)], 20), segment(&[(1, 0), (2, 5)], 10), unfinished];
-        assert_eq!(newest(&segments), Some(&segments[1]));
     }
 }

@@ -38,6 +38,7 @@ pub(crate) fn tests() -> Vec<Test> {
         test("rights", Default, &[OpenSsl], rights::brokers_need_no_further_acl),
         test("handback", Compatibility, &[Kafka], handback::kafka_replaces_each_node),
         test("streams", Compatibility, &[Kafka, Streams], applications::streams),
+        test("streams-way-back", Compatibility, &[Streams], applications::streams_on_the_way_back),
         test("renamed", Compatibility, &[Kafka, PythonPackages, UserNamespaces], groups::move_by_name),
         test("restarted", Compatibility, &[Kafka, PythonPackages, GoClient], groups::move_by_restart),
         test("share-groups", Compatibility, &[Kafka], groups::move_share_groups),

@@ -17,16 +17,16 @@ use super::source::SourceFlags;
 #[derive(clap::Args)]
 pub(super) struct Create {
     /// The mirror's name: letters, digits, - and _.
-    name: String,
+    pub name: String,
     #[command(flatten)]
-    source: SourceFlags,
+    pub source: SourceFlags,
     #[command(flatten)]
-    selection: Selection,
+    pub selection: Selection,
     /// Copies from a source that needs a login, although this cluster has no authorizer.
     #[arg(long)]
     allow_no_authorizer: bool,
     #[command(flatten)]
-    execution: Execution,
+    pub execution: Execution,
 }
 
 impl Create {
@@ -82,7 +82,7 @@ impl Create {
         Ok(())
     }
 
-    async fn plan(&self, target: &Admin, at: &connect::Arguments) -> Result<Plan> {
+    pub(super) async fn plan(&self, target: &Admin, at: &connect::Arguments) -> Result<Plan> {
         let source = self.source.load()?;
         let mut settings = self.selection.settings()?;
         let configured = create::configured_address(target, &self.name).await?;

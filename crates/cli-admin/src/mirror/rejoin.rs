@@ -4,15 +4,21 @@ use std::ops::Range;
 
 use anyhow::Result;
 use milena_cli::connect;
-use milena_cli::output::{Table, counted, warn};
+use milena_cli::output::{Output, Table, counted, warn};
 use milena_client::Admin;
 use milena_operations::abbreviate;
+use milena_operations::mirror::local_allows::{Choice, LocalAllows};
 use milena_operations::mirror::rejoin::{self, History, PartitionPlan, Plan, Restart};
 use milena_operations::mirror::{MirrorError, Report, State};
-use serde_json::json;
+use serde_json::{Value, json};
 
+use super::allows;
 use super::options::{Execution, conclude, topic_pattern};
 use super::source::SourceFlags;
+
+/// Kafka Streams would keep the state of the cut records, and skip the records that have replaced them.
+pub(super) const DELETE_STATE: &str =
+    "delete the state directories of Kafka Streams before it runs on this cluster again, or its results stay wrong";
 
 #[derive(clap::Args)]
 pub(super) struct Rejoin {
@@ -21,16 +27,32 @@ pub(super) struct Rejoin {
     /// The topics; `*` stands for any text.
     #[arg(long, required = true, value_name = "PATTERN", value_delimiter = ',', value_parser = topic_pattern)]
     topic: Vec<String>,
+    #[command(flatten)]
+    history: HistoryFlags,
+    #[command(flatten)]
+    source: SourceFlags,
+    #[command(flatten)]
+    execution: Execution,
+}
+
+#[derive(clap::Args)]
+pub(super) struct HistoryFlags {
     /// Keeps the old records that the source lacks, and the topics' own retention and cleanup policy.
     #[arg(long, conflicts_with = "delete_history")]
     keep_history: bool,
     /// Follows the source's log start and retention, also if that deletes the only copy of records.
     #[arg(long)]
     delete_history: bool,
-    #[command(flatten)]
-    source: SourceFlags,
-    #[command(flatten)]
-    execution: Execution,
+}
+
+impl HistoryFlags {
+    pub(super) fn choice(&self) -> History {
+        match (self.keep_history, self.delete_history) {
+            (true, _) => History::Keep,
+            (_, true) => History::Delete,
+            _ => History::Undecided,
+        }
+    }
 }
 
 impl Rejoin {
@@ -38,11 +60,10 @@ impl Rejoin {
         let output = at.output();
         let name = &self.mirror;
         let source = self.source.connect(target, name, at).await?;
-        let history = match (self.keep_history, self.delete_history) {
-            (true, _) => History::Keep,
-            (_, true) => History::Delete,
-            _ => History::Undecided,
-        };
+        let history = self.history.choice();
+        // A source whose ACLs cannot be listed is no reason to refuse a rejoin.
+        let allows = LocalAllows::read(target, &source).await;
+        let allows = allows.unwrap_or(LocalAllows { acls: Vec::new(), is_unknown: true });
         let plan = if self.execution.execute {
             let executed = self
                 .execution
@@ -55,26 +76,54 @@ impl Rejoin {
         } else {
             rejoin::plan(target, &source, name, &self.topic, history).await?
         };
-        let [partitions, groups] = [partitions(&plan), groups(&plan)];
-        for table in [&partitions, &groups] {
-            if output.is_table() && table.column("topic").next().is_some() {
-                output.table(table);
-            }
-        }
+
+        let mut document = show_tables(output, &plan, name);
         MirrorError::check(&plan.obstacles)?;
-        if plan.partitions.is_empty() {
-            output.note(&format!("mirror {name} copies these topics already"));
-        }
-        if plan.partitions.iter().any(|partition| partition.given_up() > 0) {
-            output.note("the truncated records are quarantined in *.cut files, which `milena doctor` lists");
-            output.note("read them with `milena log dump --print-data-log FILE`");
-        }
-        warn_of_effects(&plan, name, history);
-        let document = json!({ "mirror": name, "partitions": partitions.value(), "groups": groups.value() });
-        let result = format!("{} rejoined", counted(plan.partitions.len() as u64, "partition", "partitions"));
-        conclude(output, document, self.execution.execute, &result);
+        show_effects(output, &plan, name, history);
+        document["local_allows"] = allows::show(&allows, Choice::Keep);
+        conclude(output, document, self.execution.execute, &result(&plan));
         Ok(())
     }
+}
+
+/// Prints the cuts and the lowered offsets, and returns the plan's document.
+pub(super) fn show_tables(output: Output, plan: &Plan, mirror: &str) -> Value {
+    let [partitions, groups] = [partitions(plan), groups(plan)];
+    for table in [&partitions, &groups] {
+        if output.is_table() && table.column("topic").next().is_some() {
+            output.table(table);
+        }
+    }
+    json!({
+        "mirror": mirror,
+        "partitions": partitions.value(),
+        "groups": groups.value(),
+        "cut_changelogs": plan.cut_changelogs(),
+    })
+}
+
+pub(super) fn show_effects(output: Output, plan: &Plan, mirror: &str, history: History) {
+    if plan.partitions.is_empty() {
+        output.note(&format!("mirror {mirror} copies these topics already"));
+    }
+    if plan.partitions.iter().any(|partition| partition.given_up() > 0) {
+        output.note("the truncated records are quarantined in *.cut files, which `milena doctor` lists");
+        output.note("read them with `milena log dump --print-data-log FILE`");
+    }
+    let remote = abbreviate(plan.partitions.iter().filter(|it| it.cuts_remote).map(|it| &it.partition));
+    if !remote.is_empty() {
+        output.note(&format!("the leaders first download those that are in remote segments, for {remote}"));
+    }
+
+    warn_of_effects(plan, mirror, history);
+    let changelogs = abbreviate(plan.cut_changelogs());
+    if !changelogs.is_empty() {
+        warn(&format!("the rejoin cuts the changelogs {changelogs}; {DELETE_STATE}"));
+    }
+}
+
+pub(super) fn result(plan: &Plan) -> String {
+    format!("{} rejoined", counted(plan.partitions.len() as u64, "partition", "partitions"))
 }
 
 fn warn_of_effects(plan: &Plan, mirror: &str, history: History) {
@@ -119,7 +168,7 @@ fn warn_of_effects(plan: &Plan, mirror: &str, history: History) {
     }
 }
 
-async fn warn_of_frozen_topics(target: &Admin) {
+pub(super) async fn warn_of_frozen_topics(target: &Admin) {
     let frozen = match Report::read_metadata(target).await {
         Ok(report) => abbreviate(report.topics.values().filter(|it| it.state == State::Frozen).map(|it| &it.name)),
         Err(_) => "perhaps the selected ones".to_owned(),
@@ -131,7 +180,7 @@ async fn warn_of_frozen_topics(target: &Admin) {
 
 fn partitions(plan: &Plan) -> Table {
     let columns = ["topic", "partition", "end", "common_end", "given_up", "to_copy", "copied_anew"];
-    let mut table = Table::new(columns).with_hidden_columns(&["cut", "source_end", "history"]);
+    let mut table = Table::new(columns).with_hidden_columns(&["cut", "source_end", "history", "cuts_remote"]);
     for it in &plan.partitions {
         let reason = it.cut.restart.map(|restart| match restart {
             Restart::NoCommonRecord => "no record is in both logs",
@@ -150,6 +199,7 @@ fn partitions(plan: &Plan) -> Table {
             json!(it.cut.offset()),
             json!(it.source.end),
             json!(it.history.end - it.history.start),
+            json!(it.cuts_remote),
         ]);
     }
     table

@@ -33,9 +33,11 @@ pub enum NoticeKind {
     ConfigAdjusted,
     /// A config would weaken a protected copy.
     ConfigProtected,
+    /// This cluster has an ALLOW that the source lacks.
+    AclLocal,
 }
 
-const NAMES: [(NoticeKind, &str); 15] = [
+const NAMES: [(NoticeKind, &str); 16] = [
     (NoticeKind::TopicFailed, "topic-failed"),
     (NoticeKind::TopicMissing, "topic-missing"),
     (NoticeKind::ConfigFailed, "config-failed"),
@@ -51,6 +53,7 @@ const NAMES: [(NoticeKind, &str); 15] = [
     (NoticeKind::GroupConfigKept, "group-config-kept"),
     (NoticeKind::ConfigAdjusted, "config-adjusted"),
     (NoticeKind::ConfigProtected, "config-protected"),
+    (NoticeKind::AclLocal, "acl-local"),
 ];
 
 impl NoticeKind {
@@ -82,6 +85,7 @@ impl NoticeKind {
                 | K::GroupConfigKept
                 | K::ConfigAdjusted
                 | K::ConfigProtected
+                | K::AclLocal
         )
     }
 

@@ -10,6 +10,8 @@ use crate::Overrides;
 
 /// The key of a [`TopicMirror`].
 pub const TOPIC_KEY: &str = "milena.mirror";
+/// Among the configs of a rejoin, the sender's statement that the cuts reach into remote segments. It is not stored.
+pub const CUTS_REMOTE_KEY: &str = "milena.mirror.cuts.remote";
 const HALT_PREFIX: &str = "milena.mirror.halt.";
 const REJOIN_POINTS_PREFIX: &str = "milena.mirror.cut.";
 
@@ -85,6 +87,9 @@ pub struct Promotion {
     pub is_forced: bool,
     /// The offsets that are skipped after the promotion offset.
     pub gap: i64,
+    /// When it was stored, by the controller's clock. No producer has written to the topic before. Earlier releases
+    /// do not record it.
+    pub time_ms: Option<i64>,
 }
 
 impl TopicMirror {
@@ -111,6 +116,7 @@ impl Origin {
             epoch,
             is_forced: field("forced") == Some("true"),
             gap: field("gap").and_then(|gap| gap.parse().ok()).unwrap_or(0),
+            time_ms: field("time").and_then(|time| time.parse().ok()),
         });
         Some(Self {
             mirror: field("mirror")?.to_owned(),
@@ -129,8 +135,11 @@ impl fmt::Display for TopicMirror {
             return Ok(());
         };
         write!(f, " mirror={mirror} foreign={}..{}", foreign_epochs.start.0, foreign_epochs.end.0)?;
-        if let Some(Promotion { epoch, is_forced, gap }) = promotion {
+        if let Some(Promotion { epoch, is_forced, gap, time_ms }) = promotion {
             write!(f, " promotion={} forced={is_forced} gap={gap}", epoch.0)?;
+            if let Some(time_ms) = time_ms {
+                write!(f, " time={time_ms}")?;
+            }
         }
         if let Some(topic_id) = topic_id {
             write!(f, " topic={topic_id}")?;

@@ -100,6 +100,7 @@ fn a_topics_keys_are_read_as_they_were_written() {
     for text in [
         "frozen",
         "copying mirror=m foreign=0..100000 cluster=any promotion=1 cluster=text",
+        "promoted mirror=m foreign=4..9 promotion=12 forced=false gap=0 time=1800 cluster=c",
         "promoted mirror=topic foreign=4..9 promotion=12 forced=true gap=5 topic=AQ cluster=c",
     ] {
         assert_eq!(TopicMirror::parse(text).to_string(), text);

@@ -2,7 +2,7 @@
 //! and a broker of Milena 0.1.1 would delete the old records of a topic that keeps its history.
 
 use milena_config::mirror::{KEEPS_HISTORY_KEY, State, TopicMirror};
-use milena_metadata::{ConfigResourceType, Image, KEPT_HISTORY_LEVEL, MIRROR_VERSION, mirror_level};
+use milena_metadata::{ConfigResourceType, Image, KEPT_HISTORY_LEVEL, MIRROR_VERSION, REMOTE_CUT_LEVEL, mirror_level};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::BrokerRegistrationRequest;
@@ -21,6 +21,12 @@ pub(crate) fn check_nodes(image: &Image, voters: &[BrokerId]) -> Result<(), ApiE
 pub(crate) fn check_nodes_keep_history(image: &Image, voters: &[BrokerId]) -> Result<(), ApiError> {
     let fault = "run a Milena release without --keep-history, and would delete the old records";
     check_level(image, voters, KEPT_HISTORY_LEVEL, fault)
+}
+
+/// Checks the nodes before a rejoin cuts into remote segments.
+pub(crate) fn check_nodes_cut_remote(image: &Image, voters: &[BrokerId]) -> Result<(), ApiError> {
+    let fault = "run a Milena release that would truncate remote segments without saving their records";
+    check_level(image, voters, REMOTE_CUT_LEVEL, fault)
 }
 
 /// A fenced broker counts, because a heartbeat unfences it. A controller that is no voter does not, because older metadata

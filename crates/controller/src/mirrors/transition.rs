@@ -67,6 +67,7 @@ pub(crate) struct Current {
     /// The highest leader epoch of its partitions.
     pub(crate) epoch: LeaderEpoch,
     pub(crate) is_halted: bool,
+    pub(crate) now_ms: i64,
 }
 
 /// A topic after a change.
@@ -155,7 +156,8 @@ fn promote(current: &Current, origin: Origin, change: &TopicChange<'_>) -> Resul
     }
 
     let epoch = epoch_after(current.epoch)?;
-    let origin = Some(Origin { promotion: Some(Promotion { epoch, is_forced, gap }), ..origin });
+    let promotion = Promotion { epoch, is_forced, gap, time_ms: Some(current.now_ms) };
+    let origin = Some(Origin { promotion: Some(promotion), ..origin });
     Ok(Next { value: Some(TopicMirror { state: State::Promoting, origin }), epoch: Some(epoch) })
 }
 

@@ -3,6 +3,7 @@
 mod configs;
 mod patterns;
 mod state;
+mod way_back;
 
 use super::authorization::with_authorizer;
 use super::nodes::{assert_output, await_output, outcome, run_json};

@@ -5,6 +5,7 @@ mod drills;
 mod faults;
 mod lost_disk;
 mod mirrored;
+mod rejoined;
 mod relayed;
 mod rights;
 mod schema_ids;

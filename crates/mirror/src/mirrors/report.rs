@@ -83,8 +83,10 @@ fn settings(image: &Image, is_wanted: impl Fn(&str) -> bool) -> Vec<MirrorKey<'s
 
 fn topic(image: &Image, topic: &Topic, is_wanted: impl Fn(&str) -> bool) -> Option<MirrorTopic<'static>> {
     let configs = image.configs().topic(&topic.name)?;
-    let origin = TopicMirror::of(configs)?.origin;
-    let keys = configs.iter().filter(|(name, _)| mirror::is_key(name) && Checkpoint::partition_of(name).is_none());
+    let TopicMirror { state, origin } = TopicMirror::of(configs)?;
+    // Only a rejoin reads the checkpoints, and only those of a topic that is no longer copied.
+    let is_shown = |name: &str| !state.is_mirrored() || Checkpoint::partition_of(name).is_none();
+    let keys = configs.iter().filter(|(name, _)| mirror::is_key(name) && is_shown(name));
     is_wanted(origin.as_ref().map_or("", |origin| &origin.mirror)).then(|| MirrorTopic {
         name: topic.name.to_string().into(),
         topic_id: topic.id,

@@ -11,13 +11,12 @@ use milena_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 
 use super::emptied;
 use super::local::Target;
+use super::local_allows::{self, ALLOW, CLUSTER};
 use super::notices::{Kind, Notices};
 use super::source::Source;
 
 /// The code that matches every resource type, pattern type, operation or permission.
 const ANY: i8 = 1;
-const CLUSTER: i8 = 4;
-const ALLOW: i8 = 3;
 /// The controller's limit on a mirror's ACLs.
 const MAX_ACLS: usize = 200_000;
 /// Limit on the ALLOWs that one request adds.
@@ -39,6 +38,7 @@ impl Copier {
     pub(super) async fn copy(&mut self, mirror: &Mirror, source: &Source<'_>, target: &Target<'_>, notices: &Notices) {
         notices.clear(&[Kind::AclsFailed]);
         if !mirror.copies_acls || mirror.is_promoted {
+            notices.clear(&[Kind::AclLocal]);
             self.sent = None;
             return;
         }
@@ -92,6 +92,7 @@ impl Copier {
                     return notices.add(Kind::AclsFailed, "", format_args!("this cluster rejects the ACLs: {error}"));
                 }
             }
+            local_allows::note(&current.0, host.metadata.image().acls(), notices);
             self.sent = Some((current.0, host.metadata.image().acls().clone()));
         }
     }

@@ -68,6 +68,14 @@ impl Plan {
         self.topics.iter().filter(|it| it.skipped.is_none()).map(|it| it.topic.name.as_str())
     }
 
+    /// The mirror as a report will have it, without the client's settings.
+    pub(super) fn report(&self) -> MirrorReport {
+        let keys = self.settings.iter().filter(|(name, _)| !name.starts_with(key::CLIENT));
+        let keys = keys.filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect_map();
+        let settings = Mirror { client: Overrides::default(), ..self.mirror.clone() };
+        MirrorReport { settings, keys, ..MirrorReport::default() }
+    }
+
     fn change(&self) -> MirrorChange<'_> {
         MirrorChange { is_new: !self.exists, ..of_settings(&self.mirror.name, &self.settings) }
     }

@@ -4,12 +4,17 @@ mod groups;
 mod history;
 mod search;
 mod spanning;
+mod tombstones;
 mod topic;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
+use milena_config::mirror::Checkpoint;
+use milena_ordered::CollectOrdered;
 use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, MirrorSetting, TopicChange};
 
 pub use self::groups::GroupPlan;
@@ -17,10 +22,11 @@ pub use self::history::History;
 pub use self::search::{Cut, Restart};
 use self::topic::Rejoined;
 use super::change::send;
-use super::logs::{TopicLogs, check_source};
+use super::logs::{TopicLogs, check_source, offsets};
 use super::reader::CONCURRENT_PARTITIONS;
 use super::selection::local_topics;
-use super::{MirrorError, Report, State, Wait, freeze, key};
+use super::streams::is_changelog;
+use super::{MirrorError, MirrorReport, Report, State, Wait, freeze, key};
 use crate::abbreviate;
 
 /// The effects of a rejoin.
@@ -60,6 +66,12 @@ pub struct PartitionPlan {
     pub shared: Range<i64>,
     /// The offsets before the cut that only this cluster has, and that its retention would keep.
     pub history: Range<i64>,
+    /// Whether remote segments have some of the offsets that are given up.
+    pub cuts_remote: bool,
+    /// Whether all offsets that are given up are stranded.
+    cuts_only_stranded: bool,
+    /// For a compacted log that stays: when it last had all of the source's records.
+    complete_ms: Option<i64>,
     /// Whether a mirror has written it last.
     is_mirrored: bool,
     /// Whether a local coordinator has a transaction open in it.
@@ -83,6 +95,46 @@ impl PartitionPlan {
     }
 }
 
+impl Plan {
+    /// The changelogs of Kafka Streams that lose records. Its state directories at this site still have those.
+    pub fn cut_changelogs(&self) -> BTreeSet<&str> {
+        let cut = self.partitions.iter().filter(|plan| plan.given_up() > 0).map(|plan| &*plan.partition.topic);
+        cut.filter(|name| is_changelog(name)).collect_set()
+    }
+
+    /// A sentence for each group that must go back, and has members.
+    pub fn active_groups(&self) -> Vec<String> {
+        let active = self.groups.iter().filter(|group| group.has_members);
+        active.map(|it| format!("group {} has members here, and must go back; stop them", it.group.id)).collect()
+    }
+
+    async fn add_topic(&mut self, topic: &Rejoined<'_>) -> Result<(), MirrorError> {
+        let name = &topic.local.description.name;
+        if let Some(obstacle) = topic.obstacle() {
+            self.obstacles.push(format!("topic {name} {obstacle}"));
+            return Ok(());
+        }
+
+        let plans = stream::iter(0..topic.local.ranges.len()).map(|index| topic.plan(index));
+        let plans: Vec<Option<PartitionPlan>> = plans.buffered(CONCURRENT_PARTITIONS).try_collect().await?;
+        let mut partitions = Vec::from_iter(plans.into_iter().flatten());
+        topic.find_remote_cuts(&mut partitions).await?;
+        self.changes.extend(topic.change(&partitions));
+        if topic.history == History::Delete {
+            self.shortened.extend(topic.stricter_config().map(|config| format!("{name} ({config})")));
+        }
+
+        if !partitions.is_empty() {
+            self.obstacles.extend(topic.policy_obstacle(&partitions));
+            self.obstacles.extend(topic.history_obstacle(&partitions));
+            self.obstacles.extend(topic.remote_obstacle(&partitions));
+            self.writable.extend(matches!(topic.state(), None | Some(State::Promoted)).then(|| name.clone()));
+            self.partitions.extend(partitions);
+        }
+        Ok(())
+    }
+}
+
 /// Compares the local topics that match with the source's. Changes nothing.
 pub async fn plan(
     target: &Admin,
@@ -91,54 +143,7 @@ pub async fn plan(
     patterns: &[String],
     history: History,
 ) -> Result<Plan, MirrorError> {
-    let report = Report::read(target).await?;
-    let mirror = report.mirror(name)?;
-    check_source(source, mirror).await?;
-    let cluster_id = target.describe_cluster().await?.id;
-    let mut names: Vec<String> = local_topics(target, patterns).await?.into_iter().map(|topic| topic.name).collect();
-    names.retain(|name| patterns.contains(name) || mirror.settings.topics.matches(name));
-    let source_topics = TopicLogs::read(source, &names).await.map_err(MirrorError::Source)?;
-    // A pattern may also match topics that only this cluster has.
-    names.retain(|name| patterns.contains(name) || source_topics.contains_key(name));
-    if names.is_empty() {
-        return Err(MirrorError::NotFound(format!(
-            "no topic that matches is in both clusters and selected by mirror {name}"
-        )));
-    }
-    let mut plan = Plan { is_paused: mirror.settings.is_paused, ..Plan::default() };
-    for (name, local) in &TopicLogs::read(target, &names).await? {
-        let Some(remote) = source_topics.get(name) else {
-            plan.obstacles.push(format!("the source has no topic {name}"));
-            continue;
-        };
-        let topic =
-            Rejoined { target, source, report: &report, mirror, cluster_id: &cluster_id, local, remote, history };
-        if let Some(obstacle) = topic.obstacle() {
-            plan.obstacles.push(format!("topic {name} {obstacle}"));
-            continue;
-        }
-        let plans = stream::iter(0..local.ranges.len()).map(|index| topic.plan(index));
-        let plans: Vec<Option<PartitionPlan>> = plans.buffered(CONCURRENT_PARTITIONS).try_collect().await?;
-        let partitions = Vec::from_iter(plans.into_iter().flatten());
-        plan.changes.extend(topic.change(&partitions));
-        if history == History::Delete {
-            plan.shortened.extend(topic.stricter_config().map(|config| format!("{name} ({config})")));
-        }
-        if !partitions.is_empty() {
-            plan.obstacles.extend(topic.policy_obstacle(&partitions));
-            plan.obstacles.extend(topic.history_obstacle(&partitions));
-            plan.obstacles.extend(topic.remote_obstacle(&partitions).await?);
-            plan.writable.extend(matches!(topic.state(), None | Some(State::Promoted)).then(|| name.clone()));
-            plan.partitions.extend(partitions);
-        }
-    }
-    plan.resumes_mirror = mirror.settings.is_promoted && !plan.partitions.is_empty();
-    plan.trusts_emptied_source = mirror.settings.is_source_emptied;
-    plan.groups = groups::plan(target, source, &mirror.settings, &plan.partitions).await?;
-    let active = plan.groups.iter().filter(|group| group.has_members);
-    plan.obstacles
-        .extend(active.map(|it| format!("group {} has members here, and must go back; stop them", it.group.id)));
-    Ok(plan)
+    Request::new(target, source, patterns, history).plan(name).await
 }
 
 /// Freezes the topics, plans again, lowers the group offsets and stores the cuts. Returns the plan that it has executed.
@@ -151,27 +156,94 @@ pub async fn execute(
     history: History,
     wait: &mut Wait,
 ) -> Result<Plan, MirrorError> {
-    wait.restart();
-    loop {
-        let plan = Box::pin(plan(target, source, name, patterns, history)).await?;
-        MirrorError::check(&plan.obstacles)?;
-        if !plan.writable.is_empty() {
-            freeze::execute(target, &plan.writable, false, wait).await?;
-            continue;
+    Request::new(target, source, patterns, history).execute(name, wait).await
+}
+
+/// What to rejoin, and how.
+pub(super) struct Request<'a> {
+    target: &'a Admin,
+    source: &'a Admin,
+    patterns: &'a [String],
+    history: History,
+    /// The topics that follow the source's log start and retention, whatever `history` is.
+    pub purged: &'a [String],
+    /// Whether the members of a group are no obstacle, because the execution waits until they have left.
+    pub awaits_members: bool,
+}
+
+impl<'a> Request<'a> {
+    pub(super) fn new(target: &'a Admin, source: &'a Admin, patterns: &'a [String], history: History) -> Self {
+        Self { target, source, patterns, history, purged: &[], awaits_members: false }
+    }
+
+    async fn plan(&self, name: &str) -> Result<Plan, MirrorError> {
+        let report = Report::read(self.target).await?;
+        let mirror = report.mirror(name)?;
+        check_source(self.source, mirror).await?;
+        Box::pin(self.plan_with(&report, mirror)).await
+    }
+
+    /// The mirror need not exist yet.
+    pub(super) async fn plan_with(&self, report: &Report, mirror: &MirrorReport) -> Result<Plan, MirrorError> {
+        let &Self { target, source, patterns, .. } = self;
+        let cluster_id = &target.describe_cluster().await?.id;
+        let mut names = Vec::from_iter(local_topics(target, patterns).await?.into_iter().map(|topic| topic.name));
+        names.retain(|name| patterns.contains(name) || mirror.settings.topics.matches(name));
+        let source_topics = TopicLogs::read(source, &names).await.map_err(MirrorError::Source)?;
+        // A pattern may also match topics that only this cluster has.
+        names.retain(|name| patterns.contains(name) || source_topics.contains_key(name));
+        if names.is_empty() {
+            let name = &mirror.settings.name;
+            let message = format!("no topic that matches is in both clusters and selected by mirror {name}");
+            return Err(MirrorError::NotFound(message));
         }
-        wait.outcome = "the rejoin is unfinished; run the command again";
-        // Such a transaction could still commit group offsets.
-        let open = abbreviate(plan.partitions.iter().filter(|it| it.is_in_transaction).map(|it| &it.partition));
-        let pending = if open.is_empty() {
-            match store(target, name, &plan).await {
-                Ok(offset) => return wait.applied(target, offset).await.map(|_| plan),
-                Err(error) if error.is_stale() => error.to_string(),
-                Err(error) => return Err(error),
+
+        let mut plan = Plan { is_paused: mirror.settings.is_paused, ..Plan::default() };
+        for (name, local) in &TopicLogs::read(target, &names).await? {
+            let Some(remote) = source_topics.get(name) else {
+                plan.obstacles.push(format!("the source has no topic {name}"));
+                continue;
+            };
+            let history = if self.purged.contains(name) { History::Delete } else { self.history };
+            plan.add_topic(&Rejoined { target, source, report, mirror, cluster_id, local, remote, history }).await?;
+        }
+
+        plan.resumes_mirror = mirror.settings.is_promoted && !plan.partitions.is_empty();
+        plan.trusts_emptied_source = mirror.settings.is_source_emptied;
+        plan.groups = groups::plan(target, source, &mirror.settings, &plan.partitions).await?;
+        if !self.awaits_members {
+            plan.obstacles.extend(plan.active_groups());
+        }
+        Ok(plan)
+    }
+
+    pub(super) async fn execute(&self, name: &str, wait: &mut Wait) -> Result<Plan, MirrorError> {
+        let target = self.target;
+        wait.restart();
+        loop {
+            let plan = self.plan(name).await?;
+            MirrorError::check(&plan.obstacles)?;
+            let mut pending = plan.active_groups();
+            if pending.is_empty() && !plan.writable.is_empty() {
+                freeze::execute(target, &plan.writable, false, wait).await?;
+                continue;
             }
-        } else {
-            format!("a transaction of this cluster is open in {open}; see `milena txn list`")
-        };
-        wait.pause(vec![pending]).await?;
+
+            wait.outcome = "the rejoin is unfinished; run the command again";
+            // Such a transaction could still commit group offsets.
+            let open = abbreviate(plan.partitions.iter().filter(|it| it.is_in_transaction).map(|it| &it.partition));
+            if !open.is_empty() {
+                pending.push(format!("a transaction of this cluster is open in {open}; see `milena txn list`"));
+            }
+            if pending.is_empty() {
+                match store(target, name, &plan).await {
+                    Ok(offset) => return await_cuts(target, &plan, offset, wait).await.map(|()| plan),
+                    Err(error) if error.is_stale() => pending.push(error.to_string()),
+                    Err(error) => return Err(error),
+                }
+            }
+            wait.pause(pending).await?;
+        }
     }
 }
 
@@ -179,14 +251,41 @@ async fn store(target: &Admin, name: &str, plan: &Plan) -> Result<i64, MirrorErr
     if plan.changes.is_empty() && !plan.trusts_emptied_source {
         return Ok(0);
     }
+
     // The halt also ends if no topic needs a rejoin, as after the source has only hidden them for a while.
     let ended = plan.trusts_emptied_source.then(|| MirrorSetting { name: key::SOURCE_EMPTIED.into(), value: None });
     let settings = Vec::from_iter(ended);
-    let change = MirrorChange { name: name.into(), settings, topics: plan.changes.clone(), ..Default::default() };
-    send(target, change.clone(), true).await?;
+    let mut change = MirrorChange { name: name.into(), settings, topics: plan.changes.clone(), ..Default::default() };
+    match send(target, change.clone(), true).await {
+        Err(error) if error.is_stale() => return Err(error),
+        // The controller may be too old for checkpoints, or its batch too small. A copy can do without them.
+        Err(error) if plan.partitions.iter().any(|it| it.complete_ms.is_some()) => {
+            for topic in &mut change.topics {
+                topic.configs.retain(|config| Checkpoint::partition_of(&config.name).is_none());
+            }
+            send(target, change.clone(), true).await.map_err(|_| error)?
+        }
+        validated => validated?,
+    };
+
     // The offsets go first, because a second run finds nothing to do for a topic that has its cuts.
     for group in &plan.groups {
         group.execute(target).await?;
     }
     send(target, change, false).await
+}
+
+/// Waits until the brokers have the metadata up to `offset`, and the remote segments are cut. Only then do their partitions
+/// have leaders.
+async fn await_cuts(target: &Admin, plan: &Plan, offset: i64, wait: &mut Wait) -> Result<(), MirrorError> {
+    wait.applied(target, offset).await?;
+
+    wait.outcome = "the rejoin is stored, and the brokers will finish it";
+    let remote = Vec::from_iter(plan.partitions.iter().filter(|it| it.cuts_remote).map(|it| it.partition.clone()));
+    while !remote.is_empty()
+        && let Err(error) = offsets(target, &remote, OffsetSpec::Latest).await
+    {
+        wait.pause(vec![format!("the leaders save the remote records; see `milena doctor`: {error}")]).await?;
+    }
+    Ok(())
 }

@@ -1,9 +1,12 @@
 //! Decides which jobs run for one partition, and when. It does no I/O.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_ordered::CollectOrdered;
+use milena_protocol::Uuid;
 use milena_replica::partition::TieredLog;
 use milena_types::{LeaderEpoch, Offset};
 
@@ -11,6 +14,7 @@ use super::survey::{Candidate, Policy, Survey};
 use crate::catalog::Segments;
 use crate::metrics::{Amount, Failure, Status};
 use crate::segment::RemoteSegment;
+use crate::stranded::first_stranded;
 
 /// The segments whose deletion shares one confirmation and two writes to the catalog.
 pub(super) const DELETE_BATCH: usize = 100;
@@ -74,6 +78,8 @@ pub(super) enum Job {
     Copy(Vec<Candidate>),
     Sweep,
     RaiseLogStart(Offset),
+    /// Save and cut the records that a rejoin has given up, which these segments have.
+    Cut(BTreeSet<Uuid>),
     Delete(Vec<Arc<RemoteSegment>>),
     /// Delete segments and all orphans of a partition that is deleted or no longer tiered.
     Purge(Vec<Arc<RemoteSegment>>),
@@ -86,6 +92,7 @@ pub(super) enum Lane {
     /// Also sweeps and purges, which must not meet an upload.
     Copy,
     Expire,
+    /// Also cuts, which must precede a deletion.
     Delete,
 }
 
@@ -139,6 +146,10 @@ pub(super) struct Engine {
     searched: Option<Vec<Range<Offset>>>,
     /// The value of `searched` if the job of the history lane succeeds.
     searching: Vec<Range<Offset>>,
+    /// `Some` once the rejoin points are recorded in this term: the segments that they have cut.
+    cut: Option<BTreeSet<Uuid>>,
+    /// The value of `cut` if the running job succeeds.
+    cutting: Option<BTreeSet<Uuid>>,
     gap_since_ms: Option<i64>,
     /// Whether this broker deletes a deleted topic without waiting for others.
     is_responsible: bool,
@@ -156,6 +167,8 @@ impl Engine {
             next_sweep: Some(now.monotonic + timing.sweep_interval.min(MAX_FIRST_SWEEP_DELAY).mul_f64(timing.jitter)),
             searched: None,
             searching: Vec::new(),
+            cut: None,
+            cutting: None,
             gap_since_ms: None,
             is_responsible: false,
             remaining: None,
@@ -175,6 +188,7 @@ impl Engine {
         if self.term.replace(term) != Some(term) {
             self.lanes.iter_mut().for_each(|lane| lane.due = now.monotonic);
             self.searched = None;
+            self.cut = None;
             self.remaining = None;
         }
         if self.next_round <= now.monotonic {
@@ -201,6 +215,7 @@ impl Engine {
         let schedule = &mut self.lanes[lane as usize];
         let term = schedule.running.take().expect("an outcome follows a job");
         let failures = schedule.failures;
+        let cutting = self.cutting.take_if(|_| lane == Lane::Delete);
         // Whatever the outcome of a sweep, copying has the next turn.
         if lane == Lane::Copy && self.next_sweep.is_none() {
             self.next_sweep = Some(now.monotonic + self.timing.sweep_interval);
@@ -216,6 +231,10 @@ impl Engine {
             Outcome::Done if lane == Lane::History => {
                 *schedule = Schedule::default();
                 self.searched = Some(std::mem::take(&mut self.searching));
+            }
+            Outcome::Done if cutting.is_some() => {
+                *schedule = Schedule::default();
+                self.cut = cutting;
             }
             Outcome::Done if failures > 0 => *schedule = Schedule::default(),
             Outcome::Done => {}
@@ -245,6 +264,7 @@ impl Engine {
         self.is_responsible |= matches!(job, Job::Purge(_));
         match &mut job {
             Job::Sweep => self.next_sweep = None,
+            Job::Cut(segments) => self.cutting = Some(segments.clone()),
             // A retry is short, so that the failure is not reported during a whole backlog.
             Job::Copy(candidates) if schedule.failures > 0 => candidates.truncate(1),
             Job::Delete(segments) | Job::Purge(segments) if schedule.failures > 0 => segments.truncate(DELETE_BATCH),
@@ -285,7 +305,7 @@ impl Engine {
             return [history, None, expire, None];
         }
         let garbage: Vec<_> = survey.garbage(policy, now.wall_ms).cloned().collect();
-        let delete = (!garbage.is_empty()).then_some(Job::Delete(garbage));
+        let delete = self.plan_cut(facts).or((!garbage.is_empty()).then_some(Job::Delete(garbage)));
         [history, self.plan_copy(now, survey.candidates(policy)), expire, delete]
     }
 
@@ -310,6 +330,18 @@ impl Engine {
             self.searching = if job == Job::Recover { gaps.to_vec() } else { Vec::new() };
         }
         Some(job)
+    }
+
+    /// A deposed leader may still add a segment with stranded records.
+    fn plan_cut(&self, facts: &Facts<'_>) -> Option<Job> {
+        let points = &facts.log.cuts;
+        if points.is_empty() {
+            return None;
+        }
+
+        let stranded = facts.segments?.iter().filter(|segment| first_stranded(points, segment).is_some());
+        let stranded = stranded.map(|segment| segment.id).collect_set();
+        self.cut.as_ref().is_none_or(|cut| !stranded.is_subset(cut)).then_some(Job::Cut(stranded))
     }
 
     fn plan_copy(&self, now: Now, candidates: Vec<Candidate>) -> Option<Job> {

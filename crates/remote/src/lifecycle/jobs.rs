@@ -1,6 +1,7 @@
 //! Executes the engine's jobs. Before each step, a job checks that the facts of its decision still hold.
 
 mod copy;
+mod cut;
 mod delete;
 mod history;
 mod log_starts;
@@ -156,6 +157,7 @@ impl Context<'_> {
             Job::Copy(candidates) => ("copy a segment to remote storage", self.copy(&candidates).await),
             Job::Sweep => ("sweep remote storage", self.sweep().await),
             Job::RaiseLogStart(offset) => ("expire remote segments", self.expire(offset).await),
+            Job::Cut(_) => ("save the remote records that a rejoin has given up", self.cut_stranded().await),
             Job::Delete(segments) => ("delete remote segments", self.delete_garbage(&segments).await),
             Job::Purge(segments) => ("delete remote segments", self.purge(&segments).await),
         };

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use milena_config::mirror::RejoinPoint;
 use milena_io::objects::ObjectInfo;
 use milena_log::RemoteState;
 use milena_metadata::PartitionId;
@@ -21,6 +22,7 @@ use crate::history::History;
 use crate::layout::{SegmentStore, is_lasting};
 use crate::rehearsal;
 use crate::retry::retry;
+use crate::stranded::Cuts;
 pub use export::{Export, Exported, Mode};
 
 /// The indexes that are read at a time.
@@ -56,6 +58,8 @@ pub struct RelayedRecords {
     pub history: History,
     /// The latest leader epoch of the partition in any object, unless that is before the newest segment's.
     pub latest_epoch: Option<LeaderEpoch>,
+    /// The rejoin points, each with the part that the keys of its cluster's objects have.
+    rejoins: Vec<(String, RejoinPoint)>,
     /// Where the records end that a gap cuts off.
     pub unreachable_end: Option<Offset>,
     /// Whether this is the last known partition of its topic, and the objects have later ones.
@@ -68,6 +72,17 @@ impl RelayedRecords {
         let last_epoch = state.as_ref().and_then(|state| Some(state.epochs().last()?.epoch));
         let state = state.filter(|state| state.next_offset() > log_start);
         Self { start: state.as_ref().map_or(log_start, RemoteState::next_offset), last_epoch, state, ..Self::default() }
+    }
+
+    /// Leaves out the records that a rejoin has given up.
+    #[must_use]
+    pub fn without(self, cuts: &Cuts) -> Self {
+        Self { rejoins: cuts.points().map(|(cluster, point)| (format!("/{cluster}/"), point)).collect(), ..self }
+    }
+
+    /// The leader epoch of the last rejoin. The log must go on in a later one, or its new records would count as stranded.
+    pub fn rejoin_epoch(&self) -> Option<LeaderEpoch> {
+        self.rejoins.iter().map(|(_, point)| point.epoch).max()
     }
 
     /// Its offsets.
@@ -108,6 +123,9 @@ impl RelayedRecords {
     fn choose(&mut self) {
         self.beginnings.drop_rolled_back(&mut self.ranges);
         chain::drop_truncated(&mut self.ranges, &self.history);
+        for (cluster, point) in &self.rejoins {
+            chain::cut(&mut self.ranges, point.offset, |it| it.entry.epoch < point.epoch && it.key.contains(cluster));
+        }
         self.ranges.retain(|range| range.entry.offsets.end > self.start);
 
         let newest = |ranges: &[Located]| ranges.iter().map(|it| (it.entry.epoch, it.entry.offsets.end)).max();

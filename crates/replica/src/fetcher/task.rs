@@ -473,7 +473,9 @@ impl<'t> Fetcher<'t> {
             match start {
                 Ok(TieredStart { log_start, last_remote: Some(last) }) => {
                     self.followed.unschedule(partition.id());
-                    let state = if partition.tiering().has_diverged_remotely() {
+                    // After a rejoin, the rest of that segment may be stranded records.
+                    let has_rejoined = partition.mirror().has_rejoined();
+                    let state = if has_rejoined || partition.tiering().has_diverged_remotely() {
                         remote_tier.state_within(&partition, last.epoch, last.offset)
                     } else {
                         remote_tier.state_after(&partition, last.epoch, last.offset)

@@ -93,7 +93,7 @@ impl MirrorView<'_> {
     }
 
     /// Whether the records come from a mirror's source.
-    pub(crate) fn is_mirrored(self) -> bool {
+    pub fn is_mirrored(self) -> bool {
         self.state().is_some_and(State::is_mirrored)
     }
 

@@ -46,13 +46,6 @@ pub struct TieredLog {
     pub cuts: Vec<RejoinPoint>,
 }
 
-impl TieredLog {
-    /// Whether a rejoin has truncated the record with this leader epoch and offset.
-    pub fn has_given_up(&self, epoch: Option<LeaderEpoch>, offset: Offset) -> bool {
-        self.cuts.iter().any(|cut| epoch < Some(cut.epoch) && offset >= cut.offset)
-    }
-}
-
 /// Why a step of tiering was not taken.
 #[derive(Debug, thiserror::Error)]
 pub enum TieringError {

@@ -16,6 +16,7 @@ mod observer;
 mod operator;
 mod producers;
 mod rejoin;
+mod remote_cuts;
 mod restarts;
 mod site;
 mod topics;

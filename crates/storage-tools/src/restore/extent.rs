@@ -13,9 +13,10 @@ use milena_protocol::Uuid;
 use milena_remote::history::History;
 use milena_remote::layout::{SegmentStore, is_lasting, is_withheld};
 use milena_remote::lineage::Lineage;
-use milena_remote::rebuild::{self, Found, Search, Unreadable};
+use milena_remote::rebuild::{Found, Search, Unreadable};
 use milena_remote::relay::tail::RelayedRecords;
 use milena_remote::segment::{RemoteSegment, TopicIdPartition};
+use milena_remote::stranded::Cuts;
 use milena_types::Offset;
 use tokio::time::{Instant, sleep};
 
@@ -42,6 +43,8 @@ pub(crate) struct Extent {
     pub aborts: Option<String>,
     /// The records that only the relay's objects have.
     pub tail: RelayedRecords,
+    /// Whether the object with the cuts of its rejoins is damaged.
+    pub has_damaged_cuts: bool,
 }
 
 impl Extent {
@@ -69,7 +72,9 @@ impl Extent {
                 let epochs = found.segments.iter().map(last_epoch).collect_map();
                 found.segments.retain(|segment| !abandoned.contains(&segment.id) && epochs[&segment.id] <= max_epoch);
                 found.unreadable.retain(|segment| !abandoned.contains(&segment.id));
-                Ok(Self { epochs, ..Self::of(store, found, log_start, history, skips).await? })
+                let cuts = Cuts::read(store, &partition).await?;
+                let extent = Self::of(store, found, &cuts, log_start, history, skips).await?;
+                Ok(Self { epochs, tail: extent.tail.without(&cuts), has_damaged_cuts: cuts.is_damaged, ..extent })
             };
             match attempt.await {
                 Err(_) if search.progress() > before => {
@@ -95,6 +100,7 @@ impl Extent {
     async fn of(
         store: &SegmentStore,
         found: Found,
+        cuts: &Cuts,
         log_start: i64,
         history: &History,
         mut skips: fn(&io::Error) -> bool,
@@ -105,11 +111,11 @@ impl Extent {
         }
         let tail = RelayedRecords::after(Offset(log_start), None);
         let mut extent = Self { offsets: log_start..log_start, log_start, unreadable, tail, ..Self::default() };
-        while let Some((last, end)) = history.newest(&segments).map(|(last, end)| (last.clone(), end)) {
-            let state = rebuild::state_at(store, &Vec::from_iter(&segments), &last, end).await;
-            match state {
+        while let Some(kept) = cuts.newest(history, &segments) {
+            let last = kept.segment.clone();
+            match kept.state(store, &Vec::from_iter(&segments)).await {
                 Ok(state) => {
-                    if end.0 > log_start {
+                    if state.next_offset().0 > log_start {
                         extent = Self { last_id: last.id, ..extent.follow(&segments, &state) };
                     }
                     extent.tail = RelayedRecords::after(Offset(log_start), Some(state));
@@ -193,6 +199,10 @@ impl Extent {
             losses.push(
                 "is the last that is restored; later ones had records, but no backup or segment has them".to_owned(),
             );
+        }
+        if self.has_damaged_cuts {
+            losses
+                .push("may end with records that a rejoin has given up; the object that lists them is damaged".into());
         }
         losses.extend(self.aborts.clone());
         losses

@@ -369,7 +369,9 @@ impl Planner<'_> {
         let last_epoch = plan
             .extents
             .iter()
-            .flat_map(|it| it.epochs.values().copied().chain(it.tail.epoch().map(|it| it.0)))
+            .flat_map(|it| {
+                it.epochs.values().copied().chain(it.tail.epoch().max(it.tail.rejoin_epoch()).map(|it| it.0))
+            })
             .fold(plan.topic.leader_epoch, i32::max);
         plan.topic.leader_epoch = last_epoch.saturating_add(RESTORED_EPOCH_MARGIN);
 

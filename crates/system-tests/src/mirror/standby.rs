@@ -23,7 +23,9 @@ pub(super) fn follow_manual(lab: &Lab) -> Result<()> {
     USERS.iter().try_for_each(|user| write_login(lab, &fixtures, user))?;
     let (mut east_node, east) = start(lab, &fixtures, "east")?;
     let (mut west_node, west) = start(lab, &fixtures, "west")?;
-    let replacements = [with_logins("east", &east_node)?, with_logins("west", &west_node)?].concat();
+    let mut replacements = [with_logins("east", &east_node)?, with_logins("west", &west_node)?].concat();
+    replacements.push(("resync east".into(), "resync east --from-config mirror.properties".into()));
+    replacements.push(("failback west".into(), "failback west --from-config admin.properties".into()));
     let mut manual = Manual::open(lab, "Run a standby", &replacements)?;
     east.create("orders", "")?.write("a b")?;
     commit(east, 1)?;
@@ -88,12 +90,11 @@ fn start<'a>(lab: &'a Lab, fixtures: &Fixtures, name: &str) -> Result<(Server, S
 }
 
 /// A site's address, and the flags that the manual adds for logins.
-fn with_logins(name: &str, server: &Server) -> Result<[(String, String); 3]> {
+fn with_logins(name: &str, server: &Server) -> Result<[(String, String); 2]> {
     let address = server.listener("TEST")?;
     Ok([
         (format!("-b {name}-1:9092"), format!("-b {address} --command-config admin.properties --timeout 120")),
         (format!("--from {name}-1:9092"), format!("--from {address} --from-config mirror.properties --acls")),
-        (format!("rejoin {name}"), format!("rejoin {name} --from-config mirror.properties")),
     ])
 }
 

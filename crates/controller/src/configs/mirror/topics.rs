@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use milena_config::alter::Resource;
 use milena_config::mirror::{
-    self, Checkpoint, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Mirror, RejoinPoint, State, TOPIC_KEY, TopicMirror, key,
+    self, CUTS_REMOTE_KEY, Checkpoint, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Mirror, RejoinPoint, State, TOPIC_KEY,
+    TopicMirror, key,
 };
 use milena_config::{Overrides, topic};
 use milena_metadata::{ConfigResource, Topic};
@@ -52,6 +53,7 @@ pub(super) fn change(
             .max()
             .unwrap_or_default(),
         is_halted: mirror::halts(&stored).next().is_some(),
+        now_ms: protection.now_ms,
     };
     let Next { value, epoch } = transition::next(current, mirror, change)?;
 
@@ -67,15 +69,11 @@ pub(super) fn change(
     // All of the topic's state is in its configs. Edit a copy, whose differences become the records.
     let mut configs = Overrides::clone(&stored);
     set(&mut configs, TOPIC_KEY, value.map(|value| value.to_string()).as_deref());
-    set_configs(view, topic, &change.configs, &mut configs)?;
+    set_configs(view, topic, &change.configs, epoch, &mut configs)?;
     protection.check(mirror, change, &stored, &mut configs)?;
 
     if state == Some(State::Promoted) {
-        configs.remove(KEEPS_HISTORY_KEY);
-        // Without a metadata transaction, removing the checkpoints could exceed a batch. They do no harm.
-        if view.image.features().metadata_version().supports_transactions() {
-            configs.retain(|key, _| Checkpoint::partition_of(key).is_none());
-        }
+        end_copy(view, &mut configs);
     }
 
     add_halts(topic, &change.halts, &mut configs)?;
@@ -108,12 +106,25 @@ pub(super) fn change(
     Ok(records)
 }
 
+/// Removes the keys that only a copy needs.
+fn end_copy(view: View<'_>, configs: &mut Overrides) {
+    configs.remove(KEEPS_HISTORY_KEY);
+
+    // The rejoin of a compacted topic needs to know when its logs were last complete.
+    let is_compacted = configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+    // Without a metadata transaction, removing the checkpoints could exceed a batch. They do no harm.
+    if !is_compacted && view.image.features().metadata_version().supports_transactions() {
+        configs.retain(|key, _| Checkpoint::partition_of(key).is_none());
+    }
+}
+
 /// Applies the configs of a change. The leaders and the commands send a few keys of mirroring in the same field
-/// as the source's configs.
+/// as the source's configs. The checkpoints that come with a rejoin are for its `new_epoch`.
 fn set_configs(
     view: View<'_>,
     topic: &Topic,
     changed: &[CopiedConfig<'_>],
+    new_epoch: Option<LeaderEpoch>,
     configs: &mut Overrides,
 ) -> Result<(), ApiError> {
     let mut copied = Vec::new();
@@ -124,7 +135,11 @@ fn set_configs(
             }
             set(configs, KEEPS_HISTORY_KEY, config.value.as_ref().map(|_| "true"));
         } else if let Some(index) = Checkpoint::partition_of(&config.name) {
-            configs.insert(Checkpoint::key(index), checkpoint(topic, index, config)?.to_string());
+            let mut checkpoint = checkpoint(topic, index, config)?;
+            checkpoint.leader_epoch = new_epoch.unwrap_or(checkpoint.leader_epoch);
+            configs.insert(Checkpoint::key(index), checkpoint.to_string());
+        } else if config.name == CUTS_REMOTE_KEY {
+            support::check_nodes_cut_remote(view.image, view.voters)?;
         } else if config.name != KEEPS_RECORDS_KEY {
             copied.push(config);
         }

@@ -126,6 +126,24 @@ fn a_broker_without_mirrors_and_a_read_only_topic_exclude_each_other() {
 }
 
 #[test]
+fn a_cut_into_remote_segments_needs_brokers_that_save_them() {
+    let mut cluster = Cluster::with_mirror();
+    assert_eq!(cluster.create_copy(1), OK);
+    let cut = |cluster: &mut Cluster| {
+        let configs = vec![CopiedConfig { name: mirror::CUTS_REMOTE_KEY.into(), value: None }];
+        cluster.change_topic(TopicChange { configs, ..cluster.unchanged() })
+    };
+    assert_eq!(cut(&mut cluster).code, OK);
+
+    let mut earlier = cluster.registration(2);
+    let feature = earlier.features.iter_mut().find(|feature| feature.name == milena_metadata::MIRROR_VERSION);
+    feature.unwrap().max_supported_version = milena_metadata::KEPT_HISTORY_LEVEL;
+    cluster.register(&earlier).unwrap();
+    let refusal = cut(&mut cluster);
+    assert!(refusal.to_string().contains("without saving their records: 2. Upgrade"), "{refusal}");
+}
+
+#[test]
 fn a_broker_that_would_delete_a_kept_history_and_such_a_topic_exclude_each_other() {
     let mut cluster = Cluster::with_mirror();
     assert_eq!(cluster.create_copy(1), OK);

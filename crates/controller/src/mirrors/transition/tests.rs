@@ -16,7 +16,7 @@ fn mirror(name: &str, cluster_id: &str) -> Mirror {
 
 fn current(state: &str, origin: &str) -> Current {
     let value = (!state.is_empty()).then(|| TopicMirror::parse(&format!("{state} {origin}")));
-    Current { value, epoch: LeaderEpoch(109), is_halted: false }
+    Current { value, epoch: LeaderEpoch(109), is_halted: false, now_ms: 1800 }
 }
 
 fn to(state: &str) -> TopicChange<'_> {
@@ -37,7 +37,10 @@ fn only_the_listed_transitions_are_possible() {
     let rejoined = || ("copying", value("copying", "mirror=m foreign=110..100110 cluster=s", Some(100_110)));
     let resumed = || ("copying", value("copying", ORIGIN, Some(110)));
     let keeps = |state, origin| (state, value(state, origin, None));
-    let promoting = ("promoting", value("promoting", &PROMOTED.replace("105", "110"), Some(110)));
+    let promoting = (
+        "promoting",
+        value("promoting", &PROMOTED.replace("105", "110").replace("gap=0", "gap=0 time=1800"), Some(110)),
+    );
     for (state, origin, allowed) in [
         ("", "", vec![keeps("frozen", "")]),
         ("frozen", "", vec![keeps("frozen", ""), keeps("", ""), rejoined()]),
@@ -83,7 +86,7 @@ fn only_force_promotes_a_lagging_or_halted_topic_or_leaves_a_gap() {
         ("following", false, true, -1, Err(INVALID)),
         ("following", false, true, MAX_GAP + 1, Err(INVALID)),
     ] {
-        let origin = format!("mirror=m foreign=0..100 promotion=110 forced=true gap={gap} cluster=s");
+        let origin = format!("mirror=m foreign=0..100 promotion=110 forced=true gap={gap} time=1800 cluster=s");
         let change = TopicChange { is_forced, gap, ..to("promoting") };
         let outcome = outcome(Current { is_halted, ..current(state, ORIGIN) }, &mirror("m", "s"), &change);
         assert_eq!(outcome, expected.map(|()| value("promoting", &origin, Some(110))));

@@ -135,6 +135,9 @@ mod tests {
                 cut: Cut { common_end: 10, restart, kept_end: None },
                 is_mirrored,
                 is_in_transaction: false,
+                cuts_remote: false,
+                cuts_only_stranded: true,
+                complete_ms: None,
             };
             assert_eq!(highest_offset(&plan, at_source), expected);
         }

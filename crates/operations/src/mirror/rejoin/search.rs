@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::tombstones::Tombstones;
 use crate::mirror::compare::{Comparison, Entry};
 
 const FIRST_STEP: i64 = 64;
@@ -17,8 +18,8 @@ pub(super) struct Logs {
     pub limit: Option<i64>,
     /// The offset up to which one cluster is known to have copied the other.
     pub copied_to: Option<i64>,
-    /// With compaction: the time before which the source may have removed tombstones and markers.
-    pub tombstone_horizon_ms: Option<i64>,
+    /// `None` without compaction.
+    pub tombstones: Option<Tombstones>,
 }
 
 /// Why a whole partition is copied again.
@@ -91,11 +92,11 @@ impl Search {
 
     pub(super) fn cut(&self) -> Cut {
         let mut cut = self.cut_by_records();
-        let Logs { local, source, limit, copied_to, tombstone_horizon_ms } = &self.logs;
+        let Logs { local, source, limit, copied_to, tombstones } = &self.logs;
         let Some(copied_to) = copied_to.filter(|_| !self.has_difference) else { return cut };
         let copied_end = copied_to.min(local.end).min(limit.unwrap_or(i64::MAX));
 
-        if tombstone_horizon_ms.is_some() {
+        if tombstones.is_some() {
             // Compaction has removed values that were copied, at the source because it has newer ones. They are not stranded.
             cut.common_end = cut.common_end.max(copied_end);
         } else if cut.restart.is_some() && local.start < copied_end && copied_end <= source.end {
@@ -106,16 +107,14 @@ impl Search {
     }
 
     fn cut_by_records(&self) -> Cut {
-        let Logs { local, source, tombstone_horizon_ms, .. } = &self.logs;
+        let Logs { local, source, tombstones, .. } = &self.logs;
         let Some(last) = self.found.filter(|last| last.boundary > local.start) else {
             let is_behind = local.is_empty() && local.end <= source.start;
             return Cut::at(local.start, (!is_behind).then_some(Restart::NoCommonRecord));
         };
-        let restart = match *tombstone_horizon_ms {
+        let restart = match *tombstones {
             Some(_) if last.boundary < local.end || last.boundary > source.end => Some(Restart::Compacted),
-            Some(horizon) if last.boundary < source.end && last.timestamp <= horizon => {
-                Some(Restart::TombstonesMayBeGone)
-            }
+            Some(Tombstones::MayBeGone) if last.boundary < source.end => Some(Restart::TombstonesMayBeGone),
             _ => None,
         };
         Cut::at(last.boundary, restart)
@@ -125,6 +124,7 @@ impl Search {
 #[cfg(test)]
 mod tests {
     use super::Restart::*;
+    use super::Tombstones::{MayBeGone, Retained};
     use super::*;
 
     /// One character for each offset: `_` is below the log start, `.` a gap or a filler, `!` a marker, and a letter a value.
@@ -139,18 +139,13 @@ mod tests {
     }
 
     /// The cut, and the compared windows.
-    fn search(local: &str, source: &str, limit: Option<i64>, horizon: Option<i64>) -> (Cut, Vec<Range<i64>>) {
+    fn search(local: &str, source: &str, limit: Option<i64>, tombstones: Option<Tombstones>) -> (Cut, Vec<Range<i64>>) {
         let range = |log: &str| log.matches('_').count() as i64..log.len() as i64;
-        let mut search = Search::new(Logs {
-            local: range(local),
-            source: range(source),
-            limit,
-            copied_to: limit,
-            tombstone_horizon_ms: horizon,
-        });
+        let mut search =
+            Search::new(Logs { local: range(local), source: range(source), limit, copied_to: limit, tombstones });
         let mut windows = Vec::new();
         while let Some(window) = search.window() {
-            let mut comparison = Comparison { is_compacted: horizon.is_some(), ..Default::default() };
+            let mut comparison = Comparison { is_compacted: tombstones.is_some(), ..Default::default() };
             for offset in window.clone() {
                 if comparison.difference.is_none() {
                     comparison.step(entry(local, offset), entry(source, offset));
@@ -210,15 +205,19 @@ mod tests {
 
     #[test]
     fn a_compacted_log_is_kept_only_whole_and_only_if_it_has_missed_no_tombstone() {
-        for (local, source, horizon, common_end, restart) in [
-            ("a.c", ".bcd", 1, 3, None),
-            ("a.c", ".bcd", 2, 3, Some(TombstonesMayBeGone)),
-            ("a.c", ".bc", 9, 3, None),
-            (".bx", "abc", 0, 2, Some(Compacted)),
-            ("abc", "ab.d", 0, 2, Some(Compacted)),
-            ("a.", ".b", 0, 0, Some(NoCommonRecord)),
+        for (local, source, tombstones, common_end, restart) in [
+            ("a.c", ".bcd", Retained, 3, None),
+            ("a.c", ".bcd", MayBeGone, 3, Some(TombstonesMayBeGone)),
+            ("a.c", ".bc", MayBeGone, 3, None),
+            (".bx", "abc", Retained, 2, Some(Compacted)),
+            ("abc", "ab.d", Retained, 2, Some(Compacted)),
+            ("a.", ".b", Retained, 0, Some(NoCommonRecord)),
         ] {
-            assert_eq!(search(local, source, None, Some(horizon)).0, Cut::at(common_end, restart), "{local} {source}");
+            assert_eq!(
+                search(local, source, None, Some(tombstones)).0,
+                Cut::at(common_end, restart),
+                "{local} {source}"
+            );
         }
     }
 
@@ -230,7 +229,11 @@ mod tests {
             ("ab", "a..bc", 2, Some(Compacted)),
             ("abcx", "ay.bc", 1, Some(Compacted)),
         ] {
-            assert_eq!(search(local, source, Some(3), Some(0)).0, Cut::at(common_end, restart), "{local} {source}");
+            assert_eq!(
+                search(local, source, Some(3), Some(Retained)).0,
+                Cut::at(common_end, restart),
+                "{local} {source}"
+            );
         }
     }
 

@@ -2,11 +2,16 @@
 
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
-use milena_config::mirror::{Halt, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Origin, TOPIC_KEY, TopicMirror};
+use milena_config::mirror::{
+    CUTS_REMOTE_KEY, Checkpoint, Halt, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Origin, TOPIC_KEY, TopicMirror,
+    rejoin_points,
+};
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, PartitionCut, TopicChange};
+use milena_types::{LeaderEpoch, Offset};
 
 use super::history::{History, stricter_config};
 use super::search::{Cut, Logs, Restart, Search};
+use super::tombstones::Completeness;
 use super::{PartitionPlan, spanning};
 use crate::abbreviate;
 use crate::mirror::logs::{DELETE_RETENTION, REMOTE_STORAGE, TopicLogs, first_missing, offsets, promotion_offset};
@@ -97,10 +102,7 @@ impl Rejoined<'_> {
 
     /// `None` if the mirror copies this partition already, and need not copy it anew.
     pub(super) async fn plan(&self, index: usize) -> Result<Option<PartitionPlan>, MirrorError> {
-        let source_id = self.remote.description.id.to_string();
-        let is_same = |it: &Origin| {
-            it.mirror == self.mirror.settings.name && it.topic_id.as_ref().is_none_or(|id| *id == source_id)
-        };
+        let is_same = |it: &Origin| it.mirror == self.mirror.settings.name && is_of(it, self.remote);
         let is_followed = self.is_mirrored() && self.origin().is_some_and(is_same);
         let is_incomplete = is_followed && self.is_incomplete(index).await?;
         if is_followed && !is_incomplete && !self.is_halted(index) {
@@ -120,12 +122,14 @@ impl Rejoined<'_> {
         let promotion = self.promotion_offset(&partition).await?;
         let is_forgotten = self.has_source_forgotten(&partition, promotion).await?;
         let known_promotion = promotion.filter(|_| !is_forgotten);
+        let completeness = self.completeness(index, promotion);
+        let tombstones = completeness.tombstones(self.tombstone_retention_ms(index), self.report.now_ms);
         let mut search = Search::new(Logs {
             local: local.clone(),
             source: source.clone(),
             limit: promotion.into_iter().chain(unfinished).chain(self.truncation(index)).min(),
             copied_to: known_promotion.or(self.truncation(index)),
-            tombstone_horizon_ms: is_compacted.then(|| self.tombstone_horizon_ms(index)),
+            tombstones: is_compacted.then_some(tombstones),
         });
         let pair = Pair { target: self.target, source: self.source, partition, is_compacted };
         while let Some(window) = search.window() {
@@ -166,8 +170,14 @@ impl Rejoined<'_> {
             cut = Cut { common_end: local.start, restart: None, kept_end: Some(local.end) };
         }
 
-        let is_in_transaction = local_transaction.is_some();
+        let has_failed_over = promotion.or(self.truncation(index)).is_some();
+        let is_all_stranded = has_failed_over && cut.common_end <= local.start && history.is_empty();
+        let complete_ms = if local.end >= source.end { Some(self.report.now_ms) } else { completeness.time_ms() };
         Ok(PartitionPlan {
+            cuts_remote: false,
+            cuts_only_stranded: cut.restart.is_none() || is_all_stranded,
+            complete_ms: complete_ms.filter(|_| is_compacted && cut.offset() > local.start),
+            is_in_transaction: local_transaction.is_some(),
             partition: pair.partition,
             local,
             source,
@@ -175,7 +185,6 @@ impl Rejoined<'_> {
             shared,
             history,
             is_mirrored,
-            is_in_transaction,
         })
     }
 
@@ -260,10 +269,8 @@ impl Rejoined<'_> {
         stricter_config(&self.local.configs, &adopted, &settings.topic_configs)
     }
 
-    /// Where one cluster has stopped copying the other. If the other's epochs have passed the foreign range, it has rejoined
-    /// since, and that offset says nothing.
+    /// Where one cluster has stopped copying the other. After a later rejoin of the other, that offset says nothing.
     async fn promotion_offset(&self, partition: &TopicPartition) -> Result<Option<i64>, MirrorError> {
-        let covers = |origin: &Origin, other: &TopicLogs| other.highest_epoch() < origin.foreign_epochs.end.0;
         if let Some(origin) = self.source_origin().filter(|origin| covers(origin, self.local)) {
             return promotion_offset(self.source, partition, &origin).await.map_err(MirrorError::Source);
         }
@@ -289,30 +296,66 @@ impl Rejoined<'_> {
         Ok(promotion <= starts.map_err(MirrorError::Source)?[partition])
     }
 
-    /// A missed tombstone may be the cause of a halt, and the source may not tell how long it keeps them.
-    fn tombstone_horizon_ms(&self, index: usize) -> i64 {
-        // This translates a vendor's value.
-        let configs = Mirror::default().copy_configs(self.name(), self.remote.configs.clone()).values;
-        let retention = configs.get(DELETE_RETENTION).and_then(|text| text.parse().ok());
-        retention.filter(|_| !self.is_halted(index)).map_or(i64::MAX, |ms| self.report.now_ms.saturating_sub(ms))
+    /// The recorded facts about when a log had all of the source's records. `promotion` is its promotion offset.
+    fn completeness(&self, index: usize, promotion: Option<i64>) -> Completeness {
+        let from_here = self.source_origin().filter(|origin| covers(origin, self.local) && is_of(origin, self.local));
+        let promoted_ms = from_here.and_then(|origin| origin.promotion?.time_ms);
+
+        let is_source = |it: &&Origin| it.cluster_id == self.mirror.settings.cluster_id && is_of(it, self.remote);
+        let keys = self.origin().filter(is_source).and(self.reported()).map(|topic| &topic.keys);
+        let points = keys.and_then(|keys| rejoin_points(keys).find(|(partition, _)| *partition == index as i32));
+        Completeness {
+            log_end: self.local.ranges[index].end,
+            source_promotion: promotion.zip(promoted_ms),
+            checkpoint: keys.and_then(|keys| Checkpoint::of(keys, index as i32)),
+            rejoined_in: points.and_then(|(_, points)| Some(points.last()?.epoch)),
+        }
     }
 
-    /// Remote segments cannot move to `*.cut` files.
-    pub(super) async fn remote_obstacle(&self, plans: &[PartitionPlan]) -> Result<Option<String>, MirrorError> {
-        if !self.local.configs.get(REMOTE_STORAGE).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-            return Ok(None);
+    /// The source's `delete.retention.ms`. A missed tombstone may be the cause of a halt, so it then counts as unknown.
+    fn tombstone_retention_ms(&self, index: usize) -> Option<i64> {
+        // This translates a vendor's value.
+        let configs = Mirror::default().copy_configs(self.name(), self.remote.configs.clone()).values;
+        configs.get(DELETE_RETENTION)?.parse().ok().filter(|_| !self.is_halted(index))
+    }
+
+    /// Notes which cuts reach into remote segments.
+    pub(super) async fn find_remote_cuts(&self, plans: &mut [PartitionPlan]) -> Result<(), MirrorError> {
+        let is_tiered = self.local.configs.get(REMOTE_STORAGE).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        if !is_tiered || plans.is_empty() {
+            return Ok(());
         }
+
         let partitions: Vec<_> = plans.iter().map(|plan| plan.partition.clone()).collect();
         let last_remote = offsets(self.target, &partitions, OffsetSpec::LatestTiered).await?;
         let first_local = offsets(self.target, &partitions, OffsetSpec::EarliestLocal).await?;
-        let is_affected = |plan: &&PartitionPlan| {
+        for plan in plans {
             let first = Some(plan.cut.offset().max(plan.local.start));
-            last_remote[&plan.partition] >= first || first_local[&plan.partition] > first
-        };
-        let affected = abbreviate(plans.iter().filter(is_affected).map(|plan| &plan.partition));
+            plan.cuts_remote = last_remote[&plan.partition] >= first || first_local[&plan.partition] > first;
+        }
+        Ok(())
+    }
+
+    /// Stranded records come back from the remote tier to `*.cut` files. A whole history may not fit on the disk.
+    pub(super) fn remote_obstacle(&self, plans: &[PartitionPlan]) -> Option<String> {
+        let affected = plans.iter().filter(|plan| plan.cuts_remote && !plan.cuts_only_stranded);
+        let affected = abbreviate(affected.map(|plan| &plan.partition));
         let remedy = "save its records with `milena consume`, and delete it here, so that it is copied anew";
-        Ok((!affected.is_empty())
-            .then(|| format!("topic {} would truncate remote segments in {affected}; {remedy}", self.name())))
+        (!affected.is_empty())
+            .then(|| format!("topic {} would truncate remote segments in {affected}; {remedy}", self.name()))
+    }
+
+    /// The first checkpoint of a compacted log that stays. Its leader would otherwise take the time from its files.
+    fn checkpoint(&self, plan: &PartitionPlan) -> Option<CopiedConfig<'static>> {
+        let index = plan.partition.partition;
+        let described = self.local.description.partitions.iter().find(|it| it.partition == index)?;
+        let checkpoint = Checkpoint {
+            leader_epoch: LeaderEpoch(described.leader_epoch),
+            log_end: Offset(plan.cut.offset()),
+            complete_ms: Some(plan.complete_ms?),
+            source_epochs: Vec::new(),
+        };
+        Some(CopiedConfig { name: Checkpoint::key(index).into(), value: Some(checkpoint.to_string().into()) })
     }
 
     /// `None` if the topic follows the source already as the operator wants it.
@@ -337,6 +380,11 @@ impl Rejoined<'_> {
             change.configs.push(CopiedConfig { name: KEEPS_RECORDS_KEY.into(), value: None });
         }
 
+        if plans.iter().any(|plan| plan.cuts_remote) {
+            change.configs.push(CopiedConfig { name: CUTS_REMOTE_KEY.into(), value: None });
+        }
+        change.configs.extend(plans.iter().filter_map(|plan| self.checkpoint(plan)));
+
         // A cut at the high watermark is stored too, because a replica may have records above it.
         let cut =
             |plan: &PartitionPlan| PartitionCut { partition: plan.partition.partition, offset: plan.cut.offset() };
@@ -348,4 +396,14 @@ impl Rejoined<'_> {
             ..change
         })
     }
+}
+
+/// Whether the foreign epochs of a copy cover those of the `other` cluster's topic. If not, that has rejoined since.
+fn covers(origin: &Origin, other: &TopicLogs) -> bool {
+    other.highest_epoch() < origin.foreign_epochs.end.0
+}
+
+/// Whether a copy is of this topic, and not of an earlier one with its name.
+fn is_of(origin: &Origin, topic: &TopicLogs) -> bool {
+    origin.topic_id.as_ref().is_none_or(|id| *id == topic.description.id.to_string())
 }

@@ -1,5 +1,5 @@
-//! Restores from the store what a log or the catalog has lost. These jobs change no object, and add only
-//! the [segments of a tail](super::tails).
+//! Restores from the store what a log or the catalog has lost. These jobs change no segment, and add only
+//! [those of a tail](super::tails).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +18,11 @@ use crate::history::History;
 use crate::layout::is_lasting;
 use crate::lifecycle::engine::Role;
 use crate::lifecycle::survey::Survey;
-use crate::lineage::{self, Lineage};
+use crate::lineage::Lineage;
 use crate::ownership::{Claim, incarnation, may_be_restored};
 use crate::rebuild::{self, Found, Unreadable};
 use crate::segment::{RemoteSegment, SegmentState};
+use crate::stranded::{Cuts, Kept};
 
 /// A log that agrees with the catalog leads after this time, even if the store has not responded.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -29,9 +30,12 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 impl Context<'_> {
     pub(super) async fn adopt(&self) -> Result {
         let known = self.catch_up().await?;
+        self.cut_before_leading(&known).await?;
+
         let survey = Survey::new(&self.log, &known);
         let has_records = survey.lineage().last_epoch().is_some();
-        let agrees = self.losses == 0 && survey.gaps.is_empty() && successor(&self.log, &known).is_none();
+        let is_behind = successor(&self.log, &known, &self.own_cuts(&known)?).is_some();
+        let agrees = self.losses == 0 && survey.gaps.is_empty() && !is_behind;
         let ask_store = async {
             self.recover().await?;
             Result::Ok(match has_records {
@@ -93,10 +97,12 @@ impl Context<'_> {
 
         self.recover().await?;
         let known = self.segments()?;
-        let state = self.remote_end(&known, &self.restored_history(&known).await?).await?.map(|(_, state)| state);
+        let cuts = self.all_cuts(&known).await?;
+        let history = self.restored_history(&known, &cuts).await?;
+        let state = self.remote_end(&known, &cuts, &history).await?.map(|(_, state)| state);
         let backed_up = self.resources.log_starts.get(self.parts, &self.id).await?;
         let log_start = self.log.log_start.max(backed_up.unwrap_or_default());
-        let emptied = Emptied { id: self.id.clone(), log: Arc::clone(&self.log), log_start, state };
+        let emptied = Emptied { id: self.id.clone(), cuts, log_start, state };
         self.resources.tails.store(self.parts, cluster, emptied).await?;
         self.recover().await?;
         Ok(Some(log_start))
@@ -126,11 +132,17 @@ impl Context<'_> {
     async fn compare(&self, restored: Option<Offset>, backed_up: Option<Offset>) -> Result<RemoteCheck> {
         let known_start = restored.max(backed_up);
         let known = self.segments()?;
-        let history = self.restored_history(&known).await?;
-        if let Some((newest, state)) = self.remote_end(&known, &history).await? {
+        let mut cuts = self.own_cuts(&known)?;
+        // Only the store knows the cuts of a cluster that the topic was restored from.
+        if successor(&self.log, &known, &cuts).is_some() {
+            cuts = self.all_cuts(&known).await?;
+        }
+
+        let history = self.restored_history(&known, &cuts).await?;
+        if let Some((newest, state)) = self.remote_end(&known, &cuts, &history).await? {
             // The epochs begin at the log start as of that copy, which excludes the segments that awaited deletion.
             let lineage = Lineage::new(state.epochs(), state.next_offset());
-            let first = finished(&known).find(|segment| lineage.shared(segment).is_some()).unwrap_or(newest);
+            let first = finished(&known).find(|segment| lineage.shared(segment).is_some()).unwrap_or(newest.segment);
             let known_start = known_start.max(self.backed_up_start().await?);
             let log_start = first.start_offset.max(known_start.unwrap_or_default());
             let state = if restored.is_some() { state.without_idle_producers() } else { state };
@@ -138,9 +150,10 @@ impl Context<'_> {
         }
         let survey = Survey::new(&self.log, &known);
         if survey.lineage().last_epoch().is_none() {
-            // The offsets of expired segments are not used again, unlike those of truncated ones.
+            // The offsets of expired segments are not used again, unlike those that were truncated or given up by a rejoin.
             let is_truncated = history.latest().is_some();
-            let highest = known.highest_offset_up_to(self.log.leader_epoch).filter(|_| !is_truncated);
+            let is_cut = |offset| known.iter().any(|it| it.last_offset == offset && cuts.end_of(it) <= offset);
+            let highest = known.highest_offset_up_to(self.log.leader_epoch).filter(|it| !is_truncated && !is_cut(*it));
             let start = known_start.max(highest.map(|highest| highest.saturating_add(1)));
             if let Some(start) = start.filter(|start| *start > self.log.log_end) {
                 return Ok(RemoteCheck::StartAt(start));
@@ -150,12 +163,12 @@ impl Context<'_> {
     }
 
     /// The history that a restore has followed, if the log would otherwise continue after records from before it.
-    async fn restored_history(&self, known: &Segments) -> Result<History> {
-        let Some(newest) = successor(&self.log, known).filter(|_| may_be_restored(self.log.leader_epoch)) else {
+    async fn restored_history(&self, known: &Segments, cuts: &Cuts) -> Result<History> {
+        let Some(newest) = successor(&self.log, known, cuts).filter(|_| may_be_restored(self.log.leader_epoch)) else {
             return Ok(History::default());
         };
         let history = self.claim().await?.histories.get(&self.id.partition).cloned();
-        Ok(history.filter(|it| Lineage::of_segment(newest).last_epoch() <= it.latest()).unwrap_or_default())
+        Ok(history.filter(|it| newest.last_epoch() <= it.latest()).unwrap_or_default())
     }
 
     /// The segment with the last remote record of this history, and the state after that record. `None` unless the remote
@@ -163,16 +176,12 @@ impl Context<'_> {
     async fn remote_end<'s>(
         &self,
         known: &'s Segments,
+        cuts: &Cuts,
         history: &History,
-    ) -> Result<Option<(&'s RemoteSegment, RemoteState)>> {
-        let last = match successor(&self.log, known) {
-            Some(_) if history.latest().is_some() => history.newest(finished(known)),
-            newest => newest.map(|newest| (newest, newest.last_offset.saturating_add(1))),
-        };
-        let Some((segment, end)) = last else { return Ok(None) };
-
-        let segments = Vec::from_iter(finished(known));
-        Ok(Some((segment, rebuild::state_at(&self.parts.store, &segments, segment, end).await?)))
+    ) -> Result<Option<(Kept<'s>, RemoteState)>> {
+        let last = successor(&self.log, known, cuts).and_then(|_| cuts.newest(history, finished(known)));
+        let Some(last) = last else { return Ok(None) };
+        Ok(Some((last, last.state(&self.parts.store, &Vec::from_iter(finished(known))).await?)))
     }
 
     /// The partition's log start offset in a current backup. A leader does not wait for one that it can never read.
@@ -266,12 +275,11 @@ fn finished(segments: &Segments) -> impl Iterator<Item = &RemoteSegment> {
 }
 
 /// The newest remote segment, if it reaches further than the log.
-fn successor<'s>(log: &TieredLog, segments: &'s Segments) -> Option<&'s RemoteSegment> {
-    let is_kept = |it: &&RemoteSegment| !log.has_given_up(Lineage::of_segment(it).last_epoch(), it.last_offset);
-    lineage::newest(finished(segments).filter(is_kept)).filter(|newest| {
-        let remote_epoch = Lineage::of_segment(newest).last_epoch();
+fn successor<'s>(log: &TieredLog, segments: &'s Segments, cuts: &Cuts) -> Option<Kept<'s>> {
+    cuts.newest(&History::default(), finished(segments)).filter(|newest| {
+        let remote_epoch = newest.last_epoch();
         let local_epoch = Lineage::new(&log.epochs, log.log_end).last_epoch().or(remote_epoch);
-        (local_epoch, log.log_end) <= (remote_epoch, newest.last_offset)
+        (local_epoch, log.log_end) < (remote_epoch, newest.end)
     })
 }
 
@@ -292,15 +300,19 @@ fn predecessor<'s>(log: &TieredLog, segments: impl Iterator<Item = &'s RemoteSeg
 #[cfg(test)]
 mod tests {
     use milena_config::mirror::RejoinPoint;
+    use milena_protocol::Uuid;
 
     use super::*;
-    use crate::lineage::tests::segment;
+    use crate::lineage::tests::{epochs, segment};
 
     #[test]
     fn a_log_does_not_continue_after_records_that_a_rejoin_has_given_up() {
         let segments = Segments::from_iter([segment(&[(0, 0)], 10), segment(&[(0, 10)], 20)]);
-        let log =
-            TieredLog { cuts: vec![RejoinPoint { epoch: LeaderEpoch(9), offset: Offset(15) }], ..TieredLog::default() };
-        assert_eq!(successor(&log, &segments).unwrap().last_offset, Offset(9));
+        let point = RejoinPoint { epoch: LeaderEpoch(9), offset: Offset(15) };
+        let cuts = Cuts::default().with(Uuid::ONE, &[point], finished(&segments));
+        for (log_end, expected) in [(0, Some(15)), (14, Some(15)), (15, None)] {
+            let log = TieredLog { epochs: epochs(&[(0, 0)]), log_end: Offset(log_end), ..TieredLog::default() };
+            assert_eq!(successor(&log, &segments, &cuts).map(|it| it.end.0), expected, "{log_end}");
+        }
     }
 }

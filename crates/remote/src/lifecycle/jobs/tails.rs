@@ -3,12 +3,10 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use milena_log::RemoteState;
 use milena_protocol::Uuid;
-use milena_replica::partition::TieredLog;
 use milena_types::Offset;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::sleep;
@@ -17,6 +15,7 @@ use crate::layout::is_withheld;
 use crate::lifecycle::Lifecycle;
 use crate::relay::tail::{self, Export, Exported, Mode, RelayedRecords};
 use crate::segment::TopicIdPartition;
+use crate::stranded::Cuts;
 
 /// A lost disk empties many logs at once. They wait for each other, because a search reads the index of every object.
 const GATHERING_TIME: Duration = Duration::from_millis(500);
@@ -27,7 +26,7 @@ const MAX_BUFFER_BYTES: usize = 128 << 20;
 /// A partition whose leader has no records.
 pub(super) struct Emptied {
     pub id: TopicIdPartition,
-    pub log: Arc<TieredLog>,
+    pub cuts: Cuts,
     /// Its earlier records are deleted, and their objects may be gone.
     pub log_start: Offset,
     /// The state after its newest remote segment.
@@ -68,13 +67,7 @@ impl Tails {
 async fn store_all(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> io::Result<Vec<io::Result<()>>> {
     let tails = find(parts, cluster, partitions).await?;
 
-    // A rejoin of a mirror has given up the records that its objects still have.
-    let is_wanted = |position: &usize| {
-        let offsets = tails[*position].offsets();
-        !offsets.is_empty() && !partitions[*position].log.has_given_up(tails[*position].epoch(), offsets.end - 1)
-    };
-    let positions = Vec::from_iter((0..partitions.len()).filter(is_wanted));
-
+    let positions = Vec::from_iter((0..partitions.len()).filter(|position| !tails[*position].offsets().is_empty()));
     let wanted = positions.iter().map(|position| (&partitions[*position].id, &tails[*position])).collect();
     // The relay's buffers follow a memory limit, and a smaller one here only takes more passes.
     let relay_bytes = 2 * parts.config.load().milena_relay_buffer_bytes().unsigned_abs() as usize;
@@ -95,7 +88,8 @@ async fn store_all(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> 
 }
 
 async fn find(parts: &Lifecycle, cluster: Uuid, partitions: &[Emptied]) -> io::Result<Vec<RelayedRecords>> {
-    let mut tails = Vec::from_iter(partitions.iter().map(|it| RelayedRecords::after(it.log_start, it.state.clone())));
+    let tail = |it: &Emptied| RelayedRecords::after(it.log_start, it.state.clone()).without(&it.cuts);
+    let mut tails = Vec::from_iter(partitions.iter().map(tail));
 
     let objects = tail::list(&parts.store, cluster, PATIENCE).await?;
     let wanted = partitions.iter().map(|it| (it.id.topic_id, it.id.partition)).zip(&mut tails).collect();

@@ -132,7 +132,7 @@ pub(super) fn drop_truncated(ranges: &mut Vec<Located>, history: &History) {
 }
 
 /// Removes the records from `end` on from some of the ranges.
-fn cut(ranges: &mut Vec<Located>, end: Offset, is_affected: impl Fn(&Located) -> bool) {
+pub(super) fn cut(ranges: &mut Vec<Located>, end: Offset, is_affected: impl Fn(&Located) -> bool) {
     for range in ranges.iter_mut().filter(|range| range.entry.offsets.end > end && is_affected(range)) {
         range.entry.offsets.end = end;
         range.may_end_in_batch = true;
@@ -142,8 +142,12 @@ fn cut(ranges: &mut Vec<Located>, end: Offset, is_affected: impl Fn(&Located) ->
 
 #[cfg(test)]
 mod tests {
+    use milena_config::mirror::RejoinPoint;
+    use milena_protocol::Uuid;
+
     use super::*;
     use crate::relay::tail::RelayedRecords;
+    use crate::stranded::Cuts;
 
     /// A range is `PREVIOUS_EPOCH>EPOCH:START-END`.
     fn parse(text: &str) -> Located {
@@ -189,6 +193,24 @@ mod tests {
             let chain = follow(Offset(10), LeaderEpoch::from_wire(last_epoch), ranges).into_iter().map(|it| it.entry);
             let chain = Vec::from_iter(chain.map(|it| format!("{}:{}-{}", it.epoch, it.offsets.start, it.offsets.end)));
             assert_eq!(chain.join(" "), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn the_tail_lacks_the_records_that_a_rejoin_of_its_cluster_has_given_up() {
+        let point = RejoinPoint { epoch: LeaderEpoch(9), offset: Offset(15) };
+        let cuts = Cuts::default().with(Uuid::ONE, &[point], []);
+        for (case, cluster, ranges, expected) in [
+            ("stranded records", Uuid::ONE, "1>1:10-20 1>2:20-30", 10..15),
+            ("copies after them", Uuid::ONE, "1>1:10-20 1>9:15-17", 10..17),
+            ("a cluster that has restored the topic", Uuid::ZERO, "1>1:10-20", 10..20),
+        ] {
+            let mut tail = RelayedRecords::after(Offset(10), None).without(&cuts);
+            for range in ranges.split(' ') {
+                tail.add(Located { key: format!("+milena/relay/{cluster}/1/0").into(), ..parse(range) });
+            }
+            tail.choose();
+            assert_eq!(tail.offsets(), Offset(expected.start)..Offset(expected.end), "{case}");
         }
     }
 

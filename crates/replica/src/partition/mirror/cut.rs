@@ -74,6 +74,10 @@ impl MirrorView<'_> {
         };
         let truncation_offset = state.truncation_offset(points);
         if let Some(offset) = truncation_offset {
+            // The remote tier may have some of these records too. The remote check saves and cuts those.
+            if log.config().tiering.is_some() {
+                log.set_needs_remote_check(true)?;
+            }
             partition.truncate(log, Target::End(offset), Reason::Rejoin).map_err(|error| error.into_log_error(log))?;
         }
 
@@ -90,6 +94,11 @@ impl MirrorView<'_> {
     /// The epoch of the last rejoin point that the log has had.
     pub(in crate::partition) fn rejoin_epoch(self) -> Option<LeaderEpoch> {
         LeaderEpoch::from_wire(self.mirror.rejoin_epoch.load(Ordering::Relaxed))
+    }
+
+    /// Whether the log has had a rejoin point.
+    pub(crate) fn has_rejoined(self) -> bool {
+        self.rejoin_epoch().is_some()
     }
 
     /// The partition's rejoin points, with the oldest first.

@@ -187,7 +187,7 @@ fn a_failover_during_the_first_copy_leaves_no_group_beyond_the_records() {
 
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
-fn tiered_clusters_share_a_bucket_and_a_cut_into_remote_segments_is_refused() {
+fn tiered_clusters_share_a_bucket_and_a_rejoin_cuts_into_remote_segments() {
     run(0, |sim| {
         let [source, target] = &[0, 1].map(|index| Site::start(sim, index, 3, tiered::PROPERTIES));
         let link = Link { source, target };
@@ -215,8 +215,8 @@ fn tiered_clusters_share_a_bucket_and_a_cut_into_remote_segments_is_refused() {
         write_segments(sim, "x y z");
         await_remote(sim, source, 8);
         link.reversed().run(sim, Command::Create(&[]));
-        link.reversed().expect_error(sim, Command::Rejoin(&[TOPIC]), "remote");
-        assert_eq!(source.words(sim, TOPIC), "b c d e more x y z");
+        link.reversed().run(sim, Command::Rejoin(&[TOPIC]));
+        link.reversed().await_equal(sim, TOPIC);
         assert_eq!(target.words(sim, TOPIC), "b c d e more new");
     });
 }

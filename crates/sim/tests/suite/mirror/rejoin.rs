@@ -11,7 +11,7 @@ use super::{A_WHILE, TOPIC, await_value, with_sites};
 use crate::topology::Node;
 
 /// The source takes `stranded` after the link has failed, and the target takes `new` after its promotion.
-fn fail_over(sim: &mut Simulation, link: Link<'_>, stranded: &str, new: &str) {
+pub(super) fn fail_over(sim: &mut Simulation, link: Link<'_>, stranded: &str, new: &str) {
     link.await_copy(sim, TOPIC);
     link.disturb(sim, LinkFault::Reject);
     link.source.write(sim, TOPIC, stranded);
@@ -134,7 +134,7 @@ fn stranded_writes_are_reported_across_restarts_until_their_cluster_has_rejoined
 }
 
 /// Each node of the target loses its power in one of its next disk operations, and the command is run again.
-fn lose_power_during(sim: &mut Simulation, link: Link<'_>, command: Command, max_steps: u64) {
+pub(super) fn lose_power_during(sim: &mut Simulation, link: Link<'_>, command: Command, max_steps: u64) {
     let nodes = link.target.nodes;
     for node in nodes {
         let step = sim.disk(node).steps() + 1 + sim.random_below(max_steps);

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use milena_io::{SimClock, SimDisk};
 use milena_objects::MemoryStore;
+use milena_remote::history::History;
 use milena_remote::layout::{Layout, SegmentStore};
-use milena_remote::lineage::{Lineage, newest};
+use milena_remote::lineage::Lineage;
 use milena_remote::rebuild::{Search, state_after};
 use milena_remote::relay::tail::{self, Export, Mode, RelayedRecords};
 use milena_remote::segment::TopicIdPartition;
+use milena_remote::stranded::Cuts;
 use milena_runtime::Env;
 use milena_sim::{Crash, LinkFault};
 use milena_testkit::each_seed;
@@ -85,7 +87,7 @@ async fn restore(bucket: MemoryStore, partition: &TopicIdPartition, cluster: mil
     let store = SegmentStore::new(&env, Arc::new(bucket), Layout::default());
     let search = async || {
         let segments = Search::default().run(&store, partition, |_| true).await.unwrap().segments;
-        let state = state_after(&store, newest(&segments)?).await.unwrap();
+        let state = state_after(&store, Cuts::default().newest(&History::default(), &segments)?.segment).await.unwrap();
         Some((segments, state))
     };
     let mut tail = RelayedRecords::after(Offset::ZERO, search().await.map(|(_, state)| state));

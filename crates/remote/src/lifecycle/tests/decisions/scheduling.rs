@@ -1,5 +1,8 @@
 //! When the engine starts, repeats and withholds its jobs.
 
+use milena_config::mirror::RejoinPoint;
+use milena_types::LeaderEpoch;
+
 use super::*;
 use crate::lifecycle::engine::DELETE_BATCH;
 
@@ -17,6 +20,30 @@ fn caught_up(facts: &Facts<'_>) -> Engine {
     assert_eq!(engine.step(at(0), facts).jobs, [(Lane::History, Job::CatchUp)]);
     engine.finish(at(0), Lane::History, &Outcome::Done);
     engine
+}
+
+#[test]
+fn nothing_is_deleted_until_each_stranded_segment_is_cut() {
+    let cuts = vec![RejoinPoint { epoch: LeaderEpoch(9), offset: Offset(2) }];
+    let log = TieredLog { log_start: Offset(5), cuts, ..log(&[(9, 5)], &[5, 6]) };
+    let mut engine = caught_up(&facts(&log, &singles(0..3)));
+    for (now, segments, expected, outcome, why) in [
+        (1, 3, "cut 1", Outcome::Failed("no space".to_owned()), "one is stranded"),
+        (2, 3, "cut 1", Outcome::Superseded, "the attempt has failed"),
+        (30, 3, "cut 1", Outcome::Done, "the attempt has not ended"),
+        (30, 3, "delete 3", Outcome::Done, "it is cut"),
+        (60, 4, "cut 2", Outcome::Done, "a deposed leader has added one"),
+        (60, 4, "delete 4", Outcome::Done, "both are cut"),
+    ] {
+        let jobs = engine.step(at(now), &facts(&log, &singles(0..segments))).jobs;
+        let started = match &jobs[..] {
+            [(Lane::Delete, Job::Cut(segments))] => format!("cut {}", segments.len()),
+            [(Lane::Delete, Job::Delete(segments))] => format!("delete {}", segments.len()),
+            other => panic!("{why}: {other:?}"),
+        };
+        assert_eq!(started, expected, "{why}");
+        engine.finish(at(now), Lane::Delete, &outcome);
+    }
 }
 
 #[test]

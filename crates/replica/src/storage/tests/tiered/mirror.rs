@@ -1,5 +1,6 @@
 //! A tiered mirror takes no offset that its source has not given it.
 
+use milena_config::mirror::RejoinPoint;
 use milena_types::LeaderEpoch;
 
 use super::*;
@@ -13,8 +14,7 @@ fn a_cut_into_the_remote_tier_continues_after_an_earlier_segment_without_a_marke
         let (node, _) = Tiered::offloaded(0);
         let node = Tiered::start(&node.stop(), FIRST, &[COPYING, ("milena.mirror.cut.0", "100000:3")]);
         let log = node.partition.tiering().tiered_log();
-        let has_given_up = |(epoch, offset)| log.has_given_up(Some(LeaderEpoch(epoch)), Offset(offset));
-        assert_eq!([(1, 2), (1, 3), (FIRST, 3)].map(has_given_up), [false, true, false]);
+        assert_eq!(log.cuts, [RejoinPoint { epoch: LeaderEpoch(FIRST), offset: Offset(3) }]);
         node.finish_check(&check).unwrap();
         assert_eq!(node.offsets(), [0, 2, 2]);
         assert_eq!(node.partition.mirror().open_transactions(), [(7, Offset(1))]);

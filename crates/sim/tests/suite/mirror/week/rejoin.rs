@@ -88,7 +88,7 @@ impl Week<'_> {
         self.report_all(self.standby.site.domain, findings)
     }
 
-    /// The remedy for a cut that reaches into remote segments. The operator has saved all records of these topics.
+    /// The remedy for a partition that is copied anew, and has remote segments. The operator has saved all records of these topics.
     /// Returns whether there was any.
     fn delete_tiered_topics(&mut self, plan: &Plan) -> bool {
         let is_named = |name: &&str| {
