@@ -2,7 +2,8 @@
 //!
 //! The mirror stores the values that it has last copied. A config that still has that value, or that was never set, follows
 //! the source. Any other was set here, and stays. So a group that has moved here keeps what its operator sets, and two
-//! clusters that mirror each other do not undo a change. A rejoin gives up the local values, as it does the local records.
+//! clusters that mirror each other do not undo a change. The rejoin of a topic that has taken writes gives up the local
+//! values, as it does the local records.
 //!
 //! | source | last copied | here | result |
 //! |---|---|---|---|
@@ -47,14 +48,14 @@ impl CopiedGroup {
     /// Compares the overrides of a group in both clusters. `is_listed`: the source has the group itself.
     pub fn update(&self, group: &str, source: &Overrides, local: &Overrides, is_listed: bool) -> GroupUpdate {
         let mut update = GroupUpdate::default();
+        if self.has_rejoined {
+            update.settings.insert(Self::rejoined_key(group), None);
+        }
 
         // A group of which the source knows nothing is this cluster's own.
         let is_shared = is_listed || !source.is_empty() || !self.values.is_empty();
         if !is_shared {
             return update;
-        }
-        if self.has_rejoined {
-            update.settings.insert(Self::rejoined_key(group), None);
         }
 
         for name in source.keys().chain(local.keys()).chain(self.values.keys()).collect_set() {
@@ -116,6 +117,11 @@ mod tests {
     fn a_group_that_the_source_does_not_know_loses_only_copied_values() {
         assert_eq!(updated("--3", true, false), ('3', false));
         assert_eq!(updated("-11", false, false), ('-', false));
+
+        // The source may get a group of that name long after the rejoin.
+        let rejoined = CopiedGroup { has_rejoined: true, ..CopiedGroup::default() };
+        let update = rejoined.update("g", &Overrides::new(), &Overrides::new(), false);
+        assert_eq!(update.settings, [(CopiedGroup::rejoined_key("g"), None)].into());
     }
 
     #[test]

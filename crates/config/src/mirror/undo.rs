@@ -37,7 +37,9 @@ impl<'a> Undo<'a> {
 
         // An operator may have set another value since, during a halt or after a promotion.
         let is_last = topic.get(config).is_some_and(|current| current == undo.after);
-        is_last && is_same(value, undo.before) && now_ms.saturating_sub(undo.time_ms) <= WINDOW_MS
+        // No operator has chosen the empty policy, so it never counts as intended.
+        let is_timely = undo.after.is_empty() || now_ms.saturating_sub(undo.time_ms) <= WINDOW_MS;
+        is_last && is_timely && is_same(value, undo.before)
     }
 
     fn parse(text: &'a str) -> Option<Self> {
@@ -65,15 +67,16 @@ mod tests {
     #[test]
     fn only_a_timely_return_to_the_value_before_the_last_change_is_allowed() {
         const POLICY: &str = "cleanup.policy";
-        let undo = Undo { time_ms: 5, before: "compact,delete", after: "" };
         let cases = [
-            ("", "compact,delete", 5, true),
-            ("", "delete, compact", 5 + WINDOW_MS, true),
-            ("", "compact,delete", 6 + WINDOW_MS, false),
-            ("", "delete", 5, false),
-            ("compact", "compact,delete", 5, false),
+            ("compact", "compact", "compact,delete", 5, true),
+            ("compact", "compact", "delete, compact", 5 + WINDOW_MS, true),
+            ("compact", "compact", "compact,delete", 6 + WINDOW_MS, false),
+            ("", "", "compact,delete", 6 + WINDOW_MS, true),
+            ("", "", "delete", 5, false),
+            ("", "compact", "compact,delete", 5, false),
         ];
-        for (current, value, now_ms, expected) in cases {
+        for (after, current, value, now_ms, expected) in cases {
+            let undo = Undo { time_ms: 5, before: "compact,delete", after };
             let topic = [(POLICY.to_owned(), current.to_owned()), (Undo::key(POLICY), undo.to_string())].into();
             assert_eq!(Undo::allows(&topic, POLICY, value, now_ms), expected, "{current}, {value}, {now_ms}");
         }

@@ -90,10 +90,15 @@ fn decide(
     records.extend(clear_elr_records(view.image.features(), &records));
 
     records.extend(groups::change(view, &mirror, request.groups)?);
-    if change.topics.iter().any(|topic| topic.state.as_deref() == Some(State::Copying.name())) {
-        // With a rejoin, the operator has chosen the source's state over this cluster's.
+    let rejoined = Vec::from_iter(change.topics.iter().filter(|it| it.state.as_deref() == Some(State::Copying.name())));
+    if !rejoined.is_empty() {
+        // With a rejoin, the operator has chosen the source's state over this cluster's. One of a halted copy says nothing
+        // about the groups that have moved here.
         settings.remove(key::SOURCE_EMPTIED);
-        groups::rejoin(view, &mirror, &mut settings);
+        let state = |name: &str| Some(TopicMirror::of(view.image.configs().topic(name)?)?.state);
+        if old.is_source_emptied || rejoined.iter().any(|topic| !state(&topic.name).is_some_and(State::is_mirrored)) {
+            groups::rejoin(view, &mirror, &mut settings);
+        }
     }
 
     if let Some(acls) = &change.acls {
