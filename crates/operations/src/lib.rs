@@ -27,6 +27,7 @@ pub mod recovery;
 pub mod relay;
 pub mod reset;
 pub mod space;
+pub mod streams;
 pub mod throttle;
 pub mod tiers;
 pub mod time;

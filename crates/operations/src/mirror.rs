@@ -21,7 +21,6 @@ pub mod rejoin;
 mod report;
 pub mod resync;
 mod selection;
-mod streams;
 pub mod verify;
 mod wait;
 

@@ -27,12 +27,19 @@ impl AllowFlags {
 
 /// Names each of them, because a flag decides on all. Returns them for the plan's document, or null if they are unknown.
 pub(super) fn show(allows: &LocalAllows, choice: Choice) -> Value {
+    for warning in &allows.warnings {
+        warn(warning);
+    }
     if allows.is_unknown {
         warn("rights that the source has revoked may remain here; comparing the ACLs needs Describe on both clusters");
         return Value::Null;
     }
 
-    let fate = if choice == Choice::Drop { "is deleted here" } else { "stays here" };
+    let fate = match choice {
+        Choice::Drop => "is deleted here",
+        _ if allows.may_be_copies => "stays here unless the mirror has copied it",
+        _ => "stays here",
+    };
     let labels = Vec::from_iter(allows.acls.iter().map(label));
     for label in &labels {
         warn(&format!("the source lacks or has revoked {label}, which {fate}"));

@@ -2,16 +2,16 @@
 
 use anyhow::Result;
 use milena_cli::connect;
-use milena_cli::output::{Output, Table, counted, warn};
+use milena_cli::output::{Output, counted, warn};
 use milena_client::Admin;
 use milena_operations::abbreviate;
+use milena_operations::mirror::MirrorError;
 use milena_operations::mirror::failback::{self, Plan};
-use milena_operations::mirror::{MirrorError, Report};
 use serde_json::{Value, json};
 
 use super::allows::{self, AllowFlags};
-use super::describe::{lag, state};
 use super::options::{Execution, conclude};
+use super::promote::{show_other_state, topic_table};
 use super::rejoin::DELETE_STATE;
 use super::source::SourceFlags;
 
@@ -32,17 +32,6 @@ impl Failback {
         let output = at.output();
         let name = &self.mirror;
         let failback = failback::Failback { mirror: name.clone(), acls: self.allows.choice() };
-        if failback.is_done(&Report::read(target).await?) {
-            output.note(&format!("mirror {name} is promoted and deleted already"));
-            conclude(
-                output,
-                show(output, &failback, &Plan::default()),
-                self.execution.execute,
-                "nothing was left to do",
-            );
-            return Ok(());
-        }
-
         let source = self.source.connect(target, name, at).await?;
         let plan = failback.plan(target, &source).await?;
         let mut document = show(output, &failback, &plan);
@@ -71,17 +60,14 @@ impl Failback {
 
 /// Prints the plan, and returns its document.
 fn show(output: Output, failback: &failback::Failback, plan: &Plan) -> Value {
-    let mut table = Table::new(["topic", "state", "partitions", "last_known_lag"]);
-    for it in &plan.topics {
-        let lag = lag(output, it.last_known_lag(), it.state.is_mirrored());
-        table.row([json!(it.name), state(output, it), json!(it.partitions.len()), lag]);
-    }
+    let table = topic_table(output, &plan.topics);
     if output.is_table() && !plan.topics.is_empty() {
         output.table(&table);
     }
     if !plan.frozen.is_empty() {
         output.note(&format!("these topics become read-only at the source: {}", abbreviate(&plan.frozen)));
     }
+    let not_copied = show_other_state(output, &plan.mirror);
 
     let changelogs = Vec::from_iter(plan.rejoined_changelogs());
     if !changelogs.is_empty() {
@@ -93,6 +79,7 @@ fn show(output: Output, failback: &failback::Failback, plan: &Plan) -> Value {
         "frozen": plan.frozen,
         "rejoined_changelogs": changelogs,
         "local_allows": allows::show(&plan.allows, failback.acls),
+        "not_copied": not_copied,
         "pending": [],
     })
 }

@@ -37,11 +37,7 @@ impl Promote {
         let report = Report::read(admin).await?;
         let mirror = report.mirror(&self.mirror)?;
         let topics = promotion.select(&report)?;
-        let mut table = Table::new(["topic", "state", "partitions", "last_known_lag"]);
-        for it in &topics {
-            let lag = lag(output, it.last_known_lag(), it.state.is_mirrored());
-            table.row([json!(it.name), state(output, it), json!(it.partitions.len()), lag]);
-        }
+        let table = topic_table(output, topics.iter().copied());
         let given_up = Vec::from_iter(topics.iter().copied().filter(|topic| self.force && topic.state.is_mirrored()));
         let aborted = transactions(&given_up);
         // The mirror's own time leaves out halted partitions.
@@ -56,9 +52,8 @@ impl Promote {
                 output.table(&aborted);
             }
         }
-        let not_copied = promote::not_copied(&mirror.settings);
-        output.note(&format!("not copied, if the source has any: {}", not_copied.join(", ")));
-        warn_of_losses(mirror, &given_up);
+        warn_of_losses(&given_up);
+        let not_copied = show_other_state(output, mirror);
         let mut pending = promotion.pending(&report)?;
         let mut promoted = 0;
         if self.execution.execute {
@@ -88,6 +83,15 @@ impl Promote {
     }
 }
 
+pub(super) fn topic_table<'a>(output: Output, topics: impl IntoIterator<Item = &'a TopicReport>) -> Table {
+    let mut table = Table::new(["topic", "state", "partitions", "last_known_lag"]);
+    for it in topics {
+        let lag = lag(output, it.last_known_lag(), it.state.is_mirrored());
+        table.row([json!(it.name), state(output, it), json!(it.partitions.len()), lag]);
+    }
+    table
+}
+
 /// An application that reads another topic of the mirror from an old offset writes its output again.
 fn warn_of_old_offsets(report: &Report, mirror: &MirrorReport, began_ms: i64) {
     let copied = report.topics_of(mirror).filter(|topic| topic.state.is_mirrored());
@@ -109,7 +113,7 @@ fn transactions(topics: &[&TopicReport]) -> Table {
     table
 }
 
-fn warn_of_losses(mirror: &MirrorReport, topics: &[&TopicReport]) {
+fn warn_of_losses(topics: &[&TopicReport]) {
     let warn_of = |text: &str, applies: fn(&TopicReport) -> bool| {
         let names = abbreviate(topics.iter().filter(|topic| applies(topic)).map(|topic| &topic.name));
         if !names.is_empty() {
@@ -124,10 +128,18 @@ fn warn_of_losses(mirror: &MirrorReport, topics: &[&TopicReport]) {
     warn_of("the open transactions are unknown where no leader responds", |it| {
         it.partitions.iter().any(|partition| partition.leader.is_none())
     });
+}
+
+/// Names the state that applications would not find after a promotion. Returns the kinds that are never copied.
+pub(super) fn show_other_state(output: Output, mirror: &MirrorReport) -> Vec<&'static str> {
+    let not_copied = promote::not_copied(&mirror.settings);
+    output.note(&format!("not copied, if the source has any: {}", not_copied.join(", ")));
+
     if let Some(halt) = mirror.emptied_source() {
         warn(halt);
     }
     for line in mirror.notice_lines(|notice| notice.known_kind().is_none_or(NoticeKind::affects_promotion)) {
         warn(&line);
     }
+    not_copied
 }

@@ -61,9 +61,10 @@ impl Rejoin {
         let name = &self.mirror;
         let source = self.source.connect(target, name, at).await?;
         let history = self.history.choice();
+        let report = Report::read_metadata(target).await?;
         // A source whose ACLs cannot be listed is no reason to refuse a rejoin.
-        let allows = LocalAllows::read(target, &source).await;
-        let allows = allows.unwrap_or(LocalAllows { acls: Vec::new(), is_unknown: true });
+        let allows = LocalAllows::read(target, &source, &report.mirror(name)?.settings).await;
+        let allows = allows.unwrap_or_else(|_| LocalAllows::unknown());
         let plan = if self.execution.execute {
             let executed = self
                 .execution
@@ -116,6 +117,10 @@ pub(super) fn show_effects(output: Output, plan: &Plan, mirror: &str, history: H
     }
 
     warn_of_effects(plan, mirror, history);
+    warn_of_changelogs(plan);
+}
+
+pub(super) fn warn_of_changelogs(plan: &Plan) {
     let changelogs = abbreviate(plan.cut_changelogs());
     if !changelogs.is_empty() {
         warn(&format!("the rejoin cuts the changelogs {changelogs}; {DELETE_STATE}"));
@@ -137,7 +142,12 @@ fn warn_of_effects(plan: &Plan, mirror: &str, history: History) {
         warn(&format!("only this cluster has the offsets {deleted}, and --delete-history deletes them"));
     }
     if plan.trusts_emptied_source {
-        warn("the source was emptied, and the rejoin removes the copied ACLs and group configs that it lacks");
+        warn(
+            "the source was emptied, so this cluster may have the last copy; the rejoin removes the copied ACLs and group configs that the source lacks",
+        );
+    }
+    if !plan.reset_groups.is_empty() {
+        warn(&format!("these groups lose the configs that were set here: {}", plan.reset_groups.join(", ")));
     }
     if !plan.shortened.is_empty() {
         warn(&format!(

@@ -39,6 +39,8 @@ impl Resync {
             let executed = execution.run(async |wait| resync.execute(target, &source, &plan, wait).await).await;
             if executed.is_err() {
                 rejoin::warn_of_frozen_topics(target).await;
+                // The next run no longer sees the cuts that this one has stored.
+                rejoin::warn_of_changelogs(&plan.rejoin);
             }
             plan.rejoin = executed?;
         }
@@ -79,7 +81,7 @@ impl Resync {
 }
 
 /// Prints the steps beside the rejoin, and returns their part of the document.
-fn show_steps(output: Output, resync: &resync::Resync, plan: &Plan) -> [(&'static str, Value); 6] {
+fn show_steps(output: Output, resync: &resync::Resync, plan: &Plan) -> [(&'static str, Value); 7] {
     let creation = plan.creation.as_ref().filter(|creation| !creation.exists);
     let new_topics = Vec::from_iter(creation.iter().flat_map(|creation| creation.copied()));
     let warnings = creation.map_or(&[][..], |creation| &creation.warnings);
@@ -96,6 +98,7 @@ fn show_steps(output: Output, resync: &resync::Resync, plan: &Plan) -> [(&'stati
             "these repartition topics lose the records that Kafka Streams has purged at the source",
             abbreviate(&plan.purged),
         ),
+        ("not copied, if the source has any", plan.not_copied.join(", ")),
         ("these frozen topics are not copied, and take writes again", abbreviate(&plan.unfrozen)),
     ] {
         if !names.is_empty() {
@@ -112,6 +115,7 @@ fn show_steps(output: Output, resync: &resync::Resync, plan: &Plan) -> [(&'stati
         ("warnings", json!(warnings)),
         ("repartition_topics", json!(plan.purged)),
         ("unfrozen", json!(plan.unfrozen)),
+        ("not_copied", json!(plan.not_copied)),
         ("local_allows", allows::show(&plan.allows, resync.acls)),
     ]
 }

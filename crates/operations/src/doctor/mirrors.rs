@@ -67,8 +67,9 @@ impl<'a> MirrorCheck<'a> {
         self.missing_records();
         self.promotion();
         if let Some(halt) = self.mirror.emptied_source() {
-            let advice = "If the source is lost, fail over with `milena mirror promote MIRROR --force`. Otherwise give it \
-                          its ACLs and group configs first, and then run `milena mirror rejoin MIRROR --topic '*'`.";
+            let advice = "This cluster may have the last copy, so fail over with `milena mirror promote MIRROR --force`. \
+                          Only if the source's topics were deleted on purpose, check its ACLs and group configs, and run \
+                          `milena mirror rejoin MIRROR --topic '*'`.";
             self.add(Level::Warning, &format!("reports that {halt}"), advice);
         }
         // After the promotion of the whole mirror, the source may be gone.

@@ -4,18 +4,19 @@
 //! |---|---|
 //! | copies | freezes its topics at the source, drops the local ALLOWs if that is the choice, and goes on as below |
 //! | is promoted | waits until its topics take writes, and deletes it |
-//! | is deleted, and has left promoted topics | has nothing to do |
+//! | does not exist | fails: an earlier run may have ended, but a later failover leaves the same state |
 //! | was promoted by force | is refused: the clusters have diverged, and a resync needs the mirror |
 
 use milena_client::Admin;
 use milena_config::mirror::rejoin_points;
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
 use super::local_allows::{Choice, LocalAllows};
 use super::logs::check_source;
 use super::promote::{self, Promotion};
-use super::streams::is_changelog;
-use super::{MirrorError, MirrorReport, Report, State, TopicReport, Wait, change, freeze, patterns};
+use super::{MirrorError, MirrorReport, Report, TopicReport, Wait, change, freeze, patterns};
+use crate::streams::is_changelog;
 
 /// A request for a failback.
 #[derive(Debug, Clone, Default)]
@@ -29,6 +30,8 @@ pub struct Failback {
 /// The effects of a failback.
 #[derive(Debug, Clone, Default)]
 pub struct Plan {
+    /// The mirror, with its notices.
+    pub mirror: MirrorReport,
     /// The topics that are promoted here.
     pub topics: Vec<TopicReport>,
     /// The topics that are frozen at the source.
@@ -50,14 +53,6 @@ impl Plan {
 }
 
 impl Failback {
-    /// Whether an earlier run has taken the last step.
-    pub fn is_done(&self, report: &Report) -> bool {
-        let is_own = |topic: &&TopicReport| topic.origin.as_ref().is_some_and(|origin| origin.mirror == self.mirror);
-        let mut topics = report.topics.values().filter(is_own).peekable();
-        let is_switched = |topic: &TopicReport| topic.state == State::Promoted && !was_forced(topic);
-        !report.mirrors.contains_key(&self.mirror) && topics.peek().is_some() && topics.all(is_switched)
-    }
-
     /// Reads both clusters, and has the source's controller validate the freeze. Changes nothing.
     pub async fn plan(&self, target: &Admin, source: &Admin) -> Result<Plan, MirrorError> {
         let report = Report::read(target).await?;
@@ -66,9 +61,9 @@ impl Failback {
 
         let promotion = self.promotion();
         let topics = Vec::from_iter(promotion.select(&report)?.into_iter().cloned());
-        let mut plan = Plan { pending: promotion.pending(&report)?, topics, ..Plan::default() };
+        let mut plan = Plan { mirror: mirror.clone(), pending: promotion.pending(&report)?, topics, ..Plan::default() };
         if !mirror.settings.is_promoted {
-            plan.frozen = moving_topics(source, mirror).await?;
+            plan.frozen = moving_topics(source, mirror, &plan.topics).await?;
         } else if plan.topics.iter().any(was_forced) {
             let name = &self.mirror;
             plan.obstacles.push(format!(
@@ -79,7 +74,7 @@ impl Failback {
             freeze::plan(source, &plan.frozen, false).await.map_err(at_source)?;
         }
 
-        plan.allows = LocalAllows::read(target, source).await?;
+        plan.allows = LocalAllows::read(target, source, &mirror.settings).await?;
         plan.obstacles.extend(plan.allows.obstacle(self.acls));
         Ok(plan)
     }
@@ -121,9 +116,17 @@ fn was_forced(topic: &TopicReport) -> bool {
 }
 
 /// The source's topics that the mirror copies, or is about to. The others stay in use there.
-async fn moving_topics(source: &Admin, mirror: &MirrorReport) -> Result<Vec<String>, MirrorError> {
+async fn moving_topics(
+    source: &Admin,
+    mirror: &MirrorReport,
+    copies: &[TopicReport],
+) -> Result<Vec<String>, MirrorError> {
     let topics = patterns::source_topics(source).await.map_err(MirrorError::Source)?;
-    Ok(topics.into_iter().map(|topic| topic.name).filter(|name| mirror.settings.selects_topic(name)).collect())
+
+    // A copy goes on after the selection has changed.
+    let copied = copies.iter().filter(|topic| topic.state.is_mirrored()).map(|topic| &topic.name).collect_set();
+    let names = topics.into_iter().map(|topic| topic.name);
+    Ok(names.filter(|name| mirror.settings.selects_topic(name) || copied.contains(name)).collect())
 }
 
 /// The freeze takes the source for its target.

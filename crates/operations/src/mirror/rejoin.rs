@@ -13,7 +13,7 @@ use std::ops::Range;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
-use milena_config::mirror::Checkpoint;
+use milena_config::mirror::{Checkpoint, NoticeKind};
 use milena_ordered::CollectOrdered;
 use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, MirrorSetting, TopicChange};
 
@@ -25,9 +25,9 @@ use super::change::send;
 use super::logs::{TopicLogs, check_source, offsets};
 use super::reader::CONCURRENT_PARTITIONS;
 use super::selection::local_topics;
-use super::streams::is_changelog;
 use super::{MirrorError, MirrorReport, Report, State, Wait, freeze, key};
 use crate::abbreviate;
+use crate::streams::is_changelog;
 
 /// The effects of a rejoin.
 #[derive(Debug, Clone, Default)]
@@ -42,6 +42,8 @@ pub struct Plan {
     pub resumes_mirror: bool,
     /// Whether the source was emptied, and its ACLs and group configs will replace their copies.
     pub trusts_emptied_source: bool,
+    /// The groups that are known to lose configs which were set here.
+    pub reset_groups: Vec<String>,
     /// Whether the mirror is paused, and so copies nothing after the rejoin.
     pub is_paused: bool,
     /// The topics that adopt a shorter retention with [`History::Delete`], each with that config.
@@ -210,6 +212,12 @@ impl<'a> Request<'a> {
 
         plan.resumes_mirror = mirror.settings.is_promoted && !plan.partitions.is_empty();
         plan.trusts_emptied_source = mirror.settings.is_source_emptied;
+        if plan.trusts_emptied_source || plan.partitions.iter().any(|partition| !partition.is_mirrored) {
+            let kept = mirror.notices().iter().filter(|it| it.known_kind() == Some(NoticeKind::GroupConfigKept));
+            // The notice that counts further groups has no resource.
+            plan.reset_groups =
+                kept.map(|it| if it.resource.is_empty() { &it.detail } else { &it.resource }).cloned().collect();
+        }
         plan.groups = groups::plan(target, source, &mirror.settings, &plan.partitions).await?;
         if !self.awaits_members {
             plan.obstacles.extend(plan.active_groups());
@@ -259,11 +267,11 @@ async fn store(target: &Admin, name: &str, plan: &Plan) -> Result<i64, MirrorErr
     match send(target, change.clone(), true).await {
         Err(error) if error.is_stale() => return Err(error),
         // The controller may be too old for checkpoints, or its batch too small. A copy can do without them.
-        Err(error) if plan.partitions.iter().any(|it| it.complete_ms.is_some()) => {
+        Err(_) if plan.partitions.iter().any(|it| it.complete_ms.is_some()) => {
             for topic in &mut change.topics {
                 topic.configs.retain(|config| Checkpoint::partition_of(&config.name).is_none());
             }
-            send(target, change.clone(), true).await.map_err(|_| error)?
+            send(target, change.clone(), true).await?
         }
         validated => validated?,
     };
@@ -278,9 +286,13 @@ async fn store(target: &Admin, name: &str, plan: &Plan) -> Result<i64, MirrorErr
 /// Waits until the brokers have the metadata up to `offset`, and the remote segments are cut. Only then do their partitions
 /// have leaders.
 async fn await_cuts(target: &Admin, plan: &Plan, offset: i64, wait: &mut Wait) -> Result<(), MirrorError> {
+    wait.outcome = if plan.cut_changelogs().is_empty() {
+        "the rejoin is stored, and the brokers will finish it"
+    } else {
+        "the rejoin is stored, and cuts changelogs; delete the state directories of Kafka Streams at this site"
+    };
     wait.applied(target, offset).await?;
 
-    wait.outcome = "the rejoin is stored, and the brokers will finish it";
     let remote = Vec::from_iter(plan.partitions.iter().filter(|it| it.cuts_remote).map(|it| it.partition.clone()));
     while !remote.is_empty()
         && let Err(error) = offsets(target, &remote, OffsetSpec::Latest).await

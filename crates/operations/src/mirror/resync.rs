@@ -15,8 +15,8 @@ use super::local_allows::{Choice, LocalAllows};
 use super::logs::check_source;
 use super::rejoin::{self, History, Request};
 use super::selection::local_topics;
-use super::streams::is_repartition_of;
 use super::{MirrorError, MirrorReport, Report, State, Wait, create, freeze, patterns, promote};
+use crate::streams::{belongs_to, is_repartition};
 
 /// A request for a resync.
 #[derive(Debug, Clone, Default)]
@@ -40,6 +40,8 @@ pub struct Plan {
     pub purged: Vec<String>,
     /// The frozen topics that the mirror will not copy.
     pub unfrozen: Vec<String>,
+    /// The kinds of state that the mirror never copies.
+    pub not_copied: Vec<&'static str>,
     /// The ALLOWs that the source lacks.
     pub allows: LocalAllows,
     /// Why the plan cannot be executed, with the remedies.
@@ -65,6 +67,10 @@ impl Resync {
 
         let mut plan = Plan::default();
         plan.select_topics(target, source, &report, mirror).await?;
+        if self.history == History::Keep {
+            plan.purged.clear();
+        }
+        plan.not_copied = promote::not_copied(&mirror.settings);
         plan.rejoin.is_paused = mirror.settings.is_paused;
         if !plan.shared.is_empty() {
             plan.rejoin = Box::pin(self.request(target, source, &plan).plan_with(&report, mirror)).await?;
@@ -72,7 +78,12 @@ impl Resync {
             let name = &self.mirror;
             plan.obstacles.push(format!("mirror {name} is promoted, and has no topic to rejoin; `delete` it first"));
         }
-        plan.allows = LocalAllows::read(target, source).await?;
+        plan.allows = LocalAllows::read(target, source, &mirror.settings).await?;
+        let ends_halt = plan.rejoin.trusts_emptied_source && plan.allows.may_be_copies;
+        if ends_halt && self.acls == Choice::Keep && !plan.allows.acls.is_empty() {
+            let remedy = "give them to the source first, or fail over";
+            plan.obstacles.push(format!("the source was emptied, and a resync cannot keep the copied ACLs; {remedy}"));
+        }
 
         plan.obstacles.extend(creation.iter().flat_map(|creation| creation.obstacles.clone()));
         plan.obstacles.extend(plan.rejoin.obstacles.clone());
@@ -146,7 +157,7 @@ impl Plan {
         // An application that has first run after the failover has its group only at the source.
         let mut groups = target.list_groups(&[], &[]).await?;
         groups.extend(source.list_groups(&[], &[]).await.map_err(MirrorError::Source)?);
-        let is_purged = |name: &&String| groups.iter().any(|group| is_repartition_of(name, &group.id));
+        let is_purged = |name: &&String| is_repartition(name) && groups.iter().any(|group| belongs_to(name, &group.id));
         self.purged = self.shared.iter().filter(is_purged).cloned().collect();
         Ok(())
     }

@@ -4,7 +4,7 @@ use super::*;
 
 const DELETE_STATE: &str = "delete the state directories";
 
-fn resync(server: &Server, source: &Server) -> String {
+fn resync(source: &Server) -> String {
     format!("mirror resync m --from {}", source.addr())
 }
 
@@ -33,7 +33,7 @@ fn each_step_of_the_way_back_is_one_command_that_can_be_repeated() {
     run(&west, "topic delete-records app-store-repartition:0:1");
     assert_output(&west, "mirror failback m --execute", 1, "was promoted by force");
 
-    let resync = resync(&east, &west);
+    let resync = resync(&west);
     let plan = run_json(&east, &resync);
     assert_eq!(plan["creates_mirror"], true);
     assert_eq!([&plan["cut_changelogs"], &plan["repartition_topics"]], [&json!([topics[1]]), &json!([topics[2]])]);
@@ -43,11 +43,14 @@ fn each_step_of_the_way_back_is_one_command_that_can_be_repeated() {
     assert_eq!(records(&east, "t"), "common\nnew\n");
     assert_output(&east, &format!("{resync} --execute"), 0, "copies these topics already");
 
-    assert_output(&east, "mirror failback m", 0, DELETE_STATE);
+    // A copy that is no longer selected moves too.
+    run(&east, "mirror alter m --exclude t --execute");
+    let text = printed(&east, "mirror failback m");
+    assert!(text.contains(DELETE_STATE) && text.contains("if the source has any: policies"), "{text}");
     assert!(!run(&west, "topic describe").contains("read-only"));
     assert_output(&east, "mirror failback m --execute --wait 0s", 3, "may stay frozen");
     assert_output(&east, "mirror failback m --execute", 0, "3 topics are promoted");
-    assert_output(&east, "mirror failback m --execute", 0, "nothing was left to do");
+    assert_output(&east, "mirror failback m --execute", 4, "no mirror");
     assert_eq!(run_json(&west, "topic describe t")[0]["read_only"], "frozen");
     produce(&east, "t", "back\n");
 
@@ -99,7 +102,7 @@ fn a_right_that_was_revoked_on_the_standby_returns_only_by_choice() {
     };
     revoke("eve");
 
-    let resync = format!("{} --acls --execute", resync(&east, &west));
+    let resync = format!("{} --acls --execute", resync(&west));
     let (code, text) = outcome(&east, &resync);
     assert!(code == 1 && text.contains("User:eve") && text.contains("--drop-acls"), "{text}");
     assert_eq!(run_json(&east, "mirror list"), json!([]));
@@ -113,6 +116,27 @@ fn a_right_that_was_revoked_on_the_standby_returns_only_by_choice() {
     run(&east, "mirror failback m --drop-acls --execute");
     let acls = run(&east, "acl list");
     assert!(acls.contains("alice") && !acls.contains("bob") && !acls.contains("eve"), "{acls}");
+}
+
+#[test]
+fn the_way_back_names_the_revocations_that_it_cannot_follow() {
+    let east = with_authorizer().start().unwrap();
+    let west = with_authorizer().cluster_id(TARGET_ID).start().unwrap();
+    topic(&east, "t", 1, "common\n");
+    run(&east, "kafka-configs {at} --alter --user eve --add-config SCRAM-SHA-256=[password=dummy]");
+    for user in ["ANONYMOUS", "eve"] {
+        run(&east, &format!("kafka-acls {{at}} --add --allow-principal User:{user} --operation All --cluster"));
+    }
+    mirror(&west, &east);
+    run(&west, "mirror promote m --force --execute");
+    run(&west, "acl add User:bob read --topic other --deny");
+
+    for line in [format!("{} --execute", resync(&west)), "mirror failback m".to_owned()] {
+        let text = printed(&east, &line);
+        let has = |start: &str, name: &str| text.lines().any(|line| line.contains(start) && line.contains(name));
+        assert!(has("rights on the cluster", "User:eve") && has("SCRAM users stay", "eve"), "{text}");
+        assert!(has("DENYs of the source", "User:bob"), "{text}");
+    }
 }
 
 #[test]
@@ -131,7 +155,7 @@ fn a_quiet_compacted_topic_stays_after_a_failover_and_after_a_drill() {
 
         let (primary, standby) = if is_drill { (&east, &west) } else { (&west, &east) };
         write(primary, "new");
-        let plan = run_json(standby, &format!("{} --execute", resync(standby, primary)));
+        let plan = run_json(standby, &format!("{} --execute", resync(primary)));
         assert_eq!(plan["partitions"][0]["given_up"], 0, "{plan}");
         assert_eq!(records(standby, "t"), "old\nnew\n");
     }

@@ -54,7 +54,7 @@ pub(super) async fn check(target: &Admin, source: &Admin, plan: &mut Plan) {
 fn warning(row: &Row, items: &BTreeSet<String>) -> String {
     let remedy = match row.kind {
         Kind::Acls => "--acls copies all but those on the cluster, and `milena acl add` creates any",
-        Kind::Schemas => "select or rejoin that topic, or register them here",
+        Kind::Schemas => "select that topic, or register them here",
         _ => row.mirror.remedy().unwrap_or_default(),
     };
     format!("{} are not copied, and the source has {}; {remedy}", row.name, abbreviate(items))
@@ -138,7 +138,8 @@ async fn quotas(admin: &Admin) -> Items {
 }
 
 async fn schemas(admin: &Admin, plan: &Plan) -> Items {
-    if plan.copied().any(|name| name == SCHEMAS_TOPIC) {
+    // If it is selected and skipped, the plan says why, and a resync rejoins it.
+    if plan.topics.iter().any(|it| it.topic.name == SCHEMAS_TOPIC) {
         return Ok(BTreeSet::new());
     }
     let topics = admin.list_topics().await?.into_iter().filter(|topic| topic.name == SCHEMAS_TOPIC);

@@ -170,8 +170,7 @@ impl Rejoined<'_> {
             cut = Cut { common_end: local.start, restart: None, kept_end: Some(local.end) };
         }
 
-        let has_failed_over = promotion.or(self.truncation(index)).is_some();
-        let is_all_stranded = has_failed_over && cut.common_end <= local.start && history.is_empty();
+        let is_all_stranded = is_all_stranded(promotion.or(self.truncation(index)), local.start) && history.is_empty();
         let complete_ms = if local.end >= source.end { Some(self.report.now_ms) } else { completeness.time_ms() };
         Ok(PartitionPlan {
             cuts_remote: false,
@@ -398,6 +397,11 @@ impl Rejoined<'_> {
     }
 }
 
+/// Whether a log that starts at `log_start` has only records from after the offset at which the clusters have parted.
+fn is_all_stranded(parted_at: Option<i64>, log_start: i64) -> bool {
+    parted_at.is_some_and(|offset| offset <= log_start)
+}
+
 /// Whether the foreign epochs of a copy cover those of the `other` cluster's topic. If not, that has rejoined since.
 fn covers(origin: &Origin, other: &TopicLogs) -> bool {
     other.highest_epoch() < origin.foreign_epochs.end.0
@@ -406,4 +410,16 @@ fn covers(origin: &Origin, other: &TopicLogs) -> bool {
 /// Whether a copy is of this topic, and not of an earlier one with its name.
 fn is_of(origin: &Origin, topic: &TopicLogs) -> bool {
     origin.topic_id.as_ref().is_none_or(|id| *id == topic.description.id.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_with_records_from_before_the_promotion_is_not_all_stranded() {
+        for (parted_at, expected) in [(None, false), (Some(9), true), (Some(10), true), (Some(11), false)] {
+            assert_eq!(is_all_stranded(parted_at, 10), expected, "{parted_at:?}");
+        }
+    }
 }
