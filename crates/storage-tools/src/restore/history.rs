@@ -30,6 +30,8 @@ struct Known {
     leader_epoch: LeaderEpoch,
     /// Whether more records were committed between that backup and the end of a clean stop.
     has_grown: bool,
+    /// Whether an earlier restore has built the log by this history, so that later leaders have followed it.
+    is_restored: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -48,11 +50,11 @@ pub(crate) async fn leave_out_truncated(
     bucket: &Bucket,
     skips_unreadable: bool,
 ) -> Result<Vec<i32>> {
-    plan.claim.histories.clear();
+    let earlier = std::mem::take(&mut plan.claim.histories);
     // The records are always the newest, also with the offsets of an older backup.
     let id = rehearsal::original(plan.topic.id);
     let newest = bucket.others.get(&plan.source).and_then(|backup| backup.topics.get(&plan.name));
-    let Some(newest) = newest.filter(|topic| topic.id == id) else { return Ok(Vec::new()) };
+    let newest = newest.filter(|topic| topic.id == id);
 
     for (index, position) in (0..).zip(0..plan.extents.len()) {
         let extent = &plan.extents[position];
@@ -60,15 +62,24 @@ pub(crate) async fn leave_out_truncated(
         if plan.claim.unreadable.contains(&extent.last_id) {
             continue;
         }
-        let Some((stored, known)) = Stored::of(extent).zip(Known::of(newest, &plan.topic, index)) else { continue };
+        let Some(stored) = Stored::of(extent) else { continue };
+        let known = newest.and_then(|newest| Known::of(newest, &plan.topic, index));
+        let known = match earlier.get(&index) {
+            // The restored cluster was lost before a backup had its own history.
+            Some(history) if known.as_ref().is_none_or(|it| it.history.latest().is_none()) => {
+                Known::after_restore(history, &stored).or(known)
+            }
+            _ => known,
+        };
+        let Some(known) = known else { continue };
 
         let last = stored.end - 1;
         match judge(&stored, &known) {
             Verdict::Agrees => {}
             Verdict::Unsure => plan.warnings.push(format!(
                 "partition {index} ends at offset {last} with the records of a former leader; leader epoch {} may have \
-                 truncated some, which consumers then get again",
-                known.leader_epoch
+                 truncated some, which consumers then get again in place of that leader's",
+                known.leader_epoch.max(stored.latest_epoch)
             )),
             Verdict::Truncated(first) => {
                 plan.warnings.push(format!(
@@ -105,6 +116,10 @@ impl Stored {
             latest_epoch: extent.tail.latest_epoch.unwrap_or(last_epoch).max(last_epoch),
         })
     }
+
+    fn last_epoch(&self) -> LeaderEpoch {
+        self.epochs.last().map_or(self.latest_epoch, |(epoch, _)| *epoch)
+    }
 }
 
 impl Known {
@@ -117,26 +132,44 @@ impl Known {
             point,
             leader_epoch: LeaderEpoch(point.leader_epoch.max(in_metadata)),
             has_grown: restored.recovery_points.get(&index).is_some_and(|it| it.high_watermark > point.high_watermark),
+            is_restored: false,
         })
+    }
+
+    /// What the claim of an earlier restore knows. `None` if the stored log goes on after that restore.
+    fn after_restore(history: &History, stored: &Stored) -> Option<Self> {
+        let leader_epoch = history.latest().filter(|latest| *latest >= stored.last_epoch())?;
+        let point = RecoveryPointBackup::default();
+        Some(Self { history: history.clone(), point, leader_epoch, has_grown: false, is_restored: true })
     }
 }
 
 fn judge(stored: &Stored, known: &Known) -> Verdict {
     let Known { history, point, leader_epoch, .. } = known;
 
-    // A leader that has uploaded records shows its own history, which may have brought the truncated ones back.
-    if let Some(latest) = history.latest().filter(|latest| *latest >= stored.latest_epoch) {
+    // A later leader's uploads show its own history. After an unclean election, that may have the truncated records again.
+    let is_current = |latest: &LeaderEpoch| {
+        *latest >= stored.last_epoch()
+            && (known.is_restored || *latest >= stored.latest_epoch || !may_span_step(*latest, stored.latest_epoch))
+    };
+    if let Some(latest) = history.latest().filter(is_current) {
         let kept_end = history.kept_end_of_log(&stored.epochs, stored.end).unwrap_or(stored.start).max(stored.start);
         let is_truncated = kept_end < stored.end;
 
-        // An unclean election since then may have chosen any replica's log.
-        return if may_span_step(latest, *leader_epoch) || (is_truncated && known.has_grown) {
+        // An unclean election since then may have chosen any replica's log. The uploads show who has added the last records.
+        let has_unknown_writer = known.has_grown && stored.latest_epoch < latest;
+        return if may_span_step(latest, *leader_epoch) || (is_truncated && has_unknown_writer) {
             Verdict::Unsure
         } else if is_truncated {
             Verdict::Truncated(kept_end)
         } else {
             Verdict::Agrees
         };
+    }
+
+    // The winner of an unclean election has uploaded records that the stored log does not lead to.
+    if stored.latest_epoch > stored.last_epoch() && may_span_step(stored.last_epoch(), stored.latest_epoch) {
+        return Verdict::Unsure;
     }
 
     // Without a history, only the recovery point of the last leader vouches for records.
@@ -172,12 +205,28 @@ mod tests {
             ("below the log start", &[(1000, 5)], 1000, 0, false, Truncated(Offset(10))),
             ("a second one without a report", &[(0, 0), (1000, 50)], 2000, 0, false, Unsure),
             ("a first one without a report", &[(0, 0)], 1000, 0, false, Unsure),
-            ("a second one after the backup", &[(0, 0), (1000, 50)], 1000, 2000, false, Agrees),
+            ("a second one after the backup", &[(0, 0), (1000, 50)], 1000, 2000, false, Unsure),
+            ("a handover after the backup", &[(0, 0), (1000, 50)], 1000, 1001, false, Truncated(Offset(50))),
+            ("uploaded commits during a stop", &[(0, 0), (1000, 50)], 1001, 1000, true, Truncated(Offset(50))),
+            ("a first one after the backup", &[(0, 0)], 0, 1000, false, Unsure),
         ] {
             let history = History(history.to_vec());
             let point = RecoveryPointBackup { leader_epoch: history.latest().unwrap().0, ..Default::default() };
-            let known = Known { history, point, leader_epoch: LeaderEpoch(leader_epoch), has_grown };
+            let known =
+                Known { history, point, leader_epoch: LeaderEpoch(leader_epoch), has_grown, is_restored: false };
             assert_eq!(judge(&stored(in_store), &known), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_second_restore_follows_the_history_of_the_first_until_a_later_leader_continues_the_stored_log() {
+        let history = History(vec![(0, 0), (1000, 50)]);
+        for mut stored in [stored(0), stored(3000)] {
+            let known = Known::after_restore(&history, &stored).unwrap();
+            assert_eq!(judge(&stored, &known), Truncated(Offset(50)));
+
+            stored.epochs.push((LeaderEpoch(3000), Offset(50)));
+            assert!(Known::after_restore(&history, &stored).is_none());
         }
     }
 
@@ -192,7 +241,8 @@ mod tests {
         ] {
             let point = RecoveryPointBackup { offset, high_watermark, leader_epoch };
             let leader_epoch = LeaderEpoch(leader_epoch);
-            let known = Known { history: History::default(), point, leader_epoch, has_grown: false };
+            let known =
+                Known { history: History::default(), point, leader_epoch, has_grown: false, is_restored: false };
             assert_eq!(judge(&stored(0), &known), expected, "{case}");
         }
     }

@@ -149,7 +149,7 @@ pub(crate) async fn epoch_ends(plan: &TopicPlan, admin: &Admin) -> Result<BTreeM
 }
 
 /// Where the records end that were written up to a leader epoch, if the leader knows it.
-async fn end_of_epoch(admin: &Admin, at: &TopicPartition, leader_epoch: i32) -> Result<Option<i64>> {
+pub(crate) async fn end_of_epoch(admin: &Admin, at: &TopicPartition, leader_epoch: i32) -> Result<Option<i64>> {
     let partitions = vec![OffsetForLeaderPartition { partition: at.partition, current_leader_epoch: -1, leader_epoch }];
     let topics = vec![OffsetForLeaderTopic { topic: at.topic.to_string().into(), partitions }];
     let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
