@@ -1,14 +1,18 @@
 //! Restores from a cluster's own backup, after it has lost records but not its metadata. That adds the group offsets and
 //! the schemas that it lacks, and replaces none. Its leaders get the records from the store by themselves.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result, ensure};
 use milena_cli::commands::restore::Arguments;
 use milena_cli::failure::{self, NotFound, usage};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
-use milena_metadata::SCHEMAS_TOPIC;
+use milena_metadata::{SCHEMAS_TOPIC, may_span_step};
 use milena_operations::enumerate;
+use milena_ordered::CollectOrdered;
 use milena_remote::backup::{Backup, GroupKind, Loss};
+use milena_types::LeaderEpoch;
 
 use super::bucket::{Bucket, is_named};
 use super::extent::Extent;
@@ -83,12 +87,17 @@ async fn plan_offsets(
 
     // A share group whose state has survived would skip the records that replace those which it has acknowledged.
     let mut survivors = Vec::new();
+    let damaged = may_have_lost_records(plan, target.admin).await?;
     for (kind, groups) in &mut plan.topic.groups {
         for (group, offsets) in &mut *groups {
             let known = existing.of(target.admin, *kind, group).await.with_context(|| format!("group {group}"))?;
             offsets.retain(|index, (offset, _)| {
                 let Some(current) = known.get(&TopicPartition::new(&*plan.name, *index)) else { return true };
                 let has_survived = may_lower && *kind == GroupKind::Share && current >= offset;
+                // The lost records are the newest, so the group may have acknowledged them after the backup.
+                if has_survived && damaged.contains(index) {
+                    *offset = *current;
+                }
                 survivors.extend(has_survived.then(|| (group.clone(), *index, *offset)));
                 has_survived
             });
@@ -115,12 +124,27 @@ async fn plan_offsets(
     Ok(())
 }
 
+/// The partitions that may have lost records since the backup. A sole replica leaves no step in the leader epochs.
+async fn may_have_lost_records(plan: &TopicPlan, admin: &Admin) -> Result<BTreeSet<i32>> {
+    if !plan.topic.groups.contains_key(&GroupKind::Share) {
+        return Ok(BTreeSet::new());
+    }
+
+    let described = admin.describe_topics(std::slice::from_ref(&plan.name)).await?;
+    let partitions = described.into_iter().next().context("it cannot be described")?.1?.partitions;
+    let damaged = partitions.iter().filter(|it| {
+        let backed_up = plan.topic.offset_epochs.get(it.partition as usize).copied().unwrap_or_default();
+        it.replicas.len() == 1 || may_span_step(LeaderEpoch(backed_up), LeaderEpoch(it.leader_epoch))
+    });
+    Ok(damaged.map(|it| it.partition).collect_set())
+}
+
 /// Drops those of the surviving start offsets that no rewind has lowered, and then the groups without an offset.
 fn keep_lowered(plan: &mut TopicPlan, survivors: Vec<(String, i32, i64)>) {
-    for (group, index, backed_up) in survivors {
+    for (group, index, survived) in survivors {
         let shares = plan.topic.groups.get_mut(&GroupKind::Share);
         let Some(offsets) = shares.and_then(|groups| groups.get_mut(&group)) else { continue };
-        if offsets[&index].0 < backed_up {
+        if offsets[&index].0 < survived {
             plan.lowered_shares.insert((group, index));
         } else {
             offsets.remove(&index);

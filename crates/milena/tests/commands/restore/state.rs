@@ -15,7 +15,7 @@ fn the_plan_names_the_state_that_stays_behind_only_if_there_was_any() {
     new.stop().unwrap();
 
     old.start().unwrap();
-    let source = crate::mirroring::target_options().start().unwrap();
+    let source = mirroring::target_options().start().unwrap();
     for line in [
         "config set broker default milena.policy.keep.protect=true log.cleaner.threads=2",
         "kafka-client-metrics {at} --alter --name watch --interval 60000",
@@ -68,12 +68,13 @@ fn a_topic_that_exists_with_other_settings_is_not_called_done() {
 }
 
 /// Loses the records of `t` from offset 3 on, which the share group `queue` has acknowledged, and writes others there.
-/// Returns the last backup before the loss.
-fn replace_acknowledged_records(server: &mut Server, store: &Store) -> Value {
+/// Returns the last backup before the loss, in which the group starts at `backed_up`.
+fn replace_acknowledged_records(server: &mut Server, store: &Store, backed_up: i64) -> Value {
     tiered_topic(server, "t", "abcd");
+    run(server, &format!("group reset queue --share --topic t --to {backed_up} --execute"));
+    let number = json!(back_up_now(server, store));
     run(server, "group reset queue --share --topic t --to 4 --execute");
     server.stop().unwrap();
-    let number = run_json(server, &store.restore("--list"))[0]["backup"].take();
 
     fs::remove_dir_all(server.log_dirs()[0].join("t-0")).unwrap();
     server.start().unwrap();
@@ -86,21 +87,23 @@ fn replace_acknowledged_records(server: &mut Server, store: &Store) -> Value {
 
 #[test]
 fn a_share_group_whose_state_has_survived_gets_the_records_that_replace_acknowledged_ones() {
-    let store = Store::new();
-    let mut server = rare_backups(store.options()).start().unwrap();
-    let number = replace_acknowledged_records(&mut server, &store);
+    for backed_up in [2, 4] {
+        let store = Store::new();
+        let mut server = rare_backups(store.options()).start().unwrap();
+        let number = replace_acknowledged_records(&mut server, &store, backed_up);
 
-    let restore = store.restore(&format!("--source own --backup {number} --execute"));
-    assert_output(&server, &restore, 0, "resume at offset 3: queue");
-    assert_eq!(run(&server, "consume t -g queue --share -c 1").trim(), "x");
-    assert_eq!(run_json(&server, &restore)["topics"], json!([]));
+        let restore = store.restore(&format!("--source own --backup {number} --execute"));
+        assert_output(&server, &restore, 0, "resume at offset 3: queue");
+        assert_eq!(run(&server, "consume t -g queue --share -c 1").trim(), "x");
+        assert_eq!(run_json(&server, &restore)["topics"], json!([]));
+    }
 }
 
 #[test]
 fn a_restore_that_is_resumed_skips_no_record_that_has_replaced_an_acknowledged_one() {
     let store = Store::new();
     let mut old = rare_backups(store.options()).start().unwrap();
-    let number = replace_acknowledged_records(&mut old, &store);
+    let number = replace_acknowledged_records(&mut old, &store, 4);
     drop(old);
 
     let new = store.options().start().unwrap();
