@@ -166,7 +166,9 @@ fn written_ms(partition: &Partition, offset: Offset, waiting: Option<Waiting>) -
 }
 
 fn roll_if_due(partition: &Arc<Partition>, waiting: &mut Waiting, now_ms: i64) {
+    // A hung write keeps its log locked, and must not hold up the other partitions.
     if copies_segments(partition)
+        && !partition.is_log_locked()
         && waiting.take_turn(now_ms)
         && let Err(error) = partition.roll_segment(waiting.segment.base)
     {
