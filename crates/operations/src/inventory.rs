@@ -156,7 +156,7 @@ pub const TABLE: &[Row] = &[
         name: "schemas and their ids",
         storage: topics(&["_schemas"]),
         mirror: Carried("if the topic `_schemas` is selected; otherwise they are named"),
-        restore: Carried("as of the backup; later ids stay unused"),
+        restore: Carried("as of the backup; the next 1,000 ids are skipped"),
     },
     Row {
         kind: Kind::ProducerIds,

@@ -9,6 +9,7 @@ use milena_cli::failure::{self, NotFound};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, CommittedOffset, TopicPartition};
 use milena_operations::enumerate;
+use milena_operations::streams::{belongs_to, is_changelog, is_repartition};
 use milena_ordered::CollectOrdered;
 use milena_remote::backup::{Backup, GroupKind};
 
@@ -16,9 +17,6 @@ use super::bucket::Bucket;
 use super::offsets;
 use super::plan::{Action, Plan, TopicPlan};
 use super::target::Target;
-
-const CHANGELOG: &str = "-changelog";
-const REPARTITION: &str = "-repartition";
 
 /// A group that reads its inputs again. The topics have their numbers of partitions.
 pub(crate) struct Replay {
@@ -86,10 +84,13 @@ fn applications(backup: &Backup) -> (BTreeMap<&str, Application<'_>>, Vec<&str>)
     }
 
     let mut orphans = Vec::new();
-    for name in backup.topics.keys().filter(|name| name.ends_with(CHANGELOG) || name.ends_with(REPARTITION)) {
-        // The longest group id, because one may begin with another.
-        let mut prefixes = name.rmatch_indices('-').map(|(index, _)| &name[..index]);
-        match prefixes.find(|it| applications.contains_key(it)).and_then(|group| applications.get_mut(group)) {
+    for name in backup.topics.keys().filter(|name| is_changelog(name) || is_repartition(name)) {
+        // One group id may begin with another. An application reads its repartition topics, and else the longest id counts.
+        let prefixes = name.match_indices('-').map(|(index, _)| &name[..index]);
+        let groups = prefixes.filter(|group| applications.contains_key(group) && belongs_to(name, group));
+        let owner =
+            groups.max_by_key(|group| is_repartition(name) && applications[group].inputs.contains(name.as_str()));
+        match owner.and_then(|group| applications.get_mut(group)) {
             Some(application) => {
                 application.inputs.remove(name.as_str());
                 application.state.insert(name);
@@ -156,7 +157,7 @@ impl Application<'_> {
                 lacking.push(format!("all of {name}, which was not tiered"));
             }
         }
-        for &name in self.state.iter().filter(|name| name.ends_with(REPARTITION)) {
+        for &name in self.state.iter().filter(|name| is_repartition(name)) {
             let filled = ranges(name, plan, target).await?.filter(|ranges| ranges.iter().any(|range| range.end > 0));
             replay.repartitions.extend(filled.map(|ranges| (name.to_owned(), ranges.len())));
         }
@@ -181,7 +182,7 @@ impl Application<'_> {
     /// A replay would count its input on top of the state that is left.
     async fn check_changelogs(&self, plan: &Plan, target: &Target<'_>) -> Result<()> {
         let mut filled = Vec::new();
-        for name in self.state.iter().filter(|name| name.ends_with(CHANGELOG)) {
+        for name in self.state.iter().filter(|name| is_changelog(name)) {
             if ranges(name, plan, target).await?.iter().flatten().any(|range| !range.is_empty()) {
                 filled.push(name);
             }

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use milena_cli::commands::restore::Arguments;
 use milena_cli::output::Output;
 use milena_client::TopicPartition;
+use milena_client::admin::AclPermission;
 use milena_log::counted;
 use milena_operations::{enumerate, tiers};
 use milena_remote::backup::TopicBackup;
@@ -14,7 +15,7 @@ use milena_remote::ownership::Claim;
 use super::bucket::{Bucket, is_named};
 use super::execute::claim;
 use super::plan::{Action, Plan, TopicPlan};
-use super::rights::{Rights, acls_of};
+use super::rights::{Rights, acls_of, applies_to_topic, named_topic};
 use super::settings::ACLS;
 use super::target::Target;
 
@@ -42,6 +43,16 @@ pub(crate) async fn plan(arguments: &Arguments, bucket: &Bucket, target: &Target
     let latest = bucket.successors(target.incarnation, ACLS).await?;
     let rights = Rights { existing: &acls_of(&bucket.own), restored: &BTreeSet::new(), latest: &latest };
     plan.warnings.extend(rights.warnings(|_| true));
+
+    // After a restore with `--topic`, it had only the ACLs of its topics.
+    for owner in bucket.others.values().filter(|it| latest.iter().all(|known| known.incarnation != it.incarnation)) {
+        let topics = Vec::from_iter(plan.topics.iter().filter(|topic| topic.claim.owner == owner.incarnation));
+        let warnings = Rights { latest: &[owner], ..rights }.warnings(|acl| match acl.permission {
+            AclPermission::DENY => topics.iter().any(|topic| applies_to_topic(acl, &topic.name)),
+            _ => topics.iter().any(|topic| named_topic(acl) == Some(&topic.name)),
+        });
+        plan.warnings.extend(warnings);
+    }
 
     if !arguments.force {
         let refusal = "another cluster owns these topics; stop it, and pass --force to take them back";

@@ -140,17 +140,24 @@ impl Schemas {
         let known = self
             .records
             .iter()
-            .filter_map(|(key, value, ..)| Some((key.as_bytes(), value.as_ref()?.as_bytes())))
+            .filter_map(|(key, value, ..)| Some((key.as_bytes(), without_deletion(value.as_ref()?.as_bytes()))))
             .collect_set();
         read_topic(admin, |key, value| {
             ensure!(
-                value.is_none_or(|value| known.contains(&(key, value))) || !is_version(key),
+                value.is_none_or(|value| known.contains(&(key, without_deletion(value)))) || !is_version(key),
                 "this cluster has schemas of its own, whose ids may clash with those of the backup; restore on a new cluster"
             );
             Ok(())
         })
         .await
     }
+}
+
+/// A rehearsal with an older backup has written the later versions as soft-deleted.
+fn without_deletion(value: &[u8]) -> Vec<u8> {
+    let Ok(Value::Object(mut version)) = serde_json::from_slice(value) else { return value.to_vec() };
+    version.insert("deleted".to_owned(), false.into());
+    Value::Object(version).to_string().into_bytes()
 }
 
 async fn backed_up(source: &Backup, bucket: &Bucket, warnings: &mut Vec<String>) -> Result<Vec<SchemaRecord>> {

@@ -77,6 +77,26 @@ fn a_right_that_was_revoked_on_a_restored_cluster_is_named_by_every_way_back() {
 }
 
 #[test]
+fn a_topic_that_is_taken_back_names_the_rights_that_its_restored_copy_has_revoked() {
+    let store = Store::new();
+    let mut first = store.options().start().unwrap();
+    tiered_topic(&first, "t", "ab");
+    run(&first, "acl add User:ANONYMOUS all --topic t");
+    run(&first, "acl add User:revoked read --topic t");
+    run(&first, "acl add User:other read --topic a");
+    first.stop().unwrap();
+
+    let mut second = store.options().start().unwrap();
+    run(&second, &store.restore("--topic t --force --execute"));
+    run(&second, "acl delete User:revoked read --topic t");
+    second.stop().unwrap();
+
+    first.start().unwrap();
+    let kept = warning(&run_json(&first, &store.restore("--force")), "this cluster keeps");
+    assert!(kept.contains("allow User:revoked") && !kept.contains("User:other"), "{kept}");
+}
+
+#[test]
 fn a_chosen_topic_names_the_denials_that_it_lacks_and_a_later_run_brings_no_deleted_acl_back() {
     let store = Store::new();
     let old = store.options().start().unwrap();

@@ -60,14 +60,16 @@ pub(super) async fn protect(
     // Without a tiered topic, no record returns that could have an unknown id. The backup of an earlier release is restored
     // as that release has documented, with consecutive ids.
     let newest = &bucket.others[&source.incarnation];
-    let has_records = !records.is_empty() && newest.topics.values().any(|topic| topic.is_tiered);
+    // An empty copy counts too: the first schema may have come just after it.
+    let has_copy = source.registry.is_some() || !records.is_empty();
+    let has_records = has_copy && newest.topics.values().any(|topic| topic.is_tiered);
     let mut skipped = SKIPPED_IDS * successors.len() as i64;
     if has_records && newest.left_behind.is_some() {
         skipped += SKIPPED_IDS;
     } else if has_records {
         warnings.push("the id of a schema that was registered after the last backup is given out again".to_owned());
     }
-    if !records.is_empty() && highest + skipped > highest_id(records) {
+    if has_copy && highest + skipped > highest_id(records) {
         set_floor(records, highest + skipped, bucket.now_ms);
     }
     Ok(())
