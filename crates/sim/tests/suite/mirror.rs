@@ -20,6 +20,7 @@ mod remote_cuts;
 mod restarts;
 mod site;
 mod topics;
+mod way_back;
 mod week;
 
 use std::fmt::Debug;

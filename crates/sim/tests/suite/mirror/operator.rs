@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use milena_client::{Admin, Client};
 use milena_config::mirror::key;
+use milena_operations::mirror::failback::Failback;
+use milena_operations::mirror::local_allows::Choice;
 use milena_operations::mirror::rejoin::History;
-use milena_operations::mirror::{MirrorError, Settings, Wait, change, create, freeze, promote, rejoin, verify};
+use milena_operations::mirror::resync::Resync;
+use milena_operations::mirror::{MirrorError, Report, Settings, Wait, change, create, freeze, promote, rejoin, verify};
 use milena_sim::{ClientFactory, ClientHost, PORT, Simulation};
 
 use super::TOPIC;
@@ -34,6 +37,9 @@ pub(super) enum Command {
     Rejoin(Topics),
     RejoinKeeping(Topics),
     RejoinDeleting(Topics),
+    /// Creates a missing mirror with these settings, and does not wait for the copy.
+    Resync(Pairs, Choice),
+    Failback,
     Freeze(Topics),
     Unfreeze(Topics),
     /// Fails at a difference.
@@ -47,13 +53,25 @@ impl Command {
         let names = |topics: Topics| Vec::from_iter(topics.iter().map(|topic| topic.to_string()));
         let setting = |(key, value): &(&str, &str)| (key.to_string(), Some(value.to_string()));
         let promotion = |is_forced, gap| promote::Promotion { mirror: name.into(), topics: Vec::new(), is_forced, gap };
+        let creation = async |pairs: Pairs| {
+            let servers = Vec::from_iter(nodes.iter().map(|node| format!("{node}:{PORT}"))).join(",");
+            let mut settings = Settings::from_iter(pairs.iter().map(setting));
+            settings.entry(key::BOOTSTRAP_SERVERS.to_owned()).or_insert(Some(servers));
+            create::plan(target, source, name, settings, false).await
+        };
         match self {
-            Self::Create(pairs) => {
-                let servers = Vec::from_iter(nodes.iter().map(|node| format!("{node}:{PORT}"))).join(",");
-                let mut settings = Settings::from_iter(pairs.iter().map(setting));
-                settings.entry(key::BOOTSTRAP_SERVERS.to_owned()).or_insert(Some(servers));
-                let plan = create::plan(target, source, name, settings, false).await?;
-                create::execute(target, &plan, wait).await.map(drop)
+            Self::Create(pairs) => create::execute(target, &creation(pairs).await?, wait).await.map(drop),
+            Self::Resync(pairs, acls) => {
+                let exists = Report::read(target).await?.mirrors.contains_key(name);
+                let creation = if exists { None } else { Some(creation(pairs).await?) };
+                let resync = Resync { mirror: name.into(), acls, ..Resync::default() };
+                let plan = Box::pin(resync.plan(target, source, creation)).await?;
+                Box::pin(resync.execute(target, source, &plan, wait)).await.map(drop)
+            }
+            Self::Failback => {
+                let failback = Failback { mirror: name.into(), ..Failback::default() };
+                let plan = Box::pin(failback.plan(target, source)).await?;
+                Box::pin(failback.execute(target, source, &plan, wait)).await
             }
             Self::Set(key, value) => {
                 change::alter(target, name, &[setting(&(key, value))].into(), false).await.map(drop)

@@ -2,6 +2,7 @@
 
 use milena_operations::mirror::Wait;
 use milena_operations::mirror::rejoin::{self, History, PartitionPlan, Plan};
+use milena_operations::mirror::resync::Resync;
 
 use super::checks::{Findings, in_topic};
 use super::model::{Entry, Fate, Id, Topic};
@@ -118,10 +119,15 @@ impl Week<'_> {
     fn run_rejoin(&mut self, history: History, executes: bool) -> Result<Result<Plan, String>, Stop> {
         let link = self.link();
         self.sim.record(format_args!("rejoin on {} with {history:?}, executes: {executes}", link.target.domain));
+        let is_resync = executes && self.chance(50);
         let outcome = self.step(|sim| {
             link.spawn_with(sim, async move |[target, source], name| {
                 let patterns = ["*".to_owned()];
-                if executes {
+                if is_resync {
+                    let resync = Resync { mirror: name.into(), history, ..Resync::default() };
+                    let plan = Box::pin(resync.plan(target, source, None)).await?;
+                    Box::pin(resync.execute(target, source, &plan, &mut Wait::new(TIMEOUT))).await
+                } else if executes {
                     rejoin::execute(target, source, name, &patterns, history, &mut Wait::new(TIMEOUT)).await
                 } else {
                     rejoin::plan(target, source, name, &patterns, history).await

@@ -56,12 +56,18 @@ impl Week<'_> {
     pub(super) fn switch_over(&mut self) -> Result<(), Stop> {
         self.end_transaction();
         let link = self.link();
-        self.command_on(link.reversed(), Command::Freeze(ALL))?;
-        match self.step(|sim| link.spawn(sim, Command::Promote))? {
+        let is_one_command = self.chance(50);
+        if !is_one_command {
+            self.command_on(link.reversed(), Command::Freeze(ALL))?;
+        }
+        let command = if is_one_command { Command::Failback } else { Command::Promote };
+        match self.step(|sim| link.spawn(sim, command))? {
             Ok(()) => {}
+            // An interrupted run has deleted the mirror. The work that follows shows whether the topics take writes.
+            Err(error) if is_one_command && error.contains("no mirror") => {}
             Err(error) if error.contains("`rejoin") => {
                 self.await_complete()?;
-                self.command(Command::Promote)?;
+                self.command(command)?;
             }
             Err(error) => return Err(self.stop(Harm::FailedCommand, &format!("the promotion: {error}"))),
         }
@@ -71,7 +77,9 @@ impl Week<'_> {
         let findings = [self.compare_copy(&source, &copy), self.compare_group_configs()].concat();
         self.report_all(self.standby.site.domain, findings)?;
         self.adopt(&copy);
-        if self.chance(70) {
+        if is_one_command {
+            self.standby.has_mirror = false;
+        } else if self.chance(70) {
             self.delete_mirror()?;
         }
 
