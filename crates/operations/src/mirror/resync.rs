@@ -16,6 +16,7 @@ use super::logs::check_source;
 use super::rejoin::{self, History, Request};
 use super::selection::local_topics;
 use super::{MirrorError, MirrorReport, Report, State, Wait, create, freeze, patterns, promote};
+use crate::abbreviate;
 use crate::streams::{belongs_to, is_repartition};
 
 /// A request for a resync.
@@ -79,16 +80,28 @@ impl Resync {
             plan.obstacles.push(format!("mirror {name} is promoted, and has no topic to rejoin; `delete` it first"));
         }
         plan.allows = LocalAllows::read(target, source, &mirror.settings).await?;
-        let ends_halt = plan.rejoin.trusts_emptied_source && plan.allows.may_be_copies;
-        if ends_halt && self.acls == Choice::Keep && !plan.allows.acls.is_empty() {
-            let remedy = "give them to the source first, or fail over";
-            plan.obstacles.push(format!("the source was emptied, and a resync cannot keep the copied ACLs; {remedy}"));
+        if plan.rejoin.trusts_emptied_source {
+            self.protect_last_copy(&mut plan);
         }
 
         plan.obstacles.extend(creation.iter().flat_map(|creation| creation.obstacles.clone()));
         plan.obstacles.extend(plan.rejoin.obstacles.clone());
         plan.obstacles.extend(plan.allows.obstacle(self.acls));
         Ok(Plan { creation, ..plan })
+    }
+
+    /// After its source was emptied, this cluster may be the only one with the records and the ACLs.
+    fn protect_last_copy(&self, plan: &mut Plan) {
+        if plan.allows.may_be_copies && self.acls == Choice::Keep && !plan.allows.acls.is_empty() {
+            let remedy = "give them to the source first, or fail over";
+            plan.obstacles.push(format!("the source was emptied, and a resync cannot keep the copied ACLs; {remedy}"));
+        }
+
+        let cut = abbreviate(plan.rejoin.partitions.iter().filter(|it| it.given_up() > 0).map(|it| &it.partition));
+        if self.history != History::Delete && !cut.is_empty() {
+            let remedy = "fail over, or add --delete-history to give it up";
+            plan.obstacles.push(format!("the source was emptied, so this may be the last copy of {cut}; {remedy}"));
+        }
     }
 
     /// Returns the rejoin as it was executed. The copy may not be complete yet. After a failure, topics may stay frozen.
