@@ -1,6 +1,7 @@
 //! The state beside the records. Each cluster changes it, and each restore must bring it or name it.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use milena_client::Admin;
 use milena_client::admin::{
@@ -8,10 +9,12 @@ use milena_client::admin::{
     OffsetSpec, QuotaEntity, ResourceType,
 };
 use milena_remote::backup::GroupKind;
+use tokio::time::Instant;
 
 use super::*;
 use crate::registry::{call, register};
 
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 const QUEUE: &str = "queue";
 const QUOTA: &str = "producer_byte_rate";
 const GROUP_CONFIG: &str = "share.record.lock.duration.ms";
@@ -111,19 +114,31 @@ async fn change(admin: &Admin, round: u32) -> Result<i64, Error> {
 
 async fn check(admin: &Admin, round: u32, share_start: i64) -> Result<(), Error> {
     // The broker that responds may not have the last metadata of the restore yet.
-    tokio::time::sleep(SECOND).await;
-
-    assert_eq!(admin.describe_acls(&AclFilter::default()).await?, [acl(round)]);
-    let quota = admin.describe_client_quotas(&user()).await?[&user()][QUOTA];
-    assert_eq!(quota.to_string(), value(round).to_string());
-
-    let configs = admin.describe_configs(vec![queue()], false).await?.remove(0).1?;
-    let config = configs.into_iter().find(|entry| entry.name == GROUP_CONFIG).unwrap();
-    assert_eq!(config.value, Some(value(round).to_string()));
+    let expected = (vec![acl(round)], Some(f64::from(value(round))), Some(value(round).to_string()));
+    let deadline = Instant::now() + METADATA_TIMEOUT;
+    loop {
+        let found = settings(admin).await?;
+        if found == expected {
+            break;
+        }
+        assert!(Instant::now() < deadline, "the restore has left {found:?} instead of {expected:?}");
+        tokio::time::sleep(SECOND / 10).await;
+    }
 
     let starts = Vec::from_iter(admin.share_offsets(QUEUE).await?.into_iter().map(|(_, it)| it.start_offset));
     assert_eq!(starts, [Some(share_start)], "the share group skips records, or has lost its place");
     Ok(())
+}
+
+/// The ACLs, the quota and the group's config.
+async fn settings(admin: &Admin) -> Result<(Vec<Acl>, Option<f64>, Option<String>), Error> {
+    let acls = admin.describe_acls(&AclFilter::default()).await?;
+    let quotas = admin.describe_client_quotas(&user()).await?;
+    let quota = quotas.get(&user()).and_then(|values| values.get(QUOTA).copied());
+
+    let configs = admin.describe_configs(vec![queue()], false).await?.remove(0).1?;
+    let config = configs.into_iter().find(|entry| entry.name == GROUP_CONFIG).unwrap();
+    Ok((acls, quota, config.value))
 }
 
 /// One that is valid for the quota and for both configs.
