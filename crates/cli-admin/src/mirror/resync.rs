@@ -22,14 +22,21 @@ pub(super) struct Resync {
     history: HistoryFlags,
     #[command(flatten)]
     allows: AllowFlags,
+    /// Cuts the records that this cluster has taken since its promotion, which was only a test.
+    #[arg(long)]
+    after_drill: bool,
 }
 
 impl Resync {
     pub(super) async fn run(&self, target: &Admin, at: &connect::Arguments) -> Result<()> {
         let output = at.output();
         let Create { name, execution, .. } = &self.create;
-        let resync =
-            resync::Resync { mirror: name.clone(), history: self.history.choice(), acls: self.allows.choice() };
+        let resync = resync::Resync {
+            mirror: name.clone(),
+            history: self.history.choice(),
+            acls: self.allows.choice(),
+            is_after_drill: self.after_drill,
+        };
         let (source, mut plan) = self.plan(&resync, target, at).await?;
 
         // The cuts are final only once the topics are frozen, so an execution shows them afterwards.

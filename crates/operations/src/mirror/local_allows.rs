@@ -44,7 +44,7 @@ impl LocalAllows {
         let compared = async {
             let here = acls(target).await?;
             let at_source = acls(source).await.map_err(MirrorError::Source)?;
-            Ok(Self::compare(&here, &at_source, mirror.copies_acls))
+            Ok(Self::compare(&here, &at_source, mirror))
         };
 
         let mut allows = compared.await.or_else(|error| match &error {
@@ -65,17 +65,23 @@ impl LocalAllows {
         Self { is_unknown: true, ..Self::default() }
     }
 
-    fn compare(here: &BTreeSet<Acl>, at_source: &BTreeSet<Acl>, copies_acls: bool) -> Self {
+    fn compare(here: &BTreeSet<Acl>, at_source: &BTreeSet<Acl>, mirror: &Mirror) -> Self {
+        let copies_acls = mirror.copies_acls;
         let is_on_cluster = |acl: &Acl| acl.resource_type == AclResourceType::CLUSTER;
         let allows = here.difference(at_source).filter(|acl| acl.permission == AclPermission::ALLOW);
         let (on_cluster, acls): (Vec<_>, Vec<_>) = allows.cloned().partition(is_on_cluster);
         let denials = at_source.difference(here).filter(|acl| acl.permission == AclPermission::DENY);
         let denials = Vec::from_iter(denials.filter(|acl| !copies_acls || is_on_cluster(acl)).cloned());
 
+        // A promoted mirror has left the ACLs to this cluster's operator, and copies them again after a rejoin.
+        let returning = at_source.difference(here).filter(|acl| acl.permission == AclPermission::ALLOW);
+        let returning = returning.filter(|acl| copies_acls && mirror.is_promoted && !is_on_cluster(acl));
+
         let mut warnings = Vec::new();
         for (text, acls) in [
             ("these rights on the cluster stay here, although the source lacks or has revoked them", on_cluster),
             ("these DENYs of the source do not apply here", denials),
+            ("a rejoin copies these ALLOWs, which this cluster lacks or has revoked", returning.cloned().collect()),
         ] {
             if !acls.is_empty() {
                 warnings.push(format!("{text}: {}", enumerate(acls.iter().map(label))));

@@ -76,6 +76,8 @@ pub struct PartitionPlan {
     complete_ms: Option<i64>,
     /// Whether a mirror has written it last.
     is_mirrored: bool,
+    /// Whether it was promoted here, and the source has not taken over since.
+    pub(super) is_primary: bool,
     /// Whether a local coordinator has a transaction open in it.
     is_in_transaction: bool,
 }

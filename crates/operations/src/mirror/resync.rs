@@ -28,6 +28,8 @@ pub struct Resync {
     pub history: History,
     /// What becomes of the ALLOWs that the source lacks.
     pub acls: Choice,
+    /// Whether this cluster was promoted only for a test, so that its writes since then may be cut.
+    pub is_after_drill: bool,
 }
 
 /// The effects of a resync. It holds secrets, so it has no `Debug`.
@@ -78,7 +80,10 @@ impl Resync {
         } else if mirror.settings.is_promoted {
             let name = &self.mirror;
             plan.obstacles.push(format!("mirror {name} is promoted, and has no topic to rejoin; `delete` it first"));
+        } else if mirror.settings.is_source_emptied {
+            plan.obstacles.push("the source was emptied, and has no topic to rejoin; fail over".to_owned());
         }
+        plan.obstacles.extend(self.primary_obstacle(&plan.rejoin));
         plan.allows = LocalAllows::read(target, source, &mirror.settings).await?;
         if plan.rejoin.trusts_emptied_source {
             self.protect_last_copy(&mut plan);
@@ -88,6 +93,18 @@ impl Resync {
         plan.obstacles.extend(plan.rejoin.obstacles.clone());
         plan.obstacles.extend(plan.allows.obstacle(self.acls));
         Ok(Plan { creation, ..plan })
+    }
+
+    /// A drill and a failover leave the same state, so only the operator knows whether the applications use this cluster.
+    fn primary_obstacle(&self, rejoin: &rejoin::Plan) -> Option<String> {
+        let written = rejoin.partitions.iter().filter(|it| it.is_primary && it.given_up() > 0);
+        let written = abbreviate(written.map(|it| &it.partition));
+        (!self.is_after_drill && !written.is_empty()).then(|| {
+            format!(
+                "this cluster was promoted last, and the source lacks its later records in {written}; `resync` the source \
+                 and fail back first, or add --after-drill to cut them"
+            )
+        })
     }
 
     /// After its source was emptied, this cluster may be the only one with the records and the ACLs.

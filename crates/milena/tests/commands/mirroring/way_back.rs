@@ -32,6 +32,8 @@ fn each_step_of_the_way_back_is_one_command_that_can_be_repeated() {
     }
     run(&west, "topic delete-records app-store-repartition:0:1");
     assert_output(&west, "mirror failback m --execute", 1, "was promoted by force");
+    assert_output(&west, "mirror resync m --execute", 1, "this cluster was promoted last");
+    assert_eq!(run_json(&west, "mirror resync m --after-drill --delete-history")["partitions"][2]["given_up"], 1);
 
     let resync = resync(&west);
     let plan = run_json(&east, &resync);
@@ -101,6 +103,7 @@ fn a_right_that_was_revoked_on_the_standby_returns_only_by_choice() {
         );
     };
     revoke("eve");
+    assert_output(&west, "mirror resync m", 0, "this cluster lacks or has revoked: ACL (allow User:eve");
 
     let resync = format!("{} --acls --execute", resync(&west));
     let (code, text) = outcome(&east, &resync);

@@ -134,6 +134,7 @@ mod tests {
                 source: 3..20,
                 cut: Cut { common_end: 10, restart, kept_end: None },
                 is_mirrored,
+                is_primary: false,
                 is_in_transaction: false,
                 cuts_remote: false,
                 cuts_only_stranded: true,

@@ -83,6 +83,11 @@ impl Rejoined<'_> {
         TopicMirror::of(&self.remote.configs)?.origin.filter(|origin| origin.cluster_id == self.cluster_id)
     }
 
+    /// The same, unless this topic has rejoined since.
+    fn successor(&self) -> Option<Origin> {
+        self.source_origin().filter(|origin| covers(origin, self.local))
+    }
+
     /// The predicate of a sentence about the topic.
     pub(super) fn obstacle(&self) -> Option<&'static str> {
         let obstacles = [
@@ -176,6 +181,7 @@ impl Rejoined<'_> {
             cuts_remote: false,
             cuts_only_stranded: cut.restart.is_none() || is_all_stranded,
             complete_ms: complete_ms.filter(|_| is_compacted && cut.offset() > local.start),
+            is_primary: !is_mirrored && promotion.is_some() && self.successor().is_none(),
             is_in_transaction: local_transaction.is_some(),
             partition: pair.partition,
             local,
@@ -270,7 +276,7 @@ impl Rejoined<'_> {
 
     /// Where one cluster has stopped copying the other. After a later rejoin of the other, that offset says nothing.
     async fn promotion_offset(&self, partition: &TopicPartition) -> Result<Option<i64>, MirrorError> {
-        if let Some(origin) = self.source_origin().filter(|origin| covers(origin, self.local)) {
+        if let Some(origin) = self.successor() {
             return promotion_offset(self.source, partition, &origin).await.map_err(MirrorError::Source);
         }
         match self
@@ -297,7 +303,7 @@ impl Rejoined<'_> {
 
     /// The recorded facts about when a log had all of the source's records. `promotion` is its promotion offset.
     fn completeness(&self, index: usize, promotion: Option<i64>) -> Completeness {
-        let from_here = self.source_origin().filter(|origin| covers(origin, self.local) && is_of(origin, self.local));
+        let from_here = self.successor().filter(|origin| is_of(origin, self.local));
         let promoted_ms = from_here.and_then(|origin| origin.promotion?.time_ms);
 
         let is_source = |it: &&Origin| it.cluster_id == self.mirror.settings.cluster_id && is_of(it, self.remote);

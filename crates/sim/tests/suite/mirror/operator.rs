@@ -37,7 +37,7 @@ pub(super) enum Command {
     Rejoin(Topics),
     RejoinKeeping(Topics),
     RejoinDeleting(Topics),
-    /// Creates a missing mirror with these settings, and does not wait for the copy.
+    /// Creates a missing mirror with these settings, and does not wait for the copy. With an existing one, it may end a drill.
     Resync(Pairs, Choice),
     Failback,
     Freeze(Topics),
@@ -64,7 +64,7 @@ impl Command {
             Self::Resync(pairs, acls) => {
                 let exists = Report::read(target).await?.mirrors.contains_key(name);
                 let creation = if exists { None } else { Some(creation(pairs).await?) };
-                let resync = Resync { mirror: name.into(), acls, ..Resync::default() };
+                let resync = Resync { mirror: name.into(), acls, is_after_drill: exists, ..Resync::default() };
                 let plan = Box::pin(resync.plan(target, source, creation)).await?;
                 Box::pin(resync.execute(target, source, &plan, wait)).await.map(drop)
             }

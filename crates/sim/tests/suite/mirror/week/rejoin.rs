@@ -124,7 +124,7 @@ impl Week<'_> {
             link.spawn_with(sim, async move |[target, source], name| {
                 let patterns = ["*".to_owned()];
                 if is_resync {
-                    let resync = Resync { mirror: name.into(), history, ..Resync::default() };
+                    let resync = Resync { mirror: name.into(), history, is_after_drill: true, ..Resync::default() };
                     let plan = Box::pin(resync.plan(target, source, None)).await?;
                     Box::pin(resync.execute(target, source, &plan, &mut Wait::new(TIMEOUT))).await
                 } else if executes {
