@@ -31,7 +31,7 @@ pub(super) fn check(reports: &RemoteReports, findings: &mut Findings) {
     match points.iter().find(|(_, point)| point.offset < point.high_watermark) {
         Some((name, point)) => findings.ok(CHECK, format!("the highest is {} s, in {name}", point.age_ms / 1000)),
         None if points.is_empty() => {}
-        None => findings.ok(CHECK, format!("0 s in the tiered partitions that report one, which are {}", points.len())),
+        None => findings.ok(CHECK, "0 s in each tiered partition that reports one".to_owned()),
     }
 }
 
@@ -46,7 +46,7 @@ mod tests {
     fn an_rpo_above_its_partitions_limit_is_a_warning() {
         for (seconds, expected) in [
             (&[][..], None),
-            (&[(0, 60)], Some("ok: 0 s in the tiered partitions that report one, which are 1")),
+            (&[(0, 60)], Some("ok: 0 s in each tiered partition that reports one")),
             (&[(5, 60), (60, 60)], Some("ok: the highest is 60 s, in t-1")),
             (&[(900, 0)], Some("ok: the highest is 900 s, in t-0")),
             (&[(900, 3600), (61, 60)], Some("warning: the RPO has grown in t-1 (61 s instead of at most 60 s)")),
