@@ -74,7 +74,12 @@ impl Week<'_> {
             let mut findings = self.compare_copy(source, &copy);
             findings.extend(self.compare_group_configs());
             let may_follow = |(harm, _): &(Harm, String)| matches!(harm, Harm::DeletedRecord | Harm::StaleConfig);
-            if !findings.iter().any(may_follow) || waited_seconds == MAX_FOLLOW_SECONDS {
+
+            // The report names missing history only once the source's longer retention has followed.
+            let lacks_records = findings.iter().any(|(harm, _)| *harm == Harm::LostRecord);
+            let may_change = waited_seconds < MAX_FOLLOW_SECONDS
+                && (findings.iter().any(may_follow) || (lacks_records && self.copy_missing_history()?));
+            if !may_change {
                 self.report_all(self.standby.site.domain, findings)?;
                 break copy;
             }

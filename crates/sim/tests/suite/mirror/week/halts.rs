@@ -26,14 +26,19 @@ impl Week<'_> {
             self.command(Command::AwaitComplete)?;
         }
 
-        // A topic may have deleted records while it was writable that the source retains.
-        let host = link.spawn_with(self.sim, async |[target, _], _| Ok(Report::read(target).await?));
-        if let Some(text) = self.sim.join(host).unwrap().topics.values().find_map(TopicReport::missing_history) {
-            self.sim.record(format_args!("{text}"));
-            self.rejoin()?;
-            self.command(Command::AwaitComplete)?;
-        }
-        Ok(())
+        self.copy_missing_history().map(drop)
+    }
+
+    /// A topic may have deleted records while it was writable that the source retains. Returns whether the report says so.
+    pub(super) fn copy_missing_history(&mut self) -> Result<bool, Stop> {
+        let host = self.link().spawn_with(self.sim, async |[target, _], _| Ok(Report::read(target).await?));
+        let report = self.sim.join(host).unwrap();
+        let Some(text) = report.topics.values().find_map(TopicReport::missing_history) else { return Ok(false) };
+
+        self.sim.record(format_args!("{text}"));
+        self.rejoin()?;
+        self.command(Command::AwaitComplete)?;
+        Ok(true)
     }
 
     /// Only a halt that the manual announces may keep a copy from becoming complete.
