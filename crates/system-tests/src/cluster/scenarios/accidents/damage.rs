@@ -85,8 +85,13 @@ pub(super) fn deleted_key(stage: &mut Stage<'_>) -> Result<String> {
     stage.restore()?;
     stage.wait_for_leaders(topic)?;
     for leader in serving_leaders(&stage.cluster, topic)? {
-        // Reads get a retriable error while a replica copies its log afresh.
-        let table = wait_for("the records", || leader.table(&stage.cluster))?;
+        // Reads get a retriable error while a replica copies its log afresh. And one that takes longer than
+        // `delete.retention.ms` gets the value but not the tombstone if compaction removes both between two fetches.
+        let table = wait_for("two equal reads", || {
+            let table = leader.table(&stage.cluster)?;
+            ensure!(leader.table(&stage.cluster)? == table, "compaction has overtaken a read");
+            Ok(table)
+        })?;
         ensure!(table.keys().eq(["kept", "other"]), "{leader:?} serves {table:?}");
     }
     Ok(String::new())
