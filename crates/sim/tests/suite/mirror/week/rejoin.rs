@@ -26,7 +26,7 @@ impl Week<'_> {
             let local = snapshot::read(self.sim, self.standby.site);
 
             match self.run_rejoin(history, true)? {
-                Ok(_) => return self.on_rejoined(history, &plan, &source, &local),
+                Ok(executed) => return self.on_rejoined(history, [&plan, &executed], &source, &local),
                 Err(error) if error.contains(DELETE_FLAG) || error.contains(REMOTE_CUT) => {}
                 Err(error) => return Err(self.stop(Harm::FailedCommand, &format!("rejoin: {error}"))),
             }
@@ -54,7 +54,13 @@ impl Week<'_> {
     }
 
     /// Checks the export, and leaves in the standby's model what no plan has named.
-    fn on_rejoined(&mut self, history: History, plan: &Plan, source: &Snapshot, local: &Snapshot) -> Result<(), Stop> {
+    fn on_rejoined(
+        &mut self,
+        history: History,
+        [plan, executed]: [&Plan; 2],
+        source: &Snapshot,
+        local: &Snapshot,
+    ) -> Result<(), Stop> {
         let mut findings = Findings::new();
         for partition in &plan.partitions {
             let name = &*partition.partition.topic;
@@ -64,8 +70,10 @@ impl Week<'_> {
             own.expire(self.sim.now_ms());
             findings.extend(in_topic(name, check_export(own, new, &local[name], partition)));
 
-            // These stay as if the source had had them, and had deleted them.
-            for (id, entry) in own.entries.iter().filter(|(_, entry)| partition.doubted().contains(&entry.offset)) {
+            // These stay as if the source had had them, and had deleted them. Its retention may add some after the plan.
+            let later = executed.partitions.iter().find(|it| it.partition == partition.partition).unwrap_or(partition);
+            let is_doubted = |offset| [partition, later].iter().any(|it| it.doubted().contains(&offset));
+            for (id, entry) in own.entries.iter().filter(|(_, entry)| is_doubted(entry.offset)) {
                 new.entries.entry(*id).or_insert(Entry { fate: Fate::Deleted, ..*entry });
             }
             retain_history(own, new, &source[name], partition);
