@@ -15,14 +15,16 @@ use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
 use milena_config::mirror::{Checkpoint, NoticeKind};
 use milena_ordered::CollectOrdered;
-use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, MirrorSetting, TopicChange};
+use milena_protocol::extended::incremental_alter_configs_request::{
+    CopiedConfig, MirrorChange, MirrorSetting, TopicChange,
+};
 
 pub use self::groups::GroupPlan;
 pub use self::history::History;
 pub use self::search::{Cut, Restart};
 use self::topic::Rejoined;
 use super::change::send;
-use super::logs::{TopicLogs, check_source, offsets};
+use super::logs::{RETENTION_BYTES, RETENTION_MS, TopicLogs, check_source, offsets};
 use super::reader::CONCURRENT_PARTITIONS;
 use super::selection::local_topics;
 use super::{MirrorError, MirrorReport, Report, State, Wait, freeze, key};
@@ -268,10 +270,10 @@ async fn store(target: &Admin, name: &str, plan: &Plan) -> Result<i64, MirrorErr
     let mut change = MirrorChange { name: name.into(), settings, topics: plan.changes.clone(), ..Default::default() };
     match send(target, change.clone(), true).await {
         Err(error) if error.is_stale() => return Err(error),
-        // The controller may be too old for checkpoints, or its batch too small. A copy can do without them.
-        Err(_) if plan.partitions.iter().any(|it| it.complete_ms.is_some()) => {
+        // The controller may be too old for checkpoints, its batch too small, or a policy against the longer retention.
+        Err(_) if plan.changes.iter().flat_map(|topic| &topic.configs).any(is_optional) => {
             for topic in &mut change.topics {
-                topic.configs.retain(|config| Checkpoint::partition_of(&config.name).is_none());
+                topic.configs.retain(|config| !is_optional(config));
             }
             send(target, change.clone(), true).await?
         }
@@ -283,6 +285,11 @@ async fn store(target: &Admin, name: &str, plan: &Plan) -> Result<i64, MirrorErr
         group.execute(target).await?;
     }
     send(target, change, false).await
+}
+
+/// Whether a rejoin can do without this config.
+fn is_optional(config: &CopiedConfig<'_>) -> bool {
+    Checkpoint::partition_of(&config.name).is_some() || [RETENTION_MS, RETENTION_BYTES].contains(&&*config.name)
 }
 
 /// Waits until the brokers have the metadata up to `offset`, and the remote segments are cut. Only then do their partitions

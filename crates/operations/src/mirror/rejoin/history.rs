@@ -26,6 +26,17 @@ pub(super) fn stricter_config(local: &Overrides, adopted: &Overrides, overrides:
     stricter.find(|key| !overrides.contains_key(*key)).map(|key| format!("{key}={}", adopted[key]))
 }
 
+/// The adopted limits that keep more than the local ones.
+pub(super) fn longer_limits<'a>(
+    local: &'a Overrides,
+    adopted: &'a Overrides,
+) -> impl Iterator<Item = (&'static str, &'a str)> {
+    [RETENTION_MS, RETENTION_BYTES].into_iter().filter_map(|key| {
+        let (old, text) = (limit(local, key)?, adopted.get(key)?);
+        text.parse().is_ok_and(|new: i64| new < 0 || new > old).then_some((key, text.as_str()))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -34,6 +45,20 @@ mod tests {
     fn parse(text: &str) -> Overrides {
         let text = text.replace('P', CLEANUP_POLICY).replace('T', RETENTION_MS).replace('B', RETENTION_BYTES);
         text.split(' ').filter_map(|it| it.split_once('=')).map(|(key, value)| (key.into(), value.into())).collect()
+    }
+
+    #[test]
+    fn only_a_limit_that_keeps_more_is_longer() {
+        for (local, adopted, expected) in [
+            ("P=delete T=5 B=9", "T=6 B=-1", "T=6 B=-1"),
+            ("P=delete T=5 B=9", "T=5 B=8", ""),
+            ("P=delete T=-1 B=9", "T=7", ""),
+            ("P=compact T=5", "T=6", ""),
+        ] {
+            let (local, adopted) = (parse(local), parse(adopted));
+            let longer = longer_limits(&local, &adopted).map(|(key, value)| (key.into(), value.into()));
+            assert_eq!(Overrides::from_iter(longer), parse(expected), "{local:?}; {adopted:?}");
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use milena_config::mirror::{
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, PartitionCut, TopicChange};
 use milena_types::{LeaderEpoch, Offset};
 
-use super::history::{History, stricter_config};
+use super::history::{History, longer_limits, stricter_config};
 use super::search::{Cut, Logs, Restart, Search};
 use super::tombstones::Completeness;
 use super::{PartitionPlan, spanning};
@@ -389,6 +389,14 @@ impl Rejoined<'_> {
             change.configs.push(CopiedConfig { name: CUTS_REMOTE_KEY.into(), value: None });
         }
         change.configs.extend(plans.iter().filter_map(|plan| self.checkpoint(plan)));
+
+        // The mirror sets the configs only in its next round. Until then, a shorter retention would delete what it copies.
+        if !self.keeps_history() {
+            let adopted = self.mirror.settings.copy_configs(self.name(), self.remote.configs.clone()).values;
+            for (name, value) in longer_limits(&self.local.configs, &adopted) {
+                change.configs.push(CopiedConfig { name: name.into(), value: Some(value.to_owned().into()) });
+            }
+        }
 
         // A cut at the high watermark is stored too, because a replica may have records above it.
         let cut =
