@@ -61,11 +61,22 @@ impl LogView {
                 return Ok(Some(found));
             }
             // As in Kafka: the requested record may be one without a timestamp, and a later offset would skip it.
-            if segment.newest(&self.files)?.timestamp < 0 {
+            if segment.newest(&self.files)?.timestamp < 0 && self.has_records(segment)? {
                 break;
             }
         }
         Ok(None)
+    }
+
+    /// A mirror's segment may have nothing but the empty batches that cover a gap.
+    fn has_records(&self, segment: &Segment) -> Result<bool> {
+        let mut scan = segment.scan(&self.files, 0)?;
+        while let Some(header) = segment.next_header(&self.files, &mut scan)? {
+            if header.is_legacy() || header.count > 0 {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The largest timestamp of a segment, ms since 1970. Without one, as in format 0, it is the modification

@@ -55,6 +55,18 @@ fn the_first_record_at_or_after_a_timestamp_is_found_in_every_codec_and_segment(
 }
 
 #[test]
+fn a_segment_of_empty_batches_hides_no_later_record() {
+    let disk = disk(1);
+    let (mut log, _) = open(&disk, &LogConfig { segment_bytes: 200, ..small() }, true, 0);
+    let mut filler = BatchBuilder::new();
+    filler.set_last_offset_delta(1);
+    append(&mut log, filler.build().unwrap());
+    append(&mut log, records(Compression::None, &[30], None));
+    assert_eq!(log.segment_base_offsets().count(), 2);
+    assert_eq!(by_time(&log, 0), Some((30, 2)));
+}
+
+#[test]
 fn with_append_times_the_largest_timestamp_is_that_of_the_first_record_of_its_batch() {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &small(), true, 0);
