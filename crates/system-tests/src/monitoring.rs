@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::scrape::get;
+use milena_testkit::server::process::Process;
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::system;
 use milena_testkit::tool::Tool;
@@ -59,6 +60,7 @@ fn run(options: Options) -> Result<()> {
         milena(&server, line)?;
     }
     ensure!(milena(&server, "topic create t").is_err(), "the dashboard needs an error");
+    let _load = start_trend(&server, &prometheus)?;
     let mut queries = queries(&deploy)?;
     queries.extend(STRIMZI_SERIES.lines().map(str::to_owned));
     queries.iter().try_for_each(|query| prometheus.await_result(query))?;
@@ -77,6 +79,16 @@ fn run(options: Options) -> Result<()> {
     server.kill()?;
     prometheus.await_result(r#"ALERTS{alertname="MilenaNodeDown"}"#)?;
     Ok(())
+}
+
+/// The time left on a disk needs two minutes of steady writes. That is longer than one wait, so this awaits a part of them.
+fn start_trend(server: &Server, prometheus: &Prometheus) -> Result<Process> {
+    let Kind::Milena(binary) = server.kind() else { unreachable!("only Milena has these metrics") };
+    milena(server, "topic create steady")?;
+    let line = format!("perf produce steady -n 100000 -s 1000 -r 20 -b {}", server.addr());
+    let load = Process::spawn(Command::new(binary).args(line.split(' ')).stdout(Stdio::null()).stderr(Stdio::null()))?;
+    prometheus.await_result(r#"kafka_topic_partition_current_offset{topic="steady"} > 1300"#)?;
+    Ok(load)
 }
 
 fn mirror_alerts(prometheus: &Prometheus, source: &mut Server, target: &Server) -> Result<()> {
