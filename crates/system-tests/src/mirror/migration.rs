@@ -30,6 +30,13 @@ pub(super) fn follow_manual(lab: &Lab) -> Result<()> {
 
     let mut manual = grant_login(&kafka, target)?;
     manual.step("Create the mirror")?;
+
+    // The plan asks for the state that stays behind, which this login may not list.
+    let of_plan = denials(&kafka);
+    let is_listing =
+        |line: &String| ["DescribeAcls", "DescribeUserScramCredentials"].iter().any(|it| line.contains(it));
+    ensure!(of_plan.iter().all(is_listing), "the plan has exceeded its rights: {of_plan:?}");
+
     manual.step("Wait for the copy")?;
     poll("the first bill", || source.values(TOPICS[1]), |values| !values.is_empty())?;
     let mut audited = source.run(AUDIT)?;
@@ -44,9 +51,8 @@ pub(super) fn follow_manual(lab: &Lab) -> Result<()> {
     for topic in TOPICS {
         (0..3).try_for_each(|partition| Log { site: source, topic, partition }.expect_copy(target))?;
     }
-    let log = kafka.log();
-    let denied = Vec::from_iter(log.lines().filter(|line| line.contains("User:mirror is Denied")));
-    ensure!(denied.is_empty(), "the mirror has exceeded its rights: {denied:?}");
+    let denied = denials(&kafka);
+    ensure!(denied == of_plan, "the mirror has exceeded its rights: {denied:?}");
     drop(kafka);
 
     manual.step("Start the producers")?;
@@ -98,4 +104,9 @@ fn expect_once(name: &str, lines: &str, total: usize) -> Result<()> {
     numbers.sort_unstable();
     ensure!(numbers.iter().copied().eq(0..total), "{name} does not have each number below {total} once: {numbers:?}");
     Ok(())
+}
+
+/// The lines of the source's authorizer that deny the mirror's login.
+fn denials(kafka: &Server) -> Vec<String> {
+    kafka.log().lines().filter(|line| line.contains("User:mirror is Denied")).map(str::to_owned).collect()
 }
