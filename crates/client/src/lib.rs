@@ -84,6 +84,8 @@ mod settings;
 mod test_peer;
 /// A topic name and partition index.
 mod topic_partition;
+/// Regular expressions for topics.
+mod topic_pattern;
 
 pub use admin::{Admin, CommittedOffset};
 pub use call::{Call, Target};
@@ -106,3 +108,4 @@ pub use producer::{
     Transaction, partition_of_key,
 };
 pub use topic_partition::TopicPartition;
+pub use topic_pattern::TopicPattern;

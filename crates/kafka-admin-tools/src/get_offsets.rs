@@ -4,12 +4,11 @@ use std::fmt::Write as _;
 use std::process::ExitCode;
 
 use milena_cli::output::{print, print_error};
-use milena_client::Admin;
 use milena_client::admin::{OffsetSpec, TopicPartition};
+use milena_client::{Admin, TopicPattern};
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{JavaException, ToolError, end, java, read, require};
 use milena_ordered::SortIndirect;
-use regex_lite::Regex;
 
 use super::with_admin;
 
@@ -99,7 +98,7 @@ fn offset_spec(text: &str) -> Result<OffsetSpec, JavaException> {
 
 /// A topic pattern and a selection of partitions.
 struct Filter {
-    topic: Option<Regex>,
+    topic: Option<TopicPattern>,
     partitions: Partitions,
 }
 

@@ -5,11 +5,10 @@
 use std::process::ExitCode;
 
 use milena_cli::output::print_error;
-use milena_client::Error;
+use milena_client::{Error, TopicPattern};
 use milena_operations::{ParseError, time};
 use milena_ordered::SortIndirect;
 use milena_protocol::{ErrorCode, Uuid};
-use regex_lite::Regex;
 
 use super::{JavaException, ToolError};
 
@@ -140,11 +139,10 @@ pub fn config(error: &anyhow::Error) -> JavaException {
 }
 
 /// Compiles a topic filter: a regular expression that must match the whole name, in which a comma means `|`.
-pub fn topic_filter(text: &str) -> Result<Regex, JavaException> {
+pub fn topic_filter(text: &str) -> Result<TopicPattern, JavaException> {
     let text = text.trim().replace(',', "|").replace(' ', "");
     let text = text.trim_matches(['"', '\'']);
-    Regex::new(&format!("^(?:{})$", milena_re2::escape_hyphens(text)))
-        .map_err(|_| JavaException::new(RUNTIME, format!("{text} is an invalid regex.")))
+    TopicPattern::new(text).map_err(|_| JavaException::new(RUNTIME, format!("{text} is an invalid regex.")))
 }
 
 /// Capitalizes a group type for printing, as in `Classic`.

@@ -13,9 +13,8 @@ use milena_cli::connect::{Connection, run_client};
 use milena_cli::output::{print, print_error};
 use milena_cli::signal::Signal;
 use milena_client::admin::OffsetSpec;
-use milena_client::{Client, TopicPartition};
+use milena_client::{Client, TopicPartition, TopicPattern};
 use milena_operations::reset::{self, ResetTarget};
-use regex_lite::Regex;
 use tokio::time::{Instant, sleep_until};
 
 use self::fetch::Fetcher;
@@ -104,7 +103,8 @@ async fn verify(client: &Client, options: &Options) -> Result<(), ToolError> {
 /// The partitions of `--topics-include`, at the offsets of `--time`. There is at least one.
 async fn select(client: &Client, options: &Options) -> Result<Vec<Partition>, ToolError> {
     let pattern = options.value("topics-include")?.unwrap_or(".*");
-    Regex::new(pattern).map_err(|_| JavaException::new(java::RUNTIME, format!("{pattern} is an invalid regex")))?;
+    TopicPattern::new(pattern)
+        .map_err(|_| JavaException::new(java::RUNTIME, format!("{pattern} is an invalid regex")))?;
     let filter = java::topic_filter(pattern)?;
     let mut partitions = Vec::new();
     for topic in client.all_topics().await?.topics().filter(|topic| filter.is_match(&topic.name)) {

@@ -68,7 +68,7 @@ impl Expression {
 }
 
 /// Escapes each hyphen that follows a class such as `\w`. Java takes it for a hyphen in `[\w-.]`, and Rust's libraries,
-/// with which the client and the tools match topics, for an invalid range.
+/// with which the commands match topics, for an invalid range.
 pub fn escape_hyphens(expression: &str) -> String {
     let mut escaped = String::with_capacity(expression.len());
     let mut characters = expression.chars().peekable();

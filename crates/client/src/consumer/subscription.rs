@@ -97,7 +97,8 @@ impl Consumer {
     }
 
     /// Like [`subscribe`](Self::subscribe), for all current and future topics whose whole name matches a regular
-    /// expression. With `group.protocol=consumer`, the coordinator evaluates it in RE2 syntax.
+    /// expression, in Rust's syntax or in Java's. With `group.protocol=consumer`, the coordinator evaluates it in RE2
+    /// syntax.
     ///
     /// # Errors
     /// [`Error::Config`] without a `group.id` or a pattern. If the coordinator rejects the pattern,

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use milena_cli::output::print_error;
 use milena_cli::record_writer::{RecordWriter, WriteOutcome};
-use milena_client::{Client, Consumer, ConsumerRecords, Error, SeekTo, Topic, TopicPartition};
-use regex_lite::Regex;
+use milena_client::{Client, Consumer, ConsumerRecords, Error, SeekTo, Topic, TopicPartition, TopicPattern};
 use tokio::time::{Instant, timeout};
 
 use super::formatter::Formatter;
@@ -35,7 +34,7 @@ pub(crate) struct ConsumeOptions {
 
 enum Topics {
     One(String),
-    Matching(Regex),
+    Matching(TopicPattern),
 }
 
 impl ConsumeOptions {
@@ -43,7 +42,7 @@ impl ConsumeOptions {
     pub(crate) fn new(options: &Options) -> Result<Self, ToolError> {
         let topics = match (options.value("topic")?, options.value("include")?) {
             (None, Some(pattern)) => Topics::Matching(
-                Regex::new(&format!("^(?:{})$", milena_re2::escape_hyphens(pattern)))
+                TopicPattern::new(pattern)
                     .map_err(|error| JavaException::new("java.util.regex.PatternSyntaxException", error.to_string()))?,
             ),
             (topic, _) => Topics::One(topic.unwrap_or_default().to_owned()),

@@ -382,7 +382,7 @@ async fn a_pattern_matches_existing_and_new_topics() {
         create(format!("{prefix}-1")).await;
         create(format!("not-{prefix}-1")).await;
         let mut consumer = builder(&client, &unique("group"), group_config).build().unwrap();
-        consumer.subscribe_pattern(&format!("{prefix}-[0-9]")).unwrap();
+        consumer.subscribe_pattern(&format!(r"\Q{prefix}\E-[\d-.]")).unwrap();
         let records = timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap();
         assert_eq!(records.topic(), format!("{prefix}-1"), "{group_config:?}");
         create(format!("{prefix}-2")).await;

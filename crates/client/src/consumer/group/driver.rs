@@ -11,7 +11,6 @@ use milena_ordered::CollectOrdered;
 use milena_protocol::messages::MetadataRequest;
 use milena_protocol::messages::metadata_request::MetadataRequestTopic;
 use milena_protocol::{ErrorCode, Uuid};
-use regex_lite::Regex;
 use tokio::time::{Instant, sleep_until};
 
 use super::Shared;
@@ -27,6 +26,7 @@ use crate::coordinators::CoordinatorKind;
 use crate::downgrade::{self, Downgrade};
 use crate::error::{Error, check};
 use crate::metadata::{Metadata, Topic};
+use crate::topic_pattern::TopicPattern;
 
 /// Time allowed for a JoinGroup response beyond the rebalance timeout.
 const JOIN_GRACE: Duration = Duration::from_secs(5);
@@ -65,7 +65,7 @@ pub(super) struct Driver {
     /// The subscription that the driver last applied.
     subscribed_to: TopicSubscription,
     /// The subscription pattern, if it is matched on the client.
-    pattern: Option<Regex>,
+    pattern: Option<TopicPattern>,
     /// Whether the pattern must be resolved before joining.
     unresolved: bool,
     /// When to check the watched topics next, and when to list all topics for the pattern.
@@ -190,7 +190,7 @@ impl Driver {
         (self.pattern, self.unresolved, self.watch_at) = (None, false, Instant::now());
         match subscribed_to {
             TopicSubscription::Pattern(pattern) if self.config.protocol == GroupProtocol::Classic => {
-                self.pattern = Some(anchored_regex(&pattern).expect("subscribe_pattern validated it"));
+                self.pattern = Some(TopicPattern::new(&pattern).expect("subscribe_pattern validated it"));
                 (self.unresolved, self.search_at) = (true, Instant::now());
             }
             subscribed_to => self.machine(|machine| machine.subscribe(subscribed_to)),
@@ -376,18 +376,8 @@ async fn unless_none<F: Future>(future: Option<F>) -> F::Output {
     }
 }
 
-/// Compiles a pattern that must match the whole name, like Java's `matches`.
-///
-/// # Errors
-/// [`Error::Config`] for an invalid pattern.
-pub(super) fn anchored_regex(pattern: &str) -> Result<Regex, Error> {
-    let wrong =
-        |error| Error::config("subscription", format!("`{pattern}` is not a valid regular expression: {error}"));
-    Regex::new(&format!("^(?:{pattern})$")).map_err(wrong)
-}
-
 /// Lists the topics that match the pattern.
-async fn search(client: Client, pattern: Regex, exclude_internal: bool) -> Result<MetadataLookup, Error> {
+async fn search(client: Client, pattern: TopicPattern, exclude_internal: bool) -> Result<MetadataLookup, Error> {
     let metadata = client.all_topics().await?;
     let matches = |topic: &&Arc<Topic>| pattern.is_match(&topic.name) && !(topic.is_internal && exclude_internal);
     Ok(MetadataLookup::Matching(metadata.topics().filter(matches).map(|topic| topic.name.to_string()).collect_set()))

@@ -15,11 +15,11 @@ use tokio::time::Instant;
 
 use super::assignor::Topics;
 use super::config::GroupProtocol;
-use super::driver;
 use crate::admin::TopicPartition;
 use crate::backoff::Backoff;
 use crate::error::Error;
 use crate::producer::GroupMetadata;
+use crate::topic_pattern::TopicPattern;
 
 /// An assignment change. The next change, and any rebalance that depends on this one, waits until it is acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl TopicSubscription {
     /// instead.
     pub(crate) fn check(&self, protocol: GroupProtocol) -> Result<(), Error> {
         match self {
-            Self::Pattern(pattern) if protocol == GroupProtocol::Classic => driver::anchored_regex(pattern).map(drop),
+            Self::Pattern(pattern) if protocol == GroupProtocol::Classic => TopicPattern::new(pattern).map(drop),
             _ => Ok(()),
         }
     }
