@@ -7,6 +7,7 @@ pub mod coordinator_records;
 pub mod cut_files;
 pub mod doctor;
 pub mod escape;
+pub mod fetch;
 pub mod filter;
 #[doc(hidden)]
 pub mod fixtures;

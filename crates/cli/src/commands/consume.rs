@@ -54,9 +54,11 @@ and \\x1f are escape sequences. %{k:hex}, %{s:hex} and %{h:hex} print bytes in h
 
 /// The config for a consumer's start position.
 const AUTO_OFFSET_RESET: &str = "auto.offset.reset";
+const ISOLATION_LEVEL: &str = "isolation.level";
+const READ_COMMITTED: &str = "read_committed";
 /// Poll timeout between checks of the end offsets.
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
-/// Timeout for comparing the offsets of a group with the logs.
+/// Timeout for lookups that the command can do without.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for committing offsets and leaving the group.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -140,6 +142,8 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         let mut known = client.consumer();
         super::check_known(&connection, &properties, "a consumer", |key, value| known.property(key, value))?;
         let mut consumer = consumer.build()?;
+        let is_committed =
+            connection.property(ISOLATION_LEVEL).is_some_and(|it| it.eq_ignore_ascii_case(READ_COMMITTED));
         // `--from latest` needs no hint.
         let at_end = arguments.from.is_none() && matches!(from, StartPosition::Seek(SeekTo::End));
         let ends = if let Some(group) = &arguments.group {
@@ -155,15 +159,18 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
                 Ok(offsets) => warn_of_resets(client, group, &arguments.topics, offsets).await?,
                 Err(_) => {}
             }
-            join(client, &mut consumer, arguments).await?
+            join(client, &mut consumer, arguments, is_committed).await?
         } else {
-            let ends = assign(client, &mut consumer, arguments, &from).await?;
+            let ends = assign(client, &mut consumer, arguments, &from, is_committed).await?;
             if at_end {
                 sink.start_at_end("--from beginning");
             }
             ends
         };
-        let stop = arguments.has_end().then(|| Stop::new(client.admin(), arguments, until, &ends)).transpose()?;
+        let stop = arguments
+            .has_end()
+            .then(|| Stop::new(client.admin(), arguments, until, &ends, is_committed))
+            .transpose()?;
         let outcome = tokio::select! {
             outcome = read(&mut consumer, &mut sink, stop) => outcome,
             _ = Signal::shutdown_requested() => Ok(()),
@@ -249,7 +256,7 @@ impl Arguments {
         };
         let from = self.from(reset.as_deref())?;
         if self.committed {
-            properties.push(("isolation.level".to_owned(), "read_committed".to_owned()));
+            properties.push((ISOLATION_LEVEL.to_owned(), READ_COMMITTED.to_owned()));
         }
         if let Some(group) = &self.group {
             let position = match from {
@@ -305,10 +312,16 @@ impl Arguments {
 }
 
 /// Joins the group, and returns the end offsets if the range needs them.
-async fn join(client: &Client, consumer: &mut Consumer, arguments: &Arguments) -> Result<EndOffsets> {
+async fn join(
+    client: &Client,
+    consumer: &mut Consumer,
+    arguments: &Arguments,
+    is_committed: bool,
+) -> Result<EndOffsets> {
     if arguments.has_end() {
         let topics = patterns::expand(&client.admin(), &arguments.topics).await?;
-        let ends = EndOffsets::fetch(consumer, &partitions(client, &topics).await?).await?;
+        let ends =
+            EndOffsets::fetch(&client.admin(), consumer, &partitions(client, &topics).await?, is_committed).await?;
         consumer.subscribe(topics)?;
         return Ok(ends);
     }
@@ -319,32 +332,50 @@ async fn join(client: &Client, consumer: &mut Consumer, arguments: &Arguments) -
     Ok(EndOffsets::default())
 }
 
-/// Assigns the partitions at their start position, and returns their end offsets. An offline partition does not hold up the
-/// others, unless the range depends on its offsets.
+/// Assigns the partitions at their start position, and returns their end offsets if the range needs them.
 async fn assign(
     client: &Client,
     consumer: &mut Consumer,
     arguments: &Arguments,
     from: &StartPosition,
+    is_committed: bool,
 ) -> Result<EndOffsets> {
-    let mut partitions = partitions(client, &arguments.topics).await?;
+    let partitions = partitions(client, &arguments.topics).await?;
     consumer.assign(partitions.clone());
-    if let StartPosition::Seek(position @ (SeekTo::Beginning | SeekTo::End | SeekTo::Time(_))) = from
-        && !arguments.has_end()
-    {
-        let known = client.known();
-        let (online, offline): (Vec<_>, Vec<_>) = partitions
-            .into_iter()
-            .partition(|it| known.topic(&it.topic).is_none_or(|topic| topic.leader(it.partition).is_some()));
-        offline.iter().try_for_each(|partition| consumer.seek(partition, *position))?;
-        if !offline.is_empty() {
-            warn(&format!("waiting for a leader of {}", abbreviate(offline)));
-        }
-        partitions = online;
+
+    let mut ends = EndOffsets::default();
+    if arguments.has_end() || matches!(from, StartPosition::Last(_)) {
+        ends = EndOffsets::fetch(&client.admin(), consumer, &partitions, is_committed).await?;
+    } else if !matches!(from, StartPosition::Seek(SeekTo::Offset(_))) {
+        check_leaders(client, consumer, &partitions).await?;
     }
-    let ends = EndOffsets::fetch(consumer, &partitions).await?;
-    seek_to_start(client, consumer, from, &ends).await?;
+    seek_to_start(client, consumer, from, &partitions, &ends).await?;
     Ok(ends)
+}
+
+/// Fails if no leader responds, because the consumer would wait silently. A partition that is offline, or whose leader
+/// is silent, does not hold up the others.
+async fn check_leaders(client: &Client, consumer: &mut Consumer, partitions: &[TopicPartition]) -> Result<()> {
+    let known = client.known();
+    let (online, mut waiting): (Vec<_>, Vec<_>) = partitions
+        .iter()
+        .cloned()
+        .partition(|it| known.topic(&it.topic).is_none_or(|topic| topic.leader(it.partition).is_some()));
+
+    let starts = consumer.beginning_offsets(&online).await;
+    let has_leader = starts.iter().any(|(_, start)| start.is_ok());
+    for (partition, start) in starts {
+        match start {
+            Ok(_) => {}
+            Err(error) if has_leader && end_offsets::is_unanswered(&error) => waiting.push(partition),
+            Err(error) => return Err(error).with_context(|| format!("partition {partition}")),
+        }
+    }
+
+    if !waiting.is_empty() {
+        warn(&format!("waiting for a leader of {}", abbreviate(waiting)));
+    }
+    Ok(())
 }
 
 /// Expands topics, patterns and `topic:partition` arguments to partitions, without duplicates.
@@ -372,11 +403,11 @@ async fn seek_to_start(
     client: &Client,
     consumer: &mut Consumer,
     from: &StartPosition,
+    partitions: &[TopicPartition],
     ends: &EndOffsets,
 ) -> Result<()> {
-    let partitions = ends.partitions();
     match from {
-        StartPosition::Seek(SeekTo::Offset(offset)) => seek_to_offset(client, consumer, &partitions, *offset).await?,
+        StartPosition::Seek(SeekTo::Offset(offset)) => seek_to_offset(client, consumer, partitions, *offset).await?,
         StartPosition::Seek(position) => {
             if let SeekTo::Time(ms) = position
                 && let Some(warning) = position::start_time_warning(*ms)
@@ -386,7 +417,7 @@ async fn seek_to_start(
             partitions.iter().try_for_each(|partition| consumer.seek(partition, *position))?
         }
         StartPosition::Last(last) => {
-            for (partition, start) in consumer.beginning_offsets(&partitions).await {
+            for (partition, start) in consumer.beginning_offsets(partitions).await {
                 let start = start.with_context(|| format!("partition {partition}"))?;
                 let offset = ends.get(&partition).saturating_sub(*last).max(start);
                 consumer.seek(&partition, SeekTo::Offset(offset))?;
@@ -405,13 +436,14 @@ async fn seek_to_offset(
 ) -> Result<()> {
     // With `read_committed`, the consumer's end offsets are last stable offsets, and valid offsets exist beyond them.
     let latest = partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
-    let latest = client.admin().list_offsets(latest).await;
+    let latest = client.admin().list_offsets(latest).await.into_iter();
+    let latest = latest.map(|(partition, end)| (partition, end.map(|it| it.offset.unwrap_or(i64::MAX)))).collect();
+    let latest = end_offsets::or_served_ends(&client.admin(), latest, false).await?;
 
     let mut is_out_of_range = false;
-    for ((partition, start), (_, end)) in consumer.beginning_offsets(partitions).await.into_iter().zip(latest) {
+    for (partition, start) in consumer.beginning_offsets(partitions).await {
         let start = start.with_context(|| format!("partition {partition}"))?;
-        let end = end.with_context(|| format!("partition {partition}"))?.offset;
-        let clamped = Clamped::new(&partition, requested, start, end.unwrap_or(i64::MAX));
+        let clamped = Clamped::new(&partition, requested, start, latest[&partition]);
         if let Some(clamped) = &clamped {
             print_error(&format!("milena: {clamped}\n"));
             is_out_of_range = true;

@@ -1,6 +1,9 @@
 //! The ranges, patterns, formats and hints of `milena consume`.
 
+use milena_testkit::cluster::{Cluster, Quorum};
+
 use super::connecting::outputs;
+use super::nodes::create_t;
 use super::*;
 
 #[test]
@@ -157,5 +160,30 @@ fn kafkas_tools_read_a_time_without_a_zone_as_utc() {
         let line = "kafka-consumer-groups {at} --reset-offsets --group g --topic t --dry-run --export --to-datetime";
         let plan = outputs(command(&server, &format!("{line} 1970-01-01T{time}")).env("TZ", "EST5"), 0).0;
         assert_eq!(plan.trim(), format!("t,0,{offset}"));
+    }
+}
+
+#[test]
+fn the_records_of_a_node_whose_peers_are_silent_can_be_read() {
+    let node = || Options::new(Kind::Milena(binary().into()));
+    let mut cluster = Cluster::with_quorum(Quorum::Static, Vec::new(), vec![node(), node(), node()]).unwrap();
+    create_t(cluster.node(1), "--replica-assignment 1:2:3,2:3:1", "a\nb\n");
+    cluster.node_mut(2).pause().unwrap();
+    cluster.node_mut(3).pause().unwrap();
+    let survivor = cluster.node(1);
+    let warns = || !command(survivor, "consume t:0 --from beginning -e").output().unwrap().stderr.is_empty();
+    wait_until("the lease has run out", warns);
+
+    let cases = [
+        ("t --from beginning -c 2", "a\nb\n", "waiting for a leader of t-1"),
+        ("t:0 --from beginning -e", "a\nb\n", "the leader of t-0 cannot confirm"),
+        ("t:0 --from 1 -c 1", "b\n", "the leader of t-0 cannot confirm"),
+        ("t:0 -n 1 -c 1", "b\n", "the leader of t-0 cannot confirm"),
+    ];
+    let consumers = cases.map(|(line, ..)| command(survivor, &format!("consume {line}")).spawn().unwrap());
+    for (consumer, (line, records, warning)) in consumers.into_iter().zip(cases) {
+        let output = finish(consumer);
+        assert!(output.status.success() && output.stdout == records.as_bytes(), "{line}: {output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(warning), "{line}: {output:?}");
     }
 }

@@ -5,21 +5,18 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::ops::Range;
 
 use milena_client::admin::OffsetSpec;
-use milena_client::{Admin, Corruption, Error, Target, TopicPartition, check};
+use milena_client::{Admin, Corruption, Error, TopicPartition};
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use milena_protocol::messages::fetch_response::PartitionData;
 use milena_records::{AnyBatch, Batch, BatchError, Decompressor, Headers, any_batches};
 
 use super::MirrorError;
 use super::compare::{Comparison, Entry};
 use super::logs::{in_partition, offsets};
+use crate::fetch::fetch;
 
 /// The partitions that a command reads at the same time.
 pub(super) const CONCURRENT_PARTITIONS: usize = 8;
-/// The last version of Fetch in which a leader cannot refer to a follower. Kafka has it from 2.1 on.
-pub(super) const FETCH_VERSION: i16 = 10;
-const FETCH_BYTES: i32 = 2 << 20;
 const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 /// The offsets between two reports of progress.
 const PROGRESS_STEP: i64 = 1000;
@@ -150,30 +147,6 @@ pub(super) async fn open_transaction(
 ) -> Result<Option<i64>, Error> {
     let first = |data: &PartitionData<'_>| Ok(Some(data.last_stable_offset).filter(|it| *it < data.high_watermark));
     fetch(admin, partition, end, 0, first).await.map_err(|error| in_partition(partition, error))
-}
-
-async fn fetch<T>(
-    admin: &Admin,
-    partition: &TopicPartition,
-    fetch_offset: i64,
-    min_bytes: i32,
-    read: impl Fn(&PartitionData<'_>) -> Result<T, Error>,
-) -> Result<T, Error> {
-    let index = partition.partition;
-    let asked =
-        FetchPartition { partition: index, fetch_offset, partition_max_bytes: FETCH_BYTES, ..Default::default() };
-    let topic = FetchTopic { topic: (*partition.topic).into(), partitions: vec![asked], ..Default::default() };
-    let request = FetchRequest { max_wait_ms: 500, min_bytes, topics: vec![topic], ..Default::default() };
-    let call = admin.client().call(Target::Leader(&partition.topic, index), &request).versions(..=FETCH_VERSION);
-    let read = call.read(|response| {
-        check(response.error_code, None)?;
-        // A throttled response has no partitions.
-        let data = response.responses.iter().flat_map(|topic| &topic.partitions).next();
-        let data = data.ok_or(ErrorCode::THROTTLING_QUOTA_EXCEEDED)?;
-        check(data.error_code, None)?;
-        read(data)
-    });
-    read.await
 }
 
 /// Fails with a retriable error unless the batches reach beyond `from`.

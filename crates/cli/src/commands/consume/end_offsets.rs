@@ -3,21 +3,29 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
-use milena_client::{Consumer, TopicPartition};
+use futures_util::future::join_all;
+use milena_client::admin::Outcomes;
+use milena_client::{Admin, Consumer, Error, TopicPartition};
+use milena_operations::{abbreviate, fetch};
+use milena_protocol::ErrorCode;
+
+use super::CHECK_TIMEOUT;
+use crate::output::warn;
 
 /// The end offsets of the partitions that have not been read to the end yet.
 #[derive(Debug, Default)]
 pub(crate) struct EndOffsets(BTreeMap<TopicPartition, i64>);
 
 impl EndOffsets {
-    /// Fetches the end offset of each partition.
-    pub(crate) async fn fetch(consumer: &mut Consumer, partitions: &[TopicPartition]) -> Result<Self> {
-        let mut ends = BTreeMap::new();
-        for (partition, end) in consumer.end_offsets(partitions).await {
-            let end = end.with_context(|| format!("partition {partition}"))?;
-            ends.insert(partition, end);
-        }
-        Ok(Self(ends))
+    /// Fetches the end offset of each partition. `is_committed` is the consumer's isolation level.
+    pub(crate) async fn fetch(
+        admin: &Admin,
+        consumer: &mut Consumer,
+        partitions: &[TopicPartition],
+        is_committed: bool,
+    ) -> Result<Self> {
+        let listed = consumer.end_offsets(partitions).await;
+        Ok(Self(or_served_ends(admin, listed, is_committed).await?))
     }
 
     /// The remaining partitions.
@@ -41,4 +49,42 @@ impl EndOffsets {
         }
         Ok(true)
     }
+}
+
+/// The `listed` end offsets. A leader that is cut off from its cluster gives none, because it may have a successor. Its
+/// records must still be readable, so they end where it serves them, with a warning.
+pub(super) async fn or_served_ends(
+    admin: &Admin,
+    listed: Outcomes<TopicPartition, i64>,
+    is_committed: bool,
+) -> Result<BTreeMap<TopicPartition, i64>> {
+    let admin = admin.within(CHECK_TIMEOUT);
+    let lookups = listed.into_iter().map(async |(partition, end)| {
+        let served = match &end {
+            Err(error) if is_unanswered(error) => fetch::served_end(&admin, &partition, is_committed).await.ok(),
+            _ => None,
+        };
+        (partition, end, served)
+    });
+
+    let mut ends = BTreeMap::new();
+    let mut unconfirmed = Vec::new();
+    for (partition, end, served) in join_all(lookups).await {
+        if served.is_some() {
+            unconfirmed.push(partition.clone());
+        }
+        let end = served.map_or(end, Ok).with_context(|| format!("partition {partition}"))?;
+        ends.insert(partition, end);
+    }
+
+    if !unconfirmed.is_empty() {
+        let partitions = abbreviate(unconfirmed);
+        warn(&format!("the leader of {partitions} cannot confirm that it still leads; another may have later records"));
+    }
+    Ok(ends)
+}
+
+/// Whether a lookup has failed because no leader answered it in time.
+pub(super) fn is_unanswered(error: &Error) -> bool {
+    matches!(error, Error::Timeout { .. }) || error.code() == Some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }

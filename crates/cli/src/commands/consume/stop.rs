@@ -16,6 +16,7 @@ use crate::output::warn;
 /// Decides which records are printed, and when the command is done.
 pub(crate) struct Stop {
     admin: Admin,
+    is_committed: bool,
     /// For each partition, the first offset that is not printed.
     ends: BTreeMap<TopicPartition, i64>,
     /// The time of `--until`, until it has passed and is converted to offsets.
@@ -33,9 +34,11 @@ impl Stop {
         arguments: &Arguments,
         until: Option<Position>,
         latest: &EndOffsets,
+        is_committed: bool,
     ) -> Result<Self> {
         let mut stop = Self {
             admin,
+            is_committed,
             ends: latest.partitions().into_iter().map(|partition| (partition, i64::MAX)).collect_map(),
             time: None,
             unfinished: latest.partitions(),
@@ -110,7 +113,7 @@ impl Stop {
     /// Ends each partition at its first record at or after `time`, or else at its current end.
     async fn resolve(&mut self, time: i64, consumer: &mut Consumer) -> Result<()> {
         let partitions = Vec::from_iter(self.ends.keys().cloned());
-        let latest = EndOffsets::fetch(consumer, &partitions).await?;
+        let latest = EndOffsets::fetch(&self.admin, consumer, &partitions, self.is_committed).await?;
         self.limit(|partition| latest.get(partition));
         let requested = partitions.into_iter().map(|partition| (partition, OffsetSpec::Timestamp(time))).collect();
         for (partition, found) in self.admin.list_offsets(requested).await {

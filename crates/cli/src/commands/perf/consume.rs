@@ -56,7 +56,7 @@ pub(crate) fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<Exit
         let mut consumer =
             client.consumer().set("allow.auto.create.topics", "false")?.properties(connection.properties())?.build()?;
         let partitions = partitions(client, &arguments.topics).await?;
-        let mut ends = EndOffsets::fetch(&mut consumer, &partitions).await?;
+        let mut ends = EndOffsets::fetch(&client.admin(), &mut consumer, &partitions, arguments.committed).await?;
         let mut available = 0;
         for (partition, start) in consumer.beginning_offsets(&partitions).await {
             let start = start.with_context(|| format!("partition {partition}"))?;

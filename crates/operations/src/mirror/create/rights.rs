@@ -10,8 +10,8 @@ use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, Fet
 
 use super::Plan;
 use crate::abbreviate;
+use crate::fetch::FETCH_VERSION;
 use crate::mirror::patterns::{self, AT_SOURCE, GROUPS};
-use crate::mirror::reader::FETCH_VERSION;
 use crate::mirror::selection::unmatched;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
