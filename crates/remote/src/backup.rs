@@ -131,7 +131,9 @@ impl Backups {
 
         let number = |key: &str| key.rsplit_once('/')?.1.split_once('-')?.0.parse().ok();
         let named = retention::named_schemas(&keys.iter().filter_map(|key| number(key)).collect_set(), listed);
-        for old in keys.iter().filter(|key| number(key).is_some_and(|number| !named.contains(&number))) {
+        // A later copy may belong to the backup that another broker is writing.
+        let is_unused = |number| number < next_number(listed) && !named.contains(&number);
+        for old in keys.iter().filter(|key| number(key).is_some_and(is_unused)) {
             self.objects.delete(old).await?;
         }
         Ok(name)

@@ -47,6 +47,18 @@ async fn a_copy_of_the_schemas_stays_while_a_backup_names_it() {
 }
 
 #[tokio::test]
+async fn a_writer_keeps_the_copy_of_the_schemas_that_another_has_just_written() {
+    let backups = Backups::new(Arc::new(MemoryStore::default()), "");
+    write(&backups, OLD, 3).await;
+    let listed = backups.list(OLD).await.unwrap();
+    let object = backups.write_schemas(OLD, &[], BrokerId(2), &listed).await.unwrap();
+    backups.write_schemas(OLD, &[], BrokerId(1), &listed).await.unwrap();
+
+    let registry = Some(RegistryBackup { object, log_end: String::new(), time_ms: 0 });
+    backups.read_schemas(&Backup { incarnation: OLD, registry, ..Backup::default() }).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_damaged_backup_is_skipped_and_one_of_a_later_version_is_an_error() {
     let store = MemoryStore::default();
     let backups = Backups::new(Arc::new(store.clone()), "");

@@ -163,9 +163,8 @@ fn without_deletion(value: &[u8]) -> Vec<u8> {
 async fn backed_up(source: &Backup, bucket: &Bucket, warnings: &mut Vec<String>) -> Result<Vec<SchemaRecord>> {
     let mut records = match retry(bucket.patience, async |_| bucket.backups.read_schemas(source).await).await {
         Err(error) if is_lasting(&error) => {
-            let Some((key, records)) = bucket.backups.read_any_schemas(source.incarnation).await? else {
-                return Err(error.into());
-            };
+            let any = retry(bucket.patience, async |_| bucket.backups.read_any_schemas(source.incarnation).await);
+            let Some((key, records)) = any.await? else { return Err(error.into()) };
             warnings.push(format!(
                 "{error}; the schemas come from {key}, so later ones are lost and their ids may be given out again"
             ));
