@@ -59,6 +59,15 @@ struct Reading {
     point: RecoveryPoint,
     age: Age,
     waiting: Option<Waiting>,
+    limit: Option<Limit>,
+}
+
+/// The highest age of an unstored record that a partition's settings explain.
+#[derive(Clone, Copy)]
+struct Limit {
+    max_age_ms: i64,
+    /// When a copy under these settings can first have ended. Older records are a backlog until then, and no fault.
+    applies_from_ms: i64,
 }
 
 /// Tells when the oldest record was written that the store lacks. Its timestamp is the producer's, so it counts only
@@ -137,6 +146,8 @@ impl RecoveryPoints {
         let high_watermark = partition.high_watermark();
         let offset = stored_to.min(high_watermark);
 
+        let limit =
+            limit(partition, config, now_ms).map(|it| it.or_unchanged(last.as_ref().and_then(|last| last.limit)));
         let mut age = last.filter(|last| last.point.leader_epoch == epoch.0).map(|last| last.age).unwrap_or_default();
         let point = RecoveryPoint {
             offset: offset.0,
@@ -144,10 +155,10 @@ impl RecoveryPoints {
             leader_epoch: epoch.0,
             age_ms: age.update(offset..high_watermark, now_ms, || written_ms(partition, offset, waiting)),
             leader_epochs,
-            max_age_ms: max_age_ms(partition, config).unwrap_or(0),
+            max_age_ms: limit.and_then(|limit| limit.at(now_ms)).unwrap_or(0),
         };
         let has_relay = partition.relay().is_enabled();
-        Some(Reading { topic: partition.topic.name.clone(), has_relay, point, age, waiting })
+        Some(Reading { topic: partition.topic.name.clone(), has_relay, point, age, waiting, limit })
     }
 }
 
@@ -176,8 +187,8 @@ fn roll_if_due(partition: &Arc<Partition>, waiting: &mut Waiting, now_ms: i64) {
     }
 }
 
-/// The highest age of an unstored record that the settings explain. `None` if they set no limit.
-fn max_age_ms(partition: &Partition, config: &BrokerConfig) -> Option<i64> {
+/// The limit of a partition that has got its settings or its leader just now. `None` if the settings have none.
+fn limit(partition: &Partition, config: &BrokerConfig, now_ms: i64) -> Option<Limit> {
     let settings = partition.settings();
     let tiering = settings.log.tiering.filter(|_| !is_rehearsed(partition.topic.id))?;
 
@@ -191,7 +202,20 @@ fn max_age_ms(partition: &Partition, config: &BrokerConfig) -> Option<i64> {
 
     // A copy waits for the next round, also the one that closes a gap of the relay, and a longer segment takes longer.
     let round_ms = i64::try_from(config.remote_log_manager_task_interval().as_millis()).ok()?;
-    Some(target_ms.saturating_add(round_ms).saturating_add(MIN_COPY_MS.max(target_ms / 10)))
+    Some(Limit {
+        max_age_ms: target_ms.saturating_add(round_ms).saturating_add(MIN_COPY_MS.max(target_ms / 10)),
+        applies_from_ms: now_ms.saturating_add(round_ms).saturating_add(MIN_COPY_MS),
+    })
+}
+
+impl Limit {
+    fn or_unchanged(self, last: Option<Self>) -> Self {
+        last.filter(|last| last.max_age_ms == self.max_age_ms).unwrap_or(self)
+    }
+
+    fn at(self, now_ms: i64) -> Option<i64> {
+        (now_ms >= self.applies_from_ms).then_some(self.max_age_ms)
+    }
 }
 
 /// The [history](crate::history) of the log that leads in `epoch`, from its last copied record on. The segment with that
@@ -317,6 +341,22 @@ mod tests {
                 uploads.add(LeaderEpoch(*epoch), Offset(offsets.start)..Offset(offsets.end));
             }
             assert_eq!(uploads.continuation(Offset(10)), Offset(expected), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_limit_applies_once_a_copy_under_it_can_have_ended() {
+        let mut last = None;
+        for (case, now_ms, max_age_ms, expected) in [
+            ("newly tiered", 0, 600, None),
+            ("before the first copy", 49, 600, None),
+            ("after it", 50, 600, Some(600)),
+            ("a lower segment.ms", 60, 56, None),
+            ("after the next copy", 110, 56, Some(56)),
+        ] {
+            let limit = Limit { max_age_ms, applies_from_ms: now_ms + 50 }.or_unchanged(last);
+            assert_eq!(limit.at(now_ms), expected, "{case}");
+            last = Some(limit);
         }
     }
 
