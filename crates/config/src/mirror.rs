@@ -22,8 +22,8 @@ pub use notice::NoticeKind;
 pub use retention::{KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Retention, is_kept};
 pub use settings::{Mirror, key};
 pub use topic::{
-    CUTS_REMOTE_KEY, Origin, Promotion, RejoinPoint, State, TOPIC_KEY, TopicMirror, halt_key, halts, rejoin_points,
-    rejoin_points_key,
+    CUTS_REMOTE_KEY, FORCED_REJOINS_KEY, Origin, Promotion, RejoinPoint, State, TOPIC_KEY, TopicMirror, forced_rejoins,
+    halt_key, halts, rejoin_points, rejoin_points_key,
 };
 pub use undo::Undo;
 pub use vendor::Adjustment;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
-pub(crate) use changes::Changes;
+pub(crate) use changes::{Changes, Failover};
 
 use crate::json::{Fields, Object};
 use crate::schema::{Guid, Schema};

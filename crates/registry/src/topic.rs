@@ -9,7 +9,7 @@ mod end;
 use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
-use milena_config::mirror::{State, TopicMirror};
+use milena_config::mirror::{self, State, TopicMirror};
 use milena_coordinator::partition_for;
 use milena_metadata::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
 use milena_peers::controller_channel::{ControllerChannel, check};
@@ -18,7 +18,8 @@ use milena_peers::single_partition::SinglePartition;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::DescribeGroupsRequest;
 use milena_rpc::RpcError;
-use milena_types::LeaderEpoch;
+
+use crate::state::Failover;
 
 /// The last version in which an unknown group is no error.
 const DESCRIBE_GROUPS_VERSION: i16 = 5;
@@ -51,14 +52,16 @@ impl SchemasTopic {
         TopicMirror::of(self.metadata.image().configs().topic(SCHEMAS_TOPIC)?)
     }
 
-    /// The leader epoch of the forced promotion that has made the topic writable.
-    pub(crate) fn failover(&self) -> Option<LeaderEpoch> {
-        let promotion = self.mirror().filter(|it| it.state == State::Promoted)?.origin?.promotion?;
-        promotion.is_forced.then_some(promotion.epoch)
+    /// The forced promotion that has made the topic writable.
+    pub(crate) fn failover(&self) -> Option<Failover> {
+        let image = self.metadata.image();
+        let configs = image.configs().topic(SCHEMAS_TOPIC)?;
+        let promotion = TopicMirror::of(configs).filter(|it| it.state == State::Promoted)?.origin?.promotion?;
+        promotion.is_forced.then(|| Failover { epoch: promotion.epoch.0, earlier: mirror::forced_rejoins(configs) })
     }
 
     /// Returns once [`failover`](Self::failover) differs from `known`.
-    pub(crate) async fn failover_changed(&self, known: Option<LeaderEpoch>) {
+    pub(crate) async fn failover_changed(&self, known: Option<Failover>) {
         self.metadata.wait_until(|_| self.failover() != known).await;
     }
 

@@ -25,7 +25,9 @@ use milena_types::Offset;
 use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::shutdown::write_snapshot;
-use crate::backup::{Backup, BackupId, BackupStatus, Backups, Loss, Newest, RegistryBackup, lacks_schemas};
+use crate::backup::{
+    Backup, BackupId, BackupStatus, Backups, Loss, Newest, RegistryBackup, has_rejoined_since, lacks_schemas,
+};
 use crate::catalog::EndOffset;
 use crate::layout::{Layout, SegmentStore, is_lasting};
 use crate::manager::RemoteLogManager;
@@ -316,7 +318,7 @@ impl BackupWriter {
             let records =
                 timeout(SCHEMAS_TIMEOUT, schemas::read(&self.schemas, end)).await?.map_err(io::Error::other)?;
             match backups.read_schemas(backup).await {
-                Ok(earlier) if lacks_schemas(&records, &earlier) => backup.add_loss(loss),
+                Ok(earlier) if lacks_schemas(&records, &earlier) && !self.has_rejoined(backup) => backup.add_loss(loss),
                 Err(error) if !is_lasting(&error) => return Err(error),
                 _ => {}
             }
@@ -325,6 +327,12 @@ impl BackupWriter {
             backup.registry = Some(RegistryBackup { object, log_end, time_ms: backup.time_ms });
         }
         checked.inspect_err(|error| tracing::warn!(%error, "the copy of the schemas is written again"))
+    }
+
+    /// Whether a rejoin has cut `_schemas` on purpose since a backup's copy of it.
+    fn has_rejoined(&self, backup: &Backup) -> bool {
+        let epoch = backup.registry.as_ref().and_then(|copy| copy.log_end.split(':').nth(1)?.parse().ok());
+        epoch.is_some_and(|epoch| has_rejoined_since(&self.metadata.image(), SCHEMAS_TOPIC, 0, epoch))
     }
 
     async fn check_schemas(&mut self, backup: &Backup, backups: &Backups) -> io::Result<()> {

@@ -19,6 +19,15 @@ const SKIPPED_IDS: i32 = 1_000;
 /// Stands for the unknown schema of a skipped id.
 const NO_GUID: &str = "00000000-0000-0000-0000-000000000000";
 
+/// A forced promotion of the topic.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Failover {
+    /// Its leader epoch.
+    pub epoch: i32,
+    /// The number of earlier ones on this cluster. A rejoin may have cut the schemas that were registered after them.
+    pub earlier: i32,
+}
+
 /// The records of one write, which are appended as one batch.
 pub(crate) struct Changes<'a> {
     state: &'a State,
@@ -122,14 +131,15 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// Skips ids, once for the forced promotion in `epoch`: a copied record may name a schema that was not copied.
-    pub(crate) fn skip_ids(mut self, epoch: i32) -> Vec<Record> {
+    /// Skips ids, once for a forced promotion: a copied record may name a schema that was not copied.
+    pub(crate) fn skip_ids(mut self, Failover { epoch, earlier }: Failover) -> Vec<Record> {
         if self.state.failover_epoch != Some(epoch) {
+            let skipped = SKIPPED_IDS.saturating_mul(earlier.saturating_add(1));
             for context in self.state.contexts.keys().filter(|context| self.state.max_id(context) < i32::MAX) {
-                let last = self.state.max_id(context).saturating_add(SKIPPED_IDS);
+                let last = self.state.max_id(context).saturating_add(skipped);
                 self.push(&Key::RetiredId(context.clone(), last), Some(Writer::new().string("guid", NO_GUID)));
             }
-            let floor = self.state.id_floor.saturating_add(SKIPPED_IDS);
+            let floor = self.state.id_floor.saturating_add(skipped);
             self.push(&Key::Failover, Some(Writer::new().json("epoch", &epoch).json("floor", &floor)));
         }
         self.records

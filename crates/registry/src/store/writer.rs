@@ -9,7 +9,7 @@ use milena_config::mirror::{self, TopicMirror};
 use milena_io::Rng;
 use milena_protocol::ErrorCode;
 use milena_rpc::RpcError;
-use milena_types::{BrokerId, LeaderEpoch};
+use milena_types::BrokerId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -17,7 +17,7 @@ use super::batch::{self, Marker, Sequence};
 use super::error::StoreError;
 use super::shared::{Shared, back_off};
 use crate::record::Record;
-use crate::state::{Changes, State};
+use crate::state::{Changes, Failover, State};
 use crate::topic::SchemasTopic;
 
 /// After this many conflicts in a row, the node claims the next turn.
@@ -82,7 +82,7 @@ impl Writer {
     }
 
     /// Skips ids without waiting for a write, so that they stay skipped if the topic is mirrored back first.
-    async fn record_failover(&self, topic: &SchemasTopic, failover: Option<LeaderEpoch>) {
+    async fn record_failover(&self, topic: &SchemasTopic, failover: Option<Failover>) {
         let shared = &*self.shared;
         let is_needed = failover.is_some() && shared.is_served.load(Ordering::Relaxed);
         if !is_needed || shared.sync().await.is_err() || shared.replay.read().is_foreign() {
@@ -255,6 +255,6 @@ fn check_writable(mirror: Option<&TopicMirror>) -> Result<(), StoreError> {
     }
 }
 
-fn skip_ids(failover: Option<LeaderEpoch>) -> Decide {
-    Arc::new(move |state| failover.map(|epoch| Changes::new(state).skip_ids(epoch.0)).unwrap_or_default())
+fn skip_ids(failover: Option<Failover>) -> Decide {
+    Arc::new(move |state| failover.map(|it| Changes::new(state).skip_ids(it)).unwrap_or_default())
 }

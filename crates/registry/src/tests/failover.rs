@@ -1,10 +1,10 @@
 //! The ids that a forced promotion of a mirrored `_schemas` skips.
 
 use super::{Registry, run};
-use crate::state::Changes;
+use crate::state::{Changes, Failover};
 
 fn fail_over(registry: &mut Registry, epoch: i32) {
-    for record in Changes::new(&registry.state).skip_ids(epoch) {
+    for record in Changes::new(&registry.state).skip_ids(Failover { epoch, earlier: 0 }) {
         registry.append(record).unwrap();
     }
 }

@@ -1,8 +1,10 @@
 //! Tells when a cluster has lost offsets or schemas that its previous backup has. That backup then stays for a week.
 //!
 //! Offsets also expire and are deleted, so a missing one counts only if a log of the coordinators has lost committed
-//! records. A deleted schema leaves a tombstone, so any missing one counts.
+//! records. A deleted schema leaves a tombstone, so any missing one counts, unless a rejoin has cut it.
 
+use milena_config::mirror::rejoin_points;
+use milena_metadata::Image;
 use milena_ordered::CollectOrdered;
 use serde::{Deserialize, Serialize};
 
@@ -67,6 +69,12 @@ pub(crate) fn lacks_offsets(later: &Backup, earlier: &Backup) -> bool {
 pub(crate) fn lacks_schemas(later: &[SchemaRecord], earlier: &[SchemaRecord]) -> bool {
     let keys = later.iter().map(|(key, ..)| key).collect_set();
     earlier.iter().any(|(key, value, ..)| value.is_some() && !keys.contains(key))
+}
+
+/// Whether a partition has given up records in a rejoin after this leader epoch.
+pub(crate) fn has_rejoined_since(image: &Image, topic: &str, partition: i32, leader_epoch: i32) -> bool {
+    let mut points = image.configs().topic(topic).into_iter().flat_map(|configs| rejoin_points(configs));
+    points.any(|(index, points)| index == partition && points.iter().any(|point| point.epoch.0 > leader_epoch))
 }
 
 #[cfg(test)]

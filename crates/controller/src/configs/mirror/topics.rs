@@ -8,7 +8,7 @@ use milena_config::mirror::{
     TopicMirror, key,
 };
 use milena_config::{Overrides, topic};
-use milena_metadata::{ConfigResource, Topic};
+use milena_metadata::{ConfigResource, SCHEMAS_TOPIC, Topic};
 use milena_ordered::CollectOrdered;
 use milena_protocol::extended::incremental_alter_configs_request::{
     CopiedConfig, PartitionCut, PartitionHalt, TopicChange,
@@ -81,6 +81,9 @@ pub(super) fn change(
         let epoch = epoch.filter(|_| is_mirrored).ok_or_else(|| invalid("only a rejoin has cuts."))?;
         check_protected_rejoin(view, change)?;
         add_rejoin_points(topic, &change.cuts, epoch, &mut configs)?;
+        if *topic.name == *SCHEMAS_TOPIC {
+            count_forced_rejoin(&stored, &mut configs);
+        }
     }
 
     // A rejoin and a promotion raise the leader epochs of all partitions, which ends their halts.
@@ -104,6 +107,15 @@ pub(super) fn change(
     let mut records = config_records(&ConfigResource::topic(&topic.name), &stored, &configs, str::to_owned);
     records.extend(raised);
     Ok(records)
+}
+
+/// The rejoin after a drill cuts the record of the ids that the registry has given out, so it leaves this one.
+fn count_forced_rejoin(stored: &Overrides, configs: &mut Overrides) {
+    let promotion = TopicMirror::of(stored).and_then(|it| it.origin?.promotion);
+    if promotion.is_some_and(|promotion| promotion.is_forced) {
+        let count = mirror::forced_rejoins(stored).saturating_add(1);
+        configs.insert(mirror::FORCED_REJOINS_KEY.to_owned(), count.to_string());
+    }
 }
 
 /// Removes the keys that only a copy needs.

@@ -99,3 +99,25 @@ fn the_id_of_a_schema_that_no_backup_has_is_not_given_out_again_by_any_restore()
     let id = node.register("late", "last");
     assert!(!ids.contains(&("late", id)), "{id} is among {ids:?}");
 }
+
+#[test]
+fn the_schemas_that_a_resync_cuts_after_a_drill_are_no_loss_and_keep_their_ids() {
+    let store = Store::new();
+    let east = Node::start(quick());
+    let west = Node::start(store.options().cluster_id(mirroring::TARGET_ID));
+    east.register("a", "common");
+    run(&west.server, &format!("mirror create m --from {} --execute", east.server.addr()));
+    run(&west.server, "mirror describe m --wait 1m");
+
+    let mut ids = BTreeSet::new();
+    for drill in ["first", "second"] {
+        run(&west.server, "mirror promote m --force --execute");
+        let id = west.register(drill, drill);
+        assert!(ids.insert(id), "id {id} is given out again");
+        store.await_backup(false);
+
+        run(&west.server, "mirror resync m --after-drill --execute");
+        store.await_backup(false);
+        assert_eq!(store.await_backup(false)["losses"], json!([]));
+    }
+}
