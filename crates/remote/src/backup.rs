@@ -21,7 +21,7 @@ use milena_types::BrokerId;
 
 pub use self::left_behind::LeftBehind;
 pub use self::loss::Loss;
-pub(crate) use self::loss::{has_rejoined_since, lacks_offsets, lacks_schemas};
+pub(crate) use self::loss::{has_rejoined_since, lacks_offsets, lacks_schemas, strands_share_group};
 pub(crate) use self::manifest::is_tiered;
 pub use self::manifest::{
     AclBackup, Backup, CommittedEnd, GroupKind, GroupOffsets, RecoveryPointBackup, RegistryBackup, SchemaRecord,

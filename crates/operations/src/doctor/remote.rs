@@ -58,9 +58,11 @@ pub(super) fn check(reports: &RemoteReports, findings: &mut Findings) {
 
 fn check_backups(reports: &RemoteReports, findings: &mut Findings) {
     if let Some(number) = reports.backups.values().find_map(|it| it.before_loss) {
-        let message = format!("the cluster has lost group offsets or schemas that backup {number} has");
+        let message = format!(
+            "the cluster has lost group offsets or schemas that backup {number} has, or records that a share group had read"
+        );
         let advice = "Stop the groups' members, and run `milena cluster restore --remote-storage URL --source own`. It \
-                      adds only what is missing. That backup stays for a week.";
+                      adds only what is missing, and moves such a group back. That backup stays for a week.";
         findings.add(Level::Warning, BACKUP_CHECK, message, advice);
     }
 

@@ -1,14 +1,17 @@
-//! Tells when a cluster has lost offsets or schemas that its previous backup has. That backup then stays for a week.
+//! Tells when a cluster has lost offsets or schemas that its previous backup has, or records that a share group has
+//! acknowledged. That backup then stays for a week.
 //!
 //! Offsets also expire and are deleted, so a missing one counts only if a log of the coordinators has lost committed
 //! records. A deleted schema leaves a tombstone, so any missing one counts, unless a rejoin has cut it.
+
+use std::collections::BTreeMap;
 
 use milena_config::mirror::rejoin_points;
 use milena_metadata::Image;
 use milena_ordered::CollectOrdered;
 use serde::{Deserialize, Serialize};
 
-use super::{Backup, SchemaRecord};
+use super::{Backup, RecoveryPointBackup, SchemaRecord};
 
 /// The partitions of one lost disk may be elected one after the other. The backup before the first has all that they lose.
 const SAME_LOSS_MS: i64 = 3600 * 1000;
@@ -69,6 +72,31 @@ pub(crate) fn lacks_offsets(later: &Backup, earlier: &Backup) -> bool {
 pub(crate) fn lacks_schemas(later: &[SchemaRecord], earlier: &[SchemaRecord]) -> bool {
     let keys = later.iter().map(|(key, ..)| key).collect_set();
     earlier.iter().any(|(key, value, ..)| value.is_some() && !keys.contains(key))
+}
+
+/// The recovery points of the topics that share groups read, by topic.
+pub(crate) type SharedPoints = BTreeMap<String, BTreeMap<i32, RecoveryPointBackup>>;
+
+impl Backup {
+    pub(crate) fn shared_points(&self) -> SharedPoints {
+        let shared = self.topics.iter().filter(|(_, topic)| topic.share_groups().next().is_some());
+        shared.map(|(name, topic)| (name.clone(), topic.recovery_points.clone())).collect_map()
+    }
+}
+
+/// Whether a partition has lost committed records since the `earlier` points, and a share group is past the first of
+/// them. Unlike a consumer, such a group has no leader epoch to notice that, so it skips the records that replace them.
+pub(crate) fn strands_share_group(later: &Backup, earlier: &SharedPoints, image: &Image) -> bool {
+    earlier.iter().any(|(name, points)| {
+        let Some(topic) = later.topics.get(name) else { return false };
+        points.iter().any(|(index, point)| {
+            let mut epochs = topic.histories.get(index).into_iter().flat_map(|history| &history.0);
+            let Some(&(_, end)) = epochs.find(|(epoch, _)| *epoch > point.leader_epoch) else { return false };
+            end < point.high_watermark
+                && topic.share_groups().any(|(_, starts)| starts.get(index).is_some_and(|(start, _)| *start > end))
+                && !has_rejoined_since(image, name, *index, point.leader_epoch)
+        })
+    })
 }
 
 /// Whether a partition has given up records in a rejoin after this leader epoch.

@@ -242,6 +242,11 @@ impl TopicBackup {
         self.stale_offset_epochs.get(group).unwrap_or(&self.offset_epochs)
     }
 
+    /// The start offsets of each share group.
+    pub fn share_groups(&self) -> impl Iterator<Item = (&String, &GroupOffsets)> {
+        self.groups.get(&GroupKind::Share).into_iter().flatten()
+    }
+
     /// The offsets of each group.
     pub fn group_offsets(&self) -> impl Iterator<Item = (GroupKind, &String, &GroupOffsets)> {
         self.groups.iter().flat_map(|(kind, groups)| groups.iter().map(|(id, offsets)| (*kind, id, offsets)))

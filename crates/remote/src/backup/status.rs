@@ -47,7 +47,7 @@ impl BackupStatus {
         if let Some(Loss { backup, .. }) = loss.filter(|_| previous != loss) {
             tracing::warn!(
                 backup,
-                "the cluster has lost group offsets or schemas; `milena cluster restore --source own` adds them"
+                "the cluster has lost group offsets or schemas, or records that a share group had read; run `milena cluster restore --source own`"
             );
         }
     }

@@ -25,7 +25,7 @@ use milena_types::BrokerId;
 use tokio::time::timeout;
 
 use super::coordinators;
-use crate::backup::{Backup, GroupKind, GroupOffsets, Loss, RecoveryPointBackup, lacks_offsets};
+use crate::backup::{Backup, GroupKind, GroupOffsets, Loss, RecoveryPointBackup, lacks_offsets, strands_share_group};
 use crate::history::History;
 
 /// The last version of OffsetFetch with topic names.
@@ -89,11 +89,12 @@ pub(super) async fn update(
     let fresh = reports.iter().flat_map(|it| it.groups.values()).flat_map(BTreeMap::keys).cloned().collect_set();
     let ends = Vec::from_iter(reports.iter_mut().flat_map(|report| std::mem::take(&mut report.coordinator_ends)));
 
+    let points = backup.shared_points();
     let mut result = Ok(());
     for report in reports {
         result = report.apply(backup).and(result);
     }
-    if earlier.is_some_and(|earlier| lacks_offsets(backup, &earlier)) {
+    if earlier.is_some_and(|earlier| lacks_offsets(backup, &earlier)) || strands_share_group(backup, &points, image) {
         backup.add_loss(loss);
     }
 

@@ -87,7 +87,8 @@ async fn plan_offsets(
 
     // A share group whose state has survived would skip the records that replace those which it has acknowledged.
     let mut survivors = Vec::new();
-    let damaged = may_have_lost_records(plan, target.admin).await?;
+    let mut damaged = may_have_lost_records(plan, target.admin).await?;
+    damaged.extend(date_back_share_groups(plan, target.admin).await?);
     for (kind, groups) in &mut plan.topic.groups {
         for (group, offsets) in &mut *groups {
             let known = existing.of(target.admin, *kind, group).await.with_context(|| format!("group {group}"))?;
@@ -137,6 +138,33 @@ async fn may_have_lost_records(plan: &TopicPlan, admin: &Admin) -> Result<BTreeS
         it.replicas.len() == 1 || may_span_step(LeaderEpoch(backed_up), LeaderEpoch(it.leader_epoch))
     });
     Ok(damaged.map(|it| it.partition).collect_set())
+}
+
+/// A backup that follows a loss closely has the new leader's epoch, but still the old leader's recovery point. The start
+/// offsets are then from the old epoch too. Returns the partitions that lack records which that leader had committed.
+async fn date_back_share_groups(plan: &mut TopicPlan, admin: &Admin) -> Result<BTreeSet<i32>> {
+    let groups = Vec::from_iter(plan.topic.share_groups().map(|(id, _)| id.clone()));
+    let mut damaged = BTreeSet::new();
+    if groups.is_empty() {
+        return Ok(damaged);
+    }
+
+    for (index, point) in plan.topic.recovery_points.clone() {
+        let end = offsets::end_of_epoch(admin, &TopicPartition::new(&*plan.name, index), point.leader_epoch).await?;
+        if end.is_none_or(|end| end >= point.high_watermark) {
+            continue;
+        }
+
+        damaged.insert(index);
+        for group in &groups {
+            let mut epochs = plan.topic.offset_epochs_of(group).to_vec();
+            if let Some(epoch) = epochs.get_mut(index as usize) {
+                *epoch = point.leader_epoch.min(*epoch);
+            }
+            plan.topic.stale_offset_epochs.insert(group.clone(), epochs);
+        }
+    }
+    Ok(damaged)
 }
 
 /// Drops those of the surviving start offsets that no rewind has lowered, and then the groups without an offset.

@@ -100,6 +100,19 @@ fn a_share_group_whose_state_has_survived_gets_the_records_that_replace_acknowle
 }
 
 #[test]
+fn doctor_advises_a_restore_when_a_share_group_has_acknowledged_lost_records() {
+    let store = Store::new();
+    let mut server = rare_backups(store.options()).start().unwrap();
+    replace_acknowledged_records(&mut server, &store, 4);
+    await_output(&server, "topic describe t -o json", 0, r#""rpo_records": 1"#);
+    back_up_now(&mut server, &store);
+
+    wait_until("the advice", || nodes::outcome(&server, "doctor").1.contains("--source own"));
+    assert_output(&server, &store.restore("--source own --execute"), 0, "resume at offset 3: queue");
+    assert_eq!(run(&server, "consume t -g queue --share -c 1").trim(), "x");
+}
+
+#[test]
 fn a_restore_that_is_resumed_skips_no_record_that_has_replaced_an_acknowledged_one() {
     let store = Store::new();
     let mut old = rare_backups(store.options()).start().unwrap();
