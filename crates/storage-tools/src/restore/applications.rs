@@ -43,9 +43,14 @@ pub(crate) async fn plan(plan: &mut Plan, arguments: &Arguments, bucket: &Bucket
     }
 
     for (&group, application) in &applications {
+        let was_replayed = async || bucket.is_restored(source.incarnation, &marker(group)).await;
         if !arguments.replay.iter().any(|it| it == group) {
-            plan.warnings.extend(application.warning(group, plan, &source));
-        } else if bucket.is_restored(source.incarnation, &marker(group)).await? {
+            if let Some(warning) = application.warning(group, plan, &source)
+                && !was_replayed().await?
+            {
+                plan.warnings.push(warning);
+            }
+        } else if was_replayed().await? {
             plan.warnings.push(format!("an earlier run has begun the replay of group {group}, so its offsets stay"));
         } else if let Err(error) = application.add_replay(group, plan, &source, target).await {
             plan.refusals.insert(format!("--replay {group}: {}", failure::message(&error)));
@@ -122,7 +127,8 @@ impl Application<'_> {
     fn warning(&self, group: &str, plan: &Plan, source: &Backup) -> Option<String> {
         let mut touched = self.inputs.iter().chain(&self.state).filter_map(|name| changed(plan, name));
         let gets_offsets = |topic: &TopicPlan| topic.topic.group_offsets().any(|(_, id, _)| id == group);
-        if self.state.is_empty() || !touched.any(|topic| !plan.is_own || gets_offsets(topic)) {
+        let is_affected = plan.is_unfinished || touched.any(|topic| !plan.is_own || gets_offsets(topic));
+        if self.state.is_empty() || !is_affected {
             return None;
         }
 

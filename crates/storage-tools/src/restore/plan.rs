@@ -179,6 +179,8 @@ pub(crate) struct Plan {
     pub is_rehearsal: bool,
     /// Whether the source is a backup of the cluster itself.
     pub is_own: bool,
+    /// Whether it is for all topics, and no earlier run has completed them.
+    pub is_unfinished: bool,
     pub is_executed: bool,
     pub skips_unreadable: bool,
     pub topics: Vec<TopicPlan>,
@@ -256,7 +258,12 @@ impl Planner<'_> {
                 Err(error) => topic.fail(&error),
             }
         }
-        if let Some(source) = self.source.filter(|_| !self.arguments.topics.is_empty()) {
+        if let Some(source) = self.source.filter(|_| self.arguments.topics.is_empty()) {
+            plan.is_unfinished = !plan.settings.were_restored || !plan.is_idle();
+            if plan.is_unfinished {
+                plan.settings.review_acls(source, self.bucket, self.target.admin).await?;
+            }
+        } else if let Some(source) = self.source {
             if plan.topics.iter().all(|it| it.name != SCHEMAS_TOPIC) && plan.topics.iter().any(TopicPlan::is_restoring)
             {
                 plan.warnings.extend(Schemas::warning_of_omission(source, self.bucket).await?);

@@ -31,6 +31,8 @@ pub(crate) struct Missing {
     pub were_restored: bool,
     /// Those that this run leaves out.
     pub omitted: Vec<&'static str>,
+    /// Whether an earlier run has added the ACLs.
+    has_acls: bool,
     /// The values that the new cluster rejects, and the ACLs that can never match.
     pub warnings: Vec<String>,
     /// The parts that this run completes.
@@ -43,7 +45,8 @@ impl Missing {
         let is_restored = async |part: &str| bucket.is_restored(source.incarnation, part).await;
         let mut missing = Self { were_restored: is_restored(SETTINGS).await?, ..Self::default() };
 
-        if !is_restored(ACLS).await? {
+        missing.has_acls = is_restored(ACLS).await?;
+        if !missing.has_acls {
             // A run with `--topic` has added some, and the operator may have deleted them since.
             let mut acls = acls_of(source);
             let named = acls.iter().filter_map(named_topic).map(str::to_owned).collect_set();
@@ -66,6 +69,23 @@ impl Missing {
             missing.parts.push(SETTINGS.to_owned());
         }
         Ok(missing)
+    }
+
+    /// Names the revoked rights again, because the run that has added the ACLs may have failed, and gone unread.
+    pub(crate) async fn review_acls(&mut self, source: &Backup, bucket: &Bucket, admin: &Admin) -> Result<()> {
+        if !self.has_acls {
+            return Ok(());
+        }
+
+        match self.add_acls(&BTreeSet::new(), |_| true, source, bucket, admin).await {
+            // They may have taken away this client's right to list them.
+            Err(error)
+                if error.downcast_ref().and_then(Error::code) == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) =>
+            {
+                Ok(())
+            }
+            reviewed => reviewed.map(drop),
+        }
     }
 
     /// The ACLs that name one of these topics. Any other setting would affect the cluster's own topics and clients.

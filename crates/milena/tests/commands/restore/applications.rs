@@ -68,3 +68,18 @@ fn a_replay_commits_the_start_of_the_inputs_once_and_names_the_input_that_is_gon
     assert_output(&new, &replay, 0, "its offsets stay");
     assert_eq!(offsets(&new, "app")[1], "t:3");
 }
+
+#[test]
+fn each_run_of_an_unfinished_restore_warns_of_the_applications_that_are_not_replayed() {
+    let store = Store::new();
+    lose_cluster(&store);
+
+    let new = store.options().start().unwrap();
+    run(&new, "topic create app-store-changelog -p 1");
+    assert_output(&new, &store.restore("--force --execute"), 1, "application app lacks");
+    assert_output(&new, &store.restore("--force --replay app --execute"), 1, "application app-2 lacks");
+
+    run(&new, "topic delete app-store-changelog");
+    let output = run(&new, &store.restore("--force --execute"));
+    assert!(output.contains("application app-2 lacks") && !output.contains("application app lacks"), "{output}");
+}

@@ -125,3 +125,26 @@ fn a_chosen_topic_names_the_denials_that_it_lacks_and_a_later_run_brings_no_dele
     let acls = run_json(&new, "acl list");
     assert_eq!(acls.as_array().unwrap().len(), 2, "{acls}");
 }
+
+#[test]
+fn the_run_that_completes_a_restore_names_the_rights_that_a_failed_run_has_brought_back() {
+    let store = Store::new();
+    let mut old = rare_backups(store.options()).start().unwrap();
+    run(&old, "acl add User:revoked read --topic a");
+    run(&old, "topic create blocked -p 2");
+    let number = back_up_now(&mut old, &store);
+    run(&old, "acl delete User:revoked read --topic a");
+    run(&old, "acl add User:denied read --topic a --deny");
+    old.stop().unwrap();
+
+    let new = store.options().start().unwrap();
+    run(&new, "topic create blocked -p 1");
+    assert_output(&new, &store.restore(&format!("--force --backup {number} --execute")), 1, "User:revoked");
+    run(&new, "topic delete blocked");
+    let plan = run_json(&new, &store.restore("--force --execute"));
+    assert_has(&warning(&plan, "this cluster keeps"), &["allow User:revoked"]);
+    assert_has(&warning(&plan, "the newest backup has"), &["deny User:denied"]);
+
+    // The operator's later ACLs are none of the restore's business.
+    assert_eq!(run_json(&new, &store.restore("--force"))["warnings"], json!([]));
+}
