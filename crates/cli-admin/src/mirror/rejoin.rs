@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use anyhow::Result;
+use indicatif::HumanBytes;
 use milena_cli::connect;
 use milena_cli::output::{Output, Table, counted, warn};
 use milena_client::Admin;
@@ -113,7 +114,9 @@ pub(super) fn show_effects(output: Output, plan: &Plan, mirror: &str, history: H
     }
     let remote = abbreviate(plan.partitions.iter().filter(|it| it.cuts_remote).map(|it| &it.partition));
     if !remote.is_empty() {
-        output.note(&format!("the leaders first download those that are in remote segments, for {remote}"));
+        let size = HumanBytes(plan.partitions.iter().map(|it| it.remote_bytes).sum());
+        output
+            .note(&format!("the leaders first download those that are in remote segments, up to {size} for {remote}"));
     }
 
     warn_of_effects(plan, mirror, history);
@@ -190,7 +193,8 @@ pub(super) async fn warn_of_frozen_topics(target: &Admin) {
 
 fn partitions(plan: &Plan) -> Table {
     let columns = ["topic", "partition", "end", "common_end", "given_up", "to_copy", "copied_anew"];
-    let mut table = Table::new(columns).with_hidden_columns(&["cut", "source_end", "history", "cuts_remote"]);
+    let mut table =
+        Table::new(columns).with_hidden_columns(&["cut", "source_end", "history", "cuts_remote", "remote_bytes"]);
     for it in &plan.partitions {
         let reason = it.cut.restart.map(|restart| match restart {
             Restart::NoCommonRecord => "no record is in both logs",
@@ -210,6 +214,7 @@ fn partitions(plan: &Plan) -> Table {
             json!(it.source.end),
             json!(it.history.end - it.history.start),
             json!(it.cuts_remote),
+            json!(it.remote_bytes),
         ]);
     }
     table

@@ -3,6 +3,7 @@
 mod groups;
 mod history;
 mod search;
+mod space;
 mod spanning;
 mod tombstones;
 mod topic;
@@ -72,6 +73,8 @@ pub struct PartitionPlan {
     pub history: Range<i64>,
     /// Whether remote segments have some of the offsets that are given up.
     pub cuts_remote: bool,
+    /// The size of those segments, which the leader downloads.
+    pub remote_bytes: u64,
     /// Whether all offsets that are given up are stranded.
     cuts_only_stranded: bool,
     /// For a compacted log that stays: when it last had all of the source's records.
@@ -214,6 +217,7 @@ impl<'a> Request<'a> {
             plan.add_topic(&Rejoined { target, source, report, mirror, cluster_id, local, remote, history }).await?;
         }
 
+        plan.obstacles.extend(space::obstacles(target, &plan.partitions).await);
         plan.resumes_mirror = mirror.settings.is_promoted && !plan.partitions.is_empty();
         plan.trusts_emptied_source = mirror.settings.is_source_emptied;
         if plan.trusts_emptied_source || plan.partitions.iter().any(|partition| !partition.is_mirrored) {

@@ -137,6 +137,7 @@ mod tests {
                 is_primary: false,
                 is_in_transaction: false,
                 cuts_remote: false,
+                remote_bytes: 0,
                 cuts_only_stranded: true,
                 complete_ms: None,
             };

@@ -13,10 +13,10 @@ use super::history::{History, longer_limits, stricter_config};
 use super::search::{Cut, Logs, Restart, Search};
 use super::tombstones::Completeness;
 use super::{PartitionPlan, spanning};
-use crate::abbreviate;
 use crate::mirror::logs::{DELETE_RETENTION, REMOTE_STORAGE, TopicLogs, first_missing, offsets, promotion_offset};
 use crate::mirror::reader::{Pair, open_transaction};
 use crate::mirror::{Mirror, MirrorError, MirrorReport, Report, State, TopicReport};
+use crate::{abbreviate, tiers};
 
 /// A topic that both clusters have.
 pub(super) struct Rejoined<'a> {
@@ -179,6 +179,7 @@ impl Rejoined<'_> {
         let complete_ms = if local.end >= source.end { Some(self.report.now_ms) } else { completeness.time_ms() };
         Ok(PartitionPlan {
             cuts_remote: false,
+            remote_bytes: 0,
             cuts_only_stranded: cut.restart.is_none() || is_all_stranded,
             complete_ms: complete_ms.filter(|_| is_compacted && cut.offset() > local.start),
             is_primary: !is_mirrored && promotion.is_some() && self.successor().is_none(),
@@ -337,6 +338,11 @@ impl Rejoined<'_> {
         for plan in plans {
             let first = Some(plan.cut.offset().max(plan.local.start));
             plan.cuts_remote = last_remote[&plan.partition] >= first || first_local[&plan.partition] > first;
+            if plan.cuts_remote {
+                let segments = tiers::segments(self.target, &plan.partition).await?.unwrap_or_default().segments;
+                let stranded = segments.iter().filter(|segment| Some(segment.last_offset) >= first);
+                plan.remote_bytes = stranded.map(|segment| segment.bytes.unsigned_abs()).sum();
+            }
         }
         Ok(())
     }

@@ -4,14 +4,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_records::any_batches;
+use milena_records::{AnyBatch, any_batches};
 use milena_replica::partition::StrandedFile;
 use milena_types::Offset;
 use tokio::time::timeout;
 
 use super::{Context, JobError, Result, SUPERSEDED};
 use crate::catalog::Segments;
-use crate::layout::{Scan, is_withheld};
+use crate::layout::{IndexKind, Manifest, Scan, SegmentStore, is_withheld};
 use crate::ownership::{incarnation, may_be_restored};
 use crate::segment::RemoteSegment;
 use crate::stranded::{Cuts, first_stranded};
@@ -91,7 +91,7 @@ impl Context<'_> {
 
         let size = segment.size.into();
         let mut file = self.on_pool(pool, move |it, log| it.tiering().begin_saving(log, first, size)).await?;
-        let mut scan = Scan::new(store, &manifest, 0);
+        let mut scan = Scan::new(store, &manifest, position_before(store, segment, &manifest, first).await);
         loop {
             match scan.next(move |bytes| Ok(batches_from(bytes, first).to_vec())).await {
                 Ok(Some(batches)) => file = self.append(file, batches).await?,
@@ -117,6 +117,19 @@ impl Context<'_> {
         tracing::warn!(partition = %self.id, error = %fault, "the stranded records of a remote segment cannot all be saved");
         Ok(())
     }
+}
+
+/// The start of a batch shortly before `first`, so that damage among the common records does not end the scan. It is 0
+/// unless the index and that batch agree, because an index has no checksum.
+async fn position_before(store: &SegmentStore, segment: &RemoteSegment, manifest: &Manifest, first: Offset) -> u64 {
+    let index = store.read_index(manifest, IndexKind::Offset).await.unwrap_or_default();
+    let relative = first.saturating_since(segment.start_offset);
+    let entries = index.as_chunks::<8>().0.iter().map(|entry| u64::from_be_bytes(*entry));
+    let Some(entry) = entries.take_while(|entry| ((entry >> 32) as i64) < relative).last() else { return 0 };
+
+    let position = entry & u64::from(u32::MAX);
+    let is_earlier = move |bytes: &[u8]| Ok(AnyBatch::first(bytes).is_ok_and(|batch| batch.next_offset() <= first.0));
+    if matches!(Scan::new(store, manifest, position).next(is_earlier).await, Ok(Some(true))) { position } else { 0 }
 }
 
 /// Leaves out the batches that end before `first`.
