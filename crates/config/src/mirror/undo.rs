@@ -11,8 +11,9 @@ use milena_ordered::CollectOrdered;
 use crate::Overrides;
 
 const PREFIX: &str = "milena.mirror.undo.";
-/// After this time a change counts as intended, and a return to the earlier value as the slip.
-const WINDOW_MS: i64 = 7 * 86_400_000;
+/// After this time a change counts as intended, and a return to the earlier value as the slip. The two look alike,
+/// and a wrong return deletes the records that the change has kept since, so the time is short.
+const WINDOW_MS: i64 = 3_600_000;
 
 /// The last change of a config with which a protected copy keeps more records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
