@@ -60,7 +60,8 @@ impl Create {
         if !plan.unlisted.is_empty() {
             output.note(&format!("not copied, and not listed by the source: {}", plan.unlisted.join(", ")));
         }
-        plan.warnings.iter().for_each(|warning| warn(warning));
+        let warnings = Vec::from_iter(plan.warnings.iter().chain(&plan.local_acls));
+        warnings.iter().for_each(|warning| warn(warning));
         MirrorError::check(&plan.obstacles)?;
         if self.execution.execute {
             self.execution.run(async |wait| create::execute(target, &plan, wait).await).await?;
@@ -73,7 +74,7 @@ impl Create {
             "groups": plan.groups,
             "patterns": patterns,
             "acls": plan.acls,
-            "warnings": plan.warnings,
+            "warnings": warnings,
             "unlisted": plan.unlisted,
         });
         let verb = if plan.exists { "exists already" } else { "created" };

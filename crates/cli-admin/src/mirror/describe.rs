@@ -74,7 +74,7 @@ impl Describe {
             output.note(&format!("  {key}={}", value.replace('\n', ",")));
         }
         if topics.iter().any(|topic| topic.state.is_mirrored() || topic.state == State::Promoting) {
-            output.note(&completeness(mirror, mirror.sync.as_ref().and_then(|sync| sync.complete_as_of_ms)));
+            completeness_lines(mirror, &topics).iter().for_each(|line| output.note(line));
         }
         output.table(&topic_table(output, &topics));
         if self.partitions {
@@ -84,7 +84,7 @@ impl Describe {
         mirror
             .problems()
             .chain(mirror.emptied_source().map(str::to_owned))
-            .chain(topics.into_iter().flat_map(problems))
+            .chain(topics.into_iter().flat_map(|topic| problems(mirror, topic)))
             .chain(notices)
             .for_each(|line| output.note(&line));
         Ok(())
@@ -155,11 +155,14 @@ fn partition_table(output: Output, topics: &[&TopicReport]) -> Table {
 }
 
 /// Each halt, the first error, and the old records that are missing.
-fn problems(topic: &TopicReport) -> impl Iterator<Item = String> {
+fn problems(mirror: &MirrorReport, topic: &TopicReport) -> impl Iterator<Item = String> {
     let name = &topic.name;
     let mut running = topic.partitions.iter().enumerate().filter(|(_, partition)| partition.halt.is_none());
     let error = running.find_map(|(index, it)| Some(format!("{name}-{index}: {}", it.problem.as_ref()?)));
     let remedy = topic.halts().next().map(|_| {
+        if mirror.emptied_source().is_some() {
+            return format!("  this may be the last copy; `promote {} --force` fails over", mirror.settings.name);
+        }
         format!(
             "  `rejoin --topic {name}` follows the source again if that has the topic, \
              `promote --force --topic {name}` keeps this copy, and `milena topic delete {name}` discards it"
@@ -185,6 +188,21 @@ pub(super) fn setting(name: &str, value: &str) -> Value {
         key::TOPICS | key::EXCLUDED_TOPICS | key::GROUPS | key::EXCLUDED_GROUPS => value.lines().collect(),
         _ => json!(value),
     }
+}
+
+/// The mirror's own time leaves out the halted partitions, so their topics get a line of their own.
+fn completeness_lines(mirror: &MirrorReport, topics: &[&TopicReport]) -> Vec<String> {
+    let copies = topics.iter().filter(|topic| topic.state.is_mirrored());
+    let (halted, running): (Vec<&&TopicReport>, Vec<_>) = copies.partition(|topic| topic.halts().next().is_some());
+
+    let mut lines = Vec::new();
+    if halted.is_empty() || !running.is_empty() {
+        lines.push(completeness(mirror, mirror.sync.as_ref().and_then(|sync| sync.complete_as_of_ms)));
+    }
+    if let Some(time_ms) = halted.iter().map(|topic| topic.sync.complete_as_of_ms).min() {
+        lines.push(format!("the halted topics are {}", completeness(mirror, time_ms)));
+    }
+    lines
 }
 
 /// The line with the RPO, and the time up to which the copy is complete.

@@ -138,8 +138,20 @@ pub(super) fn show_other_state(output: Output, mirror: &MirrorReport) -> Vec<&'s
     if let Some(halt) = mirror.emptied_source() {
         warn(halt);
     }
-    for line in mirror.notice_lines(|notice| notice.known_kind().is_none_or(NoticeKind::affects_promotion)) {
+    let is_shortened = |kind: NoticeKind| kind.affects_promotion() && kind != NoticeKind::AclLocal;
+    for line in mirror.notice_lines(|notice| notice.known_kind().is_none_or(is_shortened)) {
         warn(&line);
+    }
+
+    // Each of these may be a revoked right.
+    for notice in mirror.notices().iter().filter(|notice| notice.known_kind() == Some(NoticeKind::AclLocal)) {
+        warn(&notice.to_string());
+    }
+    let has_read_source = mirror.sync.as_ref().is_some_and(|sync| sync.acls > 0 || sync.complete_as_of_ms.is_some());
+    if mirror.settings.copies_acls && !mirror.settings.is_promoted && !has_read_source {
+        warn(
+            "the ACLs have not been compared since the broker's start; check `milena acl list` for rights that the source has revoked",
+        );
     }
     not_copied
 }

@@ -9,6 +9,8 @@ use milena_protocol::extended::describe_log_dirs_response::SyncNotice;
 
 /// Further notices of a kind are only counted, unless commands decide by them.
 const MAX_PER_KIND: usize = 20;
+/// The operator must read each of these before a failover, and an old primary may have many.
+const MAX_LOCAL_ACLS: usize = 1000;
 /// A text may quote a group id or an error of the source, each of which can fill a string field.
 const MAX_TEXT_BYTES: usize = 1024;
 
@@ -25,7 +27,8 @@ impl Notices {
         let mut kinds = self.0.borrow_mut();
         let (listed, count) = kinds.entry(kind).or_default();
         *count += 1;
-        if listed.len() < MAX_PER_KIND || kind.is_uncopied_topic() {
+        let limit = if kind == Kind::AclLocal { MAX_LOCAL_ACLS } else { MAX_PER_KIND };
+        if listed.len() < limit || kind.is_uncopied_topic() {
             listed.push(notice(kind, resource, &detail.to_string()));
         }
     }

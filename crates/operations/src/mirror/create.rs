@@ -42,6 +42,8 @@ pub struct Plan {
     pub acls: usize,
     /// Effects that the user may not expect.
     pub warnings: Vec<String>,
+    /// One more, which names the ACLs that only this cluster has. A resync lets the operator decide on them instead.
+    pub local_acls: Option<String>,
     /// The kinds of state that are not copied, and that the source does not list for this login.
     pub unlisted: Vec<&'static str>,
     /// Why the plan cannot be executed, with the remedies.

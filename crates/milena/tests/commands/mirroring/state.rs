@@ -145,6 +145,9 @@ fn an_emptied_source_revokes_nothing_until_a_rejoin() {
         assert!(text.contains("the source was emptied"), "{line}: {text}");
     }
 
+    await_output(&target, "mirror describe m", 0, "the halted topics are complete as of an unknown time");
+    assert_output(&target, "mirror describe m", 0, "this may be the last copy");
+
     assert_output(&target, "mirror resync m --drop-acls --execute", 1, "this may be the last copy of t-0");
     assert_output(&target, "mirror resync m --keep-acls --delete-history --execute", 1, "cannot keep the copied ACLs");
     assert_eq!((acl_count(&target), &*records(&target, "t")), (1, "one\n"));

@@ -109,6 +109,8 @@ fn a_right_that_was_revoked_on_the_standby_returns_only_by_choice() {
     let (code, text) = outcome(&east, &resync);
     assert!(code == 1 && text.contains("User:eve") && text.contains("--drop-acls"), "{text}");
     assert_eq!(run_json(&east, "mirror list"), json!([]));
+    let text = printed(&east, &resync.replace("--execute", "--drop-acls"));
+    assert!(text.contains("is deleted here") && !text.contains("ACLs stay"), "{text}");
     assert_output(&east, &format!("{resync} --keep-acls"), 0, "User:eve");
     let named = run_json(&east, "mirror rejoin m --topic t")["local_allows"].take();
     assert!(named.as_array().unwrap().len() == 1 && named.to_string().contains("User:eve"), "{named}");
@@ -162,4 +164,20 @@ fn a_quiet_compacted_topic_stays_after_a_failover_and_after_a_drill() {
         assert_eq!(plan["partitions"][0]["given_up"], 0, "{plan}");
         assert_eq!(records(standby, "t"), "old\nnew\n");
     }
+}
+
+#[test]
+fn a_failover_names_each_local_right_or_says_that_it_does_not_know_them() {
+    let mut east = with_authorizer().start().unwrap();
+    let mut west = with_authorizer().cluster_id(TARGET_ID).start().unwrap();
+    topic(&east, "t", 1, "common\n");
+    let principals = String::from_iter((10..40).map(|number| format!(" --allow-principal User:u{number}")));
+    run(&west, &format!("kafka-acls {{at}} --add --operation Read --group g{principals}"));
+    run(&west, &format!("mirror create m --from {} --acls --execute", east.addr()));
+    await_output(&west, "mirror promote m --force", 0, "acl-local User:u39");
+
+    east.stop().unwrap();
+    west.stop().unwrap();
+    west.start().unwrap();
+    await_output(&west, "mirror promote m --force", 0, "have not been compared");
 }

@@ -65,7 +65,7 @@ async fn warn_of_effects(
     local.sort_indirect();
     if !local.is_empty() {
         let local = abbreviate(local.iter().map(label));
-        plan.warnings.push(format!("these ACLs stay, although the source lacks them or has revoked them: {local}"));
+        plan.local_acls = Some(format!("these ACLs stay, although the source lacks them or has revoked them: {local}"));
     }
     for same in acls.chunk_by(|one, other| resource(one) == resource(other)) {
         let topics = abbreviate(covered(&same[0], own_topics));
