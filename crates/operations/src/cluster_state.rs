@@ -1,5 +1,7 @@
 //! A cluster's brokers, quorum and partitions as an admin client sees them.
 
+mod visibility;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -12,11 +14,15 @@ use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
 use tokio::time::{Instant, sleep};
 
+pub use self::visibility::{GRANT_TOPICS, HiddenTopics, Visibility};
+
 /// A replica of the metadata log lags if it was last caught up longer ago. An idle one fetches every 500 ms.
 const MAX_QUORUM_LAG_MS: i64 = 5000;
 /// How long a voter may take to fetch again: the default of `controller.quorum.fetch.timeout.ms`.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 const FETCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Limit on the search for hidden topics, which waits for each broker.
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Topics in one DescribeConfigs request, which keeps the response small.
 pub(crate) const MAX_TOPICS: usize = 500;
 
@@ -45,8 +51,10 @@ pub struct ClusterState {
     pub id: String,
     /// The registered brokers. Kafka before 4.0 omits the fenced ones.
     pub brokers: Vec<BrokerDescription>,
-    /// All topics, including the internal ones.
+    /// The topics that the login may describe, including the internal ones.
     pub topics: Vec<TopicDescription>,
+    /// Whether those are all.
+    pub visibility: Visibility,
     /// The controller quorum. Brokers respond without one.
     pub quorum: Result<QuorumDescription, Error>,
 }
@@ -67,7 +75,9 @@ impl ClusterState {
     pub async fn of(cluster: ClusterDescription, admin: &Admin, controller: &Admin) -> Result<Self, Error> {
         let ClusterDescription { id, brokers, .. } = cluster;
         let quorum = watch_quorum(|| controller.describe_quorum()).await;
-        Ok(Self { id, brokers, topics: topics(admin).await?, quorum })
+        let topics = topics(admin).await?;
+        let visibility = visibility(&admin.detached().within(VISIBILITY_TIMEOUT), &brokers, &topics).await;
+        Ok(Self { id, brokers, topics, visibility, quorum })
     }
 
     /// All partitions.
@@ -105,6 +115,12 @@ impl ClusterState {
             || self.partitions().any(|(_, partition)| partition.replicas.contains(&node));
         if is_known { Ok(()) } else { Err(UnknownNode(node)) }
     }
+}
+
+/// Whether `topics` are all that these registered brokers have.
+pub async fn visibility(admin: &Admin, brokers: &[BrokerDescription], topics: &[TopicDescription]) -> Visibility {
+    let ids = |fenced| Vec::from_iter(brokers.iter().filter(|it| it.fenced == fenced).map(|it| it.id));
+    Box::pin(Visibility::read(admin, &ids(false), &ids(true), topics)).await
 }
 
 /// Describes the cluster, with its fenced brokers if it can report them.
@@ -166,7 +182,7 @@ async fn watch_quorum<F: Future<Output = Result<QuorumDescription, Error>>>(
     Ok(quorum)
 }
 
-/// Describes all topics, and fails if any cannot be described.
+/// Describes the topics that the login may see. [`Visibility`] tells whether those are all.
 pub async fn topics(admin: &Admin) -> Result<Vec<TopicDescription>, Error> {
     topic_outcomes(admin).await?.into_iter().filter_map(|(_, topic)| unless_deleted(topic).transpose()).collect()
 }
@@ -198,15 +214,28 @@ pub async fn topic_configs<T>(
     topics: impl IntoIterator<Item = &TopicDescription>,
     select: impl Fn(ConfigEntry) -> Option<T>,
 ) -> Result<BTreeMap<String, T>, Error> {
+    let (found, denial) = readable_configs(admin, topics, select).await?;
+    denial.map_or(Ok(found), Err)
+}
+
+/// As [`topic_configs`], for the topics whose configs the login may read. Also returns the error of one of the others.
+pub(crate) async fn readable_configs<T>(
+    admin: &Admin,
+    topics: impl IntoIterator<Item = &TopicDescription>,
+    select: impl Fn(ConfigEntry) -> Option<T>,
+) -> Result<(BTreeMap<String, T>, Option<Error>), Error> {
     let resources: Vec<_> = topics.into_iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
     let mut found = BTreeMap::new();
+    let mut denial = None;
     for chunk in resources.chunks(MAX_TOPICS) {
         for (resource, entries) in admin.describe_configs(chunk.to_vec(), false).await? {
-            let value = unless_deleted(entries)?.into_iter().flatten().find_map(&select);
-            found.extend(value.map(|value| (resource.name, value)));
+            match unless_deleted(entries) {
+                Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => denial = Some(error),
+                entries => found.extend(entries?.into_iter().flatten().find_map(&select).map(|it| (resource.name, it))),
+            }
         }
     }
-    Ok(found)
+    Ok((found, denial))
 }
 
 /// The `min.insync.replicas` of topics.
@@ -214,8 +243,11 @@ pub async fn min_isrs(
     admin: &Admin,
     topics: impl IntoIterator<Item = &TopicDescription>,
 ) -> Result<BTreeMap<String, usize>, Error> {
-    topic_configs(admin, topics, |entry| entry.value.filter(|_| entry.name == "min.insync.replicas")?.parse().ok())
-        .await
+    topic_configs(admin, topics, min_isr).await
+}
+
+pub(crate) fn min_isr(entry: ConfigEntry) -> Option<usize> {
+    entry.value.filter(|_| entry.name == "min.insync.replicas")?.parse().ok()
 }
 
 /// Whether a replica of the metadata log was caught up recently. The leader's own timestamp is its current time.

@@ -7,7 +7,7 @@ use milena_client::admin::{
 };
 use milena_protocol::Uuid;
 
-use crate::cluster_state::ClusterState;
+use crate::cluster_state::{ClusterState, Visibility};
 use crate::recovery::{ReplicaCondition, Reports};
 
 /// Combined nodes with ids from 1 and these lags in ms. Node 1 leads the dynamic quorum.
@@ -29,7 +29,13 @@ pub fn cluster(lags: &[i64]) -> ClusterState {
     };
     let broker = |id| BrokerDescription { id, host: String::new(), port: 0, rack: None, fenced: false };
     let brokers = quorum.voters.iter().map(|voter| broker(voter.id)).collect();
-    ClusterState { id: "c".to_owned(), brokers, topics: Vec::new(), quorum: Ok(quorum) }
+    ClusterState {
+        id: "c".to_owned(),
+        brokers,
+        topics: Vec::new(),
+        visibility: Visibility::Complete,
+        quorum: Ok(quorum),
+    }
 }
 
 /// The report of a condition of `t-0` on broker 2.

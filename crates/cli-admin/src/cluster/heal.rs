@@ -6,10 +6,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use milena_cli::commands::DRY_RUN;
 use milena_cli::connect;
-use milena_cli::failure::usage;
+use milena_cli::failure::{Multiple, usage};
 use milena_cli::output::{Format, Output, print};
 use milena_cli::signal::Signal;
 use milena_client::Admin;
+use milena_operations::cluster_state::GRANT_TOPICS;
 use milena_operations::heal::{self, Event, Options};
 use milena_operations::time;
 use serde_json::{Value, json};
@@ -83,7 +84,11 @@ async fn preview(admin: &Admin, options: Options, output: Output) -> Result<Exit
 
 async fn heal_once(admin: &Admin, options: Options, output: Output) -> Result<ExitCode> {
     let mut has_moves = false;
+    let mut hidden = None;
     let mut report = |event: Event| {
+        if let Event::Hidden(topics) = &event {
+            hidden = Some(topics.clone());
+        }
         has_moves |= matches!(event, Event::Move(_) | Event::Resumed(_));
         print_event(&event, output, true);
     };
@@ -94,6 +99,9 @@ async fn heal_once(admin: &Admin, options: Options, output: Output) -> Result<Ex
 
     let left = outcome.context(if has_moves { UNFINISHED } else { "healing the cluster" })?;
     ensure!(left == 0, "partitions that are not healed: {left}");
+    if let Some(hidden) = hidden {
+        return Err(Multiple(vec![format!("{hidden}; they may need healing"), format!("  {GRANT_TOPICS}")]).into());
+    }
     output.note(if has_moves { "no replica is left on a lost broker" } else { "nothing to heal" });
     Ok(ExitCode::SUCCESS)
 }
@@ -134,6 +142,7 @@ fn value(event: &Event, time: &str, executed: bool) -> Value {
             value["new_replicas"] = json!(planned.new);
             value["bytes"] = json!(planned.bytes);
         }
+        Event::Hidden(hidden) => value["topics"] = json!(hidden.0),
         Event::Cancelled(_, obstacle) => value["reason"] = json!(obstacle.kind()),
         Event::Blocked(names, obstacle) => {
             value["reason"] = json!(obstacle.kind());

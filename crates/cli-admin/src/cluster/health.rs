@@ -9,7 +9,9 @@ use milena_cli::{connect, failure};
 use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
 use milena_operations::abbreviate;
-use milena_operations::cluster_state::{ClusterState, GRANT_DESCRIBE, NEEDS_DESCRIBE, is_denied, with_fenced};
+use milena_operations::cluster_state::{
+    ClusterState, GRANT_DESCRIBE, GRANT_TOPICS, HiddenTopics, NEEDS_DESCRIBE, is_denied, with_fenced,
+};
 use milena_operations::recovery::{Impact, Reports};
 use milena_operations::tiers::RemoteReports;
 use milena_operations::time;
@@ -58,6 +60,8 @@ struct Health {
     low_space: Vec<Value>,
     conditions: Vec<Value>,
     waiting_elections: Vec<Value>,
+    /// The topics that the login may not describe, and that all other fields leave out.
+    hidden_topics: Vec<String>,
     /// Unlike problems, these do not change the exit code.
     notices: Vec<String>,
 }
@@ -143,6 +147,12 @@ impl Health {
         ];
         let problems = lists.iter().filter(|(_, list)| !list.is_empty());
         health.problems = problems.map(|(label, list)| format!("{label}: {list}")).collect();
+
+        health.notices.extend(state.visibility.warning().map(|warning| format!("warning: {warning}")));
+        if let Err(HiddenTopics(names)) = state.visibility.check() {
+            health.hidden_topics.extend(names);
+            health.notices.push(GRANT_TOPICS.to_owned());
+        }
         health
     }
 
@@ -210,6 +220,7 @@ impl Health {
 
     fn status(&self) -> &'static str {
         match (self.healthy, self.records_lost) {
+            (true, false) if !self.hidden_topics.is_empty() => "partly unknown",
             (true, false) => "healthy",
             (true, true) => "available, but RECORDS WERE LOST",
             (false, false) if self.problems == [NEEDS_DESCRIBE] => "unknown",

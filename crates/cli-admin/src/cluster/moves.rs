@@ -12,6 +12,7 @@ const MAX_SHOWN: usize = 20;
 /// Describes the cluster and plans for `goal`. Changes nothing.
 pub(crate) async fn plan(admin: &Admin, goal: Goal) -> Result<Moves, MoveError> {
     let moves = Moves::read(admin, goal).await?;
+    moves.state.visibility.warning().iter().for_each(|warning| warn(warning));
     for id in moves.unavailable() {
         warn(&format!("broker {id} is fenced or cordoned: it keeps its replicas and gets no more"));
     }

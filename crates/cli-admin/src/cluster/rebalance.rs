@@ -43,7 +43,11 @@ pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) ->
     if execution.execute {
         execution.run(admin, &moves).await?;
     }
-    output.note(if execution.execute || moves.is_empty() { "the cluster is balanced" } else { DRY_RUN });
+    output.note(match moves.state.visibility.check() {
+        _ if !execution.execute && !moves.is_empty() => DRY_RUN,
+        Ok(()) => "the cluster is balanced",
+        Err(_) => "the topics that this login may describe are balanced",
+    });
     if !output.is_table() {
         output.value(&moves::value(&moves, execution.execute));
     }

@@ -12,6 +12,7 @@ use milena_cli::commands::DRY_RUN;
 use milena_cli::commands::check_partition;
 use milena_cli::connect;
 use milena_cli::failure::Multiple;
+use milena_cli::output::warn;
 use milena_cli::output::{Format, Output};
 use milena_client::admin::{ElectionType, TopicDescription};
 use milena_client::{Admin, Target, TopicPartition};
@@ -23,7 +24,7 @@ use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, List
 use serde_json::json;
 
 use self::plan::Plan;
-use super::POLL_INTERVAL;
+use super::{POLL_INTERVAL, REPORT_TIMEOUT};
 
 /// Partitions in one ElectLeaders request. A controller limits the records of one operation.
 const MAX_ELECTIONS: usize = 1000;
@@ -106,7 +107,15 @@ async fn plan(arguments: &Arguments, admin: &Admin, budget: Duration) -> Result<
 
 async fn selected(arguments: &Arguments, admin: &Admin) -> Result<Vec<TopicDescription>> {
     let mut topics = cluster_state::topics(admin).await?;
-    let Some(name) = &arguments.topic else { return Ok(topics) };
+    let Some(name) = &arguments.topic else {
+        let brokers = admin.describe_cluster().await?.brokers;
+        if let Err(hidden) =
+            cluster_state::visibility(&admin.detached().within(REPORT_TIMEOUT), &brokers, &topics).await.check()
+        {
+            warn(&format!("{hidden}; their partitions are left out"));
+        }
+        return Ok(topics);
+    };
     let known = admin.client().topic(name, false).await.with_context(|| format!("topic {name}"))?;
     topics.retain(|topic| topic.name == *name);
     if let Some(index) = arguments.partition {

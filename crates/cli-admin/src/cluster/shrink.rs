@@ -5,12 +5,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail, ensure};
 use milena_cli::commands::DRY_RUN;
-use milena_cli::output::Output;
+use milena_cli::output::{Output, warn};
 use milena_client::admin::{QuorumReplica, Reassignment};
 use milena_client::{Admin, Error};
 use milena_operations::abbreviate;
 use milena_operations::cluster_state::{ClusterState, UPGRADE_QUORUM, is_caught_up, is_static};
-use milena_operations::rebalance::{Goal, Moves};
+use milena_operations::rebalance::{Goal, MoveError, Moves};
 use milena_ordered::{CollectOrdered, SortIndirect};
 use serde_json::json;
 
@@ -39,7 +39,8 @@ pub(crate) struct Arguments {
 pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) -> Result<ExitCode> {
     // Before the state, so that a move that completes in between still counts with its target.
     let moving = admin.list_reassignments().await?;
-    let state = ClusterState::read(admin).await?;
+    let state = read_whole(admin).await?;
+    state.visibility.warning().iter().for_each(|warning| warn(warning));
     let execute = arguments.execution.execute;
     let (brokers, voters) = if arguments.unregister {
         arguments.check_drained(&state)?;
@@ -64,6 +65,13 @@ pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) ->
         output.value(&value);
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// A node that seems empty may have replicas of hidden topics.
+async fn read_whole(admin: &Admin) -> Result<ClusterState, MoveError> {
+    let state = ClusterState::read(admin).await?;
+    state.visibility.check()?;
+    Ok(state)
 }
 
 impl Arguments {
@@ -91,7 +99,7 @@ impl Arguments {
                 output.note("the nodes can stop; then run this command with --unregister");
                 return Ok(());
             }
-            state = ClusterState::read(admin).await?;
+            state = read_whole(admin).await?;
         }
     }
 
@@ -114,7 +122,7 @@ impl Arguments {
                 output.note(&format!("waiting for node {id} to stop"));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-            state = ClusterState::read(admin).await?;
+            state = read_whole(admin).await?;
             self.check_drained(&state)?;
         }
         for &id in &self.controllers {

@@ -13,6 +13,7 @@ mod ephemeral;
 mod escaping;
 mod group_types;
 mod healing;
+mod hidden_topics;
 #[cfg(target_os = "linux")]
 mod host;
 mod image;

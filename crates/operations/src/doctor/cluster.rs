@@ -18,8 +18,8 @@ use super::{
 };
 use crate::abbreviate;
 use crate::cluster_state::{
-    GRANT_DESCRIBE, NEEDS_DESCRIBE, RESTORE_QUORUM, UPGRADE_QUORUM, active_controller, is_denied, lacks_majority,
-    topic_outcomes, unless_deleted, with_fenced,
+    GRANT_DESCRIBE, GRANT_TOPICS, NEEDS_DESCRIBE, RESTORE_QUORUM, UPGRADE_QUORUM, Visibility, active_controller,
+    is_denied, lacks_majority, topic_outcomes, unless_deleted, with_fenced,
 };
 use crate::recovery::{self, Reports};
 use crate::throttle::Throttled;
@@ -47,6 +47,7 @@ pub async fn check(admin: &Admin, budget: Duration, stores: Stores, findings: &m
         let quorum = controller.within(budget / 3 * 2).describe_quorum().await;
         (quorum, before, admin.now_ms())
     };
+    let mut visible = Visibility::Complete;
     let others = async {
         let topics = topic_outcomes(admin).await;
         let (responsive, reports) = reach(&admin.within(budget / 3), &brokers, &mut of_brokers).await;
@@ -64,7 +65,15 @@ pub async fn check(admin: &Admin, budget: Duration, stores: Stores, findings: &m
                                   `milena cluster unregister` gives its records up.";
                     of_data.add(Level::Error, "replicas", message, advice);
                 }
-                placement::check(&brokers, &topics, &reports, &mut of_data);
+                let silent = [absent, reports.stalled(), reports.unresponsive.clone()].concat();
+                let running = Vec::from_iter(responsive.iter().copied().filter(|id| !silent.contains(id)));
+                visible = Box::pin(Visibility::read(&admin.within(budget / 6), &running, &silent, &topics)).await;
+                visibility(&visible, &mut of_data);
+                // A broker that seems empty may have hidden topics.
+                if visible.check().is_ok() {
+                    placement::check(&brokers, &topics, &reports, &mut of_data);
+                }
+
                 // The controller places replicas on fenced brokers too.
                 let registered = brokers.len() + fenced.len();
                 let admin = admin.skipping(&reports.stalled());
@@ -104,10 +113,31 @@ pub async fn check(admin: &Admin, budget: Duration, stores: Stores, findings: &m
     findings.append([of_data, of_stores]);
     remote::check(&reports.remote, findings);
     rpo::check(&reports.remote, findings);
+    if visible.check().is_err() {
+        narrow_to_visible(findings);
+    }
     if is_stale {
         doubt_metadata(findings);
     }
     Ok(())
+}
+
+/// Reports the topics that the other checks leave out.
+pub(super) fn visibility(visibility: &Visibility, findings: &mut Findings) {
+    let Some(message) = visibility.warning() else { return };
+    match visibility.check() {
+        Err(_) => findings.add(Level::Warning, "permissions", message, GRANT_TOPICS),
+        Ok(()) => findings.add(Level::Note, "permissions", message, "A login with Describe on all topics misses none."),
+    }
+}
+
+/// Says of the passed checks that rest on the list of topics how far they go. A group's offsets in a hidden topic are
+/// hidden too.
+fn narrow_to_visible(findings: &mut Findings) {
+    let passed = findings.all.iter_mut().filter(|finding| finding.level == Level::Ok);
+    for finding in passed.filter(|finding| ["partitions", "groups", "transactions"].contains(&finding.check)) {
+        finding.message += ", in the topics that this login may describe";
+    }
 }
 
 /// Withdraws the passed checks that rest on the metadata alone.

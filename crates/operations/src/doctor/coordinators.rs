@@ -2,6 +2,7 @@
 
 use milena_client::Admin;
 use milena_client::admin::{GroupListing, TopicDescription, TransactionFilter};
+use milena_protocol::ErrorCode;
 
 use super::mirrors::is_mirrored;
 use super::writes::{MAX_TRANSACTION_AGE_MS, OpenTransactions};
@@ -69,6 +70,7 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
     let mut inactive = Vec::new();
     let mut slow = Vec::new();
     let mut unknown = Vec::new();
+    let mut denied = Vec::new();
     let mut invalid = Vec::new();
     for (group, mut partitions) in groups.iter().zip(lags(admin, groups).await) {
         // A consumer that fails at its first record leaves such a group behind.
@@ -89,6 +91,7 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
             }
         }
         match partitions.as_deref().map(|lags| total_lag(lags).unwrap_or(0)) {
+            Err(error) if error.code() == Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => denied.push(&group.id),
             Err(error) => unknown.push(format!("{}: {error}", group.id)),
             Ok(lag) if lag > 0 && group.state == "Empty" => inactive.push(format!("{} ({lag} records)", group.id)),
             Ok(lag) if lag >= HIGH_LAG => slow.push(format!("{} ({lag} records)", group.id)),
@@ -100,6 +103,12 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
     }
 
     invalid_offsets(&invalid, findings);
+    if !denied.is_empty() {
+        let message =
+            format!("this login may not describe these groups, so their lag is unknown: {}", abbreviate(denied));
+        let advice = "An administrator can grant it with `milena acl add User:NAME describe --group '*'`.";
+        findings.add(Level::Warning, "groups", message, advice);
+    }
     if !unknown.is_empty() {
         findings.failed("groups", &abbreviate(unknown));
     }

@@ -6,9 +6,12 @@ use std::time::Duration;
 use milena_client::admin::QuorumDescription;
 use milena_client::{Admin, Error};
 
+use super::cluster::visibility;
 use super::{Findings, Level};
 use crate::abbreviate;
-use crate::cluster_state::{ClusterState, GRANT_DESCRIBE, NEEDS_DESCRIBE, is_caught_up, is_denied, min_isrs};
+use crate::cluster_state::{
+    ClusterState, GRANT_DESCRIBE, GRANT_TOPICS, NEEDS_DESCRIBE, is_caught_up, is_denied, min_isrs,
+};
 use crate::recovery::Reports;
 
 /// Reports the voters that do not keep up with the leader.
@@ -56,6 +59,13 @@ pub async fn can_stop(
         findings.add(Level::Error, "permissions", NEEDS_DESCRIBE, GRANT_DESCRIBE);
         return Ok(());
     }
+    match state.visibility.check() {
+        Err(hidden) => {
+            findings.add(Level::Error, "permissions", format!("{hidden}; they may depend on node {node}"), GRANT_TOPICS)
+        }
+        Ok(()) => visibility(&state.visibility, findings),
+    }
+
     let min_isrs = min_isrs(admin, &state.topics).await?;
     let others: Vec<i32> = state.active_brokers().into_iter().filter(|&id| id != node).collect();
     let reports = Reports::read(&admin.within(timeout), &others).await;
@@ -111,7 +121,8 @@ fn partitions_without(
         let advice = "Start it, and keep it running until these partitions have a leader and are repaired.";
         findings.add(Level::Error, "partitions", message, advice);
     } else if offline.is_empty() && read_only.is_empty() {
-        findings.ok("partitions", format!("none depends on node {node}"));
+        let which = if state.visibility.check().is_ok() { "none" } else { "none that this login may describe" };
+        findings.ok("partitions", format!("{which} depends on node {node}"));
     }
     let advice = "Wait until their other replicas are in sync, or add some with `milena cluster rebalance -r 3`.";
     for (names, effect) in [(offline, "go offline"), (read_only, "fall below min.insync.replicas")] {

@@ -5,6 +5,7 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use milena_client::admin::TopicDescription;
 use milena_client::{Admin, Error, Target, TopicPartition};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
@@ -16,7 +17,7 @@ use super::event::Event;
 use super::observation::{Overview, Survey};
 use super::plan::Move;
 use super::throttles::Throttles;
-use crate::cluster_state::{running_brokers, topics, unless_deleted};
+use crate::cluster_state::{HiddenTopics, Visibility, running_brokers, topics, unless_deleted};
 use crate::rebalance::{MAX_MOVING, reassign};
 
 const IDLE_INTERVAL: Duration = Duration::from_secs(3);
@@ -99,12 +100,14 @@ struct Driver<'a> {
     /// Selects the active broker that serves the reads.
     turn: usize,
     has_failed: bool,
+    /// Those of the last survey.
+    hidden: Option<HiddenTopics>,
 }
 
 impl<'a> Driver<'a> {
     fn new(admin: &'a Admin, options: Options, after: Option<Duration>, max_moving: usize) -> Self {
         let engine = Engine::new(options, after, max_moving);
-        Self { admin, engine, throttles: Throttles::new(options.throttle), turn: 0, has_failed: false }
+        Self { admin, engine, throttles: Throttles::new(options.throttle), turn: 0, has_failed: false, hidden: None }
     }
 
     async fn pause(&self) {
@@ -149,6 +152,7 @@ impl<'a> Driver<'a> {
         let admin = &self.admin();
         let topics = topics(admin).await?;
         self.throttles.search(admin, &topics).await?;
+        self.find_hidden(&topics).await;
 
         let mut survey = Survey::new(&topics, overview.moving);
         survey.throttled = self.throttles.own_moves(&survey.moving);
@@ -156,6 +160,15 @@ impl<'a> Driver<'a> {
             survey.read_disks(admin, &topics, &self.engine.active_brokers()).await?;
         }
         Ok(survey)
+    }
+
+    async fn find_hidden(&mut self, topics: &[TopicDescription]) {
+        let active = self.engine.active_brokers();
+        let hidden = Visibility::read(&self.admin().within(OVERVIEW_TIMEOUT), &active, &[], topics).await.check().err();
+        if hidden != self.hidden {
+            self.engine.events.extend(hidden.clone().map(Event::Hidden));
+            self.hidden = hidden;
+        }
     }
 
     /// Boxed, so that only this crate compiles it.
@@ -168,7 +181,11 @@ impl<'a> Driver<'a> {
             }
 
             for event in self.engine.events.drain(..) {
-                report(event);
+                match (&event, &self.hidden) {
+                    // The broker may still have replicas of those.
+                    (Event::Healed(_), Some(hidden)) => report(Event::Hidden(hidden.clone())),
+                    _ => report(event),
+                }
             }
             outcome
         })

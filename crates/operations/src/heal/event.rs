@@ -10,6 +10,7 @@ use milena_client::TopicPartition;
 
 use super::plan::Move;
 use crate::abbreviate;
+use crate::cluster_state::HiddenTopics;
 use crate::recovery::brokers;
 
 /// A decision, a result or a new obstacle.
@@ -21,6 +22,8 @@ pub enum Event {
     Failed(String),
     /// The throttled replicas of this topic stay as they are, because of this error.
     ThrottleKept(String, String),
+    /// The login may not describe these topics, so they do not heal.
+    Hidden(HiddenTopics),
     /// A broker is fenced or unregistered.
     Down(i32),
     /// A broker is active again, or for the first time.
@@ -53,6 +56,7 @@ impl Event {
         match self {
             Self::Watching(_) => "watching",
             Self::Failed(_) | Self::ThrottleKept(..) => "failed",
+            Self::Hidden(_) => "hidden",
             Self::Down(_) => "down",
             Self::Up(_) => "up",
             Self::Lost(_) => "lost",
@@ -102,6 +106,7 @@ impl fmt::Display for Event {
             }
             Self::Failed(error) => write!(f, "retrying after an error: {error}"),
             Self::ThrottleKept(topic, error) => write!(f, "the throttle of topic {topic} cannot be changed: {error}"),
+            Self::Hidden(hidden) => write!(f, "{hidden}; they are not healed"),
             Self::Down(id) => write!(f, "broker {id} is down"),
             Self::Up(id) => write!(f, "broker {id} is up"),
             Self::Lost(id) => write!(f, "broker {id} is lost"),

@@ -11,7 +11,7 @@ use milena_client::{Admin, Error, TopicPartition};
 use milena_ordered::CollectOrdered;
 
 use super::event::Unfit;
-use crate::cluster_state::{min_isrs, partitions};
+use crate::cluster_state::{min_isr, partitions, readable_configs};
 use crate::recovery::Reports;
 
 /// A broker reports its conditions from memory.
@@ -88,7 +88,7 @@ impl Survey {
 
         let short =
             topics.iter().filter(|topic| topic.partitions.iter().any(|it| it.in_sync.len() < it.replicas.len()));
-        self.min_isrs = min_isrs(admin, short).await?;
+        (self.min_isrs, _) = readable_configs(admin, short, min_isr).await?;
 
         // A move that another client has started during these reads must not be replaced. One that has ended stays listed,
         // because the partitions may show it unfinished.

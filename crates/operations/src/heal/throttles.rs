@@ -13,7 +13,7 @@ use milena_protocol::ErrorCode;
 
 use super::observation::{Reassignments, Survey};
 use super::plan::Move;
-use crate::cluster_state::{MAX_TOPICS, topic_configs, unless_deleted};
+use crate::cluster_state::{MAX_TOPICS, readable_configs, unless_deleted};
 use crate::throttle::{RATES, REPLICAS, alter, broker};
 
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -57,8 +57,8 @@ impl Throttles {
         if !self.has_searched {
             let own =
                 |it: ConfigEntry| (REPLICAS.contains(&&*it.name) && it.value?.split(',').any(is_own)).then_some(());
-            self.topics =
-                topic_configs(admin, topics, own).await?.into_keys().map(|it| (it, Lists::default())).collect_map();
+            let (found, _) = readable_configs(admin, topics, own).await?;
+            self.topics = found.into_keys().map(|it| (it, Lists::default())).collect_map();
             self.has_searched = true;
         }
         Ok(())
@@ -85,12 +85,15 @@ impl Throttles {
         for chunk in Vec::from_iter(wanted.keys().map(ConfigResource::topic)).chunks(MAX_TOPICS) {
             for (topic, configs) in admin.describe_configs(chunk.to_vec(), false).await? {
                 let lists = wanted.remove(&topic.name).unwrap_or_default();
-                let Some(configs) = unless_deleted(configs)? else {
-                    self.topics.remove(&topic.name);
-                    continue;
+                let updated = match unless_deleted(configs) {
+                    Ok(Some(configs)) => self.update_topic(admin, &topic.name, &configs, lists, survey).await,
+                    Ok(None) => {
+                        self.topics.remove(&topic.name);
+                        continue;
+                    }
+                    Err(error) => Err(error),
                 };
-
-                match self.update_topic(admin, &topic.name, &configs, lists, survey).await {
+                match updated {
                     Err(error) if !error.is_retriable() => {
                         self.topics.remove(&topic.name);
                         rejected.insert(topic.name, error);

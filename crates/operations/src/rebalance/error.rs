@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use milena_client::{Error, TopicPartition};
 
 use super::plan::TooFewBrokers;
+use crate::cluster_state::HiddenTopics;
 use crate::{abbreviate, recovery};
 
 /// Why moves cannot be planned or completed.
@@ -16,6 +17,9 @@ pub enum MoveError {
     /// The named step failed for one broker or partition.
     #[error("{0}: {1}")]
     Step(String, #[source] Error),
+    /// A broker cannot be emptied without knowing all its replicas.
+    #[error("{0}; the node may have replicas of them, so use a login with Describe on all topics")]
+    Hidden(#[from] HiddenTopics),
     /// A partition needs more brokers.
     #[error(transparent)]
     TooFewBrokers(#[from] TooFewBrokers),

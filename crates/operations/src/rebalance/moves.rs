@@ -96,6 +96,10 @@ impl Moves {
     async fn read_once(admin: &Admin, goal: Goal) -> Result<Self, MoveError> {
         let in_progress = admin.list_reassignments().await?;
         let state = ClusterState::read(admin).await?;
+        if goal.drained().is_some() {
+            state.visibility.check()?;
+        }
+
         let mut current: Assignment = state.partitions().map(|(name, it)| (name, it.replicas.clone())).collect();
         for moving in &in_progress {
             let staying = moving.replicas.iter().copied().filter(|id| !moving.removing.contains(id));
