@@ -7,14 +7,15 @@ mod brokers;
 mod driver;
 mod engine;
 mod event;
+mod fill;
 mod observation;
 mod plan;
 #[cfg(test)]
 mod tests;
 mod throttles;
 
-pub use self::driver::{once, preview, watch};
-pub use self::event::{Event, Obstacle, Unfit};
+pub use self::driver::{Status, once, preview, watch, watch_with_status};
+pub use self::event::{Event, FillObstacle, Obstacle, Progress, Unfit};
 pub use self::plan::Move;
 
 /// The operator's limits.

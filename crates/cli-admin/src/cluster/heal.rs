@@ -1,5 +1,7 @@
 //! `milena cluster heal`.
 
+mod probe;
+
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -15,6 +17,7 @@ use milena_operations::heal::{self, Event, Options};
 use milena_operations::time;
 use serde_json::{Value, json};
 
+use self::probe::Probe;
 use super::execute::{UNFINISHED, parse_rate};
 
 /// Arguments of `milena cluster heal`.
@@ -39,6 +42,9 @@ pub(crate) struct Arguments {
     /// Lets a partition span fewer racks than before, if no other broker can take its replica.
     #[arg(long)]
     cross_racks: bool,
+    /// With --watch: serves /metrics and /livez here, so that a dead loop is noticed. `:PORT` means all interfaces.
+    #[arg(long, value_name = "HOST:PORT", requires = "watch")]
+    listen: Option<String>,
 }
 
 fn parse_delay(text: &str) -> Result<Duration, &'static str> {
@@ -52,13 +58,14 @@ pub(crate) fn run(arguments: &Arguments, at: &connect::Arguments) -> Result<Exit
         return Err(usage!("-o yaml: not supported; use -o json for one object per line"));
     }
 
-    let &Arguments { execute, watch, after, throttle, max_lost, cross_racks } = arguments;
+    let &Arguments { execute, watch, after, throttle, max_lost, cross_racks, ref listen } = arguments;
     let options = Options { throttle, max_lost: max_lost.into(), cross_racks };
     let output = at.output();
     if watch {
         let connection = at.connection(Vec::new())?.with_connect_retries();
+        let probe = listen.as_deref().map(Probe::start).transpose()?;
         connect::run(&connection, async |admin| {
-            keep_healing(admin, options, after, output).await;
+            keep_healing(admin, options, after, output, probe.as_ref()).await;
             Ok(ExitCode::SUCCESS)
         })
     } else if execute {
@@ -107,10 +114,11 @@ async fn heal_once(admin: &Admin, options: Options, output: Output) -> Result<Ex
 }
 
 /// Ends at a signal. The started moves continue with their throttles, which the next run removes.
-async fn keep_healing(admin: &Admin, options: Options, after: Duration, output: Output) {
+async fn keep_healing(admin: &Admin, options: Options, after: Duration, output: Output, probe: Option<&Probe>) {
     let mut report = |event: Event| print_event(&event, output, true);
+    let on_round = |status| probe.iter().for_each(|probe| probe.on_round(status));
     tokio::select! {
-        never = heal::watch(admin, options, after, &mut report) => match never {},
+        never = heal::watch_with_status(admin, options, after, &mut report, &on_round) => match never {},
         _ = Signal::shutdown_requested() => {}
     }
 }
@@ -141,6 +149,13 @@ fn value(event: &Event, time: &str, executed: bool) -> Value {
             value["replicas"] = json!(planned.old);
             value["new_replicas"] = json!(planned.new);
             value["bytes"] = json!(planned.bytes);
+        }
+        Event::FillBlocked(_, obstacle) => value["reason"] = json!(obstacle.kind()),
+        Event::LowerRate(_, rate) => value["rate"] = json!(rate),
+        Event::Progress(progress) => {
+            value["moves"] = json!(progress.moves);
+            value["copied_bytes"] = json!(progress.copied);
+            value["bytes"] = json!(progress.total);
         }
         Event::Hidden(hidden) => value["topics"] = json!(hidden.0),
         Event::Cancelled(_, obstacle) => value["reason"] = json!(obstacle.kind()),

@@ -73,3 +73,38 @@ fn flags_that_would_be_ignored_or_misread_are_rejected() {
         assert_output(&server, &format!("cluster heal {flags}"), 2, error);
     }
 }
+
+#[test]
+fn the_loop_names_a_lower_rate_lets_a_new_broker_lead_and_serves_its_probe() {
+    prepare_test();
+    let mut cluster = Cluster::options().in_memory().start_cluster(4);
+    let server = at(&cluster.address(1));
+    create_t(&server, "--replica-assignment 1:2:4,2:4:1,4:1:2,1:2:4,2:4:1,4:1:2", "one\n");
+    run(&server, "cluster health --wait 60 --brokers 4");
+    run(&server, "config set broker 3 follower.replication.throttled.rate=2000000");
+    cluster.stop(3);
+    await_output(&server, "cluster", 0, "fenced");
+
+    let log = NamedTempFile::new().unwrap();
+    let await_line = |text| wait_until(text, || std::fs::read_to_string(&log).unwrap().contains(text));
+    let address = format!("127.0.0.1:{}", milena_testkit::ports::free());
+    let line = format!("cluster heal --execute --watch --after 1s --throttle 50MB --listen {address}");
+    let _healer = process::Process::spawn(command(&server, &line).stdout(log.reopen().unwrap())).unwrap();
+    await_line("watching the cluster");
+
+    // The loop has never seen it with replicas.
+    cluster.restart(3);
+    await_line("broker 3 has a lower throttle of 1.91 MiB/s");
+    await_line("filling broker 3 has ended");
+    let leads = |partition: &Value| partition["leader"] == 3;
+    wait_until("a leadership", || {
+        run_json(&server, "topic describe t")[0]["partitions"].as_array().unwrap().iter().any(leads)
+    });
+
+    let get = |path: &str| {
+        let mut stream = std::net::TcpStream::connect(&address).unwrap();
+        write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").unwrap();
+        std::io::read_to_string(stream).unwrap()
+    };
+    assert!(get("/livez").starts_with("HTTP/1.1 200") && get("/metrics").contains("milena_heal_lost_brokers 0"));
+}

@@ -70,6 +70,13 @@ impl Brokers {
         }
     }
 
+    /// Finds the brokers whose replicas an earlier run has healed away. Such a broker is empty, and is still down or has
+    /// its former replicas as strays. One that was drained while it ran has deleted them.
+    pub(super) fn recall_losses(&mut self, counts: &BTreeMap<i32, usize>, stray_bytes: &BTreeMap<i32, u64>) {
+        let empty = self.listed.iter().filter(|id| !counts.contains_key(id));
+        self.owed.extend(empty.filter(|id| !self.active.contains(id) || stray_bytes.contains_key(id)));
+    }
+
     /// Starts all counts again: a broker may have returned unseen, or may be unable to without a controller.
     pub(super) fn interrupt(&mut self) {
         if self.after.is_some() {

@@ -5,7 +5,7 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use milena_client::admin::TopicDescription;
+use milena_client::admin::{ElectionType, TopicDescription};
 use milena_client::{Admin, Error, Target, TopicPartition};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
@@ -74,10 +74,36 @@ pub async fn once(admin: &Admin, options: Options, report: &mut dyn FnMut(Event)
 
 /// Heals and fills until it is dropped. A broker is lost once it has been down for `after`.
 pub async fn watch(admin: &Admin, options: Options, after: Duration, report: &mut dyn FnMut(Event)) -> Infallible {
+    watch_with_status(admin, options, after, report, &|_| {}).await
+}
+
+/// The state of the loop after a round.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Status {
+    /// Whether the round has reached the cluster, and made its changes.
+    pub has_succeeded: bool,
+    /// The brokers that have been down for too long.
+    pub lost_brokers: usize,
+    /// The loop's running moves.
+    pub moves: usize,
+    /// The partitions with a lost replica or an obstacle.
+    pub unhealed: usize,
+}
+
+/// As [`watch`], and calls `on_round` after each round.
+pub async fn watch_with_status(
+    admin: &Admin,
+    options: Options,
+    after: Duration,
+    report: &mut dyn FnMut(Event),
+    on_round: &dyn Fn(Status),
+) -> Infallible {
     let mut driver = Driver::new(admin, options, Some(after), MAX_MOVING);
     let mut last_state = None;
     loop {
         let outcome = driver.round(report).await;
+        let [lost_brokers, moves, unhealed] = driver.engine.counts();
+        on_round(Status { has_succeeded: outcome.is_ok(), lost_brokers, moves, unhealed });
 
         // The text of a lasting error varies with the broker that was tried.
         let state = outcome.as_ref().copied().map_err(|error| (discriminant(error), error.code()));
@@ -198,12 +224,14 @@ impl<'a> Driver<'a> {
         }
 
         let survey = self.survey(overview).await?;
-        let Steps { cancel, mut start } = self.engine.decide(&survey, Instant::now());
+        let Steps { cancel, mut start, elect } = self.engine.decide(&survey, Instant::now());
         self.cancel(cancel).await?;
+        self.elect(&elect).await;
 
         let moves = Vec::from_iter(self.engine.moves().chain(&start));
         let admin = self.admin();
         let rejected = self.throttles.update(&admin, &moves, &survey, &self.engine.active_brokers()).await?;
+        self.engine.events.append(&mut self.throttles.events);
         for (topic, error) in rejected.iter().filter(|(topic, _)| start.iter().all(|it| *it.name.topic != ***topic)) {
             self.engine.events.push(Event::ThrottleKept(topic.clone(), error.to_string()));
         }
@@ -226,6 +254,13 @@ impl<'a> Driver<'a> {
             }
         }
         Ok(())
+    }
+
+    /// A failure only delays these leaders, because the controller elects the preferred ones by itself.
+    async fn elect(&self, names: &[TopicPartition]) {
+        for batch in names.chunks(MAX_MOVING) {
+            _ = self.admin().elect_leaders(ElectionType::Preferred, Some(batch)).await;
+        }
     }
 
     async fn start(&mut self, moves: Vec<Move>) -> Result<(), Error> {

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 
 use super::Options;
 use super::brokers::Brokers;
-use super::event::{Event, Obstacle, Unfit};
+use super::event::{Event, FillObstacle, Obstacle, Progress, Unfit};
+use super::fill::Fill;
 use super::observation::{Overview, Survey};
 use super::plan::{Move, Planner};
 use crate::recovery::Impact;
@@ -35,6 +36,8 @@ type Obstacles = BTreeMap<TopicPartition, Obstacle>;
 pub(super) struct Steps {
     pub(super) cancel: Vec<TopicPartition>,
     pub(super) start: Vec<Move>,
+    /// The partitions whose preferred leader is to be elected.
+    pub(super) elect: Vec<TopicPartition>,
 }
 
 /// A move that the loop has started or resumed.
@@ -97,9 +100,9 @@ pub(super) struct Engine {
     unhealed: usize,
     /// The brokers that had replicas in the last survey, apart from those that were being healed away.
     loaded: BTreeSet<i32>,
-    filling: BTreeSet<i32>,
-    /// The brokers whose fill cannot begin, which have been reported.
-    unfit: BTreeMap<i32, Unfit>,
+    fill: Fill,
+    /// Whether the first survey has yet to show which of the empty brokers have returned from a loss.
+    is_starting: bool,
     /// Since when the cluster has been healthy, with the same brokers and without moves other than those of a fill.
     calm_since: Option<Instant>,
     /// `None` if a survey is due.
@@ -110,7 +113,14 @@ pub(super) struct Engine {
 
 impl Engine {
     pub(super) fn new(options: Options, after: Option<Duration>, max_moving: usize) -> Self {
-        Self { options, after, max_moving, brokers: Brokers::new(after), ..Self::default() }
+        Self {
+            options,
+            after,
+            max_moving,
+            brokers: Brokers::new(after),
+            is_starting: after.is_some(),
+            ..Self::default()
+        }
     }
 
     pub(super) fn active_brokers(&self) -> Vec<i32> {
@@ -131,6 +141,11 @@ impl Engine {
     pub(super) fn outcome(&self) -> Option<usize> {
         let is_over = self.surveyed_at.is_some() && self.running.keys().all(|name| self.obstacles.contains_key(name));
         is_over.then_some(self.unhealed)
+    }
+
+    /// The numbers of lost brokers, of running moves, and of the partitions that were unhealed in the last survey.
+    pub(super) fn counts(&self) -> [usize; 3] {
+        [self.brokers.lost.len(), self.running.len(), self.unhealed]
     }
 
     /// Neither the brokers nor the controller could be observed.
@@ -161,7 +176,7 @@ impl Engine {
         }
 
         let is_batch_over = !self.running.is_empty() && !self.running.keys().any(|it| overview.moving.contains_key(it));
-        let starts_fill = self.filling.is_empty() && self.unfit.is_empty() && self.is_fill_due(now);
+        let starts_fill = self.fill.brokers.is_empty() && !self.fill.has_unfit() && self.is_fill_due(now);
         if active != self.brokers.active || lost != self.brokers.lost || is_batch_over || starts_fill {
             self.request_survey();
         }
@@ -195,7 +210,12 @@ impl Engine {
             .collect_set();
 
         let has_lost_replicas = self.brokers.lost.iter().any(|id| counts.contains_key(id));
-        has_lost_replicas || !survey.throttled.is_empty() || !self.running.is_empty() || !self.to_fill().is_empty()
+        let may_have_returned = self.is_starting && self.brokers.active.iter().any(|id| !counts.contains_key(id));
+        has_lost_replicas
+            || may_have_returned
+            || !survey.throttled.is_empty()
+            || !self.running.is_empty()
+            || !self.to_fill().is_empty()
     }
 
     /// Forgets the moves that have ended, and those that another client has replaced.
@@ -223,11 +243,15 @@ impl Engine {
         self.rejected.retain(|_, (_, at)| now - *at < REJECTION_BACKOFF);
         self.retire(survey, now);
         self.resume(survey, now);
+        if take(&mut self.is_starting) {
+            self.brokers.recall_losses(&survey.replica_counts(), &survey.reports.stray_bytes);
+        }
+        self.report_progress(survey);
 
         let mut planner = Planner::new(survey, &self.brokers);
         let mut obstacles = Obstacles::new();
         let cancel = self.supervise(survey, &planner, now, &mut obstacles);
-        let mut start = self.heal(survey, &mut planner, &mut obstacles);
+        let mut steps = Steps { cancel, start: self.heal(survey, &mut planner, &mut obstacles), elect: Vec::new() };
 
         // A broker that is down is not lost while its count starts again.
         let active = &self.brokers.active;
@@ -237,11 +261,16 @@ impl Engine {
         self.cancelled.retain(is_short);
         self.refused.retain(|name, _| is_short(name));
 
-        if start.is_empty() && self.is_calm(survey) {
+        if steps.start.is_empty() && self.is_calm(survey) {
             self.calm_since.get_or_insert(now);
-            start = self.fill(survey, &mut planner, now, &mut obstacles);
+            self.fill(survey, &mut planner, now, &mut obstacles, &mut steps);
         } else {
             self.calm_since = None;
+            // The loop's own moves have lines of their own.
+            if steps.start.is_empty() && self.running.is_empty() && self.after.is_some() {
+                let obstacle = if survey.moving.is_empty() { FillObstacle::Unhealthy } else { FillObstacle::OtherMove };
+                self.fill.hold(&self.to_fill(), obstacle, &mut self.events);
+            }
         }
 
         // Stalled moves may fill the batch, and the partitions that wait for it have no obstacle of their own.
@@ -250,7 +279,22 @@ impl Engine {
         });
         self.unhealed = unhealed.count();
         self.report(obstacles);
-        Steps { cancel, start }
+        steps
+    }
+
+    fn report_progress(&mut self, survey: &Survey) {
+        let mut progress = Progress::default();
+        for planned in self.moves().filter(|planned| survey.moving.contains_key(&planned.name)) {
+            progress.moves += 1;
+            let size = survey.size(&planned.name).unwrap_or(planned.bytes);
+            for id in planned.adding() {
+                progress.total += size;
+                progress.copied += survey.replica_size(&planned.name, id).unwrap_or(0).min(size);
+            }
+        }
+        if progress.total > 0 {
+            self.events.push(Event::Progress(progress));
+        }
     }
 
     /// Called before the request for a move, whose response may be lost.
@@ -293,6 +337,11 @@ impl Engine {
                 let bytes = survey.size(name).unwrap_or(0);
                 self.on_start(Move { name: name.clone(), old, new: target(moving), bytes }, now);
                 self.events.push(Event::Resumed(name.clone()));
+
+                // The earlier run may have had further batches for them.
+                if is_fill && self.after.is_some() {
+                    self.brokers.owed.extend(&moving.adding);
+                }
             }
         }
     }
@@ -385,8 +434,9 @@ impl Engine {
     }
 
     fn is_calm(&self, survey: &Survey) -> bool {
-        let is_fill =
-            |name| self.running.get(name).is_some_and(|it| it.planned.adding().all(|id| self.filling.contains(&id)));
+        let is_fill = |name| {
+            self.running.get(name).is_some_and(|it| it.planned.adding().all(|id| self.fill.brokers.contains(&id)))
+        };
         let mut settled = survey.partitions.iter().filter(|(name, _)| !self.running.contains_key(name));
 
         survey.moving.keys().all(is_fill)
@@ -403,39 +453,24 @@ impl Engine {
         planner: &mut Planner<'a>,
         now: Instant,
         obstacles: &mut Obstacles,
-    ) -> Vec<Move> {
-        let mut brokers = if self.is_fill_due(now) { self.to_fill() } else { BTreeSet::new() };
-
-        // A broker that returns may be full of its strays. A cordon, however, is the way to keep one empty.
-        let reported = take(&mut self.unfit);
-        for &id in brokers.difference(&self.filling) {
-            let Some(why) = planner.unfit(id, 0).filter(|why| *why != Unfit::Cordoned) else { continue };
-            if reported.get(&id) != Some(&why) {
-                self.events.push(Event::Unfit(id, why));
-            }
-            self.unfit.insert(id, why);
-        }
-        brokers.retain(|id| !self.unfit.contains_key(id));
-
-        self.events.extend(brokers.difference(&self.filling).copied().map(Event::Filling));
-        self.filling = brokers;
-        if self.filling.is_empty() || !self.running.is_empty() {
-            return Vec::new();
+        steps: &mut Steps,
+    ) {
+        let due = if self.is_fill_due(now) { self.to_fill() } else { BTreeSet::new() };
+        self.fill.begin(due, planner, &mut self.events);
+        if self.fill.brokers.is_empty() || !self.running.is_empty() {
+            return;
         }
 
         obstacles
             .extend(self.rejected.iter().map(|(name, (error, _))| (name.clone(), Obstacle::Rejected(error.clone()))));
         let names = survey.partitions.keys().filter(|name| !self.rejected.contains_key(name)).collect();
-        let moves = planner.fill(&self.filling, names, self.max_moving);
+        steps.start = self.fill.plan(planner, names, self.max_moving);
 
-        if moves.is_empty() {
-            let counts = survey.replica_counts();
-            for id in take(&mut self.filling) {
-                self.brokers.owed.remove(&id);
-                self.events.push(Event::Filled(id, counts.get(&id).copied().unwrap_or(0)));
-            }
+        if steps.start.is_empty() {
+            let (filled, elections) = self.fill.end(survey, planner, &mut self.events);
+            self.brokers.owed.retain(|id| !filled.contains(id));
+            steps.elect = elections;
         }
-        moves
     }
 
     /// Adds one event for each obstacle, with the partitions for which it is new.

@@ -12,6 +12,7 @@ use super::plan::Move;
 use crate::abbreviate;
 use crate::cluster_state::HiddenTopics;
 use crate::recovery::brokers;
+use crate::throttle::RATES;
 
 /// A decision, a result or a new obstacle.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,10 +37,16 @@ pub enum Event {
     Filling(i32),
     /// It waits for its share, because it can take no replica.
     Unfit(i32, Unfit),
+    /// Its fill waits or ends early, for a reason other than its own health.
+    FillBlocked(i32, FillObstacle),
     /// It gets no more, and has this many replicas.
     Filled(i32, usize),
     /// A move starts.
     Move(Move),
+    /// How far the running moves have come.
+    Progress(Progress),
+    /// The moves on a broker are limited to this rate of another client, which is below the loop's.
+    LowerRate(i32, i64),
     /// A running move counts as healing.
     Resumed(TopicPartition),
     /// A move is complete.
@@ -63,6 +70,9 @@ impl Event {
             Self::Healed(_) => "healed",
             Self::Filling(_) => "filling",
             Self::Unfit(..) => "unfit",
+            Self::FillBlocked(..) => "fill-blocked",
+            Self::Progress(_) => "progress",
+            Self::LowerRate(..) => "lower-rate",
             Self::Filled(..) => "filled",
             Self::Move(_) => "move",
             Self::Resumed(_) => "resumed",
@@ -81,6 +91,8 @@ impl Event {
             | Self::Healed(id)
             | Self::Filling(id)
             | Self::Unfit(id, _)
+            | Self::FillBlocked(id, _)
+            | Self::LowerRate(id, _)
             | Self::Filled(id, _) => Some(*id),
             _ => None,
         }
@@ -114,6 +126,21 @@ impl fmt::Display for Event {
             Self::Filling(id) => write!(f, "filling broker {id}"),
             Self::Unfit(id, why) => write!(f, "filling must wait: broker {id} {}", why.phrase()),
             Self::Filled(id, replicas) => write!(f, "filling broker {id} has ended; replicas on it: {replicas}"),
+            Self::FillBlocked(id, obstacle) => write!(f, "broker {id} does not get its share: {}", obstacle.phrase()),
+            Self::Progress(Progress { moves, copied, total }) => {
+                let [copied, total] = [copied, total].map(|bytes| HumanBytes(bytes.unsigned_abs()));
+                write!(f, "{copied} of {total} are copied; running moves: {moves}")
+            }
+            Self::LowerRate(id, rate) => write!(
+                f,
+                "broker {id} has a lower throttle of {}/s, which applies in place of --throttle; if no reassignment needs \
+                 it, run `milena config unset broker {id} {}`, or the same for `default`",
+                HumanBytes(rate.unsigned_abs()),
+                RATES.join(" ")
+            ),
+            Self::Move(Move { name, old, new, .. }) if new.iter().all(|id| old.contains(id)) => {
+                write!(f, "prefer broker {} as the leader of {name}", new[0])
+            }
             Self::Move(Move { name, old, new, bytes }) => {
                 write!(f, "move {name} from {old:?} to {new:?} ({})", HumanBytes(bytes.unsigned_abs()))
             }
@@ -121,6 +148,55 @@ impl fmt::Display for Event {
             Self::Moved(name) => write!(f, "{name} has moved"),
             Self::Cancelled(name, obstacle) => write!(f, "cancel the move of {name}: {obstacle}"),
             Self::Blocked(names, obstacle) => write!(f, "{} must wait: {obstacle}", abbreviate(names)),
+        }
+    }
+}
+
+/// The running moves.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Their number.
+    pub moves: usize,
+    /// The bytes that their new replicas have.
+    pub copied: i64,
+    /// The bytes that those need.
+    pub total: i64,
+}
+
+/// Why a broker does not get its share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FillObstacle {
+    /// Another client is moving partitions.
+    OtherMove,
+    /// A partition or a broker is not healthy.
+    Unhealthy,
+    /// The other brokers have racks.
+    NoRack,
+    /// It is to stay empty.
+    Cordoned,
+    /// The remaining partitions do not fit.
+    Space,
+}
+
+impl FillObstacle {
+    /// The name in JSON.
+    pub const fn kind(self) -> &'static str {
+        match self {
+            Self::OtherMove => "other-move",
+            Self::Unhealthy => "unhealthy",
+            Self::NoRack => "no-rack",
+            Self::Cordoned => "cordoned",
+            Self::Space => "space",
+        }
+    }
+
+    const fn phrase(self) -> &'static str {
+        match self {
+            Self::OtherMove => "it waits for the end of another client's reassignment",
+            Self::Unhealthy => "it waits until the cluster is healthy; see `milena doctor`",
+            Self::NoRack => "it has no rack, but the others have one; restart it with broker.rack",
+            Self::Cordoned => "it is cordoned",
+            Self::Space => "further replicas would make it over 80 % full",
         }
     }
 }

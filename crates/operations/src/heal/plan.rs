@@ -4,14 +4,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::TopicPartition;
-use milena_ordered::{CollectOrdered, SortIndirect};
+use milena_ordered::CollectOrdered;
 use rustc_hash::FxHashMap;
 
 use super::brokers::{Brokers, Racks};
 use super::event::{Obstacle, Unfit};
 use super::observation::Survey;
 
-/// A replacement of replicas.
+/// A replacement of replicas, or another order of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
     /// The partition.
@@ -118,11 +118,27 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The number of `replicas`, apart from `leaving`, in the rack of `broker`. Brokers without a rack count as one rack, as
-    /// for the controller. A broker that was never described may have had a rack to itself.
+    /// Whether a broker lacks a rack, although all others with replicas have one.
+    pub(super) fn has_forgotten_rack(&self, broker: i32) -> bool {
+        let mut holders = self.racks.iter().filter(|(id, _)| **id != broker && self.count(**id) > 0);
+        self.has_racks && self.racks.get(&broker) == Some(&None) && holders.all(|(_, rack)| rack.is_some())
+    }
+
+    /// Whether a broker is short of its share, and a partition that it lacks does not fit on it.
+    pub(super) fn lacks_space(&self, broker: i32) -> bool {
+        self.survey.partitions.iter().any(|(name, partition)| {
+            !partition.replicas.contains(&broker)
+                && partition.replicas.iter().any(|&id| self.count(id) > self.count(broker) + 1)
+                && self.survey.size(name).is_some_and(|bytes| self.unfit(broker, bytes) == Some(Unfit::Full))
+        })
+    }
+
+    /// The number of `replicas`, apart from `leaving`, that may be in the rack of `broker`. One without a rack may be in that
+    /// of any other. A broker that was never described may have had a rack to itself.
     fn in_rack(&self, replicas: &[i32], leaving: i32, broker: i32) -> usize {
         let rack = self.racks.get(&broker);
-        let is_shared = |id: &i32| !self.has_racks || (rack.is_some() && self.racks.get(id) == rack);
+        let is_shared =
+            |id: &i32| !self.has_racks || rack == Some(&None) || (rack.is_some() && self.racks.get(id) == rack);
         replicas.iter().filter(|id| **id != leaving && is_shared(id)).count()
     }
 
@@ -193,18 +209,10 @@ impl<'a> Planner<'a> {
     }
 
     /// At most `limit` moves of these partitions onto `brokers`. There are none once these have their share.
-    pub(super) fn fill(
-        &mut self,
-        brokers: &BTreeSet<i32>,
-        mut names: Vec<&'a TopicPartition>,
-        limit: usize,
-    ) -> Vec<Move> {
-        // The topics take turns.
-        names.sort_indirect_by_key(|name| name.partition);
-
+    pub(super) fn fill(&mut self, brokers: &BTreeSet<i32>, names: &[&'a TopicPartition], limit: usize) -> Vec<Move> {
         let mut moves = BTreeMap::new();
         for gain in [Gain::Rack, Gain::Topic, Gain::Count] {
-            for &name in &names {
+            for &name in names {
                 if moves.len() < limit
                     && !moves.contains_key(name)
                     && let Some(planned) = self.hand_over(name, brokers, gain)
@@ -214,6 +222,47 @@ impl<'a> Planner<'a> {
             }
         }
         moves.into_values().collect()
+    }
+
+    /// At most `limit` changes of the preferred leader, which copy nothing. There are none once `brokers` lead their share.
+    pub(super) fn share_leaders(
+        &mut self,
+        brokers: &BTreeSet<i32>,
+        names: &[&'a TopicPartition],
+        limit: usize,
+    ) -> Vec<Move> {
+        let partitions = &self.survey.partitions;
+        let mut moves = BTreeMap::new();
+        for &to in brokers {
+            // By their preferred leader. The last one goes first, and the topics take turns.
+            let mut followed = BTreeMap::<i32, Vec<_>>::new();
+            for &name in names.iter().rev().filter(|name| !moves.contains_key(**name)) {
+                if let Some((first, _)) = partitions[name].replicas.split_first().filter(|(_, rest)| rest.contains(&to))
+                {
+                    followed.entry(*first).or_default().push(name);
+                }
+            }
+
+            while moves.len() < limit
+                && let Some((&from, names)) = followed
+                    .iter_mut()
+                    .filter(|(_, names)| !names.is_empty())
+                    .max_by_key(|(id, _)| self.leaderships(**id))
+                && self.leaderships(from) > self.leaderships(to) + 1
+                && let Some(name) = names.pop()
+            {
+                let old = partitions[name].replicas.clone();
+                let new = [to].into_iter().chain(old.iter().copied().filter(|id| *id != to)).collect();
+                *self.leaders.entry(from).or_default() -= 1;
+                *self.leaders.entry(to).or_default() += 1;
+                moves.insert(name, Move { name: name.clone(), old, new, bytes: 0 });
+            }
+        }
+        moves.into_values().collect()
+    }
+
+    fn leaderships(&self, broker: i32) -> i64 {
+        self.leaders.get(&broker).copied().unwrap_or(0)
     }
 
     /// Moves one replica from the fullest broker to the emptiest one for which that has this gain.
@@ -240,8 +289,7 @@ impl<'a> Planner<'a> {
         // The new replica becomes the preferred leader only if that evens the leaderships out.
         *self.leaders.entry(old[0]).or_default() -= 1;
         let mut new = Vec::from_iter(old.iter().copied().filter(|id| *id != from));
-        let leaderships = |id| self.leaders.get(&id).copied().unwrap_or(0);
-        let leads = new.first().is_some_and(|&first| leaderships(to) < leaderships(first));
+        let leads = new.first().is_some_and(|&first| self.leaderships(to) < self.leaderships(first));
         new.insert(if leads { 0 } else { new.len() }, to);
         *self.leaders.entry(new[0]).or_default() += 1;
 

@@ -38,6 +38,8 @@ struct World {
     min_isr: usize,
     surveys: usize,
     is_throttled: bool,
+    /// Those of the events that are no obstacles.
+    other_lines: Vec<String>,
 }
 
 fn name(index: usize) -> TopicPartition {
@@ -59,6 +61,7 @@ impl World {
             min_isr: 1,
             surveys: 0,
             is_throttled: false,
+            other_lines: Vec::new(),
         };
         for (id, rack) in (1..).zip(racks.chars()) {
             world.join(id, rack);
@@ -143,6 +146,10 @@ impl World {
         survey
     }
 
+    fn has_line(&self, text: &str) -> bool {
+        self.other_lines.iter().any(|line| line.contains(text))
+    }
+
     /// Runs a round now and after each of these seconds. Returns the steps and the obstacles.
     fn run(&mut self, seconds: u64) -> Vec<String> {
         let mut lines = self.round();
@@ -183,6 +190,8 @@ impl World {
                 lines.extend(names.iter().map(|name| format!("{name}: {}", obstacle.kind())));
             } else if let Event::Unfit(id, _) = event {
                 lines.push(format!("broker {id}: unfit"));
+            } else {
+                self.other_lines.push(event.to_string());
             }
         }
         lines
@@ -581,4 +590,79 @@ fn the_throttled_fill_of_an_earlier_run_is_cancelled_if_its_destination_dies() {
     world.is_throttled = true;
     world.fence(3, true);
     assert_eq!(world.run(320), ["cancel t-0"]);
+}
+
+#[test]
+fn a_broker_without_a_rack_costs_no_partition_one() {
+    let mut world = World::new("abc", &[&[1, 2, 3][..]; 6]);
+    world.join(4, '-');
+    assert_eq!(world.run(5 * AFTER), NOTHING);
+    assert!(world.has_line("broker 4 does not get its share: it has no rack"), "{:?}", world.other_lines);
+    assert_eq!(world.lose(3).iter().filter(|line| line.ends_with(": racks")).count(), 6);
+
+    world.fence(3, false);
+    world.join(4, 'a');
+    assert_eq!(world.run(AFTER).len(), 3);
+    world.complete();
+    assert!(world.replicas.iter().all(|ids| ids.contains(&2) && ids.contains(&3)), "{:?}", world.replicas);
+}
+
+#[test]
+fn the_broker_that_replaces_a_lost_one_leads_its_share() {
+    let mut world = World::new("---", &[&[1, 2, 3][..], &[2, 3, 1], &[3, 1, 2]].repeat(4));
+    world.lose(3);
+    world.join(4, '-');
+    assert_eq!(world.run(0).len(), 12);
+    world.complete();
+    assert_eq!(world.run(AFTER).len(), 4);
+    world.complete();
+    assert_eq!(world.run(AFTER), NOTHING);
+
+    let leaderships = [1, 2, 4].map(|id| world.replicas.iter().filter(|ids| ids[0] == id).count());
+    assert_eq!(leaderships, [4; 3]);
+    assert!(world.has_line("filling broker 4 has ended"));
+}
+
+#[test]
+fn a_returned_broker_is_filled_also_after_a_restart_of_the_loop() {
+    for has_returned in [false, true] {
+        let mut world = World::new("---", &[&[1, 3], &[2, 3], &[1, 2]]);
+        world.lose(3);
+        world.complete();
+        if has_returned {
+            world.fence(3, false);
+            world.reports.stray_bytes.insert(3, 1);
+        }
+
+        world.restart(Options::default());
+        assert_eq!(world.run(0), NOTHING);
+        world.fence(3, false);
+        assert_eq!(world.run(AFTER), ["t-0 to [3, 2]", "t-1 to [1, 3]"]);
+    }
+}
+
+#[test]
+fn each_reason_why_a_fill_waits_or_ends_early_is_named_once() {
+    let cases: [(Change, &str); _] = [
+        (|world| world.reports = fixtures::reports("damaged"), "until the cluster is healthy"),
+        (|world| world.reassign(0, &[2]), "another client's reassignment"),
+        (|world| world.dir(3).cordoned = true, "it is cordoned"),
+        (|world| world.dir(3).usable_bytes = Some(200_001), "over 80 % full"),
+    ];
+    for (change, reason) in cases {
+        let mut world = World::new("--", &[&[1][..]; 6]);
+        world.join(3, '-');
+        change(&mut world);
+        assert_eq!(world.run(5 * AFTER), NOTHING);
+        assert_eq!(world.other_lines.iter().filter(|line| line.contains(reason)).count(), 1, "{:?}", world.other_lines);
+    }
+}
+
+#[test]
+fn running_moves_report_their_bytes() {
+    let mut world = World::new("----", &[&[1, 2, 3], &[1, 2, 3]]);
+    world.lose(3);
+    world.copied = 30;
+    world.run(10);
+    assert!(world.has_line("60 B of 200 B are copied; running moves: 2"), "{:?}", world.other_lines);
 }

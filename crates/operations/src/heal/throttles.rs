@@ -11,6 +11,7 @@ use milena_client::{Admin, Error, TopicPartition};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
+use super::event::Event;
 use super::observation::{Reassignments, Survey};
 use super::plan::Move;
 use crate::cluster_state::{MAX_TOPICS, readable_configs, unless_deleted};
@@ -31,6 +32,10 @@ pub(super) struct Throttles {
     replaced: BTreeMap<(i32, &'static str), Option<String>>,
     /// Whether an active broker was left out, and may still have a rate.
     has_skipped: bool,
+    /// By broker, the lower rate of another client that applies to the moves.
+    lower_rates: BTreeMap<i32, i64>,
+    /// Those of them that are new. For the driver to take.
+    pub(super) events: Vec<Event>,
 }
 
 impl Throttles {
@@ -74,7 +79,7 @@ impl Throttles {
         active: &[i32],
     ) -> Result<BTreeMap<String, Error>, Error> {
         let mut wanted = self.topics.keys().map(|topic| (topic.clone(), Lists::default())).collect_map();
-        for planned in moves.iter().filter(|_| self.rate.is_some()) {
+        for planned in moves.iter().filter(|it| self.rate.is_some() && it.adding().next().is_some()) {
             let entry = |id| entry(&planned.name, id);
             let [leaders, followers] = wanted.entry(planned.name.topic.to_string()).or_default();
             leaders.extend(planned.old.iter().copied().map(entry));
@@ -166,13 +171,23 @@ impl Throttles {
         let Some((_, configs)) = admin.describe_configs(vec![broker(id)], true).await?.pop() else { return Ok(()) };
         let configs = configs?;
 
+        let mut lower = None;
         let changes = RATES.map(|key| {
             // Only the synonyms have the values as they were written. The first one is in effect.
             let found = configs.iter().find(|it| it.name == key).and_then(|it| it.synonyms.first());
             let effective = found.and_then(|it| it.value.as_deref());
             let is_for_broker = found.is_some_and(|it| it.source == ConfigSource::DynamicBroker);
+            let other = effective.filter(|it| !is_own(it)).and_then(|it| it.trim().parse::<i64>().ok());
+            lower = lower.into_iter().chain(other.filter(|other| Some(*other) < rate)).min();
             self.rate_change((id, key), effective.filter(|_| is_for_broker), effective, rate)
         });
+        match lower {
+            Some(lower) if self.lower_rates.insert(id, lower) != Some(lower) => {
+                self.events.push(Event::LowerRate(id, lower))
+            }
+            Some(_) => {}
+            None => _ = self.lower_rates.remove(&id),
+        }
         if changes.iter().any(Option::is_some) {
             alter(admin, vec![(broker(id), changes.into_iter().flatten().collect())]).await?;
         }

@@ -38,6 +38,7 @@ spec:
           args:
             - --after={{ default "30m" $healing.after }}
             - --max-lost={{ default 1 $healing.maxLost | int }}
+            - --listen=:9404
             {{- with dig "throttle" "50MB" $healing }}
             - --throttle={{ kindIs "string" . | ternary . (int64 .) }}
             {{- end }}
@@ -45,6 +46,12 @@ spec:
             - --cross-racks
             {{- end }}
           {{- include "milena.container" (list . $healing) | nindent 10 }}
+          ports:
+            - {name: metrics, containerPort: 9404}
+          livenessProbe:
+            httpGet: {path: /livez, port: 9404}
+            timeoutSeconds: 5
+            failureThreshold: 6
           volumeMounts:
             {{- include "milena.mounts" $sources | trim | nindent 12 }}
         {{- if $sources.ca }}
