@@ -7,7 +7,7 @@ mod verdicts;
 
 pub(crate) use keys::definition;
 pub use keys::{QUERY_KEY, UNENFORCING_NODES_KEY, check_changes, is_key, key, other_entries, split_key};
-pub use verdicts::{TopicClass, Violation};
+pub use verdicts::{RETENTION_MS, TopicClass, Violation, is_only_compacted};
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,10 @@ const MAX_POLICIES: usize = 100;
 pub fn is_retention_default(key: &str) -> bool {
     matches!(
         key,
-        "log.cleanup.policy"
+        "log.cleaner.delete.retention.ms"
+            | "log.cleaner.max.compaction.lag.ms"
+            | "log.cleaner.min.compaction.lag.ms"
+            | "log.cleanup.policy"
             | "log.retention.bytes"
             | "log.retention.hours"
             | "log.retention.minutes"
@@ -37,10 +40,12 @@ pub fn is_retention_default(key: &str) -> bool {
 pub struct Policy {
     /// It has no dot.
     pub name: String,
-    /// Its valid settings as they were written, without `topics` and `exclude`.
+    /// Its valid settings as they were written, without those that name topics.
     pub rules: Overrides,
     topics: NameFilter,
     protects: bool,
+    /// The patterns of the protected topics whose own retention may be lowered.
+    lowerable: Vec<String>,
     forbids_creation: bool,
     min_replication_factor: Option<usize>,
     max_partitions: Option<usize>,
@@ -50,6 +55,16 @@ pub struct Policy {
 }
 
 impl Policy {
+    /// Its `topics` and its `exclude`.
+    pub fn topics(&self) -> &NameFilter {
+        &self.topics
+    }
+
+    /// Its `allow.lower.retention`.
+    pub fn lowerable(&self) -> &[String] {
+        &self.lowerable
+    }
+
     /// The patterns with which it protects none of these topics, as after a typo.
     pub fn unmatched_patterns(&self, topics: &[&str]) -> Vec<&str> {
         let patterns = self.topics.included.iter().map(String::as_str).filter(|_| self.protects);

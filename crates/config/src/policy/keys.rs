@@ -18,8 +18,9 @@ pub const QUERY_KEY: &str = "milena.policy";
 pub const UNENFORCING_NODES_KEY: &str = "milena.policies.unenforcing.nodes";
 
 const PREFIX: &str = "milena.policy.";
-const SETTINGS: &str =
-    "topics, exclude, protect, allow.create, min.replication.factor, max.partitions, max.total.partitions, config.KEY";
+const SETTINGS: &str = "topics, exclude, protect, allow.lower.retention, allow.create, min.replication.factor, max.partitions, max.total.partitions, config.KEY";
+/// The setting with the protected topics whose own retention may be lowered.
+pub(super) const LOWERABLE: &str = "allow.lower.retention";
 const MAX_NAME_LENGTH: usize = 64;
 /// Limit on the patterns or values of one key.
 const MAX_ENTRIES: usize = 100;
@@ -66,7 +67,7 @@ pub(crate) fn definition(key: &str) -> Option<&'static Definition> {
     if !is_key(key) {
         return None;
     }
-    let is_list = matches!(split_key(key), Ok((_, "topics" | "exclude")));
+    let is_list = matches!(split_key(key), Ok((_, "topics" | "exclude" | LOWERABLE)));
     definition::policy().get(if is_list { "milena.policy.NAME.PATTERNS" } else { "milena.policy.NAME.RULE" })
 }
 
@@ -80,6 +81,8 @@ impl Policy {
             "topics" => self.topics.included = patterns(key, text)?,
             "exclude" if text.trim().is_empty() => self.topics.excluded.clear(),
             "exclude" => self.topics.excluded = patterns(key, text)?,
+            LOWERABLE if text.trim().is_empty() => self.lowerable.clear(),
+            LOWERABLE => self.lowerable = patterns(key, text)?,
             setting => {
                 self.set_rule(key, setting, text)?;
                 self.rules.insert(setting.to_owned(), text.trim().to_owned());

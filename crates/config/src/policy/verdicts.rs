@@ -4,16 +4,28 @@
 use std::fmt;
 
 use super::bound::Number;
+use super::keys::LOWERABLE;
 use super::{Policies, Policy, key};
+use crate::name_filter::matches;
 use crate::value::Value;
 
 const SCHEMAS_TOPIC: &str = "_schemas";
 /// The cluster creates these with settings of its own, so no bound applies to them.
 const OWN_TOPICS: [&str; 5] =
     ["__consumer_offsets", "__remote_log_metadata", "__share_group_state", "__transaction_state", SCHEMAS_TOPIC];
+/// The config whose bound skips some topics.
+pub const RETENTION_MS: &str = "retention.ms";
 /// The configs that [`deletes_more`] compares.
-const PROTECTED_CONFIGS: [&str; 5] =
-    ["cleanup.policy", "remote.log.delete.on.disable", "remote.storage.enable", "retention.bytes", "retention.ms"];
+const PROTECTED_CONFIGS: [&str; 8] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "min.compaction.lag.ms",
+    "remote.log.delete.on.disable",
+    "remote.storage.enable",
+    "retention.bytes",
+    RETENTION_MS,
+];
 
 /// A refusal, as a sentence without its full stop. It names the policy, the topic, the value and the bound.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -28,6 +40,7 @@ pub struct TopicClass {
     /// One bit for the position of each policy that selects the topic.
     policies: u128,
     own_topic: Option<usize>,
+    is_repartition: bool,
 }
 
 impl Policies {
@@ -36,6 +49,7 @@ impl Policies {
         TopicClass {
             policies: self.selection.positions(topic).map(|position| 1 << position).sum(),
             own_topic: OWN_TOPICS.iter().position(|own| *own == topic),
+            is_repartition: is_repartition(topic),
         }
     }
 
@@ -54,8 +68,7 @@ impl Policies {
 
     /// Judges a higher log start, by DeleteRecords or from the source of a mirror.
     pub fn check_record_deletion(&self, topic: &str) -> Verdict {
-        // These topics have no retention, because Kafka Streams purges them.
-        if topic.ends_with("-repartition") {
+        if is_repartition(topic) {
             return Ok(());
         }
         self.check_unprotected(topic, "its records cannot be deleted")
@@ -69,7 +82,20 @@ impl Policies {
             return Ok(());
         }
         let Some(policy) = self.of(topic).find(|policy| policy.protects) else { return Ok(()) };
-        Err(policy.protection(topic, &format!("{config} cannot change from {} to {}", shown(before), shown(after))))
+        Err(policy.protection(topic, &change(config, before, after)))
+    }
+
+    /// The same for a request that changes the topic's own config, which may lower the retention of a listed topic.
+    pub fn check_own_config(&self, topic: &str, config: &str, before: &Value, after: &Value) -> Verdict {
+        let Err(refusal) = self.check_protected_config(topic, config, before, after) else { return Ok(()) };
+        if !matches!(config, "retention.bytes" | RETENTION_MS) {
+            return Err(refusal);
+        }
+
+        let is_listed = |policy: &Policy| policy.lowerable.iter().any(|pattern| matches(pattern, topic));
+        let Some(policy) = self.of(topic).find(|policy| policy.protects && !is_listed(policy)) else { return Ok(()) };
+        let refusal = policy.protection(topic, &change(config, before, after));
+        Err(Violation(format!("{refusal}. To allow only this, list it in {}", key(&policy.name, LOWERABLE))))
     }
 
     /// The policies whose bounds apply to a topic.
@@ -84,10 +110,15 @@ impl Policies {
         self.selection.positions(topic).filter(move |position| !is_exempt && self.all[*position].limits_total())
     }
 
-    /// Judges the change of a config's effective value.
+    /// Judges the change of a config's effective value, in a topic that is not [only compacted](is_only_compacted).
     pub fn check_config(&self, topic: &str, config: &str, before: &Value, after: &Value) -> Verdict {
         self.check_protected_config(topic, config, before, after)?;
-        self.bounding(topic).try_for_each(|policy| policy.check_config(topic, config, Some(before), after))
+        self.check_bounds(topic, config, Some(before), after)
+    }
+
+    /// The same by the bounds alone.
+    pub fn check_bounds(&self, topic: &str, config: &str, before: Option<&Value>, after: &Value) -> Verdict {
+        self.bounding(topic).try_for_each(|policy| policy.check_config(topic, config, before, after))
     }
 
     /// Tells the topics for which [`check_config`](Self::check_config) can fail, at a fraction of its cost. `None` if it
@@ -168,7 +199,8 @@ impl Policy {
 
     /// Judges a config's effective value by its bound.
     pub fn check_config(&self, topic: &str, config: &str, before: Option<&Value>, after: &Value) -> Verdict {
-        if !self.bounds.get(config).is_some_and(|bound| bound.is_worsened(config, before, after)) {
+        let is_worsened = self.bounds.get(config).is_some_and(|bound| bound.is_worsened(config, before, after));
+        if !is_worsened || (config == RETENTION_MS && is_repartition(topic)) {
             return Ok(());
         }
         Err(self.violation(topic, &format!("config.{config}"), format_args!("{config}={}", shown(after))))
@@ -188,13 +220,34 @@ impl Policy {
 /// Whether a topic may lose records with the new value that it keeps with the old one.
 fn deletes_more(config: &str, before: &Value, after: &Value) -> bool {
     match (config, before, after) {
-        ("retention.bytes" | "retention.ms", ..) => Number::of(config, after) < Number::of(config, before),
+        (
+            "retention.bytes"
+            | RETENTION_MS
+            | "delete.retention.ms"
+            | "max.compaction.lag.ms"
+            | "min.compaction.lag.ms",
+            ..,
+        ) => Number::of(config, after) < Number::of(config, before),
         ("cleanup.policy", Value::List(before), Value::List(after)) => after.iter().any(|it| !before.contains(it)),
         ("remote.log.delete.on.disable", Value::Boolean(false), Value::Boolean(true)) => true,
         // The consent to delete the remote segments may be older than the protection.
         ("remote.storage.enable", Value::Boolean(true), Value::Boolean(false)) => true,
         _ => false,
     }
+}
+
+/// Such a topic has no retention, because Kafka Streams purges it.
+fn is_repartition(topic: &str) -> bool {
+    topic.ends_with("-repartition")
+}
+
+/// Whether a topic with this `cleanup.policy` ignores its `retention.ms`, so that no bound applies to that.
+pub fn is_only_compacted(cleanup_policy: &Value) -> bool {
+    matches!(cleanup_policy, Value::List(entries) if !entries.is_empty() && entries.iter().all(|it| it == "compact"))
+}
+
+fn change(config: &str, before: &Value, after: &Value) -> String {
+    format!("{config} cannot change from {} to {}", shown(before), shown(after))
 }
 
 fn shown(value: &Value) -> String {

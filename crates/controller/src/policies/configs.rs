@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use milena_config::broker::DynamicConfig;
 use milena_config::definition::{self, Definition};
-use milena_config::policy::{TopicClass, Violation, other_entries};
+use milena_config::policy::{RETENTION_MS, TopicClass, Violation, is_only_compacted, other_entries};
 use milena_config::providers::is_provider_setting;
 use milena_config::topic::{effective_value, override_value};
 use milena_config::value::Value;
@@ -22,6 +22,7 @@ use crate::error::ApiError;
 use crate::reports::BrokerReports;
 use crate::work::Work;
 
+const CLEANUP_POLICY: &str = "cleanup.policy";
 static NONE: Overrides = Overrides::new();
 
 /// Judges the resources of one request in order, each on top of the accepted ones before it. Two changes that are harmless
@@ -39,6 +40,8 @@ pub(crate) struct ConfigChecks<'a> {
     classes: OnceCell<BTreeMap<TopicClass, Vec<&'a str>>>,
     /// By config and class, the first topic that does not override the config.
     inheritors: RefCell<BTreeMap<(&'static str, TopicClass), Option<&'a str>>>,
+    /// By class, the first topic to which the default of `retention.ms` applies.
+    expiring: RefCell<BTreeMap<TopicClass, Option<&'a str>>>,
 }
 
 /// The defaults in which brokers can differ.
@@ -66,6 +69,7 @@ impl<'a> ConfigChecks<'a> {
             brokers: OnceCell::new(),
             classes: OnceCell::new(),
             inheritors: RefCell::default(),
+            expiring: RefCell::default(),
         }
     }
 
@@ -73,7 +77,7 @@ impl<'a> ConfigChecks<'a> {
         let policies = Vec::from_iter(self.config.policies().bounding(topic));
         let bounded = policies.iter().flat_map(|policy| policy.bounded_configs()).collect_set();
         for config in bounded.into_iter().filter_map(|name| definition::topic().get(name)) {
-            for broker in self.brokers().values() {
+            for broker in self.brokers().values().filter(|it| config.name != RETENTION_MS || expires(it, overrides)) {
                 let value = effective_value(broker, overrides, config);
                 for policy in &policies {
                     policy.check_config(topic, config.name, None, &value)?;
@@ -129,16 +133,36 @@ impl<'a> ConfigChecks<'a> {
 
         if resource.kind == ConfigResourceType::TOPIC {
             for ValueChange { config, before, after } in self.topic_changes(&resource.name, &new) {
-                policies.check_config(&resource.name, config.name, &before, &after).map_err(violated)?;
+                policies.check_own_config(&resource.name, config.name, &before, &after).map_err(violated)?;
+                if config.name != RETENTION_MS {
+                    policies.check_bounds(&resource.name, config.name, Some(&before), &after).map_err(violated)?;
+                }
             }
+            self.check_retention_bound(resource, &new).map_err(violated)?;
             self.forget_inheritors(&resource.name, &new);
         } else if resource.kind == ConfigResourceType::BROKER {
             self.check_defaults(resource, &new)?;
             // The cached configs have the old defaults.
             self.brokers.take();
+            self.expiring.take();
         }
 
         self.accepted.insert(resource.clone(), new);
+        Ok(())
+    }
+
+    /// A topic that is only compacted has no bound on `retention.ms`, so the value counts as new when that ends.
+    fn check_retention_bound(&self, topic: &ConfigResource, new: &Overrides) -> Result<(), Violation> {
+        let policies = self.config.policies();
+        if policies.bounding(&topic.name).next().is_none() {
+            return Ok(());
+        }
+
+        let old = self.overrides(topic);
+        for broker in self.brokers().values().filter(|broker| expires(broker, new)) {
+            let before = expires(broker, old).then(|| value_of(broker, old, RETENTION_MS));
+            policies.check_bounds(&topic.name, RETENTION_MS, before.as_ref(), &value_of(broker, new, RETENTION_MS))?;
+        }
         Ok(())
     }
 
@@ -214,13 +238,29 @@ impl<'a> ConfigChecks<'a> {
 
         // One topic stands for its class. A request can change many defaults of many brokers.
         let classes = self.classes().iter().filter(|(_, topics)| may_refuse(topics[0]));
-        let inheritors = classes.filter_map(|(class, topics)| self.first_inheritor(config, *class, topics));
-        for topic in inheritors.collect_set() {
-            if let Err(violation) = self.config.policies().check_config(topic, config.name, before, after) {
-                return Err(inherited(&violation, config));
+        let policies = self.config.policies();
+        let mut refusals = BTreeMap::new();
+        for (class, topics) in classes {
+            let Some(first) = self.first_inheritor(config, *class, topics) else { continue };
+            if let Err(violation) = policies.check_protected_config(first, config.name, before, after) {
+                refusals.insert(first, violation);
+            } else if let Some(bounded) =
+                if config.name == RETENTION_MS { self.first_expiring(config, *class, topics) } else { Some(first) }
+                && let Err(violation) = policies.check_bounds(bounded, config.name, Some(before), after)
+            {
+                refusals.insert(bounded, violation);
             }
         }
-        Ok(())
+        refusals.first_key_value().map_or(Ok(()), |(_, violation)| Err(inherited(violation, config)))
+    }
+
+    fn first_expiring(&self, retention: &Definition, class: TopicClass, topics: &[&'a str]) -> Option<&'a str> {
+        *self.expiring.borrow_mut().entry(class).or_insert_with(|| {
+            self.work.scan(topics.iter().copied()).find(|topic| {
+                let overrides = self.overrides(&ConfigResource::topic(topic));
+                inherits(overrides, retention) && self.brokers().values().any(|broker| expires(broker, overrides))
+            })
+        })
     }
 
     fn classes(&self) -> &BTreeMap<TopicClass, Vec<&'a str>> {
@@ -249,6 +289,9 @@ impl<'a> ConfigChecks<'a> {
         }
 
         let old = self.overrides(&ConfigResource::topic(topic));
+        if [CLEANUP_POLICY, RETENTION_MS].iter().any(|name| old.get(*name) != new.get(*name)) {
+            self.expiring.borrow_mut().remove(&self.config.policies().class_of(topic));
+        }
         for config in definition::topic().iter().filter(|config| inherits(old, config) != inherits(new, config)) {
             inheritors.remove(&(config.name, self.config.policies().class_of(topic)));
         }
@@ -301,6 +344,15 @@ impl<'a> ConfigChecks<'a> {
         let dynamic = DynamicConfig { broker: own.dynamic.clone(), default: cluster.clone() };
         Cow::Owned(self.config.with_defaults_of(&own.statics, dynamic))
     }
+}
+
+/// Whether `retention.ms` has a meaning for a topic on this broker.
+fn expires(broker: &BrokerConfig, overrides: &Overrides) -> bool {
+    !is_only_compacted(&value_of(broker, overrides, CLEANUP_POLICY))
+}
+
+fn value_of(broker: &BrokerConfig, overrides: &Overrides, name: &str) -> Value {
+    effective_value(broker, overrides, definition::topic().get(name).expect("topics have this config"))
 }
 
 fn inherits(overrides: &Overrides, config: &Definition) -> bool {

@@ -197,3 +197,56 @@ fn a_protected_copy_follows_its_source_back_after_a_slip_and_no_further() {
         assert_eq!([&configs["cleanup.policy"], &configs["retention.ms"]], expected, "{policy}, {retention}");
     }
 }
+
+#[test]
+fn the_history_of_a_compacted_topic_is_protected_but_not_its_segments() {
+    let server = server();
+    run(&server, "topic create t -c cleanup.policy=compact -c min.compaction.lag.ms=30d");
+    set_policy(&server, "protect=true");
+    for change in [
+        "unset topic t min.compaction.lag.ms",
+        "set topic t max.compaction.lag.ms=40d",
+        "set topic t delete.retention.ms=1s",
+        "set broker default log.cleaner.delete.retention.ms=1s",
+    ] {
+        assert_output(&server, &format!("config {change}"), 1, "Policy p protects topic t");
+    }
+    run(&server, "config set topic t segment.ms=1h min.compaction.lag.ms=60d");
+}
+
+#[test]
+fn the_retention_of_one_protected_topic_can_be_lowered_on_purpose() {
+    let server = server();
+    run(&server, "topic create t other");
+    set_policy(&server, "protect=true");
+    assert_output(&server, "config set topic t retention.ms=1h", 1, "list it in milena.policy.p.allow.lower.retention");
+
+    set_policy(&server, "allow.lower.retention=t");
+    run(&server, "config set topic t retention.ms=1h retention.bytes=1GiB");
+    for line in [
+        "config set topic other retention.ms=1h",
+        "config set topic t cleanup.policy=compact",
+        "topic delete t",
+        "topic delete-records t:0:-1",
+    ] {
+        assert_output(&server, line, 1, "Policy p protects topic");
+    }
+}
+
+#[test]
+fn a_bound_on_the_retention_skips_the_topics_that_have_none() {
+    let server = server();
+    set_policy(&server, "max.partitions=2 config.retention.ms=1h..1d");
+    run(&server, "topic create app-words-repartition -c retention.ms=-1");
+    run(&server, "topic create table -c cleanup.policy=compact");
+    run(&server, "config set broker default log.retention.ms=30d");
+    await_output(&server, "doctor", 0, "no violations");
+
+    for line in [
+        "topic create app-wide-repartition -p 3",
+        "topic create windows -c cleanup.policy=compact,delete",
+        "config set topic table cleanup.policy=delete",
+    ] {
+        assert_output(&server, line, 1, "violates");
+    }
+}

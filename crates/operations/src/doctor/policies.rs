@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use milena_client::admin::TopicDescription;
 use milena_client::{Admin, Error, Target};
 use milena_config::alter::Resource;
-use milena_config::policy::{Policies, Policy, UNENFORCING_NODES_KEY, Violation};
+use milena_config::policy::{Policies, Policy, RETENTION_MS, UNENFORCING_NODES_KEY, Violation, is_only_compacted};
 use milena_config::topic::override_value;
 use milena_config::{Overrides, definition};
 use milena_ordered::CollectOrdered;
@@ -16,6 +16,7 @@ use crate::policies::{BrokerKeys, describe};
 use crate::{abbreviate, enumerate, recovery};
 
 const CHECK: &str = "policies";
+const CLEANUP_POLICY: &str = "cleanup.policy";
 const MAX_VIOLATIONS_SHOWN: usize = 50;
 
 pub(super) async fn check(admin: &Admin, brokers: &[i32], topics: &[TopicDescription], findings: &mut Findings) {
@@ -57,7 +58,8 @@ async fn check_cluster(
     check_static_keys(broker, &by_broker, findings);
     check_patterns(&policies, topics, findings);
 
-    let bounded = Vec::from_iter(policies.all().iter().flat_map(Policy::bounded_configs).collect_set());
+    let bounded =
+        Vec::from_iter(policies.all().iter().flat_map(Policy::bounded_configs).chain([CLEANUP_POLICY]).collect_set());
     let has_bounds = |name: &&String| policies.bounding(name).any(|policy| policy.bounded_configs().next().is_some());
     let names = Vec::from_iter(topics.iter().map(|topic| &topic.name).filter(has_bounds).cloned());
     let configs = describe(admin, Target::Broker(broker), Resource::Topic, &names, &bounded).await?;
@@ -149,7 +151,9 @@ fn violations_of(policy: &Policy, topic: &TopicDescription, configs: Option<&Ove
     let fewest_replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min();
     verdicts.extend(fewest_replicas.map(|replicas| policy.check_replication_factor(name, replicas)));
 
-    for config in policy.bounded_configs().filter_map(|config| definition::topic().get(config)) {
+    let cleanup = definition::topic().get(CLEANUP_POLICY).and_then(|config| override_value(configs?, config));
+    let applies = |config: &&str| *config != RETENTION_MS || !cleanup.as_ref().is_some_and(is_only_compacted);
+    for config in policy.bounded_configs().filter(applies).filter_map(|config| definition::topic().get(config)) {
         // The configs that Kafka lacks are described only where they are set, so a broker's default is unknown.
         let default = || config.broker_key.is_none().then(|| config.default.clone());
         let value = configs.and_then(|configs| override_value(configs, config).or_else(default));
