@@ -111,8 +111,14 @@ impl LifecycleDriver {
                 match effect {
                     Effect::Register => heartbeat.start(self.register()),
                     Effect::Heartbeat(request) => {
-                        let reply =
-                            requests::heartbeat(&self.channel, request, &self.storage, &self.failover, &retention);
+                        let reply = requests::heartbeat(
+                            &self.channel,
+                            request,
+                            &self.storage,
+                            &self.failover,
+                            &self.metadata,
+                            &retention,
+                        );
                         heartbeat.start(async { Event::Heartbeat(reply.await) });
                     }
                     Effect::Report => report.start(self.report(&assignments, lifecycle.state())),

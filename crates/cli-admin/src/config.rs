@@ -11,7 +11,7 @@ use milena_client::Admin;
 use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ResourceType};
 use milena_config::dynamic::definition_of;
 use milena_config::policy;
-use milena_operations::{abbreviate, policies};
+use milena_operations::policies;
 use milena_ordered::SortIndirect;
 use serde_json::{Value, json};
 
@@ -205,11 +205,12 @@ async fn alter(
     let enables_relay =
         changes.iter().any(|it| matches!(it, ConfigChange::Set(name, value) if relay::enables(name, value)));
     // A user who may not read the policies can still change them.
-    let unprotected = policies::unprotected_by(admin, &changes).await.unwrap_or_default();
+    let effects = policies::effects_of(admin, &changes).await.unwrap_or_default();
 
     for (altered, changed) in admin.alter_configs(vec![(resource.config_resource()?, changes)], dry_run).await? {
-        if !unprotected.is_empty() && altered.name.is_empty() && changed.is_ok() {
-            warn(&format!("these topics lose their protection: {}", abbreviate(&unprotected)));
+        if altered.name.is_empty() && changed.is_ok() {
+            effects.selections.iter().for_each(|line| output.note(line));
+            effects.warnings.iter().for_each(|line| warn(line));
         }
         if enables_relay && changed.is_ok() {
             match relay::OWN_TOPICS.contains(&&*altered.name) {

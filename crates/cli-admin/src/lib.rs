@@ -12,6 +12,7 @@ pub mod export;
 pub mod group;
 pub mod mirror;
 pub mod offsets;
+pub mod policy;
 pub mod profile;
 pub mod quota;
 mod relay;

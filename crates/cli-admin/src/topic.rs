@@ -1,5 +1,6 @@
 //! `milena topic`.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
@@ -15,7 +16,7 @@ use milena_client::admin::{
 use milena_config::policy::{Policies, Policy};
 use milena_operations::mirror;
 use milena_operations::relay::Reports;
-use milena_operations::{is_internal, policies, throttle};
+use milena_operations::{abbreviate, is_internal, policies, throttle};
 use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
@@ -119,7 +120,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let output = arguments.at.output();
     arguments.at.with_admin(async |admin| match &arguments.command {
         Command::List { topics, internal } => {
-            print_list(output, &patterns::list(admin, topics, *internal).await?);
+            print_list(admin, output, &patterns::list(admin, topics, *internal).await?).await;
             Ok(ExitCode::SUCCESS)
         }
         Command::Describe { topics } => describe(admin, output, topics).await.context("describing topics"),
@@ -141,18 +142,22 @@ pub(super) fn has_error_code<T>(outcome: &Result<T, milena_client::Error>, code:
     outcome.as_ref().is_err_and(|error| error.code() == Some(code))
 }
 
-fn print_list(output: Output, topics: &[TopicListing]) {
-    let mut table = Table::new(["topic", "partitions", "replication_factor"]).with_hidden_columns(&["id", "internal"]);
+/// Marks the protected topics, if there are any, and returns them.
+async fn print_list(admin: &Admin, output: Output, topics: &[TopicListing]) -> BTreeSet<String> {
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
+    let protected = policies::protected(admin, &names).await.unwrap_or_default();
+
+    let mut columns = vec!["topic", "partitions", "replication_factor"];
+    columns.extend((!protected.is_empty()).then_some("protected"));
+    let mut table = Table::new(columns).with_hidden_columns(&["id", "internal"]);
     for topic in topics {
-        table.row([
-            json!(topic.name),
-            json!(topic.partitions),
-            json!(topic.replication_factor),
-            json!(topic.id.to_string()),
-            json!(topic.internal),
-        ]);
+        let mut row = vec![json!(topic.name), json!(topic.partitions), json!(topic.replication_factor)];
+        row.extend((!protected.is_empty()).then(|| json!(protected.contains(&topic.name))));
+        row.extend([json!(topic.id.to_string()), json!(topic.internal)]);
+        table.row(row);
     }
     output.table(&table);
+    protected
 }
 
 async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<ExitCode> {
@@ -351,7 +356,10 @@ impl Delete {
             );
         }
         if !self.execute && self.topics.iter().any(|text| patterns::is_pattern(text)) {
-            print_list(output, &patterns::list(admin, &self.topics, false).await?);
+            let protected = print_list(admin, output, &patterns::list(admin, &self.topics, false).await?).await;
+            if !protected.is_empty() {
+                output.note(&format!("these topics are protected, and will stay: {}", abbreviate(protected)));
+            }
             output.note("nothing was changed; pass --execute to delete these topics");
             return Ok(ExitCode::SUCCESS);
         }

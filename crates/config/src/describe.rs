@@ -150,11 +150,19 @@ pub fn topic(broker: &BrokerConfig, overrides: &Overrides, options: Options<'_>)
 }
 
 /// The rules of a topic's policies, if the request asks for them. Their patterns would reveal the names of other topics.
-pub fn topic_policies(broker: &BrokerConfig, topic: &str, options: Options<'_>) -> Vec<Entry> {
+/// A rule that the controller does not enforce is left out, so that no topic is called protected that can be deleted.
+pub fn topic_policies(
+    broker: &BrokerConfig,
+    enforcement: &policy::Enforcement,
+    topic: &str,
+    options: Options<'_>,
+) -> Vec<Entry> {
     let mut entries = Vec::new();
     if options.names(policy::QUERY_KEY) {
         for policy in broker.policies().of(topic) {
-            for (setting, value) in &policy.rules {
+            for (setting, value) in
+                policy.rules.iter().filter(|(key, it)| enforcement.has_rule(topic, &policy.name, key, it))
+            {
                 entries.push(Entry::report(&policy::key(&policy.name, setting), value, Source::Default));
             }
         }

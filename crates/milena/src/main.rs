@@ -25,8 +25,8 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use milena_cli::commands::{consume, perf, produce};
 use milena_cli::{command_line, failure, output, signal};
 use milena_cli_admin::{
-    acl, apply, cluster, completion, config, doctor, export, group, mirror, offsets, profile, quota, schema, top,
-    topic, txn, user,
+    acl, apply, cluster, completion, config, doctor, export, group, mirror, offsets, policy, profile, quota, schema,
+    top, topic, txn, user,
 };
 use milena_storage_tools::{log, restore};
 
@@ -79,6 +79,8 @@ enum Command {
     Acl(acl::Arguments),
     /// Lists, sets and deletes client quotas.
     Quota(quota::Arguments),
+    /// Lists the policies that protect and bound topics.
+    Policy(policy::Arguments),
     /// Copies another cluster with its offsets, to migrate from it or as its standby.
     Mirror(mirror::Arguments),
     /// Brings topics, configs, ACLs, quotas, users and schemas to the state in YAML files.
@@ -145,6 +147,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::User(arguments) => user::run(&arguments),
         Command::Acl(arguments) => acl::run(&arguments),
         Command::Quota(arguments) => quota::run(&arguments),
+        Command::Policy(arguments) => policy::run(&arguments),
         Command::Mirror(arguments) => mirror::run(&arguments),
         Command::Apply(arguments) => apply::run(&arguments),
         Command::Export(arguments) => export::run(&arguments),

@@ -1,20 +1,23 @@
 //! Reads topic policies. A Kafka broker reports none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::admin::{ConfigChange, ConfigSource};
-use milena_client::{Admin, Error, Target, check};
+use milena_client::{Admin, Error, Target, TopicPattern, check};
 use milena_config::Overrides;
 use milena_config::alter::Resource;
-use milena_config::policy::{self, Policies, Policy, QUERY_KEY, Violation};
+use milena_config::mirror::NameFilter;
+use milena_config::policy::{self, DIFFERING_KEYS_KEY, Policies, Policy, QUERY_KEY, Violation};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 
-use crate::throttle;
+use crate::{abbreviate, enumerate, throttle};
 
 /// Resources in one DescribeConfigs request, which keeps the response small.
 const MAX_RESOURCES: usize = 500;
+/// Up to this many topics of a policy are all named.
+const MAX_SELECTED_SHOWN: usize = 50;
 
 /// The policies of each topic that has any. This needs DescribeConfigs on the topic, and no right on the cluster.
 pub async fn of_topics(admin: &Admin, names: &[String]) -> Result<BTreeMap<String, Policies>, Error> {
@@ -36,28 +39,90 @@ pub async fn explain_kept_records(admin: &Admin, topic: &str, error: &Error) -> 
     of_topic(admin, topic).await.check_record_deletion(topic).err()
 }
 
-/// The topics that lose their protection by these changes of the cluster's defaults.
-pub async fn unprotected_by(admin: &Admin, changes: &[ConfigChange]) -> Result<Vec<String>, Error> {
+/// Which of these topics are protected. A login that may not read the first one's configs gets none, so that a list of
+/// topics does not log a denial for each.
+pub async fn protected(admin: &Admin, names: &[String]) -> Result<BTreeSet<String>, Error> {
+    let first = &names[..names.len().min(1)];
+    if describe(admin, Target::Any, Resource::Topic, first, &[QUERY_KEY]).await?.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+
+    let policies = of_topics(admin, names).await?.into_iter();
+    Ok(policies.filter(|(name, it)| it.check_deletion(name).is_err()).map(|(name, _)| name).collect_set())
+}
+
+/// What a change of the cluster's defaults does to the topics' policies.
+#[derive(Debug, Default)]
+pub struct Effects {
+    /// For each policy that it changes, a sentence with the topics that the policy then selects.
+    pub selections: Vec<String>,
+    /// The topics that lose their protection, and the near misses of patterns.
+    pub warnings: Vec<String>,
+}
+
+/// Changes nothing. It needs DescribeConfigs on the cluster.
+pub async fn effects_of(admin: &Admin, changes: &[ConfigChange]) -> Result<Effects, Error> {
     let edits = Vec::from_iter(changes.iter().filter_map(|change| match change {
         ConfigChange::Set(name, value) if policy::is_key(name) => Some((name, Some(value))),
         ConfigChange::Delete(name) if policy::is_key(name) => Some((name, None)),
         _ => None,
     }));
+    let mut effects = Effects::default();
     if edits.is_empty() {
-        return Ok(Vec::new());
+        return Ok(effects);
     }
 
-    let Some(broker) = admin.describe_cluster().await?.brokers.first().map(|it| it.id) else { return Ok(Vec::new()) };
-    let mut keys = BrokerKeys::read(admin, broker).await?;
+    let mut keys = BrokerKeys::read_any(admin).await?;
     let before = keys.policies();
-    for (name, value) in edits {
-        keys.dynamic.remove(name);
-        keys.dynamic.extend(value.map(|value| (name.clone(), value.clone())));
+    for (name, value) in &edits {
+        keys.dynamic.remove(*name);
+        keys.dynamic.extend(value.map(|value| (String::clone(name), value.clone())));
     }
     let after = keys.policies();
 
-    let names = admin.list_topics().await?.into_iter().map(|topic| topic.name);
-    Ok(names.filter(|name| before.check_deletion(name).is_err() && after.check_deletion(name).is_ok()).collect())
+    let listed = admin.list_topics().await?;
+    let names = Vec::from_iter(listed.iter().map(|topic| topic.name.as_str()).collect_set());
+    let unprotected = names.iter().filter(|it| before.check_deletion(it).is_err() && after.check_deletion(it).is_ok());
+    let unprotected = abbreviate(unprotected);
+    if !unprotected.is_empty() {
+        effects.warnings.push(format!("these topics lose their protection: {unprotected}"));
+    }
+
+    let changed = edits.iter().filter_map(|(name, _)| Some(policy::split_key(name).ok()?.0)).collect_set();
+    for policy in after.all().iter().filter(|policy| changed.contains(&*policy.name)) {
+        effects.selections.push(selection(policy, &names));
+        effects.warnings.extend(near_misses(policy, &names));
+    }
+    Ok(effects)
+}
+
+fn selection(policy: &Policy, topics: &[&str]) -> String {
+    let selected = Vec::from_iter(topics.iter().filter(|topic| policy.topics().matches(topic)));
+    let start = format!("policy {} selects {} of {} topics", policy.name, selected.len(), topics.len());
+    match selected.len() {
+        0 => start,
+        1..=MAX_SELECTED_SHOWN => format!("{start}: {}", enumerate(selected)),
+        _ => format!("{start}: {}; `milena policy list -o json` has all", abbreviate(selected)),
+    }
+}
+
+/// A sentence for each pattern that selects fewer topics than it does in Kafka's tools, where it is a regular expression.
+pub(crate) fn near_misses(policy: &Policy, topics: &[&str]) -> Vec<String> {
+    let filter = policy.topics();
+    let is_excluded = |topic: &str| !NameFilter { included: Vec::new(), ..filter.clone() }.matches(topic);
+    let sentences = filter.included.iter().filter(|pattern| pattern.contains(['.', '*'])).filter_map(|pattern| {
+        let regex = TopicPattern::new(pattern).ok()?;
+        let missed = topics.iter().filter(|it| regex.is_match(it) && !filter.matches(it) && !is_excluded(it));
+        let missed = abbreviate(missed);
+        (!missed.is_empty()).then(|| {
+            format!(
+                "policy {} does not select {missed}, although `{pattern}` does as a regular expression; in a policy, a dot \
+                 is a dot and * is any text",
+                policy.name
+            )
+        })
+    });
+    sentences.collect()
 }
 
 /// A policy's name and rules in one line.
@@ -75,6 +140,8 @@ pub struct BrokerKeys {
     pub dynamic: Overrides,
     /// Those that are stored for this broker alone, and have no effect.
     pub misplaced: Overrides,
+    /// The static keys that the active controller lacks, or has alone or with another value.
+    pub differing: BTreeSet<String>,
     /// Whether it hides their values, as a broker does with keys that it does not know.
     pub are_unknown: bool,
 }
@@ -96,12 +163,30 @@ impl BrokerKeys {
                 }
             }
         }
+
+        let name = [broker.to_string()];
+        let described = describe(admin, Target::Broker(broker), Resource::Broker, &name, &[DIFFERING_KEYS_KEY]).await?;
+        let lists = described.values().filter_map(|values| values.get(DIFFERING_KEYS_KEY));
+        keys.differing = lists.flat_map(|list| list.split(',')).map(str::to_owned).collect_set();
         Ok(keys)
     }
 
-    /// The policies that the broker enforces.
+    /// Those of the first broker that runs.
+    pub async fn read_any(admin: &Admin) -> Result<Self, Error> {
+        let mut outcome = Err(ErrorCode::BROKER_NOT_AVAILABLE.into());
+        for broker in admin.describe_cluster().await?.brokers {
+            outcome = Self::read(admin, broker.id).await;
+            if !outcome.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::BROKER_NOT_AVAILABLE)) {
+                break;
+            }
+        }
+        outcome
+    }
+
+    /// The broker's policies, without the static keys that the controller does not share.
     pub fn policies(&self) -> Policies {
-        Policies::parse(&[&self.statics, &self.dynamic])
+        let shared = self.statics.iter().filter(|(key, _)| !self.differing.contains(*key));
+        Policies::parse(&[&shared.map(|(key, value)| (key.clone(), value.clone())).collect_map(), &self.dynamic])
     }
 }
 

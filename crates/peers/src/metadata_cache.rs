@@ -4,8 +4,8 @@ mod published;
 
 use std::sync::Arc;
 
-use arc_swap::{ArcSwap, Guard};
-use milena_config::BrokerConfig;
+use arc_swap::{ArcSwap, ArcSwapOption, Guard};
+use milena_config::{BrokerConfig, Overrides};
 use milena_metadata::{Endpoint, Image};
 use milena_replica::settings::LiveConfig;
 use milena_types::BrokerId;
@@ -27,6 +27,7 @@ pub struct MetadataCache {
     pub node: NodeIdentity,
     image: ArcSwap<Published>,
     config: LiveConfig,
+    controller_policies: ArcSwapOption<Overrides>,
     published: Notify,
     /// The callers of `wait_until`.
     waiters: Notify,
@@ -37,7 +38,14 @@ impl MetadataCache {
     pub fn new(node: NodeIdentity, image: Published, config: BrokerConfig) -> Arc<Self> {
         let image = ArcSwap::from_pointee(image);
         let config = Arc::new(ArcSwap::from_pointee(config));
-        Arc::new(Self { node, image, config, published: Notify::new(), waiters: Notify::new() })
+        Arc::new(Self {
+            node,
+            image,
+            config,
+            controller_policies: ArcSwapOption::empty(),
+            published: Notify::new(),
+            waiters: Notify::new(),
+        })
     }
 
     /// The cluster's metadata.
@@ -56,6 +64,18 @@ impl MetadataCache {
     #[inline]
     pub fn live_config(&self) -> &LiveConfig {
         &self.config
+    }
+
+    /// The static keys of policies that the active controller has. `None` if it does not tell.
+    pub fn controller_policies(&self) -> Option<Arc<Overrides>> {
+        self.controller_policies.load_full()
+    }
+
+    /// Records them from a heartbeat.
+    pub fn set_controller_policies(&self, keys: Option<Overrides>) {
+        if self.controller_policies.load().as_deref() != keys.as_ref() {
+            self.controller_policies.store(keys.map(Arc::new));
+        }
     }
 
     /// The address at which brokers reach the broker `id`; `None` if it is not registered with the inter-broker listener.

@@ -34,6 +34,10 @@ impl GuardedMetadata {
         self.0.config()
     }
 
+    pub(crate) fn controller_policies(&self) -> Option<Arc<milena_config::Overrides>> {
+        self.0.controller_policies()
+    }
+
     pub(crate) fn image<'c>(&self, caller: &'c Caller) -> GuardedImage<'c> {
         GuardedImage { image: self.0.image(), caller }
     }

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use milena_config::Overrides;
 use milena_metadata::{LeaderRecoveryState, Partition, registered_features};
 use milena_peers::controller_channel::{ControllerChannel, check};
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::extended::broker_heartbeat_request::{PeerReport, StaticSetting};
 use milena_protocol::extended::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
@@ -96,6 +97,7 @@ pub(super) async fn heartbeat(
     heartbeat: Heartbeat,
     storage: &Storage,
     failover: &Failover,
+    metadata: &MetadataCache,
     static_retention: &Overrides,
 ) -> Result<HeartbeatReply, ErrorCode> {
     let leaderless = storage.leaderless();
@@ -138,7 +140,10 @@ pub(super) async fn heartbeat(
 
     failover.set_controller_local(!channel.is_remote());
     failover.on_heartbeat(&heartbeat.failover, &response, storage.env().monotonic());
-    let BrokerHeartbeatResponse { is_caught_up, is_fenced, should_shut_down, elections, .. } = response;
+    let BrokerHeartbeatResponse { is_caught_up, is_fenced, should_shut_down, elections, static_policies, .. } =
+        response;
+    let keys = static_policies.map(|keys| keys.iter().map(|it| (it.name.to_string(), it.value.to_string())).collect());
+    metadata.set_controller_policies(keys);
     channel.set_compares_logs(elections.is_some());
     leaderless.set_elections(&elections.unwrap_or_default());
     Ok(HeartbeatReply { is_caught_up, is_fenced, should_shut_down })

@@ -4,8 +4,6 @@ use anyhow::Result;
 use milena_client::Admin;
 use milena_client::admin::ConfigChange;
 use milena_config::policy::{self, Policies, Violation};
-use milena_operations::abbreviate;
-use milena_operations::cluster_state::running_brokers;
 use milena_operations::policies::{self, BrokerKeys};
 
 use super::plan::{Action, Change, Plan, Step, Target};
@@ -13,7 +11,7 @@ use super::replicas;
 
 /// Both the present policies and those of the file count, so one run never lifts a protection and deletes the topic.
 pub(super) async fn validate(admin: &Admin, plan: &mut Plan) -> Result<()> {
-    warn_of_lost_protection(admin, plan).await;
+    show_effects(admin, plan).await;
 
     let changes = Vec::from_iter(plan.changes.iter().filter_map(|change| Some((affected_topic(change)?, change))));
     if changes.is_empty() {
@@ -44,16 +42,15 @@ pub(super) async fn validate(admin: &Admin, plan: &mut Plan) -> Result<()> {
 }
 
 /// A typo in a policy's list of topics would otherwise show only as a changed value.
-async fn warn_of_lost_protection(admin: &Admin, plan: &mut Plan) {
+async fn show_effects(admin: &Admin, plan: &mut Plan) {
     let defaults = plan.changes.iter().filter(|change| change.step() == Step::BrokerDefaults);
     let fields = defaults.flat_map(|change| &change.fields);
     let changes = Vec::from_iter(fields.filter_map(|it| Some(ConfigChange::Set(it.name.clone(), it.new.clone()?))));
 
     // A user who may not read the policies can still change them.
-    let topics = policies::unprotected_by(admin, &changes).await.unwrap_or_default();
-    if !topics.is_empty() {
-        plan.warnings.push(format!("these topics lose their protection: {}", abbreviate(&topics)));
-    }
+    let effects = policies::effects_of(admin, &changes).await.unwrap_or_default();
+    plan.notes.extend(effects.selections);
+    plan.warnings.extend(effects.warnings);
 }
 
 fn affected_topic(change: &Change) -> Option<&String> {
@@ -72,8 +69,7 @@ async fn planned(admin: &Admin, changes: &[Change]) -> Result<Option<Policies>> 
         return Ok(None);
     }
 
-    let Some(broker) = running_brokers(admin).await?.pop_first() else { return Ok(None) };
-    let mut keys = BrokerKeys::read(admin, broker).await?;
+    let mut keys = BrokerKeys::read_any(admin).await?;
     keys.dynamic.extend(fields.into_iter().filter_map(|field| Some((field.name.clone(), field.new.clone()?))));
     Ok(Some(keys.policies()))
 }

@@ -37,6 +37,11 @@ impl BrokerConfig {
         settings.map(|(key, value)| (key.clone(), value.clone())).collect_map()
     }
 
+    /// The static keys of policies.
+    pub fn static_policies(&self) -> impl Iterator<Item = (&String, &String)> {
+        policy::entries(&self.statics)
+    }
+
     /// Returns the configuration with another broker's static retention and dynamic values.
     #[must_use]
     pub fn with_defaults_of(&self, static_retention: &Overrides, dynamic: DynamicConfig) -> Self {

@@ -16,6 +16,8 @@ use crate::value::{Value, parse_list};
 pub const QUERY_KEY: &str = "milena.policy";
 /// DescribeConfigs of a broker with this key returns the ids of the nodes that enforce no policies.
 pub const UNENFORCING_NODES_KEY: &str = "milena.policies.unenforcing.nodes";
+/// DescribeConfigs of a broker with this key returns the static keys in which it differs from the active controller.
+pub const DIFFERING_KEYS_KEY: &str = "milena.policies.differing.keys";
 
 const PREFIX: &str = "milena.policy.";
 const SETTINGS: &str = "topics, exclude, protect, allow.lower.retention, allow.create, min.replication.factor, max.partitions, max.total.partitions, config.KEY";

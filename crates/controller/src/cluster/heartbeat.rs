@@ -6,6 +6,7 @@ use std::time::Duration;
 use milena_metadata::{Broker, Partition, PartitionSet};
 use milena_ordered::CollectOrdered;
 use milena_protocol::extended::broker_heartbeat_request::Handover;
+use milena_protocol::extended::broker_heartbeat_response::StaticPolicyKey;
 use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
 use milena_protocol::extended::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use milena_protocol::messages::{BrokerRegistrationChangeRecord, NoOpRecord};
@@ -122,7 +123,12 @@ pub(crate) fn heartbeat(
 
     let elections = waiting_elections(view, broker, &records);
     let failover = view.reports.failover.state(view.image.cluster(), broker);
+    let policy_key =
+        |(name, value): (&String, &String)| StaticPolicyKey { name: name.clone().into(), value: value.clone().into() };
+    let static_policies =
+        request.static_retention.as_ref().map(|_| view.config.static_policies().map(policy_key).collect());
     let response = BrokerHeartbeatResponse {
+        static_policies,
         is_caught_up,
         is_fenced,
         should_shut_down,

@@ -1,7 +1,9 @@
 //! Topic policies, through the commands.
 
+use milena_testkit::cluster::Cluster;
+
 use super::mirroring::target_options;
-use super::nodes::{Process, assert_output, at, await_output, port_range, run_json};
+use super::nodes::{Process, assert_output, at, await_output, create_t, outcome, port_range, run_json};
 use super::*;
 
 /// Sets keys of the policy `p`, and waits until the broker has the last one, which must be new.
@@ -248,5 +250,48 @@ fn a_bound_on_the_retention_skips_the_topics_that_have_none() {
         "config set topic table cleanup.policy=delete",
     ] {
         assert_output(&server, line, 1, "violates");
+    }
+}
+
+#[test]
+fn a_policy_shows_what_it_selects_and_what_its_pattern_only_seems_to() {
+    let server = server();
+    run(&server, "topic create billing.eu billing-us other");
+    let (_, text) = outcome(&server, "config set broker default milena.policy.p.topics=billing.*");
+    assert!(
+        text.contains("selects 1 of 3 topics: billing.eu") && text.contains("does not select billing-us,"),
+        "{text}"
+    );
+    assert_eq!(run_json(&server, "topic list")[0].get("protected"), None);
+
+    set_policy(&server, "protect=true");
+    let marks =
+        Vec::from_iter(run_json(&server, "topic list").as_array().unwrap().iter().map(|it| it["protected"].clone()));
+    assert_eq!(marks, [false, true, false]);
+    assert_output(&server, "topic delete billing*", 0, "protected, and will stay: billing.eu\n");
+    assert_output(&server, "doctor", 0, "does not select billing-us,");
+
+    let expected = json!([{
+        "policy": "p", "topics": ["billing.*"], "exclude": [], "rules": {"protect": "true"},
+        "selected": 1, "protected": 1, "selected_topics": ["billing.eu"],
+    }]);
+    assert_eq!(run_json(&server, "policy list"), expected);
+}
+
+#[test]
+fn a_static_policy_protects_only_if_the_controller_has_it() {
+    for is_shared in [false, true] {
+        let node = || Options::new(Kind::Milena(binary().into()));
+        let protecting = || node().set("milena.policy.p.protect", "true");
+        let cluster = Cluster::start(if is_shared { protecting() } else { node() }, vec![protecting()]).unwrap();
+        let server = cluster.node(1);
+        create_t(server, "", "one\n");
+
+        for line in ["topic describe t", "policy list"] {
+            assert_eq!(run(server, line).contains("protect=true"), is_shared, "{line}");
+        }
+        assert_eq!(run_json(server, "topic list")[0].get("protected").is_some(), is_shared);
+        assert_eq!(outcome(server, "doctor").1.contains("which protect nothing: milena.policy.p.protect"), !is_shared);
+        assert_eq!(outcome(server, "topic delete t").0, i32::from(is_shared));
     }
 }

@@ -12,7 +12,7 @@ use milena_config::{Overrides, definition};
 use milena_ordered::CollectOrdered;
 
 use super::{Findings, Level};
-use crate::policies::{BrokerKeys, describe};
+use crate::policies::{BrokerKeys, describe, near_misses};
 use crate::{abbreviate, enumerate, recovery};
 
 const CHECK: &str = "policies";
@@ -99,11 +99,23 @@ fn check_static_keys(reference: i32, by_broker: &BTreeMap<i32, BrokerKeys>, find
     } else if !statics.is_empty() {
         findings.add(Level::Note, CHECK, "static policies hold only if the controllers have them too", advice);
     }
+
+    let differing = enumerate(by_broker.values().flat_map(|keys| &keys.differing).collect_set());
+    if !differing.is_empty() {
+        let message = format!(
+            "the active controller and the brokers differ in these static keys, which protect nothing: {differing}"
+        );
+        findings.add(Level::Warning, CHECK, message, advice);
+    }
 }
 
 fn check_patterns(policies: &Policies, topics: &[TopicDescription], findings: &mut Findings) {
     let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
     for policy in policies.all() {
+        for message in near_misses(policy, &names) {
+            findings.add(Level::Note, CHECK, message, "Add those topics to its `topics`, if they are meant.");
+        }
+
         let unmatched = abbreviate(policy.unmatched_patterns(&names));
         if !unmatched.is_empty() {
             let message = format!("policy {} protects no topic with: {unmatched}", policy.name);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use milena_acl::Operation;
 use milena_config::describe::{self, Entry, Options, Source, Synonym};
-use milena_config::policy::UNENFORCING_NODES_KEY;
+use milena_config::policy::{DIFFERING_KEYS_KEY, Enforcement, UNENFORCING_NODES_KEY};
 use milena_config::{BrokerConfig, Overrides};
 use milena_metadata::{ApiError, POLICY_VERSION, validate_topic_name};
 use milena_metadata::{ConfigResource, ConfigResourceType};
@@ -29,10 +29,22 @@ pub(in crate::handlers) const API: Api<GuardedMetadata> =
     Api::per_resource(ApiKey::DESCRIBE_CONFIGS, 1..=4, ListenerKind::Broker, Cost::Admin, Handler::Now(handle));
 
 fn handle(call: &Call<'_>, metadata: &GuardedMetadata, out: &mut Outgoing) -> Result<(), RequestError> {
-    describe_configs(call, &metadata.image(&call.session.caller), &metadata.config(), out)
+    let image = metadata.image(&call.session.caller);
+    let config = metadata.config();
+    let enforcement = match metadata.controller_policies() {
+        Some(statics) => Enforcement::new(&config, &statics),
+        None if has_enforcing_controllers(&image) => Enforcement::Same,
+        None => Enforcement::None,
+    };
+    respond(call, &Described { image: &image, config: &config, node: config.node_id(), enforcement }, out)
 }
 
-/// Responds to DescribeConfigs on the node with `config`, which includes the dynamic settings.
+fn has_enforcing_controllers(image: &GuardedImage<'_>) -> bool {
+    let mut controllers = image.cluster().controllers().peekable();
+    controllers.peek().is_some() && controllers.all(|controller| controller.features.contains_key(POLICY_VERSION))
+}
+
+/// Responds to DescribeConfigs on the controller with `config`, which includes the dynamic settings.
 ///
 /// # Errors
 /// When the request is malformed or the response is too large.
@@ -42,9 +54,12 @@ pub fn describe_configs(
     config: &BrokerConfig,
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
+    respond(call, &Described { image, config, node: config.node_id(), enforcement: Enforcement::Same }, out)
+}
+
+fn respond(call: &Call<'_>, described: &Described<'_>, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeConfigsRequest<'_> = call.request()?;
-    let described = Described { image, config, node: config.node_id() };
-    call.respond(out, &response(&request, &described, ResponseBudget::default())?)
+    call.respond(out, &response(&request, described, ResponseBudget::default())?)
 }
 
 /// Response budget charged per resource on top of its entries, because selecting the requested entries also takes time.
@@ -84,6 +99,7 @@ struct Described<'i> {
     config: &'i BrokerConfig,
     /// This node's id.
     node: BrokerId,
+    enforcement: Enforcement,
 }
 
 /// The resource's type, if that type has configs.
@@ -129,6 +145,11 @@ impl Described<'_> {
                 if options.names(UNENFORCING_NODES_KEY) {
                     entries.push(self.unenforcing_nodes());
                 }
+                if let Enforcement::Different { keys, .. } = &self.enforcement
+                    && options.names(DIFFERING_KEYS_KEY)
+                {
+                    entries.push(Entry::report(DIFFERING_KEYS_KEY, &keys.join(","), Source::Default));
+                }
                 Ok(entries)
             }
             ConfigResourceType::BROKER_LOGGER => {
@@ -150,7 +171,7 @@ impl Described<'_> {
         validate_topic_name(name)?;
         self.image.topic(Operation::DescribeConfigs, name).map_err(|code| ApiError::new(code, ""))?;
         let mut entries = describe::topic(self.config, overrides, options);
-        entries.extend(describe::topic_policies(self.config, name, options));
+        entries.extend(describe::topic_policies(self.config, &self.enforcement, name, options));
         Ok(entries)
     }
 

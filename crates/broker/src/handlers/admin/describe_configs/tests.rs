@@ -21,7 +21,12 @@ fn send(resources: Vec<DescribeConfigsResource<'static>>) -> Vec<String> {
         "777",
     )]));
     let config = BrokerConfig::load(&Settings::new()).unwrap();
-    let described = Described { image: &GuardedImage::all(&image), config: &config, node: BrokerId(1) };
+    let described = Described {
+        image: &GuardedImage::all(&image),
+        config: &config,
+        node: BrokerId(1),
+        enforcement: Enforcement::Same,
+    };
     let request = DescribeConfigsRequest { resources, ..Default::default() };
     let response = response(&request, &described, ResponseBudget::default()).unwrap();
     let listed = |result: &DescribeConfigsResult<'_>| {
@@ -75,7 +80,12 @@ fn a_broker_has_its_settings_and_loggers() {
 fn every_version_can_encode_a_response() {
     let config = BrokerConfig::load(&Settings::new()).unwrap();
     let image = Image::default();
-    let described = Described { image: &GuardedImage::all(&image), config: &config, node: BrokerId(1) };
+    let described = Described {
+        image: &GuardedImage::all(&image),
+        config: &config,
+        node: BrokerId(1),
+        enforcement: Enforcement::Same,
+    };
     for version in API.spec.versions.clone() {
         let requested = vec![resource(4, "1", &[])];
         let request = DescribeConfigsRequest {
@@ -93,7 +103,12 @@ fn every_version_can_encode_a_response() {
 fn an_oversized_response_is_rejected_before_it_is_built() {
     let config = BrokerConfig::load(&Settings::new()).unwrap();
     let image = Image::default();
-    let described = Described { image: &GuardedImage::all(&image), config: &config, node: BrokerId(1) };
+    let described = Described {
+        image: &GuardedImage::all(&image),
+        config: &config,
+        node: BrokerId(1),
+        enforcement: Enforcement::Same,
+    };
     for (kind, name) in [(4, "1"), (16, "m"), (32, "g"), (2, "no")] {
         let resources = vec![resource(kind, name, &[]); 1000];
         let request = DescribeConfigsRequest { resources, include_synonyms: true, include_documentation: true };
