@@ -6,6 +6,7 @@ pub(crate) mod execute;
 mod heal;
 mod health;
 mod moves;
+mod progress;
 mod rebalance;
 mod recover;
 mod shrink;

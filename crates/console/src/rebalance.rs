@@ -82,7 +82,7 @@ impl Job {
             Event::Moved(count) => self.0.send_modify(|it| it.moved += count),
             Event::LeaderKept(_) => self.0.send_modify(|it| it.leaders_kept += 1),
             // Other pages show the state of the brokers and partitions.
-            Event::Blocked(_) => {}
+            Event::Blocked(_) | Event::Remaining(_) => {}
         };
         let mut changes = self.0.subscribe();
         let mut is_done = tokio::select! {

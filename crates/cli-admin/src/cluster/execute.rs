@@ -1,10 +1,12 @@
 //! Carries out a plan with a progress bar, until it is complete or a signal arrives.
 
 use anyhow::{Context, Result, anyhow};
-use milena_cli::output::{Progress, warn};
+use milena_cli::output::warn;
 use milena_cli::signal::Signal;
 use milena_client::Admin;
 use milena_operations::rebalance::{Event, Moves, execute};
+
+use super::progress::MoveProgress;
 
 /// The context of an error in the middle of the moves.
 pub(crate) const UNFINISHED: &str = "started moves continue and keep their throttle; run the command again to finish";
@@ -40,9 +42,10 @@ pub(crate) async fn unless_interrupted<T>(work: impl Future<Output = Result<T>>)
 
 /// Installs no signal handler, so a signal still ends the steps that follow the moves.
 pub(crate) async fn with_progress(admin: &Admin, moves: &Moves, rate: Option<i64>) -> Result<()> {
-    let mut progress = Progress::new((moves.in_progress.len() + moves.target.len()) as u64, "partitions");
+    let mut progress = MoveProgress::new(moves);
     let mut report = |event| match event {
-        Event::Moved(count) => progress.add(count as u64),
+        Event::Moved(count) => progress.add_moved(count),
+        Event::Remaining(bytes) => progress.set_remaining(bytes),
         Event::Blocked(line) => warn(&line),
         Event::LeaderKept(name) => {
             progress.end();

@@ -30,6 +30,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub enum Event {
     /// This many more partitions have moved, possibly none.
     Moved(usize),
+    /// This many of the [bytes to copy](Moves::bytes_to_copy) are still missing.
+    Remaining(i64),
     /// A partition keeps its leader, because the preferred one is not in sync.
     LeaderKept(TopicPartition),
     /// Moves are blocked, and this line says why.
@@ -58,12 +60,17 @@ pub async fn execute(
         None => Ok(()),
     };
     limit(&moves.in_progress, &Assignment::new()).await?;
-    wait(admin, moves.in_progress.iter().map(name).collect_set(), report).await?;
+    let mut waiting_bytes = moves.total().1;
+    wait(admin, moves, moves.in_progress.iter().map(name).collect_set(), waiting_bytes, report).await?;
     for batch in Vec::from_iter(moves.target.clone()).chunks(MAX_MOVING) {
         let batch: Assignment = batch.iter().cloned().collect_map();
         limit(&[], &batch).await?;
         start(admin, &batch, &moves.current).await?;
-        wait(admin, batch.into_keys().collect_set(), report).await?;
+        for (name, new) in &batch {
+            let copies = new.iter().filter(|id| !moves.current[name].contains(id)).count();
+            waiting_bytes -= moves.size(name).saturating_mul(copies as i64);
+        }
+        wait(admin, moves, batch.into_keys().collect_set(), waiting_bytes, report).await?;
     }
     if moves.scope.is_some() {
         throttled.keep_needed_rates(admin).await?;
@@ -100,9 +107,12 @@ pub(crate) async fn reassign(
     }
 }
 
+/// `waiting_bytes` are those of the later batches.
 async fn wait(
     admin: &Admin,
+    moves: &Moves,
     mut moving: BTreeSet<TopicPartition>,
+    waiting_bytes: i64,
     report: &mut dyn FnMut(Event),
 ) -> Result<(), MoveError> {
     let mut checked = Instant::now();
@@ -120,11 +130,32 @@ async fn wait(
                 let lines = obstacles(&state, &reports, &running);
                 lines.difference(&reported).for_each(|line| report(Event::Blocked(line.clone())));
                 reported = lines;
+
+                let responsive = admin.skipping(&[reports.stalled(), reports.unresponsive].concat());
+                let missing = missing_bytes(&responsive.within(CHECK_INTERVAL), moves, &running).await;
+                report(Event::Remaining(missing.saturating_add(waiting_bytes)));
             }
             checked = Instant::now();
         }
     }
+    report(Event::Remaining(waiting_bytes));
     Ok(())
+}
+
+/// What the new replicas lack of their partitions' sizes in the plan. One whose broker does not respond lacks all.
+async fn missing_bytes(admin: &Admin, moves: &Moves, running: &[Reassignment]) -> i64 {
+    let adding = running.iter().flat_map(|it| it.adding.iter().map(|id| (*id, name(it))));
+    let mut missing = adding.map(|(id, name)| ((id, name.clone()), moves.size(&name))).collect_map();
+
+    let brokers = Vec::from_iter(missing.keys().map(|(id, _)| *id).filter(|id| !admin.skips(*id)).collect_set());
+    for (broker, dirs) in admin.describe_log_dirs(&brokers).await.unwrap_or_default() {
+        for (name, replica) in dirs.into_iter().flatten().flat_map(|dir| dir.replicas) {
+            if let Some(bytes) = missing.get_mut(&(broker, name)) {
+                *bytes = bytes.saturating_sub(replica.size).max(0);
+            }
+        }
+    }
+    missing.into_values().fold(0, i64::saturating_add)
 }
 
 /// What these moves wait for, other than their records.

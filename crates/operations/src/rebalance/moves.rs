@@ -221,6 +221,20 @@ impl Moves {
         self.partitions().iter().fold((0, 0), |sum, it| (sum.0 + it.copies, it.bytes.saturating_add(sum.1)))
     }
 
+    /// The size of one replica of a partition, or 0 if that is unknown.
+    pub(super) fn size(&self, name: &TopicPartition) -> i64 {
+        self.sizes.get(name).copied().unwrap_or(0)
+    }
+
+    /// The bytes of all new replicas, also of those that were being added already.
+    pub fn bytes_to_copy(&self) -> i64 {
+        let resumed = self
+            .in_progress
+            .iter()
+            .map(|it| self.size(&TopicPartition::new(&*it.topic, it.partition)).saturating_mul(it.adding.len() as i64));
+        resumed.fold(self.total().1, i64::saturating_add)
+    }
+
     /// The moves, the largest first.
     pub fn partitions(&self) -> Vec<PartitionChange<'_>> {
         let changes = self.target.iter().map(|(name, new)| {
