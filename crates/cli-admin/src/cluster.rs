@@ -1,11 +1,12 @@
 //! `milena cluster`.
 
+mod cordon;
 mod cut_files;
 mod decommission;
 pub(crate) mod execute;
 mod heal;
 mod health;
-mod moves;
+pub(crate) mod moves;
 mod progress;
 mod rebalance;
 mod recover;
@@ -57,6 +58,16 @@ enum Command {
     Rebalance(rebalance::Arguments),
     /// Replaces the replicas of lost brokers, once or with --watch for ever; a dry run unless --execute.
     Heal(heal::Arguments),
+    /// Keeps new replicas off a broker. It keeps those that it has.
+    Cordon {
+        /// Broker id.
+        broker: i32,
+    },
+    /// Lets a cordoned broker get new replicas again.
+    Uncordon {
+        /// Broker id.
+        broker: i32,
+    },
     /// Moves all replicas off a node and removes it from the cluster; a dry run unless --execute.
     Decommission(decommission::Arguments),
     /// Takes the replicas and votes from several nodes that will stop together; a dry run unless --execute.
@@ -90,6 +101,8 @@ pub fn run(arguments: &Arguments, run_restore: restore::Run) -> Result<ExitCode>
         Command::Recover(arguments) => recover::run(arguments, at),
         Command::Restore(arguments) => run_restore(arguments, at),
         Command::Rebalance(arguments) => at.with_admin(async |admin| rebalance::run(arguments, admin, output).await),
+        Command::Cordon { broker } => at.with_admin(async |admin| cordon::run(admin, *broker, true, output).await),
+        Command::Uncordon { broker } => at.with_admin(async |admin| cordon::run(admin, *broker, false, output).await),
         Command::Decommission(arguments) => {
             at.with_admin(async |admin| decommission::run(arguments, admin, output).await)
         }
@@ -120,18 +133,27 @@ async fn describe(admin: &Admin, output: Output) -> Result<ExitCode> {
     let quorum = async {
         if output.is_table() { tokio::time::timeout(QUORUM_TIMEOUT, admin.describe_quorum()).await.ok() } else { None }
     };
-    let (reports, quorum) = tokio::join!(Reports::read(&brokers, &active), quorum);
+    // Unlike the reports, this waits for the disks.
+    let disks = admin.detached().within(REPORT_TIMEOUT);
+    let (reports, cordoned, quorum) =
+        tokio::join!(Reports::read(&brokers, &active), cordon::cordoned(&disks, &active), quorum);
     let silent = reports.unresponsive.iter().map(|id| format!("broker {id} does not respond"));
     let warnings = Vec::from_iter(silent.chain(reports.sick.values().map(ToString::to_string)));
-    let mut table = Table::new(["broker", "address", "rack", "state", "version"]);
+    let mut table = Table::new(["broker", "address", "rack", "state", "version"]).with_hidden_columns(&["cordoned"]);
     for broker in &cluster.brokers {
-        let state = if broker.fenced { "fenced" } else { "active" };
+        let is_cordoned = cordoned.contains(&broker.id);
+        let state = match broker.fenced {
+            true => "fenced",
+            false if is_cordoned && output.is_table() => "active, cordoned",
+            false => "active",
+        };
         table.row([
             json!(broker.id),
             json!(format!("{}:{}", broker.host, broker.port)),
             json!(broker.rack),
             json!(state),
             json!(reports.versions.get(&broker.id)),
+            json!(is_cordoned),
         ]);
     }
     if output.is_table() {

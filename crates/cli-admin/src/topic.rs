@@ -1,5 +1,7 @@
 //! `milena topic`.
 
+mod alter;
+
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
@@ -10,8 +12,7 @@ use milena_cli::output::{Output, Table, counted};
 use milena_cli::{connect, patterns};
 use milena_client::Admin;
 use milena_client::admin::{
-    ConfigEntry, ConfigResource, ConfigSource, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicListing,
-    TopicPartition,
+    ConfigEntry, ConfigResource, ConfigSource, CreatedTopic, NewTopic, TopicDescription, TopicListing, TopicPartition,
 };
 use milena_config::policy::{Policies, Policy};
 use milena_operations::mirror;
@@ -21,6 +22,7 @@ use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
 
+use self::alter::Alter;
 use super::ItemResults;
 use crate::relay;
 use crate::tiers::{self, Tiers, is_tiered};
@@ -52,17 +54,8 @@ enum Command {
     },
     /// Creates topics.
     Create(Create),
-    /// Adds partitions to a topic.
-    Alter {
-        /// The topic.
-        topic: String,
-        /// New total number of partitions.
-        #[arg(long, short)]
-        partitions: i32,
-        /// Validates the change without applying it.
-        #[arg(long)]
-        dry_run: bool,
-    },
+    /// Adds partitions to a topic, or changes its replication factor.
+    Alter(Alter),
     /// Deletes topics with all their records.
     #[command(visible_alias = "rm")]
     Delete(Delete),
@@ -125,14 +118,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         }
         Command::Describe { topics } => describe(admin, output, topics).await.context("describing topics"),
         Command::Create(create) => create.run(admin, output).await.context("creating topics"),
-        Command::Alter { topic, partitions, dry_run } => {
-            let new = NewPartitions { count: *partitions, assignments: None };
-            let mut results = ItemResults::new(if *dry_run { "can be altered" } else { "altered" });
-            for (name, altered) in admin.create_partitions(vec![(topic.clone(), new)], *dry_run).await? {
-                results.add(output, &format!("topic {name}"), altered.map(drop));
-            }
-            Ok(results.end(output))
-        }
+        Command::Alter(alter) => alter.run(admin, output).await,
         Command::Delete(delete) => delete.run(admin, output).await,
         Command::DeleteRecords { before } => delete_records(admin, output, before).await,
     })

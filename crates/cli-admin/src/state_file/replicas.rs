@@ -19,7 +19,7 @@ use crate::cluster::execute::{UNFINISHED, with_progress};
 
 const MIN_ISR: &str = "min.insync.replicas";
 /// Producers retry through a shorter one: it is half of their default `delivery.timeout.ms`.
-const MAX_OUTAGE_SECONDS: i64 = 60;
+pub(crate) const MAX_OUTAGE_SECONDS: i64 = 60;
 
 /// The replicas of a topic.
 pub(super) struct Replicas {

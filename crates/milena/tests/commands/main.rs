@@ -33,6 +33,7 @@ mod monitoring;
 mod nodes;
 mod operations;
 mod overview;
+mod placement;
 mod policies;
 mod positions;
 mod released_data;
