@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use milena_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode};
 use milena_records::{BatchError, BuildError, RecordError};
-use milena_rpc::{AuthenticationCause, RpcError, is_tls_alert};
+use milena_rpc::{AuthenticationCause, RpcError, is_http_response, is_tls_alert};
 
 use crate::topic_partition::TopicPartition;
+
+/// Begins the message for a valid record in a batch that the broker has rejected.
+pub(crate) const OTHER_RECORDS_INVALID: &str = "other records of the batch are invalid";
 
 /// A client error. Cheap to clone, because one error may fail many records.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -196,12 +199,25 @@ impl Error {
         matches!(self.root(), Self::Connect { source, .. } | Self::Disconnected { source, .. } if is_tls_alert(source))
     }
 
+    /// Whether an HTTP server has responded in place of a broker.
+    #[doc(hidden)]
+    pub fn is_http_server(&self) -> bool {
+        matches!(self.root(), Self::Connect { source, .. } | Self::Disconnected { source, .. } if is_http_response(source))
+    }
+
+    /// Whether a record has failed only because others in its batch are invalid.
+    #[doc(hidden)]
+    pub fn is_caused_by_other_records(&self) -> bool {
+        matches!(self.root(), Self::Broker { message: Some(text), .. } if text.starts_with(OTHER_RECORDS_INVALID))
+    }
+
     fn has_cause(&self, cause: AuthenticationCause) -> bool {
         matches!(self.root(), Self::Authentication { reason, .. } if AuthenticationCause::of(reason) == cause)
     }
 
     /// The innermost cause.
-    fn root(&self) -> &Self {
+    #[doc(hidden)]
+    pub fn root(&self) -> &Self {
         match self {
             Self::Partition { cause, .. }
             | Self::Transaction { cause, .. }

@@ -53,6 +53,9 @@ impl fmt::Display for InvalidFrameSize {
         if self.is_tls_alert() {
             return f.write_str("the listener uses TLS, and this client does not; check security.protocol");
         }
+        if self.is_http() {
+            return f.write_str("this port serves HTTP, and not Kafka's protocol");
+        }
         write!(f, "invalid response size of {size} bytes; the limit is {max} (receive.message.max.bytes)")
     }
 }
@@ -62,6 +65,16 @@ impl InvalidFrameSize {
     fn is_tls_alert(self) -> bool {
         matches!(self.size.to_be_bytes(), [0x15, 3, ..])
     }
+
+    /// These are the first bytes of an HTTP status line.
+    fn is_http(self) -> bool {
+        self.size.to_be_bytes() == *b"HTTP"
+    }
+}
+
+/// Whether a connection was lost because an HTTP server has responded.
+pub fn is_http_response(error: &io::Error) -> bool {
+    error.get_ref().and_then(|cause| cause.downcast_ref::<InvalidFrameSize>()).is_some_and(|size| size.is_http())
 }
 
 /// Whether a connection without TLS was lost because its listener has TLS.

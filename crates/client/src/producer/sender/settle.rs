@@ -13,7 +13,7 @@ use super::Sender;
 use super::link::InFlight;
 use super::request::{self, PartitionResult};
 use crate::connection::decode;
-use crate::error::Error;
+use crate::error::{Error, OTHER_RECORDS_INVALID};
 use crate::metadata::{LeaderHint, Topic};
 use crate::metrics::ms;
 use crate::producer::accumulator::{Key, OpenBatch};
@@ -139,7 +139,7 @@ impl Sender {
                 } else {
                     let reason = result.records.iter().find_map(|(_, message)| message.as_deref());
                     let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
-                    let message = Some(format!("other records of the batch are invalid{reason}").into());
+                    let message = Some(format!("{OTHER_RECORDS_INVALID}{reason}").into());
                     let records = Some(Arc::new(record_errors(&result)));
                     Outcome::Failed { error: Error::Broker { code, message }, records }
                 };
