@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use milena_cli::commands;
 use milena_cli::connect;
-use milena_cli::failure::{NotFound, usage};
+use milena_cli::failure::{NotFound, names, usage};
 use milena_cli::output::{Output, Table, warn};
 use milena_client::Admin;
 use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ResourceType};
@@ -101,6 +101,19 @@ impl Resource {
         Ok(ConfigResource { kind, name })
     }
 
+    /// Any group has configs, even one that does not exist.
+    fn warn_of_typo(&self) {
+        if matches!(self.kind, Kind::Group) {
+            names::warn_of_mistyped_group(&self.name);
+        }
+    }
+
+    /// The defaults of all brokers describe only the keys that are set.
+    fn defined_keys<'k>(&self) -> impl Iterator<Item = &'k str> {
+        let catalog = matches!(self.kind, Kind::Broker).then(milena_config::definition::broker);
+        catalog.into_iter().flat_map(|catalog| catalog.iter()).map(|definition| definition.name)
+    }
+
     fn label(&self) -> String {
         let kind = match self.kind {
             Kind::Topic => "topic",
@@ -133,6 +146,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 }
 
 async fn describe(admin: &Admin, output: Output, resource: &Resource, all: bool) -> Result<ExitCode> {
+    resource.warn_of_typo();
     let mut table =
         Table::new(["name", "value", "source"]).with_hidden_columns(&["read_only", "sensitive", "synonyms"]);
     for (_, entries) in admin.describe_configs(vec![resource.config_resource()?], true).await? {
@@ -166,6 +180,7 @@ fn row(entry: &ConfigEntry) -> [Value; 6] {
 /// Rejects unknown config names that the cluster would accept: in any unset, and in a set on a broker.
 async fn check_names(admin: &Admin, resource: &Resource, changes: &[ConfigChange]) -> Result<()> {
     let is_broker = matches!(resource.kind, Kind::Broker);
+    resource.warn_of_typo();
     // If the resource cannot be described, leave validation to the cluster.
     let Some((_, Ok(entries))) = admin.describe_configs(vec![resource.config_resource()?], false).await?.pop() else {
         return Ok(());
@@ -186,7 +201,11 @@ async fn check_names(admin: &Admin, resource: &Resource, changes: &[ConfigChange
         };
         let is_known = is_defined || entries.iter().any(|entry| entry.name == *name);
         if !is_known {
-            let advice = "`milena config describe TYPE NAME --all` shows the config names";
+            let advice =
+                match names::nearest(name, entries.iter().map(|entry| &*entry.name).chain(resource.defined_keys())) {
+                    Some(near) => format!("did you mean {near}?"),
+                    None => "`milena config describe TYPE NAME --all` shows the config names".to_owned(),
+                };
             return Err(NotFound(format!("{} has no configuration {name}; {advice}", resource.label())).into());
         }
     }

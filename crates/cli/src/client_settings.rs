@@ -4,6 +4,7 @@
 
 mod ciphers;
 mod librdkafka;
+pub(crate) mod typos;
 
 use std::path::Path;
 

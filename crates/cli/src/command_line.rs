@@ -1,6 +1,8 @@
 //! Accepts the flags of client commands before the command's name too. They are not global flags of clap, because commands
 //! such as `start` and `storage` do not have them.
 
+mod advice;
+
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue};
@@ -8,6 +10,7 @@ use clap::{Args, Command};
 use milena_config::secrets::{redact, redact_argument};
 use milena_operations::escape::escape_except_layout;
 
+pub use self::advice::with_advice;
 use crate::connect;
 
 /// The flags that may precede a command.

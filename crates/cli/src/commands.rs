@@ -15,7 +15,7 @@ use milena_config::providers::is_provider_setting;
 use milena_config::secrets::redact_argument;
 use milena_schema::RegistryClient;
 
-use crate::client_settings::java_name;
+use crate::client_settings::{java_name, typos};
 use crate::connect::{Connection, Properties};
 use crate::failure::{NotFound, usage};
 
@@ -75,7 +75,12 @@ pub fn check_known(
     };
     for (key, value) in connection.properties().filter(|(key, _)| is_checked(key)) {
         if !client.property(key, value)? && !set(key, value)? {
-            return Err(usage!("--property {key}: not a config of {client_kind}"));
+            // A config that exists may reject the empty value.
+            let applies = |key: &str| {
+                RegistryClient::reads(key) || client.property(key, "").unwrap_or(true) || set(key, "").unwrap_or(true)
+            };
+            let advice = typos::console_property(key).map_or_else(|| typos::advice(key, applies), str::to_owned);
+            return Err(usage!("--property {key}: not a config of {client_kind}{advice}"));
         }
     }
     Ok(())

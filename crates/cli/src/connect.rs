@@ -13,9 +13,9 @@ use milena_schema::RegistryClient;
 
 use crate::client_settings::{self, APPLICATION_KEYS, GROUP_ID, TRANSACTIONAL_ID, last};
 pub use crate::client_settings::{Properties, pairs, properties_in, without_units};
-use crate::failure::usage;
+use crate::failure::{bootstrap, usage};
 use crate::output::{Format, Output, print_error, warn};
-use crate::{advertised, profiles, verbose};
+use crate::{invocation, probe, profiles, verbose};
 
 /// The environment variable for the bootstrap servers, used if the flag is absent.
 pub(crate) const SERVERS_VARIABLE: &str = "MILENA_BOOTSTRAP_SERVERS";
@@ -27,8 +27,13 @@ pub const SERVERS_KEY: &str = "bootstrap.servers";
 pub(crate) const REGISTRY_KEY: &str = "schema.registry.url";
 const HEADING: &str = "Connection options";
 /// The default bootstrap server.
-const DEFAULT_SERVER: &str = "localhost:9092";
+pub(crate) const DEFAULT_SERVER: &str = "localhost:9092";
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The config for how long a record may wait for its acknowledgement.
+pub(crate) const DELIVERY_TIMEOUT_KEY: &str = "delivery.timeout.ms";
+/// The client's defaults of `linger.ms` and `request.timeout.ms`.
+pub(crate) const DEFAULT_LINGER: Duration = Duration::from_millis(5);
+const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for closing connections when a command exits.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -70,6 +75,8 @@ pub struct Connection {
     /// The `transactional.id` of `--command-config`, which is not among the properties.
     pub(crate) withheld_transactional_id: Option<String>,
     has_registry_flag: bool,
+    /// The bootstrap servers of one of Milena's own commands.
+    servers: Option<String>,
     /// Whether to keep retrying an unreachable cluster instead of failing at once.
     retries_connect: bool,
 }
@@ -99,6 +106,7 @@ impl Connection {
             origins: BTreeMap::new(),
             withheld_transactional_id: None,
             has_registry_flag: false,
+            servers: None,
             retries_connect: true,
         })
     }
@@ -107,6 +115,20 @@ impl Connection {
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { builder: self.builder.default_api_timeout(timeout), ..self }
+    }
+
+    /// Makes a producer give up on a record after `timeout`, overriding the configs.
+    pub(crate) fn with_delivery_timeout(mut self, timeout: Duration) -> Self {
+        let ms = |key| self.property(key).and_then(|text| text.parse().ok()).map(Duration::from_millis);
+        // The delivery timeout must cover the linger time and one request.
+        let linger = ms("linger.ms").unwrap_or(DEFAULT_LINGER);
+        let left = timeout.checked_sub(linger).filter(|left| !left.is_zero()).unwrap_or(timeout);
+        let request = ms("request.timeout.ms").unwrap_or(DEFAULT_REQUEST_TIMEOUT).min(left);
+
+        self.builder = self.builder.request_timeout(request);
+        let delivery = timeout.max(linger + request).as_micros().div_ceil(1000);
+        self.properties.push((DELIVERY_TIMEOUT_KEY.to_owned(), delivery.to_string()));
+        self
     }
 
     /// Starts the command even if the cluster refuses connections.
@@ -205,6 +227,14 @@ impl Arguments {
         time::duration(&self.timeout).map_err(|reason| usage!("--timeout {}: {reason}", self.timeout))
     }
 
+    /// The connection of a command that produces. A `--timeout` limits the delivery too, unless `overrides` has a limit.
+    pub(crate) fn producer_connection(&self, overrides: Properties) -> Result<Connection> {
+        let has_own_limit = overrides.iter().any(|(key, _)| client_settings::java_name(key) == DELIVERY_TIMEOUT_KEY);
+        let connection = self.connection(overrides)?;
+        let is_given = invocation::current().is_some_and(|it| it.has("timeout"));
+        Ok(if is_given && !has_own_limit { connection.with_delivery_timeout(self.timeout()?) } else { connection })
+    }
+
     /// The time for all requests of a check, which leaves some of `--timeout` to connect and to print. A `--timeout` below
     /// the default limits only each request, because watching the voters takes seconds.
     pub fn budget(&self) -> Result<Duration> {
@@ -280,6 +310,7 @@ impl Arguments {
             origins,
             withheld_transactional_id,
             has_registry_flag: self.schema_registry.is_some(),
+            servers: Some(servers.unwrap_or_else(|| DEFAULT_SERVER.to_owned())),
             retries_connect: false,
         })
     }
@@ -372,8 +403,9 @@ fn run_boxed<'w>(
             tokio::spawn(warn_if_unreachable(client.clone()));
         } else {
             // Fail fast: an interactive user can retry.
-            client.connection(Target::Any).await?;
-            advertised::remember(&connection.builder);
+            let server = client.connection(Target::Any).await;
+            bootstrap::remember_unreached(connection.servers.as_deref().filter(|_| server.is_err()));
+            probe::remember(connection, &server?);
         }
         work(client.clone()).await;
         client.close(CLOSE_TIMEOUT).await;

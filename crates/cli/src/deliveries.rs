@@ -58,6 +58,14 @@ impl<T> Deliveries<T> {
         poll_fn(|cx| self.poll(cx, on_delivery)).await;
     }
 
+    /// The context values of the records in flight.
+    pub fn in_flight(&self) -> Vec<T>
+    where
+        T: Copy,
+    {
+        self.partitions.borrow().iter().flatten().map(|(_, context)| *context).collect()
+    }
+
     /// Passes completed records to `on_delivery`. Ready when none is in flight.
     fn poll(&self, cx: &mut Context<'_>, on_delivery: &mut impl FnMut(T, Outcome)) -> Poll<()> {
         let mut all = Poll::Ready(());

@@ -8,17 +8,22 @@
 //! | 3 | cluster unreachable, or timeout |
 //! | 4 | the requested resource does not exist |
 
+pub(crate) mod bootstrap;
+pub mod names;
+mod rights;
+
 use std::io;
 
 use milena_client::Error;
 use milena_operations::cluster_state::UnknownNode;
+use milena_operations::reset::PlanError;
 use milena_protocol::ErrorCode;
 use milena_schema::SchemaError;
 
 use ErrorCode as E;
 
-use crate::advertised;
 use crate::output::escape;
+use crate::{advertised, invocation};
 
 /// An invalid command line.
 #[derive(Debug, thiserror::Error)]
@@ -101,6 +106,14 @@ fn client_error(error: &anyhow::Error) -> Option<&Error> {
     error.chain().find_map(|cause| cause.downcast_ref())
 }
 
+/// A client error that a transparent wrapper hides from the chain of causes. Its exit code is 1.
+fn wrapped_client_error(error: &anyhow::Error) -> Option<&Error> {
+    match error.downcast_ref()? {
+        PlanError::Client(error) => Some(error),
+        PlanError::NeverCommitted(_) => None,
+    }
+}
+
 /// Formats an error for the user: the causes on one line, and a suggested fix on the next.
 pub fn text(error: &anyhow::Error) -> String {
     let line = |message: &String| format!("milena: {}\n", escape(message));
@@ -109,12 +122,31 @@ pub fn text(error: &anyhow::Error) -> String {
         Some(Multiple(messages)) => messages.iter().map(entry).collect(),
         None => line(&message(error)),
     };
-    let client_advice = || client_error(error).and_then(advice).map(str::to_owned);
-    let diagnosis = client_error(error).filter(|error| is_unanswered(error)).and_then(|_| advertised::diagnosis());
-    if let Some(advice) = diagnosis.or_else(client_advice).or_else(|| registry_advice(error).map(str::to_owned)) {
+    let advice = match client_error(error).or_else(|| wrapped_client_error(error)) {
+        Some(cause) => client_advice(error, cause),
+        None => Vec::from_iter(registry_advice(error).map(str::to_owned)),
+    };
+    for advice in advice {
         text += &format!("  {}\n", escape(&advice));
     }
     text
+}
+
+/// The lines of advice on `error`, which the client's error `cause` has caused.
+fn client_advice(error: &anyhow::Error, cause: &Error) -> Vec<String> {
+    if let Some(advice) = bootstrap::advice(cause) {
+        return vec![advice];
+    }
+    let creates_topic = invocation::current().is_some_and(|it| it.command == "produce" && it.has("create"));
+    let typo = names::advice(error, cause.root());
+    let fix = match cause.root().code() {
+        Some(code) if DENIAL_CODES.contains(&code) => rights::advice(error, code),
+        // Only the controller can create the topic.
+        Some(E::UNKNOWN_TOPIC_OR_PARTITION | E::LEADER_NOT_AVAILABLE) if creates_topic => advertised::diagnosis(),
+        _ if is_unanswered(cause) && typo.is_none() => advertised::diagnosis(),
+        _ => None,
+    };
+    typo.into_iter().chain(fix.or_else(|| advice(cause).map(str::to_owned))).collect()
 }
 
 /// A suggested fix for an error of a schema registry.
@@ -135,12 +167,13 @@ pub fn reference_advice(message: &str) -> Option<&'static str> {
         .then_some("If another file defines it, register that first and pass --reference NAME=SUBJECT.")
 }
 
-/// Whether the error comes from a broker that never responded.
+/// Whether the error comes from a broker or a controller that never responded.
 fn is_unanswered(error: &Error) -> bool {
     match error {
         Error::Partition { cause, .. }
         | Error::Transaction { cause, .. }
         | Error::Timeout { last: Some(cause), .. } => is_unanswered(cause),
+        Error::Broker { code, .. } => [E::REQUEST_TIMED_OUT, E::NOT_CONTROLLER].contains(code),
         other => matches!(other, Error::Connect { .. } | Error::Timeout { .. }),
     }
 }
@@ -157,14 +190,11 @@ fn advice(error: &Error) -> Option<&'static str> {
         _ if error.needs_tls() => {
             return Some(
                 "Pass --command-config a file with security.protocol=SSL or SASL_SSL, such as the admin.properties of \
-                 `milena start --secure`.",
+                 `milena start --secure`. Or is this the HTTPS port of the console or the schema registry?",
             );
         }
         Error::Connect { .. } => {
-            return Some(
-                "Is a broker running there? Start one with `milena start`, or set another address with \
-                 --bootstrap-server or MILENA_BOOTSTRAP_SERVERS.",
-            );
+            return Some("Is that broker running? `milena cluster health` shows those that are down.");
         }
         Error::Timeout { last: Some(last), .. } if last.code() == Some(E::COORDINATOR_NOT_AVAILABLE) => {
             return Some(
@@ -181,6 +211,9 @@ fn advice(error: &Error) -> Option<&'static str> {
         }
         Error::Timeout { last: Some(last), .. } if last.code() == Some(E::NOT_ENOUGH_REPLICAS) => {
             return Some("`milena topic describe` shows the replicas in sync, and whether the topic is read-only.");
+        }
+        Error::Timeout { last: Some(last), .. } if last.code() == Some(E::UNKNOWN_TOPIC_OR_PARTITION) => {
+            E::UNKNOWN_TOPIC_OR_PARTITION
         }
         Error::Authentication { .. } => {
             return Some("Check security.protocol and the sasl.* settings in --command-config.");

@@ -1,6 +1,8 @@
 //! Topic patterns: a glob with `*` and `?`, or as in librdkafka a regular expression that starts with `^`. No topic name
 //! has these characters.
 
+use std::sync::Once;
+
 use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::TopicListing;
@@ -8,7 +10,8 @@ use milena_operations::is_internal;
 use milena_ordered::SortIndirect;
 pub use regex_lite::Regex;
 
-use crate::failure::{NotFound, usage};
+use crate::failure::{NotFound, names, usage};
+use crate::output::warn;
 
 /// Whether an argument is a pattern rather than a name.
 pub fn is_pattern(text: &str) -> bool {
@@ -29,12 +32,26 @@ pub fn regex(texts: &[String]) -> Result<Regex> {
 pub async fn list(admin: &Admin, texts: &[String], internal: bool) -> Result<Vec<TopicListing>> {
     let regex = regex(texts)?;
     let mut topics = admin.list_topics().await.context("listing topics")?;
+    // `top` lists the topics for each update.
+    static WARNINGS: Once = Once::new();
+    if texts.iter().any(|text| !is_pattern(text)) {
+        WARNINGS.call_once(|| warn_of_typos(texts, &topics));
+    }
+
     topics.retain(|it| {
         texts.contains(&it.name)
             || (internal || !is_internal(&it.name, it.internal)) && (texts.is_empty() || regex.is_match(&it.name))
     });
     topics.sort_indirect_by(|one, other| one.name.cmp(&other.name));
     Ok(topics)
+}
+
+fn warn_of_typos(texts: &[String], topics: &[TopicListing]) {
+    for name in texts.iter().filter(|text| !is_pattern(text)) {
+        if let Some(near) = names::nearest(name, topics.iter().map(|topic| &*topic.name)) {
+            warn(&format!("no topic is named {name}; did you mean {near}?"));
+        }
+    }
 }
 
 /// Replaces each pattern with the names that it matches. Other arguments stay.

@@ -23,7 +23,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use milena_cli::commands::{consume, perf, produce};
-use milena_cli::{command_line, failure, output, signal};
+use milena_cli::{command_line, failure, invocation, output, signal};
 use milena_cli_admin::{
     acl, apply, cluster, completion, config, doctor, export, group, mirror, offsets, policy, profile, quota, schema,
     top, topic, txn, user,
@@ -124,7 +124,11 @@ fn definition() -> clap::Command {
 /// Parses the arguments of this process, or exits with a usage message.
 fn parse(line: &[String]) -> Arguments {
     let matches = definition().try_get_matches_from(command_line::command_first(std::env::args_os().collect()));
-    let mut matches = matches.unwrap_or_else(|error| command_line::without_secrets(error, line).exit());
+    let mut matches = matches.unwrap_or_else(|error| {
+        let tools = Vec::from_iter(tools::all().map(|tool| tool.name));
+        command_line::without_secrets(command_line::with_advice(error, definition(), line, &tools), line).exit()
+    });
+    invocation::remember(&matches);
     Arguments::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit())
 }
 

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
-use milena_cli::failure::usage;
+use milena_cli::failure::{names, usage};
 use milena_cli::output::{Output, Table, warn};
 use milena_client::Admin;
 use milena_client::admin::OffsetSpec;
@@ -92,6 +92,9 @@ impl Reset {
                 _ => groups::available_offsets(admin, group, kind).await,
             };
             let committed = committed.with_context(|| format!("group {group}"))?;
+            if committed.is_empty() {
+                names::warn_of_mistyped_group(group);
+            }
             let partitions = match &self.topic[..] {
                 [] if committed.is_empty() => {
                     bail!("group {group} has no committed offsets; select topics with --topic")

@@ -43,7 +43,9 @@ pub(crate) async fn validate(cluster: &Cluster<'_>, rate: i64, plan: &mut Plan) 
         let batch = &plan.changes[range];
         for (change, outcome) in batch.iter().zip(send(cluster.admin, batch, true).await?) {
             match outcome {
-                Err(error) if is_denial(&error) => plan.denials.push(change.problem(error)),
+                Err(error) if is_denial(&error) => {
+                    plan.denials.push(change.problem(format!("{error} (needs {})", needed_right(change, &error))))
+                }
                 Err(error) if plan.problems.len() < MAX_PROBLEMS => {
                     plan.problems.push(locate(cluster.admin, change, &error).await?)
                 }
@@ -65,6 +67,22 @@ pub(crate) async fn validate(cluster: &Cluster<'_>, rate: i64, plan: &mut Plan) 
 
 fn is_denial(error: &Error) -> bool {
     error.code().is_some_and(|code| DENIAL_CODES.contains(&code))
+}
+
+/// The permission for a change that was denied with `error`.
+fn needed_right(change: &Change, error: &Error) -> String {
+    let operation = match change.step() {
+        Step::CreateTopics => "Create",
+        Step::DeleteTopics => "Delete",
+        Step::BrokerDefaults | Step::LowerMinIsr | Step::TopicConfigs | Step::Configs | Step::Quotas => "AlterConfigs",
+        _ => "Alter",
+    };
+    let resource = match error.code() {
+        Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => "topic",
+        Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => "group",
+        _ => "cluster",
+    };
+    format!("{operation} on the {resource}")
 }
 
 /// Finds the line of an error, whose message need not name a setting: it drops settings until the error is gone.

@@ -4,6 +4,7 @@ mod decode;
 mod end_offsets;
 mod filter;
 mod print;
+mod schema_hint;
 mod share;
 mod sink;
 mod stop;
@@ -21,13 +22,14 @@ use milena_protocol::ErrorCode;
 
 use crate::client_settings::{self, AUTO_COMMIT, GROUP_ID};
 use crate::connect::{self, Connection, Properties, run_client};
-use crate::failure::usage;
+use crate::failure::{names, usage};
 use crate::output::{Format, print_error, warn};
 use crate::signal::Signal;
 use crate::{patterns, schemas};
 use decode::Decoders;
 pub(crate) use end_offsets::EndOffsets;
 use print::Printer;
+use schema_hint::SchemaHint;
 use sink::Sink;
 use stop::Stop;
 
@@ -153,8 +155,11 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
                 Err(error @ Error::Timeout { .. }) => {
                     return Err(error).context(format!("the coordinator of group {group}"));
                 }
-                Ok(offsets) if at_end && offsets.is_empty() => {
-                    sink.start_at_end(&format!("`milena group reset {group} --to earliest --execute`"))
+                Ok(offsets) if offsets.is_empty() => {
+                    names::warn_of_mistyped_group(group);
+                    if at_end {
+                        sink.start_at_end(&format!("`milena group reset {group} --to earliest --execute`"));
+                    }
                 }
                 Ok(offsets) => warn_of_resets(client, group, &arguments.topics, offsets).await?,
                 Err(_) => {}
@@ -238,7 +243,8 @@ impl Arguments {
             return Err(usage!("--share: a filter would take the other records from the group; search without -g"));
         }
         let decoders = Decoders { binary: self.binary, schemas: self.schemas.decoders(connection, self.readable)? };
-        Ok(Sink::new(printer, decoders, filter, self.count))
+        let schema_hint = SchemaHint::new(connection, decoders.undecoded_parts());
+        Ok(Sink::new(printer, decoders, schema_hint, filter, self.count))
     }
 
     /// The start position, and the consumer configs that the flags set.
@@ -325,11 +331,23 @@ async fn join(
         consumer.subscribe(topics)?;
         return Ok(ends);
     }
+    warn_of_missing_topics(client, &arguments.topics).await;
     match arguments.topics.iter().any(|text| patterns::is_pattern(text)) {
         true => consumer.subscribe_pattern(patterns::regex(&arguments.topics)?.as_str())?,
         false => consumer.subscribe(&arguments.topics)?,
     }
     Ok(EndOffsets::default())
+}
+
+/// A member of a group waits silently for a topic that does not exist.
+async fn warn_of_missing_topics(client: &Client, topics: &[String]) {
+    for name in topics.iter().filter(|text| !patterns::is_pattern(text)) {
+        let Ok(found) = tokio::time::timeout(CHECK_TIMEOUT, client.topic(name, false)).await else { return };
+        if found.is_err_and(|error| error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) {
+            let advice = names::did_you_mean(name, names::listed_topics().iter().map(String::as_str));
+            warn(&format!("waiting for topic {name}, which does not exist{advice}"));
+        }
+    }
 }
 
 /// Assigns the partitions at their start position, and returns their end offsets if the range needs them.

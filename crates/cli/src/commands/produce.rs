@@ -1,7 +1,9 @@
 //! `milena produce`.
 
+mod failures;
 mod job;
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -13,13 +15,14 @@ use milena_operations::mirror;
 use milena_protocol::ErrorCode;
 use regex_lite::Regex;
 
+use crate::advertised::{self, Cause};
 use crate::client_settings::TRANSACTIONAL_ID;
-use crate::connect::{self, Connection, run_client};
+use crate::connect::{self, Connection, DEFAULT_LINGER, DELIVERY_TIMEOUT_KEY, run_client};
 use crate::failure::usage;
 use crate::input::lines::Layout;
 use crate::input::text::Mode;
 use crate::input::{InputRecord, Sink, max_request_size, unescape};
-use crate::output::warn;
+use crate::output::{counted, warn};
 use crate::schemas;
 use job::{Defaults, Job, LineFormat};
 
@@ -34,6 +37,11 @@ Examples:
   milena produce orders --schema-registry URL      JSON lines, encoded with the latest schema of orders-value
 
 In separators, \\t, \\n, \\0 and \\x1f are escape sequences.";
+
+/// For how long no record must be acknowledged before the command warns, and looks for the cause.
+const STALL_TIME: Duration = Duration::from_secs(2);
+const QUORUM_CHECKS: usize = 3;
+const DEFAULT_DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Arguments of `milena produce`.
 #[derive(clap::Args)]
@@ -130,7 +138,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     }
     let headers = super::assignments(&arguments.header)?;
     let properties = super::producer_properties(&arguments.property, &arguments.compression, &arguments.acks)?;
-    let connection = arguments.at.connection(properties.clone())?.with_own_transactional_id();
+    let connection = arguments.at.producer_connection(properties.clone())?.with_own_transactional_id();
     let encoders = arguments.schemas.encoders(&connection, &arguments.topic, arguments.schema_id_header)?;
     // Only a JSON line can name a schema of its own.
     let is_json = arguments.format == Format::Json;
@@ -155,22 +163,71 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         let job = Job::new(&topic, defaults, &producer, max_request_size(connection.properties()), sink)?;
         let outcome = tokio::select! {
             outcome = arguments.read(&job) => outcome,
-            never = warn_if_read_only(client.admin(), &job, arguments.topic.clone()) => match never {},
+            never = warn_of_stalls(client.admin(), &connection, &job, &arguments.topic) => match never {},
         };
         let result = job.close(arguments.at.output(), outcome).await;
-        // Every record has already completed, so a short timeout is enough.
-        producer.close(Duration::from_secs(1)).await;
+        // Every record has completed or been given up, and a request of the latter may never end.
+        let grace = if matches!(result, Ok(ExitCode::SUCCESS)) { Duration::from_secs(1) } else { Duration::ZERO };
+        producer.close(grace).await;
         result
     })
 }
 
-/// Asks only once a record is overdue, because the brokers log a denial for a user who may only write.
-async fn warn_if_read_only(admin: Admin, job: &Job<'_>, topic: String) -> Infallible {
-    job.stalled().await;
-    for (topic, reason) in mirror::read_only(&admin, &[topic]).await.unwrap_or_default() {
-        warn(&format!("topic {topic} is read-only ({reason}); the records wait for up to delivery.timeout.ms"));
+/// Warns whenever the acknowledgements stop. It looks for the cause only then, because the brokers log a denial for a user
+/// who may only write.
+async fn warn_of_stalls(admin: Admin, connection: &Connection, job: &Job<'_>, topic: &str) -> Infallible {
+    let ms = |key| connection.property(key).and_then(|text| text.parse().ok()).map(Duration::from_millis);
+    let limit = ms(DELIVERY_TIMEOUT_KEY).unwrap_or(DEFAULT_DELIVERY_TIMEOUT);
+    let stall_time = STALL_TIME.saturating_add(ms("linger.ms").unwrap_or(DEFAULT_LINGER));
+    loop {
+        let waiting = counted(job.stalled(stall_time).await, "record waits", "records wait");
+        let notice =
+            format!("nothing has been acknowledged for {STALL_TIME:?}; {waiting} for up to {limit:?} (--timeout)");
+        tokio::select! {
+            () = job.resumed() => {}
+            never = explain_stall(&admin, connection, topic, notice) => return never,
+        }
     }
+}
+
+/// Prints `notice` and the causes that it finds. A read-only topic comes first, but its lookup may hang in an outage.
+async fn explain_stall(admin: &Admin, connection: &Connection, topic: &str, notice: String) -> Infallible {
+    let notice = Cell::new(Some(notice));
+    let print_notice = || {
+        if let Some(notice) = notice.take() {
+            warn(&notice);
+        }
+    };
+
+    let read_only = async {
+        for (topic, reason) in mirror::read_only(admin, &[topic.to_owned()]).await.unwrap_or_default() {
+            warn(&format!("topic {topic} is read-only ({reason}); the records wait for up to delivery.timeout.ms"));
+        }
+        print_notice();
+    };
+    let quorum = async {
+        if let Some(advice) = lost_majority(connection).await {
+            print_notice();
+            warn(&advice);
+        }
+    };
+    let overdue = async {
+        tokio::time::sleep(STALL_TIME).await;
+        print_notice();
+    };
+    tokio::join!(read_only, quorum, overdue);
     std::future::pending().await
+}
+
+/// Checks more than once, because a controller stays active for some seconds after it has lost its majority.
+async fn lost_majority(connection: &Connection) -> Option<String> {
+    for _ in 0..QUORUM_CHECKS {
+        if let Some(Cause::NoMajority(advice)) = advertised::check(&connection.builder().build().ok()?).await {
+            return Some(advice);
+        }
+        tokio::time::sleep(STALL_TIME).await;
+    }
+    None
 }
 
 impl Arguments {

@@ -43,6 +43,7 @@ mod security;
 #[cfg(target_os = "linux")]
 mod server_scripts;
 mod signals;
+mod slips;
 mod subjects;
 mod telemetry;
 mod tiers;

@@ -33,6 +33,13 @@ pub(super) struct Decoders {
 }
 
 impl Decoders {
+    /// The parts for which no flag has chosen a decoding.
+    pub(super) fn undecoded_parts(&self) -> Vec<Part> {
+        let key = self.binary.key_type.is_none() && self.schemas[0].is_none();
+        let value = self.binary.value_type.is_none() && self.schemas[1].is_none();
+        [key.then_some(Part::Key), value.then_some(Part::Value)].into_iter().flatten().collect()
+    }
+
     pub(super) fn decode(&self, topic: &str, record: &ConsumerRecord<'_>, part: Part) -> Result<JsonPart> {
         let (bytes, number, schema) = match part {
             Part::Key => (record.key, self.binary.key_type, &self.schemas[0]),

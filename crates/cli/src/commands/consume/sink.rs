@@ -13,6 +13,7 @@ use milena_schema::{Part, SchemaError};
 
 use super::decode::Decoders;
 use super::print::Printer;
+use super::schema_hint::SchemaHint;
 use crate::output::{RecordOutput, counted, escape, print_error, warn};
 
 /// How long the output stays empty before the hint appears.
@@ -26,6 +27,7 @@ const MAX_BUFFERED_BYTES: usize = 1 << 20;
 pub(crate) struct Sink {
     printer: Printer,
     decoders: Decoders,
+    schema_hint: SchemaHint,
     filter: Filter,
     buffer: Vec<u8>,
     /// Records until `--count`. Zero after a failure.
@@ -36,9 +38,25 @@ pub(crate) struct Sink {
 }
 
 impl Sink {
-    pub(super) fn new(printer: Printer, decoders: Decoders, filter: Filter, count: Option<u64>) -> Self {
+    pub(super) fn new(
+        printer: Printer,
+        decoders: Decoders,
+        schema_hint: SchemaHint,
+        filter: Filter,
+        count: Option<u64>,
+    ) -> Self {
         let remaining = count.unwrap_or(u64::MAX);
-        Self { printer, decoders, filter, buffer: Vec::new(), remaining, undecodable: 0, failure: None, hint: None }
+        Self {
+            printer,
+            decoders,
+            schema_hint,
+            filter,
+            buffer: Vec::new(),
+            remaining,
+            undecodable: 0,
+            failure: None,
+            hint: None,
+        }
     }
 
     /// Whether more records are wanted.
@@ -69,6 +87,7 @@ impl Sink {
             if !self.is_open() {
                 break;
             }
+            self.schema_hint.check(records.topic(), &record);
             match self.decode(records, &record) {
                 Ok(decoded) if self.matches(&record, &decoded) => {
                     self.printer.print(records, record, &decoded, &mut self.buffer);
@@ -139,6 +158,7 @@ impl Sink {
 
     /// Reports a failure, or the hint if nothing was printed.
     pub(crate) fn finish(self) -> Result<ExitCode> {
+        self.schema_hint.finish();
         self.failure.map_or(Ok(()), Err)?;
         if self.undecodable > 0 {
             let action = if self.filter.is_empty() { "printed" } else { "searched" };

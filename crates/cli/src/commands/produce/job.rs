@@ -1,7 +1,7 @@
 //! One run of `milena produce`: reads the input, sends the records and reports the totals.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, stderr, stdin};
 use std::path::{Path, PathBuf};
@@ -10,19 +10,22 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
-use milena_client::{Error, Producer, Topic};
+use milena_client::{Producer, Topic};
 use rustix::fs::{Access, FileType, SeekFrom};
 use serde_json::{Value, json};
 use tokio::io::Stdin;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
 
+use super::failures::{Failures, Origin};
 use crate::commands::check_partition;
 use crate::deliveries::{Deliveries, Outcome};
-use crate::failure::usage;
+use crate::failure::{self, usage};
 use crate::input::encoder::Encoders;
 use crate::input::lines::{Layout, LineError};
 use crate::input::text::{self, Block, LineReader, Mode};
 use crate::input::{self, InputRecord, Sink};
-use crate::output::{Output, counted, print_error, warn};
+use crate::output::{Output, counted, escape, print_error, warn};
 use crate::signal::Signal;
 
 /// Records between updates of the progress bar.
@@ -30,8 +33,12 @@ const PROGRESS_INTERVAL: u64 = 256;
 /// How long a transaction waits for a signal after its input ends. Ctrl-C also kills the writer of a pipe, and the EOF
 /// may arrive before the signal.
 const LATE_SIGNAL_TIMEOUT: Duration = Duration::from_millis(100);
-/// For how long no record must be acknowledged before the command looks for the cause.
-const STALL_TIME: Duration = Duration::from_secs(2);
+/// The pause between the checks for a stall.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the records may take after a signal before the command says that it waits. A second signal ends it at once.
+const NOTICE_DELAY: Duration = Duration::from_millis(250);
+/// How much longer it waits for them. The report must come before the program ends, 5 s after the signal.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The format of input lines.
 pub(crate) enum LineFormat {
@@ -83,8 +90,11 @@ struct Totals {
     written: u64,
     bytes: u64,
     partitions: BTreeMap<i32, PartitionTotals>,
-    /// The first error and the number of failed records.
-    failed: Option<(Error, u64)>,
+    /// The records that were written or have failed.
+    completed: u64,
+    /// The number of the last line or file that was sent.
+    last_number: u64,
+    failed: Option<Failures>,
 }
 
 /// The totals for one partition, with offsets if the broker returned them.
@@ -116,8 +126,14 @@ pub(crate) struct Job<'j> {
     max_request_size: usize,
     sink: Sink,
     bar: ProgressBar,
-    deliveries: Deliveries<()>,
+    /// Each record has the number of its line or file.
+    deliveries: Deliveries<u64>,
+    origin: RefCell<Origin>,
     totals: RefCell<Totals>,
+    /// Ends the reading at the first failed record.
+    has_failed: Notify,
+    /// The signal after which records have stayed without an acknowledgement.
+    abandoned_at: Cell<Option<Signal>>,
 }
 
 impl<'j> Job<'j> {
@@ -132,9 +148,19 @@ impl<'j> Job<'j> {
         max_request_size: usize,
         sink: Sink,
     ) -> Result<Self> {
-        let deliveries = Deliveries::default();
-        let totals = RefCell::default();
-        let job = Self { topic, defaults, producer, max_request_size, sink, bar: bar(), deliveries, totals };
+        let job = Self {
+            topic,
+            defaults,
+            producer,
+            max_request_size,
+            sink,
+            bar: bar(),
+            deliveries: Deliveries::default(),
+            origin: RefCell::default(),
+            totals: RefCell::default(),
+            has_failed: Notify::new(),
+            abandoned_at: Cell::new(None),
+        };
         job.check(defaults.partition)?;
         Ok(job)
     }
@@ -143,14 +169,26 @@ impl<'j> Job<'j> {
         partition.map_or(Ok(()), |partition| check_partition(self.topic, partition))
     }
 
-    /// Returns when records have waited for a while, and none was written.
-    pub(crate) async fn stalled(&self) {
+    /// Returns the number of records in flight, once none of them has completed for `time`.
+    pub(crate) async fn stalled(&self, time: Duration) -> u64 {
+        let mut since = Instant::now();
         loop {
-            let Totals { sent, written, .. } = *self.totals.borrow();
-            tokio::time::sleep(STALL_TIME).await;
-            if sent > written && self.totals.borrow().written == written {
-                return;
+            let before = self.totals.borrow().completed;
+            sleep(CHECK_INTERVAL).await;
+            let Totals { sent, completed, .. } = *self.totals.borrow();
+            if completed == sent || completed > before {
+                since = Instant::now();
+            } else if since.elapsed() >= time {
+                return sent - completed;
             }
+        }
+    }
+
+    /// Returns when a further record has been written.
+    pub(crate) async fn resumed(&self) {
+        let before = self.totals.borrow().written;
+        while self.totals.borrow().written == before {
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -177,8 +215,9 @@ impl<'j> Job<'j> {
         for path in paths.iter().filter(|path| !text::is_stdin(path)) {
             self.check_file(path).with_context(|| context(path))?;
         }
+        self.origin.replace(Origin::Files(paths.iter().map(|path| text::name(path)).collect()));
         self.run_and_flush(async {
-            for path in paths {
+            for (number, path) in (1..).zip(paths) {
                 // On another thread, so that a signal ends the wait for a pipe.
                 let (owned, limit) = (path.clone(), self.max_request_size);
                 let value = match tokio::task::spawn_blocking(move || text::read_bytes(&owned, limit)).await? {
@@ -192,7 +231,7 @@ impl<'j> Job<'j> {
                     value = encoder.encode(&json, None, &mut headers).with_context(|| text::name(path))?;
                 }
                 let parsed = InputRecord { value: Some(Cow::Borrowed(&value)), headers, ..InputRecord::default() };
-                self.send(parsed).await.with_context(|| text::name(path))?;
+                self.send(parsed, number).await.with_context(|| text::name(path))?;
             }
             Ok(())
         })
@@ -202,21 +241,49 @@ impl<'j> Job<'j> {
     /// Runs `work` until it finishes or a signal arrives, then waits for the outcome of every sent record. In a
     /// transaction a signal is an error, because partial input must not be committed.
     async fn run_and_flush(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
-        let mut on_delivery = |(), outcome| self.on_delivery(outcome);
+        let mut on_delivery = |number, outcome| self.on_delivery(number, outcome);
         let work = async {
             tokio::select! {
                 outcome = work => outcome,
                 _ = Signal::shutdown_requested() => Ok(()),
+                () = self.has_failed.notified() => {
+                    self.warn_of_unsent_input();
+                    Ok(())
+                }
             }
         };
         let outcome = self.deliveries.during(work, &mut on_delivery).await;
-        self.deliveries.flush(self.producer, &mut on_delivery).await;
+        tokio::select! {
+            () = self.deliveries.flush(self.producer, &mut on_delivery) => {}
+            signal = self.overdue_after_signal() => self.abandoned_at.set(Some(signal)),
+        }
         if matches!(self.sink, Sink::Transaction(_))
             && let Ok(signal) = tokio::time::timeout(LATE_SIGNAL_TIMEOUT, Signal::shutdown_requested()).await
         {
             bail!("interrupted by {}", signal.name());
         }
         outcome
+    }
+
+    fn warn_of_unsent_input(&self) {
+        let last = self.origin.borrow().name(vec![self.totals.borrow().last_number]);
+        warn(&format!("a record has failed, so no input after {last} is sent"));
+    }
+
+    /// Returns when the records in flight have had their time after a signal.
+    async fn overdue_after_signal(&self) -> Signal {
+        let signal = Signal::shutdown_requested().await;
+        sleep(NOTICE_DELAY).await;
+        warn(&format!("{}: {}; waiting for up to {FLUSH_TIMEOUT:?}", signal.name(), self.progress()));
+        sleep(FLUSH_TIMEOUT).await;
+        signal
+    }
+
+    /// Such as `2 of 5 records were written, and 3 not acknowledged (lines 3-5)`.
+    fn progress(&self) -> String {
+        let Totals { sent, written, completed, .. } = *self.totals.borrow();
+        let waiting = self.origin.borrow().name(self.deliveries.in_flight());
+        format!("{written} of {sent} records were written, and {} not acknowledged ({waiting})", sent - completed)
     }
 
     /// Does not open the file, which would consume a named pipe.
@@ -244,6 +311,7 @@ impl<'j> Job<'j> {
             }
             for (number, line) in block.lines() {
                 if self.totals.borrow().failed.is_some() {
+                    self.warn_of_unsent_input();
                     return Ok(());
                 }
                 let has_inner_cr = || line.split_last().is_some_and(|(_, start)| start.contains(&b'\r'));
@@ -251,7 +319,7 @@ impl<'j> Job<'j> {
                     warn("line 1: a CR without LF does not end a line, and stays in the record");
                 }
                 if let Some(parsed) = self.parse_line(line_format, number, line)? {
-                    self.send(parsed).await.with_context(|| format!("line {number}"))?;
+                    self.send(parsed, number).await.with_context(|| format!("line {number}"))?;
                 }
             }
         }
@@ -295,7 +363,7 @@ impl<'j> Job<'j> {
         checked().with_context(|| format!("line {number}"))
     }
 
-    async fn send<'d>(&'d self, mut parsed: InputRecord<'d>) -> Result<()> {
+    async fn send<'d>(&'d self, mut parsed: InputRecord<'d>, number: u64) -> Result<()> {
         if parsed.key.is_none() {
             parsed.key = self.defaults.keyed.key.as_deref().map(Cow::Borrowed);
             parsed.headers.extend(
@@ -309,9 +377,10 @@ impl<'j> Job<'j> {
         parsed.partition = parsed.partition.or(self.defaults.partition);
         let header = |(name, value): &'d (String, String)| (name.as_str().into(), Some(value.as_bytes().into()));
         parsed.headers.insert_many(0, self.defaults.headers.iter().map(header));
-        self.deliveries.add(parsed.send(&self.sink, &self.topic.name).await?, ());
+        self.deliveries.add(parsed.send(&self.sink, &self.topic.name).await?, number);
         let mut totals = self.totals.borrow_mut();
         totals.sent += 1;
+        totals.last_number = number;
         totals.bytes += parsed.len() as u64;
         if totals.sent.is_multiple_of(PROGRESS_INTERVAL) {
             self.bar.set_message(format!("{} records, {}", HumanCount(totals.sent), HumanBytes(totals.bytes)));
@@ -320,8 +389,9 @@ impl<'j> Job<'j> {
         Ok(())
     }
 
-    fn on_delivery(&self, outcome: Outcome) {
+    fn on_delivery(&self, number: u64, outcome: Outcome) {
         let mut totals = self.totals.borrow_mut();
+        totals.completed += 1;
         match outcome {
             Ok(written) => {
                 totals.written += 1;
@@ -330,7 +400,13 @@ impl<'j> Job<'j> {
                 entry.last = written.offset.or(entry.last);
                 entry.records += 1;
             }
-            Err(error) => totals.failed.get_or_insert((error, 0)).1 += 1,
+            Err(error) => match &mut totals.failed {
+                Some(failures) => failures.add(number, error),
+                None => {
+                    totals.failed = Some(Failures::new(number, error));
+                    self.has_failed.notify_one();
+                }
+            },
         }
     }
 
@@ -340,8 +416,21 @@ impl<'j> Job<'j> {
     /// The error in `outcome`, or that of the first failed record.
     pub(crate) async fn close(self, output: Output, outcome: Result<()>) -> Result<ExitCode> {
         self.bar.finish_and_clear();
+        let failed = self.totals.borrow_mut().failed.take();
+        let failed = failed.map(|it| it.into_error(&self.topic.name, self.totals.borrow().sent, &self.origin.borrow()));
+        let print_failed = || {
+            if let Some(error) = &failed {
+                print_error(&format!("milena: {}\n", escape(&failure::message(error))));
+            }
+        };
+        if let Some(signal) = self.abandoned_at.get() {
+            print_failed();
+            self.report_abandoned(output, signal);
+            return Ok(signal.code().into());
+        }
+
         let totals = self.totals.into_inner();
-        let succeeded = outcome.is_ok() && totals.failed.is_none();
+        let succeeded = outcome.is_ok() && failed.is_none();
         let result = match self.sink {
             Sink::Producer(_) => Ok(true),
             Sink::Transaction(transaction) if succeeded => transaction.commit().await.map(|()| true),
@@ -353,12 +442,24 @@ impl<'j> Job<'j> {
             // The outcome of the transaction is unknown.
             Err(_) => {}
         }
-        outcome?;
-        if let Some((error, count)) = totals.failed {
-            let message = format!("topic {}: {count} of {} records were not written", self.topic.name, totals.sent);
-            return Err(anyhow::Error::from(error).context(message));
+
+        outcome.inspect_err(|_| print_failed())?;
+        if let Some(error) = failed {
+            return Err(error);
         }
         result.map(|_| ExitCode::SUCCESS).context("committing the transaction")
+    }
+
+    fn report_abandoned(&self, output: Output, signal: Signal) {
+        let outcome = match self.sink {
+            Sink::Producer(_) => {
+                self.totals.borrow().report(output, &self.topic.name);
+                "the outcome of the last requests is unknown"
+            }
+            Sink::Transaction(_) => "nothing was committed",
+        };
+        let message = format!("interrupted by {}: {}; {outcome}", signal.name(), self.progress());
+        print_error(&format!("milena: {}\n", escape(&message)));
     }
 }
 
