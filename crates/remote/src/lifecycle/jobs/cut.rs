@@ -89,9 +89,14 @@ impl Context<'_> {
             Err(error) => return self.go_without(error),
         };
 
+        let position = match position_before(store, segment, &manifest, first).await {
+            Err(error) if is_withheld(&error) => return Err(error.into()),
+            found => found.unwrap_or(0),
+        };
+
         let size = segment.size.into();
         let mut file = self.on_pool(pool, move |it, log| it.tiering().begin_saving(log, first, size)).await?;
-        let mut scan = Scan::new(store, &manifest, position_before(store, segment, &manifest, first).await);
+        let mut scan = Scan::new(store, &manifest, position);
         loop {
             match scan.next(move |bytes| Ok(batches_from(bytes, first).to_vec())).await {
                 Ok(Some(batches)) => file = self.append(file, batches).await?,
@@ -121,15 +126,20 @@ impl Context<'_> {
 
 /// The start of a batch shortly before `first`, so that damage among the common records does not end the scan. It is 0
 /// unless the index and that batch agree, because an index has no checksum.
-async fn position_before(store: &SegmentStore, segment: &RemoteSegment, manifest: &Manifest, first: Offset) -> u64 {
-    let index = store.read_index(manifest, IndexKind::Offset).await.unwrap_or_default();
+async fn position_before(
+    store: &SegmentStore,
+    segment: &RemoteSegment,
+    manifest: &Manifest,
+    first: Offset,
+) -> io::Result<u64> {
+    let index = store.read_index(manifest, IndexKind::Offset).await?;
     let relative = first.saturating_since(segment.start_offset);
     let entries = index.as_chunks::<8>().0.iter().map(|entry| u64::from_be_bytes(*entry));
-    let Some(entry) = entries.take_while(|entry| ((entry >> 32) as i64) < relative).last() else { return 0 };
+    let Some(entry) = entries.take_while(|entry| ((entry >> 32) as i64) < relative).last() else { return Ok(0) };
 
     let position = entry & u64::from(u32::MAX);
     let is_earlier = move |bytes: &[u8]| Ok(AnyBatch::first(bytes).is_ok_and(|batch| batch.next_offset() <= first.0));
-    if matches!(Scan::new(store, manifest, position).next(is_earlier).await, Ok(Some(true))) { position } else { 0 }
+    Ok(if Scan::new(store, manifest, position).next(is_earlier).await? == Some(true) { position } else { 0 })
 }
 
 /// Leaves out the batches that end before `first`.
