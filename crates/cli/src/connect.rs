@@ -117,13 +117,13 @@ impl Connection {
         Self { builder: self.builder.default_api_timeout(timeout), ..self }
     }
 
-    /// Makes a producer give up on a record after `timeout`, overriding the configs.
+    /// Makes a producer give up on a record after `timeout`.
     pub(crate) fn with_delivery_timeout(mut self, timeout: Duration) -> Self {
         let ms = |key| self.property(key).and_then(|text| text.parse().ok()).map(Duration::from_millis);
-        // The delivery timeout must cover the linger time and one request.
+        // The delivery timeout must cover the linger time and one request. Half of it leaves time for a retry.
         let linger = ms("linger.ms").unwrap_or(DEFAULT_LINGER);
         let left = timeout.checked_sub(linger).filter(|left| !left.is_zero()).unwrap_or(timeout);
-        let request = ms("request.timeout.ms").unwrap_or(DEFAULT_REQUEST_TIMEOUT).min(left);
+        let request = ms("request.timeout.ms").unwrap_or(DEFAULT_REQUEST_TIMEOUT).min(left / 2);
 
         self.builder = self.builder.request_timeout(request);
         let delivery = timeout.max(linger + request).as_micros().div_ceil(1000);
@@ -227,10 +227,10 @@ impl Arguments {
         time::duration(&self.timeout).map_err(|reason| usage!("--timeout {}: {reason}", self.timeout))
     }
 
-    /// The connection of a command that produces. A `--timeout` limits the delivery too, unless `overrides` has a limit.
+    /// The connection of a command that produces. A `--timeout` limits the delivery too, unless a config does.
     pub(crate) fn producer_connection(&self, overrides: Properties) -> Result<Connection> {
-        let has_own_limit = overrides.iter().any(|(key, _)| client_settings::java_name(key) == DELIVERY_TIMEOUT_KEY);
         let connection = self.connection(overrides)?;
+        let has_own_limit = connection.property(DELIVERY_TIMEOUT_KEY).is_some();
         let is_given = invocation::current().is_some_and(|it| it.has("timeout"));
         Ok(if is_given && !has_own_limit { connection.with_delivery_timeout(self.timeout()?) } else { connection })
     }

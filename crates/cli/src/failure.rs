@@ -10,7 +10,7 @@
 
 pub(crate) mod bootstrap;
 pub mod names;
-mod rights;
+pub(crate) mod rights;
 
 use std::io;
 

@@ -1,5 +1,7 @@
 //! Single Fetch requests to a partition's leader, for what a consumer would hide.
 
+use std::ops::RangeInclusive;
+
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, Error, Target, TopicPartition, check};
 use milena_protocol::ErrorCode;
@@ -8,7 +10,6 @@ use milena_protocol::messages::fetch_response::PartitionData;
 
 /// The last version of Fetch in which a leader cannot refer to a follower. Kafka has it from 2.1 on.
 pub(crate) const FETCH_VERSION: i16 = 10;
-const FETCH_BYTES: i32 = 2 << 20;
 
 /// The offset up to which the leader serves records: its high watermark, or with `is_committed` its last stable offset.
 /// Unlike ListOffsets, this works while the leader cannot confirm that it still leads, so a successor may have more.
@@ -20,20 +21,20 @@ pub async fn served_end(admin: &Admin, partition: &TopicPartition, is_committed:
     let (_, start) = starts.pop().ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
 
     let end = |data: &PartitionData<'_>| Ok(if is_committed { data.last_stable_offset } else { data.high_watermark });
-    fetch(admin, partition, start?.offset.unwrap_or(0), 0, end).await
+    fetch(admin, partition, start?.offset.unwrap_or(0), 0..=1, end).await
 }
 
-/// Fetches from `fetch_offset`, and passes the partition's part of the response to `read`.
+/// Fetches so many `bytes` or one batch from `fetch_offset`, and passes the partition's part of the response to `read`.
 pub(crate) async fn fetch<T>(
     admin: &Admin,
     partition: &TopicPartition,
     fetch_offset: i64,
-    min_bytes: i32,
+    bytes: RangeInclusive<i32>,
     read: impl Fn(&PartitionData<'_>) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let index = partition.partition;
-    let asked =
-        FetchPartition { partition: index, fetch_offset, partition_max_bytes: FETCH_BYTES, ..Default::default() };
+    let (min_bytes, partition_max_bytes) = bytes.into_inner();
+    let asked = FetchPartition { partition: index, fetch_offset, partition_max_bytes, ..Default::default() };
     let topic = FetchTopic { topic: (*partition.topic).into(), partitions: vec![asked], ..Default::default() };
     let request = FetchRequest { max_wait_ms: 500, min_bytes, topics: vec![topic], ..Default::default() };
     let call = admin.client().call(Target::Leader(&partition.topic, index), &request).versions(..=FETCH_VERSION);

@@ -13,15 +13,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use milena_client::admin::{CommittedOffset, OffsetSpec};
+use milena_client::admin::{CommittedOffset, OffsetSpec, Outcomes};
 use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
 use milena_operations::position::{self, Clamped, Position};
 use milena_operations::{abbreviate, groups};
-use milena_ordered::SortIndirect;
+use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::ErrorCode;
 
 use crate::client_settings::{self, AUTO_COMMIT, GROUP_ID};
 use crate::connect::{self, Connection, Properties, run_client};
+use crate::failure::rights::quoted;
 use crate::failure::{names, usage};
 use crate::output::{Format, print_error, warn};
 use crate::signal::Signal;
@@ -158,7 +159,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
                 Ok(offsets) if offsets.is_empty() => {
                     names::warn_of_mistyped_group(group);
                     if at_end {
-                        sink.start_at_end(&format!("`milena group reset {group} --to earliest --execute`"));
+                        sink.start_at_end(&format!("`milena group reset {} --to earliest --execute`", quoted(group)));
                     }
                 }
                 Ok(offsets) => warn_of_resets(client, group, &arguments.topics, offsets).await?,
@@ -362,38 +363,53 @@ async fn assign(
     consumer.assign(partitions.clone());
 
     let mut ends = EndOffsets::default();
+    let mut starts = Vec::new();
     if arguments.has_end() || matches!(from, StartPosition::Last(_)) {
         ends = EndOffsets::fetch(&client.admin(), consumer, &partitions, is_committed).await?;
+    } else if matches!(from, StartPosition::Seek(SeekTo::End)) {
+        // The wait for a silent leader must not move the start of the other partitions.
+        let listed = consumer.end_offsets(&online(client, &partitions)).await;
+        starts = answered(&partitions, end_offsets::with_served_ends(&client.admin(), listed, is_committed).await)?;
     } else if !matches!(from, StartPosition::Seek(SeekTo::Offset(_))) {
-        check_leaders(client, consumer, &partitions).await?;
+        answered(&partitions, consumer.beginning_offsets(&online(client, &partitions)).await)?;
     }
+
     seek_to_start(client, consumer, from, &partitions, &ends).await?;
+    for (partition, start) in starts {
+        consumer.seek(&partition, SeekTo::Offset(start))?;
+    }
     Ok(ends)
 }
 
-/// Fails if no leader responds, because the consumer would wait silently. A partition that is offline, or whose leader
-/// is silent, does not hold up the others.
-async fn check_leaders(client: &Client, consumer: &mut Consumer, partitions: &[TopicPartition]) -> Result<()> {
+/// Leaves out the partitions that are known to have no leader.
+fn online(client: &Client, partitions: &[TopicPartition]) -> Vec<TopicPartition> {
     let known = client.known();
-    let (online, mut waiting): (Vec<_>, Vec<_>) = partitions
-        .iter()
-        .cloned()
-        .partition(|it| known.topic(&it.topic).is_none_or(|topic| topic.leader(it.partition).is_some()));
+    let is_online =
+        |it: &&TopicPartition| known.topic(&it.topic).is_none_or(|topic| topic.leader(it.partition).is_some());
+    partitions.iter().filter(is_online).cloned().collect()
+}
 
-    let starts = consumer.beginning_offsets(&online).await;
-    let has_leader = starts.iter().any(|(_, start)| start.is_ok());
-    for (partition, start) in starts {
-        match start {
-            Ok(_) => {}
-            Err(error) if has_leader && end_offsets::is_unanswered(&error) => waiting.push(partition),
-            Err(error) => return Err(error).with_context(|| format!("partition {partition}")),
+/// The offsets that leaders have given. Fails if no leader responds, because the consumer would wait silently. A
+/// partition that is offline, or whose leader is silent, does not hold up the others.
+fn answered(
+    partitions: &[TopicPartition],
+    offsets: Outcomes<TopicPartition, i64>,
+) -> Result<Vec<(TopicPartition, i64)>> {
+    let has_leader = offsets.iter().any(|(_, offset)| offset.is_ok());
+    let mut waiting = partitions.iter().collect_set();
+    let mut answered = Vec::new();
+    for (partition, offset) in offsets {
+        if !(has_leader && offset.as_ref().is_err_and(end_offsets::is_unanswered)) {
+            let offset = offset.with_context(|| format!("partition {partition}"))?;
+            waiting.remove(&partition);
+            answered.push((partition, offset));
         }
     }
 
     if !waiting.is_empty() {
         warn(&format!("waiting for a leader of {}", abbreviate(waiting)));
     }
-    Ok(())
+    Ok(answered)
 }
 
 /// Expands topics, patterns and `topic:partition` arguments to partitions, without duplicates.

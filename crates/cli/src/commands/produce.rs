@@ -40,7 +40,7 @@ In separators, \\t, \\n, \\0 and \\x1f are escape sequences.";
 
 /// For how long no record must be acknowledged before the command warns, and looks for the cause.
 const STALL_TIME: Duration = Duration::from_secs(2);
-const QUORUM_CHECKS: usize = 3;
+const QUORUM_CHECKS: usize = 4;
 const DEFAULT_DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Arguments of `milena produce`.
@@ -219,11 +219,14 @@ async fn explain_stall(admin: &Admin, connection: &Connection, topic: &str, noti
     std::future::pending().await
 }
 
-/// Checks more than once, because a controller stays active for some seconds after it has lost its majority.
+/// Checks more than once, because a controller stays active for some seconds after it has lost its majority, and because
+/// none responds during an ordinary election either.
 async fn lost_majority(connection: &Connection) -> Option<String> {
+    let mut was_lost = false;
     for _ in 0..QUORUM_CHECKS {
-        if let Some(Cause::NoMajority(advice)) = advertised::check(&connection.builder().build().ok()?).await {
-            return Some(advice);
+        match advertised::check(&connection.builder().build().ok()?).await {
+            Some(Cause::NoMajority(advice)) if was_lost => return Some(advice),
+            cause => was_lost = matches!(cause, Some(Cause::NoMajority(_))),
         }
         tokio::time::sleep(STALL_TIME).await;
     }

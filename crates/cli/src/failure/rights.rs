@@ -89,7 +89,7 @@ fn needed(invocation: &Invocation, kind: ResourceType, names: &[String]) -> &'st
 }
 
 /// A bit for each operation. There is none without Describe.
-async fn granted_on_cluster(client: Client) -> Option<i32> {
+pub(crate) async fn granted_on_cluster(client: Client) -> Option<i32> {
     let request = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
     let call = client.call(Target::Any, &request).within(probe::TIMEOUT);
     call.read(|response| Ok(response.cluster_authorized_operations.max(0))).await.ok()
@@ -125,6 +125,8 @@ fn describe(operations: &[Operation], kind: ResourceType, names: &[String], prin
     let (resource, option) = match names {
         [] if kind == Cluster => ("the cluster".to_owned(), flag.to_owned()),
         [] => (format!("each {noun} that it uses"), format!("{flag} {PLACEHOLDER}")),
+        // In an ACL, it would stand for all names.
+        [name] if name == "*" => (format!("{noun} {name}"), format!("{flag} {PLACEHOLDER}")),
         [name] if name.starts_with('-') => (format!("{noun} {name}"), format!("{flag}={}", quoted(name))),
         [name] => (format!("{noun} {name}"), format!("{flag} {}", quoted(name))),
         _ => (format!("the {noun}s {}", abbreviate(names)), format!("{flag} {PLACEHOLDER}")),
@@ -140,7 +142,7 @@ fn describe(operations: &[Operation], kind: ResourceType, names: &[String], prin
 }
 
 /// A name as one word of a shell.
-fn quoted(name: &str) -> String {
+pub(crate) fn quoted(name: &str) -> String {
     let is_plain = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-:/@".contains(c));
     if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
 }

@@ -180,10 +180,15 @@ fn the_records_of_a_node_whose_peers_are_silent_can_be_read() {
         ("t:0 --from 1 -c 1", "b\n", "the leader of t-0 cannot confirm"),
         ("t:0 -n 1 -c 1", "b\n", "the leader of t-0 cannot confirm"),
     ];
+    let mut at_end = command(survivor, "consume t:0").spawn().unwrap();
     let consumers = cases.map(|(line, ..)| command(survivor, &format!("consume {line}")).spawn().unwrap());
     for (consumer, (line, records, warning)) in consumers.into_iter().zip(cases) {
         let output = finish(consumer);
         assert!(output.status.success() && output.stdout == records.as_bytes(), "{line}: {output:?}");
         assert!(String::from_utf8_lossy(&output.stderr).contains(warning), "{line}: {output:?}");
     }
+
+    let mut errors = BufReader::new(at_end.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(errors.next().unwrap().contains("the leader of t-0 cannot confirm"));
+    terminate(at_end);
 }

@@ -15,6 +15,8 @@ use super::compare::{Comparison, Entry};
 use super::logs::{in_partition, offsets};
 use crate::fetch::fetch;
 
+const FETCH_BYTES: i32 = 2 << 20;
+
 /// The partitions that a command reads at the same time.
 pub(super) const CONCURRENT_PARTITIONS: usize = 8;
 const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
@@ -103,7 +105,7 @@ impl<'a> Reader<'a> {
 
     async fn refill(&mut self) -> Result<(), Error> {
         let from = self.unread.start;
-        match fetch(self.admin, self.partition, from, 1, |data| whole_batches(data, from)).await {
+        match fetch(self.admin, self.partition, from, 1..=FETCH_BYTES, |data| whole_batches(data, from)).await {
             Err(error) if error.code() == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
                 let starts = offsets(self.admin, std::slice::from_ref(self.partition), OffsetSpec::Earliest).await?;
                 self.log_start = starts.into_values().flatten().find(|start| *start > from).ok_or(error)?;
@@ -146,7 +148,7 @@ pub(super) async fn open_transaction(
     end: i64,
 ) -> Result<Option<i64>, Error> {
     let first = |data: &PartitionData<'_>| Ok(Some(data.last_stable_offset).filter(|it| *it < data.high_watermark));
-    fetch(admin, partition, end, 0, first).await.map_err(|error| in_partition(partition, error))
+    fetch(admin, partition, end, 0..=FETCH_BYTES, first).await.map_err(|error| in_partition(partition, error))
 }
 
 /// Fails with a retriable error unless the batches reach beyond `from`.

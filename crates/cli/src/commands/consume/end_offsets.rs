@@ -51,13 +51,27 @@ impl EndOffsets {
     }
 }
 
-/// The `listed` end offsets. A leader that is cut off from its cluster gives none, because it may have a successor. Its
-/// records must still be readable, so they end where it serves them, with a warning.
+/// As [`with_served_ends`], and fails if a partition has neither.
 pub(super) async fn or_served_ends(
     admin: &Admin,
     listed: Outcomes<TopicPartition, i64>,
     is_committed: bool,
 ) -> Result<BTreeMap<TopicPartition, i64>> {
+    let mut ends = BTreeMap::new();
+    for (partition, end) in with_served_ends(admin, listed, is_committed).await {
+        let end = end.with_context(|| format!("partition {partition}"))?;
+        ends.insert(partition, end);
+    }
+    Ok(ends)
+}
+
+/// The `listed` end offsets. A leader that is cut off from its cluster gives none, because it may have a successor. Its
+/// records must still be readable, so they end where it serves them, with a warning.
+pub(super) async fn with_served_ends(
+    admin: &Admin,
+    listed: Outcomes<TopicPartition, i64>,
+    is_committed: bool,
+) -> Outcomes<TopicPartition, i64> {
     let admin = admin.within(CHECK_TIMEOUT);
     let lookups = listed.into_iter().map(async |(partition, end)| {
         let served = match &end {
@@ -67,21 +81,20 @@ pub(super) async fn or_served_ends(
         (partition, end, served)
     });
 
-    let mut ends = BTreeMap::new();
+    let mut ends = Vec::new();
     let mut unconfirmed = Vec::new();
     for (partition, end, served) in join_all(lookups).await {
         if served.is_some() {
             unconfirmed.push(partition.clone());
         }
-        let end = served.map_or(end, Ok).with_context(|| format!("partition {partition}"))?;
-        ends.insert(partition, end);
+        ends.push((partition, served.map_or(end, Ok)));
     }
 
     if !unconfirmed.is_empty() {
         let partitions = abbreviate(unconfirmed);
         warn(&format!("the leader of {partitions} cannot confirm that it still leads; another may have later records"));
     }
-    Ok(ends)
+    ends
 }
 
 /// Whether a lookup has failed because no leader answered it in time.

@@ -2,11 +2,12 @@
 
 use std::sync::mpsc::{self, Receiver};
 
+use milena_acl::Operation;
 use milena_client::ConsumerRecord;
-use milena_protocol::ErrorCode;
 use milena_schema::{Frame, Part, SchemaId};
 
-use crate::connect::Connection;
+use crate::connect::{Connection, REGISTRY_KEY};
+use crate::failure::rights::granted_on_cluster;
 use crate::output::{escape, print_error};
 use crate::{probe, registry};
 
@@ -60,22 +61,22 @@ impl SchemaHint {
     }
 }
 
-/// Any binary value can begin like a schema's id, so the registry must have the schema.
+/// Any binary value can begin like a schema's id, so the hint is sure only if the registry has the schema.
 fn hint(connection: &Connection, topic: &str, part: Part, id: SchemaId) -> Option<String> {
     let name = part.name();
-    match registry::client(connection) {
-        Ok(registry) => {
-            registry.by_id(id, &part.subject(topic)).ok()?;
-            Some(format!(
-                "the {name}s of {topic} are encoded with a schema of the registry (id {id}); to print them as JSON, add \
-                 --{name}-schema registry"
-            ))
-        }
-        // This login may not read where the registry is.
-        Err(error) if error.to_string().contains(ErrorCode::CLUSTER_AUTHORIZATION_FAILED.name()) => Some(format!(
+    // The registry's address is among the brokers' configs.
+    let granted = || probe::run(|client| Box::pin(granted_on_cluster(client)));
+    let lacks_right = |granted: i32| granted & (1 << Operation::DescribeConfigs as i8) == 0;
+    if connection.property(REGISTRY_KEY).is_none() && granted().is_some_and(lacks_right) {
+        return Some(format!(
             "the {name}s of {topic} may be encoded with a schema of a registry (id {id}); to print them as JSON, add \
              --{name}-schema registry --schema-registry URL"
-        )),
-        Err(_) => None,
+        ));
     }
+
+    registry::client(connection).ok()?.by_id(id, &part.subject(topic)).ok()?;
+    Some(format!(
+        "the {name}s of {topic} are encoded with a schema of the registry (id {id}); to print them as JSON, add \
+         --{name}-schema registry"
+    ))
 }

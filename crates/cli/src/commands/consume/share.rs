@@ -9,6 +9,7 @@ use milena_client::{AcknowledgeType, AcknowledgementMode, AcquireMode, Admin, Er
 use super::{Arguments, CLOSE_TIMEOUT, POLL_TIMEOUT, Sink, explain};
 use crate::commands::{assignments, check_known, find_topic};
 use crate::connect::run_client;
+use crate::failure::rights::quoted;
 use crate::failure::usage;
 use crate::patterns;
 use crate::signal::Signal;
@@ -18,12 +19,13 @@ const MAX_RECORDS: u64 = 500;
 
 /// Reads records as a member of a share group.
 pub(crate) fn run(arguments: &Arguments, group: &str) -> Result<ExitCode> {
-    let reset = format!("`milena group reset {group} --share --topic TOPIC --to earliest --execute`");
+    let name = quoted(group);
+    let reset = format!("`milena group reset {name} --share --topic TOPIC --to earliest --execute`");
     if arguments.from.is_some() {
         return Err(usage!("--from: the members of a share group have one position; move it with {reset}"));
     }
     if arguments.committed {
-        return Err(usage!("--committed: use `milena config set group {group} share.isolation.level=read_committed`"));
+        return Err(usage!("--committed: use `milena config set group {name} share.isolation.level=read_committed`"));
     }
     let properties = assignments(&arguments.property)?;
     let connection = arguments.at.connection(properties.clone())?;

@@ -48,7 +48,7 @@ pub(crate) struct Arguments {
 /// Runs the producer benchmark.
 pub(crate) fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
     let properties = super::super::producer_properties(&arguments.property, &arguments.compression, &arguments.acks)?;
-    let connection = at.producer_connection(properties.clone())?;
+    let connection = at.connection(properties.clone())?;
     run_client(&connection, async |client| {
         let mut known = client.producer();
         super::super::check_known(&connection, &properties, "a producer", |key, value| known.property(key, value))?;
