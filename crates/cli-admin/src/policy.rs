@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use milena_cli::connect;
 use milena_cli::output::{Output, Table, warn};
 use milena_client::Admin;
+use milena_config::policy::LOWERABLE;
 use milena_operations::enumerate;
 use milena_operations::policies::{self, BrokerKeys};
 use milena_ordered::CollectOrdered;
@@ -52,7 +53,7 @@ async fn list(admin: &Admin, output: Output) -> Result<ExitCode> {
 
         let mut rules = policy.rules.clone();
         if !policy.lowerable().is_empty() {
-            rules.insert("allow.lower.retention".to_owned(), policy.lowerable().join(","));
+            rules.insert(LOWERABLE.to_owned(), policy.lowerable().join(","));
         }
         let rules = if output.is_table() {
             json!(Vec::from_iter(rules.iter().map(|(setting, value)| format!("{setting}={value}"))).join(" "))
@@ -76,8 +77,8 @@ async fn list(admin: &Admin, output: Output) -> Result<ExitCode> {
     }
     if !keys.differing.is_empty() {
         warn(&format!(
-            "these static keys are left out, because the active controller differs: {}",
-            enumerate(&keys.differing)
+            "the list has the active controller's values of these static keys, in which this broker differs: {}",
+            enumerate(keys.differing.keys())
         ));
     }
     for error in policies.errors() {

@@ -9,9 +9,10 @@ mod verdicts;
 pub use enforcement::Enforcement;
 pub(crate) use keys::definition;
 pub use keys::{
-    DIFFERING_KEYS_KEY, QUERY_KEY, UNENFORCING_NODES_KEY, check_changes, is_key, key, other_entries, split_key,
+    DIFFERING_KEYS_KEY, LOWERABLE, QUERY_KEY, UNENFORCING_NODES_KEY, check_changes, is_key, key, other_entries,
+    split_key,
 };
-pub use verdicts::{RETENTION_MS, TopicClass, Violation, is_only_compacted};
+pub use verdicts::{COMPACTION_CONFIGS, RETENTION_MS, TopicClass, Violation, is_only_compacted};
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_client::admin::{ConfigChange, ConfigSource};
+use milena_client::admin::{AclOperation, ConfigChange, ConfigSource};
 use milena_client::{Admin, Error, Target, TopicPattern, check};
 use milena_config::Overrides;
 use milena_config::alter::Resource;
@@ -10,6 +10,7 @@ use milena_config::mirror::NameFilter;
 use milena_config::policy::{self, DIFFERING_KEYS_KEY, Policies, Policy, QUERY_KEY, Violation};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
+use milena_protocol::messages::MetadataRequest;
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 
 use crate::{abbreviate, enumerate, throttle};
@@ -39,15 +40,19 @@ pub async fn explain_kept_records(admin: &Admin, topic: &str, error: &Error) -> 
     of_topic(admin, topic).await.check_record_deletion(topic).err()
 }
 
-/// Which of these topics are protected. A login that may not read the first one's configs gets none, so that a list of
-/// topics does not log a denial for each.
+/// Which of these topics are protected. It leaves out those whose configs the login may not read, so that a list of topics
+/// does not log a denial for each.
 pub async fn protected(admin: &Admin, names: &[String]) -> Result<BTreeSet<String>, Error> {
-    let first = &names[..names.len().min(1)];
-    if describe(admin, Target::Any, Resource::Topic, first, &[QUERY_KEY]).await?.is_empty() {
-        return Ok(BTreeSet::new());
-    }
+    let request = MetadataRequest { topics: None, include_topic_authorized_operations: true, ..Default::default() };
+    let read = admin.client().call(Target::Any, &request).read(|response| {
+        let right = 1 << AclOperation::DESCRIBE_CONFIGS.0;
+        let readable = response.topics.iter().filter(|topic| topic.topic_authorized_operations & right != 0);
+        Ok(readable.filter_map(|topic| Some(topic.name.as_ref()?.to_string())).collect_set())
+    });
+    let readable = read.await?;
 
-    let policies = of_topics(admin, names).await?.into_iter();
+    let names = Vec::from_iter(names.iter().filter(|name| readable.contains(*name)).cloned());
+    let policies = of_topics(admin, &names).await?.into_iter();
     Ok(policies.filter(|(name, it)| it.check_deletion(name).is_err()).map(|(name, _)| name).collect_set())
 }
 
@@ -140,8 +145,8 @@ pub struct BrokerKeys {
     pub dynamic: Overrides,
     /// Those that are stored for this broker alone, and have no effect.
     pub misplaced: Overrides,
-    /// The static keys that the active controller lacks, or has alone or with another value.
-    pub differing: BTreeSet<String>,
+    /// The static keys that the active controller lacks, or has alone or with another value, each with its value.
+    pub differing: BTreeMap<String, Option<String>>,
     /// Whether it hides their values, as a broker does with keys that it does not know.
     pub are_unknown: bool,
 }
@@ -166,8 +171,10 @@ impl BrokerKeys {
 
         let name = [broker.to_string()];
         let described = describe(admin, Target::Broker(broker), Resource::Broker, &name, &[DIFFERING_KEYS_KEY]).await?;
-        let lists = described.values().filter_map(|values| values.get(DIFFERING_KEYS_KEY));
-        keys.differing = lists.flat_map(|list| list.split(',')).map(str::to_owned).collect_set();
+        for values in described.values() {
+            let names = values.get(DIFFERING_KEYS_KEY).into_iter().flat_map(|list| list.split(','));
+            keys.differing.extend(names.map(|key| (key.to_owned(), values.get(key).cloned())));
+        }
         Ok(keys)
     }
 
@@ -183,10 +190,12 @@ impl BrokerKeys {
         outcome
     }
 
-    /// The broker's policies, without the static keys that the controller does not share.
+    /// The policies as the active controller enforces them.
     pub fn policies(&self) -> Policies {
-        let shared = self.statics.iter().filter(|(key, _)| !self.differing.contains(*key));
-        Policies::parse(&[&shared.map(|(key, value)| (key.clone(), value.clone())).collect_map(), &self.dynamic])
+        let mut statics = self.statics.clone();
+        statics.retain(|key, _| !self.differing.contains_key(key));
+        statics.extend(self.differing.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))));
+        Policies::parse(&[&statics, &self.dynamic])
     }
 }
 

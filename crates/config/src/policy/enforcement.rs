@@ -13,8 +13,8 @@ pub enum Enforcement {
     Different {
         /// Its policies.
         policies: Policies,
-        /// The static keys that only one of the two has, or with another value.
-        keys: Vec<String>,
+        /// The static keys that only one of the two has, or with another value. The values are the controller's.
+        keys: Vec<(String, Option<String>)>,
     },
     /// It may run Kafka or a release without policies.
     None,
@@ -31,7 +31,8 @@ impl Enforcement {
         let others = statics.keys().filter(|key| !own.contains_key(*key));
         let keys = broker.static_policies().map(|(key, _)| key).filter(|key| statics.get(*key) != own.get(*key));
         let policies = Policies::parse(&[statics, &broker.dynamic().default]);
-        Self::Different { policies, keys: keys.chain(others).cloned().collect() }
+        let keys = keys.chain(others).map(|key| (key.clone(), statics.get(key).cloned()));
+        Self::Different { policies, keys: keys.collect() }
     }
 
     /// Whether the controller applies this rule of a broker's policy to a topic.

@@ -22,7 +22,7 @@ pub const DIFFERING_KEYS_KEY: &str = "milena.policies.differing.keys";
 const PREFIX: &str = "milena.policy.";
 const SETTINGS: &str = "topics, exclude, protect, allow.lower.retention, allow.create, min.replication.factor, max.partitions, max.total.partitions, config.KEY";
 /// The setting with the protected topics whose own retention may be lowered.
-pub(super) const LOWERABLE: &str = "allow.lower.retention";
+pub const LOWERABLE: &str = "allow.lower.retention";
 const MAX_NAME_LENGTH: usize = 64;
 /// Limit on the patterns or values of one key.
 const MAX_ENTRIES: usize = 100;

@@ -15,6 +15,8 @@ const OWN_TOPICS: [&str; 5] =
     ["__consumer_offsets", "__remote_log_metadata", "__share_group_state", "__transaction_state", SCHEMAS_TOPIC];
 /// The config whose bound skips some topics.
 pub const RETENTION_MS: &str = "retention.ms";
+/// The protected configs that matter only in a compacted topic.
+pub const COMPACTION_CONFIGS: [&str; 3] = ["delete.retention.ms", "max.compaction.lag.ms", "min.compaction.lag.ms"];
 /// The configs that [`deletes_more`] compares.
 const PROTECTED_CONFIGS: [&str; 8] = [
     "cleanup.policy",

@@ -7,7 +7,9 @@ use std::sync::LazyLock;
 
 use milena_config::broker::DynamicConfig;
 use milena_config::definition::{self, Definition};
-use milena_config::policy::{RETENTION_MS, TopicClass, Violation, is_only_compacted, other_entries};
+use milena_config::policy::{
+    COMPACTION_CONFIGS, RETENTION_MS, TopicClass, Violation, is_only_compacted, other_entries,
+};
 use milena_config::providers::is_provider_setting;
 use milena_config::topic::{effective_value, override_value};
 use milena_config::value::Value;
@@ -40,8 +42,8 @@ pub(crate) struct ConfigChecks<'a> {
     classes: OnceCell<BTreeMap<TopicClass, Vec<&'a str>>>,
     /// By config and class, the first topic that does not override the config.
     inheritors: RefCell<BTreeMap<(&'static str, TopicClass), Option<&'a str>>>,
-    /// By class, the first topic to which the default of `retention.ms` applies.
-    expiring: RefCell<BTreeMap<TopicClass, Option<&'a str>>>,
+    /// The same among the topics whose `cleanup.policy` gives the config a meaning.
+    affected: RefCell<BTreeMap<(&'static str, TopicClass), Option<&'a str>>>,
 }
 
 /// The defaults in which brokers can differ.
@@ -69,7 +71,7 @@ impl<'a> ConfigChecks<'a> {
             brokers: OnceCell::new(),
             classes: OnceCell::new(),
             inheritors: RefCell::default(),
-            expiring: RefCell::default(),
+            affected: RefCell::default(),
         }
     }
 
@@ -111,6 +113,9 @@ impl<'a> ConfigChecks<'a> {
                 continue;
             }
             for config in definition::topic().iter().filter(|config| config.broker_key.is_some()) {
+                if COMPACTION_CONFIGS.contains(&config.name) && !is_in_use(config.name, new, overrides) {
+                    continue;
+                }
                 let after = effective_value(new, overrides, config);
                 let before = present.iter().map(|old| effective_value(old, overrides, config));
                 let verdicts =
@@ -144,7 +149,7 @@ impl<'a> ConfigChecks<'a> {
             self.check_defaults(resource, &new)?;
             // The cached configs have the old defaults.
             self.brokers.take();
-            self.expiring.take();
+            self.affected.take();
         }
 
         self.accepted.insert(resource.clone(), new);
@@ -242,23 +247,28 @@ impl<'a> ConfigChecks<'a> {
         let mut refusals = BTreeMap::new();
         for (class, topics) in classes {
             let Some(first) = self.first_inheritor(config, *class, topics) else { continue };
-            if let Err(violation) = policies.check_protected_config(first, config.name, before, after) {
-                refusals.insert(first, violation);
-            } else if let Some(bounded) =
-                if config.name == RETENTION_MS { self.first_expiring(config, *class, topics) } else { Some(first) }
-                && let Err(violation) = policies.check_bounds(bounded, config.name, Some(before), after)
+            let affected = || self.first_affected(config, *class, topics);
+            let guarded = if COMPACTION_CONFIGS.contains(&config.name) { affected() } else { Some(first) };
+            let bounded = if config.name == RETENTION_MS { affected() } else { Some(first) };
+
+            if let Some(topic) = guarded
+                && let Err(violation) = policies.check_protected_config(topic, config.name, before, after)
             {
-                refusals.insert(bounded, violation);
+                refusals.insert(topic, violation);
+            } else if let Some(topic) = bounded
+                && let Err(violation) = policies.check_bounds(topic, config.name, Some(before), after)
+            {
+                refusals.insert(topic, violation);
             }
         }
         refusals.first_key_value().map_or(Ok(()), |(_, violation)| Err(inherited(violation, config)))
     }
 
-    fn first_expiring(&self, retention: &Definition, class: TopicClass, topics: &[&'a str]) -> Option<&'a str> {
-        *self.expiring.borrow_mut().entry(class).or_insert_with(|| {
+    fn first_affected(&self, config: &Definition, class: TopicClass, topics: &[&'a str]) -> Option<&'a str> {
+        *self.affected.borrow_mut().entry((config.name, class)).or_insert_with(|| {
             self.work.scan(topics.iter().copied()).find(|topic| {
                 let overrides = self.overrides(&ConfigResource::topic(topic));
-                inherits(overrides, retention) && self.brokers().values().any(|broker| expires(broker, overrides))
+                inherits(overrides, config) && self.brokers().values().any(|it| is_in_use(config.name, it, overrides))
             })
         })
     }
@@ -289,11 +299,15 @@ impl<'a> ConfigChecks<'a> {
         }
 
         let old = self.overrides(&ConfigResource::topic(topic));
-        if [CLEANUP_POLICY, RETENTION_MS].iter().any(|name| old.get(*name) != new.get(*name)) {
-            self.expiring.borrow_mut().remove(&self.config.policies().class_of(topic));
+        let class = self.config.policies().class_of(topic);
+        let has_changed = |name: &str| old.get(name) != new.get(name);
+        for config in COMPACTION_CONFIGS.into_iter().chain([RETENTION_MS]) {
+            if has_changed(CLEANUP_POLICY) || has_changed(config) {
+                self.affected.borrow_mut().remove(&(config, class));
+            }
         }
         for config in definition::topic().iter().filter(|config| inherits(old, config) != inherits(new, config)) {
-            inheritors.remove(&(config.name, self.config.policies().class_of(topic)));
+            inheritors.remove(&(config.name, class));
         }
     }
 
@@ -349,6 +363,14 @@ impl<'a> ConfigChecks<'a> {
 /// Whether `retention.ms` has a meaning for a topic on this broker.
 fn expires(broker: &BrokerConfig, overrides: &Overrides) -> bool {
     !is_only_compacted(&value_of(broker, overrides, CLEANUP_POLICY))
+}
+
+/// The same for `retention.ms` or a config of compaction. A protected topic cannot become compacted.
+fn is_in_use(config: &str, broker: &BrokerConfig, overrides: &Overrides) -> bool {
+    if config == RETENTION_MS {
+        return expires(broker, overrides);
+    }
+    matches!(value_of(broker, overrides, CLEANUP_POLICY), Value::List(entries) if entries.iter().any(|it| it == "compact"))
 }
 
 fn value_of(broker: &BrokerConfig, overrides: &Overrides, name: &str) -> Value {

@@ -225,6 +225,7 @@ fn the_retention_of_one_protected_topic_can_be_lowered_on_purpose() {
 
     set_policy(&server, "allow.lower.retention=t");
     run(&server, "config set topic t retention.ms=1h retention.bytes=1GiB");
+    assert_output(&server, "doctor", 0, "policy p allows a lower retention of: t");
     for line in [
         "config set topic other retention.ms=1h",
         "config set topic t cleanup.policy=compact",
@@ -291,7 +292,44 @@ fn a_static_policy_protects_only_if_the_controller_has_it() {
             assert_eq!(run(server, line).contains("protect=true"), is_shared, "{line}");
         }
         assert_eq!(run_json(server, "topic list")[0].get("protected").is_some(), is_shared);
-        assert_eq!(outcome(server, "doctor").1.contains("which protect nothing: milena.policy.p.protect"), !is_shared);
+        assert_eq!(
+            outcome(server, "doctor").1.contains("guard topics and configs: milena.policy.p.protect"),
+            !is_shared
+        );
         assert_eq!(outcome(server, "topic delete t").0, i32::from(is_shared));
     }
+}
+
+#[test]
+fn a_static_policy_selects_the_topics_that_the_controller_lists() {
+    let protecting = |topic| {
+        Options::new(Kind::Milena(binary().into()))
+            .set("milena.policy.p.protect", "true")
+            .set("milena.policy.p.topics", topic)
+    };
+    let cluster = Cluster::start(protecting("other"), vec![protecting("t")]).unwrap();
+    let server = cluster.node(1);
+    create_t(server, "", "one\n");
+
+    assert_eq!(run_json(server, "policy list")[0]["topics"], json!(["other"]));
+    assert_output(server, "doctor", 0, "0 of 1 topics protected");
+    run(server, "topic delete t");
+}
+
+#[test]
+fn a_protected_topic_that_is_not_compacted_leaves_the_defaults_of_compaction_free() {
+    let server = server();
+    run(&server, "topic create t");
+    set_policy(&server, "topics=t protect=true");
+    run(&server, "config set broker default log.cleaner.max.compaction.lag.ms=7d");
+}
+
+#[test]
+fn a_list_marks_the_protected_topics_beside_one_whose_configs_are_denied() {
+    let server = authorization::with_authorizer().start().unwrap();
+    run(&server, "topic create a b");
+    set_policy(&server, "protect=true");
+    run(&server, "acl add User:ANONYMOUS describe --topic a");
+    let listed = run_json(&server, "topic list");
+    assert_eq!([&listed[0]["protected"], &listed[1]["protected"]], [false, true]);
 }

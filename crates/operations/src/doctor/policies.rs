@@ -6,7 +6,9 @@ use futures_util::future::join_all;
 use milena_client::admin::TopicDescription;
 use milena_client::{Admin, Error, Target};
 use milena_config::alter::Resource;
-use milena_config::policy::{Policies, Policy, RETENTION_MS, UNENFORCING_NODES_KEY, Violation, is_only_compacted};
+use milena_config::policy::{
+    LOWERABLE, Policies, Policy, RETENTION_MS, UNENFORCING_NODES_KEY, Violation, is_only_compacted, key,
+};
 use milena_config::topic::override_value;
 use milena_config::{Overrides, definition};
 use milena_ordered::CollectOrdered;
@@ -100,10 +102,10 @@ fn check_static_keys(reference: i32, by_broker: &BTreeMap<i32, BrokerKeys>, find
         findings.add(Level::Note, CHECK, "static policies hold only if the controllers have them too", advice);
     }
 
-    let differing = enumerate(by_broker.values().flat_map(|keys| &keys.differing).collect_set());
+    let differing = enumerate(by_broker.values().flat_map(|keys| keys.differing.keys()).collect_set());
     if !differing.is_empty() {
         let message = format!(
-            "the active controller and the brokers differ in these static keys, which protect nothing: {differing}"
+            "the active controller and the brokers differ in static keys, and only its values guard topics and configs: {differing}"
         );
         findings.add(Level::Warning, CHECK, message, advice);
     }
@@ -114,6 +116,14 @@ fn check_patterns(policies: &Policies, topics: &[TopicDescription], findings: &m
     for policy in policies.all() {
         for message in near_misses(policy, &names) {
             findings.add(Level::Note, CHECK, message, "Add those topics to its `topics`, if they are meant.");
+        }
+
+        if !policy.lowerable().is_empty() {
+            let message =
+                format!("policy {} allows a lower retention of: {}", policy.name, abbreviate(policy.lowerable()));
+            let advice =
+                format!("Afterwards, run `milena config unset broker default {}`.", key(&policy.name, LOWERABLE));
+            findings.add(Level::Note, CHECK, message, advice);
         }
 
         let unmatched = abbreviate(policy.unmatched_patterns(&names));

@@ -148,7 +148,10 @@ impl Described<'_> {
                 if let Enforcement::Different { keys, .. } = &self.enforcement
                     && options.names(DIFFERING_KEYS_KEY)
                 {
-                    entries.push(Entry::report(DIFFERING_KEYS_KEY, &keys.join(","), Source::Default));
+                    let names = Vec::from_iter(keys.iter().map(|(key, _)| key.as_str()));
+                    entries.push(Entry::report(DIFFERING_KEYS_KEY, &names.join(","), Source::Default));
+                    let values = keys.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
+                    entries.extend(values.map(|(key, value)| Entry::report(key, value, Source::Default)));
                 }
                 Ok(entries)
             }
