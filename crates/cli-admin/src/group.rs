@@ -5,6 +5,7 @@ mod reset;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use milena_cli::commands;
@@ -13,11 +14,15 @@ use milena_cli::output::{Output, Table, counted, warn};
 use milena_cli::{connect, outage, patterns};
 use milena_client::Admin;
 use milena_client::admin::{GroupDescription, TopicPartition};
+use milena_operations::cluster_state::Visibility;
 use milena_operations::groups::{self, PartitionLag};
 use milena_protocol::ErrorCode;
 use serde_json::{Value, json};
 
 use super::ItemResults;
+
+/// The longest wait to learn what a list has left out.
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Arguments of `milena group`.
 #[derive(clap::Args)]
@@ -132,9 +137,10 @@ async fn lag(admin: &Admin, output: Output, ids: &[String]) -> Result<ExitCode> 
     let mut results = ItemResults::new("listed");
     let mut incomplete = Vec::new();
     for id in ids.iter().filter(|id| listed.iter().all(|group| group.id != **id)) {
-        let is_complete = outage::offline_coordinators(admin, outage::OFFSETS_TOPIC).await.is_empty();
-        let cause = if is_complete { ErrorCode::GROUP_ID_NOT_FOUND } else { ErrorCode::COORDINATOR_NOT_AVAILABLE };
-        results.add(output, &format!("group {id}"), Err(cause.into()));
+        results.add(output, &format!("group {id}"), Err(why_unlisted(admin, id).await.into()));
+    }
+    if let Err(hidden) = Visibility::read(admin, VISIBILITY_TIMEOUT).await.unwrap_or_default().check() {
+        warn(&format!("{hidden}; any lag in them is left out"));
     }
     let mut table = Table::new(["group", "type", "state", "topic", "lag", "max_lag"]);
     for (group, lags) in listed.iter().zip(groups::lags(admin, &listed).await) {
@@ -154,6 +160,15 @@ async fn lag(admin: &Admin, output: Output, ids: &[String]) -> Result<ExitCode> 
     }
     output.table(&table);
     super::check_complete(incomplete).map(|()| results.code())
+}
+
+/// A list also leaves out the groups that have no coordinator, and those that the login may not describe.
+async fn why_unlisted(admin: &Admin, id: &str) -> ErrorCode {
+    if !outage::offline_coordinators(admin, outage::OFFSETS_TOPIC).await.is_empty() {
+        return ErrorCode::COORDINATOR_NOT_AVAILABLE;
+    }
+    let code = groups::describe(&admin.within(VISIBILITY_TIMEOUT), id).await.err().and_then(|error| error.code());
+    code.filter(|code| *code == ErrorCode::GROUP_AUTHORIZATION_FAILED).unwrap_or(ErrorCode::GROUP_ID_NOT_FOUND)
 }
 
 async fn list(admin: &Admin, output: Output, states: &[String], kinds: &[String]) -> Result<ExitCode> {

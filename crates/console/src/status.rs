@@ -6,13 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use milena_client::admin::{AclOperation, QuorumDescription};
+use milena_client::admin::QuorumDescription;
 use milena_client::{Admin, Error, Partition, Target, Topic, TopicPartition};
-use milena_operations::cluster_state::{is_denied, lacks_majority};
+use milena_operations::cluster_state::{is_denied, lacks_majority, may_describe_cluster};
 use milena_operations::recovery::{Impact, ReplicaCondition, Reports, brokers};
 use milena_operations::tiers::RemoteStatus;
 use milena_ordered::CollectOrdered;
-use milena_protocol::messages::DescribeClusterRequest;
 
 /// A node that takes longer counts as unresponsive.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -164,13 +163,6 @@ impl Probe {
             quorum => quorum,
         }
     }
-}
-
-/// Whether the user has Describe on the cluster. Brokers log no denial for this request.
-pub(crate) async fn may_describe_cluster(admin: &Admin, target: Target<'_>) -> Result<bool, Error> {
-    let request = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
-    let operations = admin.client().call(target, &request).once().read(|it| Ok(it.cluster_authorized_operations));
-    Ok(operations.await? & (1 << AclOperation::DESCRIBE.0) != 0)
 }
 
 async fn reports(admin: &Admin, is_denied: bool) -> Reports {

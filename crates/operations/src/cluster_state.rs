@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use milena_client::admin::{
-    BrokerDescription, ClusterDescription, ConfigEntry, ConfigResource, Endpoints, Outcomes, PartitionDescription,
-    QuorumDescription, QuorumReplica, TopicDescription, TopicPartition,
+    AclOperation, BrokerDescription, ClusterDescription, ConfigEntry, ConfigResource, Endpoints, Outcomes,
+    PartitionDescription, QuorumDescription, QuorumReplica, TopicDescription, TopicPartition,
 };
-use milena_client::{Admin, Error};
+use milena_client::{Admin, Error, Target};
 use milena_protocol::ErrorCode;
+use milena_protocol::messages::DescribeClusterRequest;
 use tokio::time::{Instant, sleep};
 
-pub use self::visibility::{GRANT_TOPICS, HiddenTopics, Visibility};
+pub(crate) use self::visibility::unconfirmed;
+pub use self::visibility::{GRANT_TOPICS, HiddenTopics, HostedTopics, Visibility};
 
 /// A replica of the metadata log lags if it was last caught up longer ago. An idle one fetches every 500 ms.
 const MAX_QUORUM_LAG_MS: i64 = 5000;
@@ -22,7 +24,7 @@ const MAX_QUORUM_LAG_MS: i64 = 5000;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 const FETCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Limit on the search for hidden topics, which waits for each broker.
-const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(5);
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(4);
 /// Topics in one DescribeConfigs request, which keeps the response small.
 pub(crate) const MAX_TOPICS: usize = 500;
 
@@ -74,9 +76,15 @@ impl ClusterState {
     /// Adds the topics and the quorum to a description. `controller` needs connections of its own.
     pub async fn of(cluster: ClusterDescription, admin: &Admin, controller: &Admin) -> Result<Self, Error> {
         let ClusterDescription { id, brokers, .. } = cluster;
-        let quorum = watch_quorum(|| controller.describe_quorum()).await;
+        let ids = |fenced| Vec::from_iter(brokers.iter().filter(|it| it.fenced == fenced).map(|it| it.id));
+        let [active, absent] = [false, true].map(ids);
+        // A silent node makes both wait.
+        let (quorum, hosted) = tokio::join!(
+            watch_quorum(|| controller.describe_quorum()),
+            Box::pin(HostedTopics::read(admin, VISIBILITY_TIMEOUT, &active, &absent))
+        );
         let topics = topics(admin).await?;
-        let visibility = visibility(&admin.detached().within(VISIBILITY_TIMEOUT), &brokers, &topics).await;
+        let visibility = hosted.compare(admin, &topics).await;
         Ok(Self { id, brokers, topics, visibility, quorum })
     }
 
@@ -117,10 +125,11 @@ impl ClusterState {
     }
 }
 
-/// Whether `topics` are all that these registered brokers have.
-pub async fn visibility(admin: &Admin, brokers: &[BrokerDescription], topics: &[TopicDescription]) -> Visibility {
-    let ids = |fenced| Vec::from_iter(brokers.iter().filter(|it| it.fenced == fenced).map(|it| it.id));
-    Box::pin(Visibility::read(admin, &ids(false), &ids(true), topics)).await
+/// Whether the user has Describe on the cluster. Brokers log no denial for this request.
+pub async fn may_describe_cluster(admin: &Admin, target: Target<'_>) -> Result<bool, Error> {
+    let request = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
+    let operations = admin.client().call(target, &request).once().read(|it| Ok(it.cluster_authorized_operations));
+    Ok(operations.await? & (1 << AclOperation::DESCRIBE.0) != 0)
 }
 
 /// Describes the cluster, with its fenced brokers if it can report them.

@@ -81,7 +81,7 @@ async fn preview(admin: &Admin, options: Options, output: Output) -> Result<Exit
         print_event(event, output, false);
     }
 
-    if events.is_empty() {
+    if events.iter().all(|event| matches!(event, Event::Unconfirmed(_))) {
         output.note("nothing to heal");
     } else if events.iter().any(|event| matches!(event, Event::Move(_))) {
         output.note(DRY_RUN);
@@ -158,6 +158,7 @@ fn value(event: &Event, time: &str, executed: bool) -> Value {
             value["bytes"] = json!(progress.total);
         }
         Event::Hidden(hidden) => value["topics"] = json!(hidden.0),
+        Event::Unconfirmed(silent) => value["brokers"] = json!(silent),
         Event::Cancelled(_, obstacle) => value["reason"] = json!(obstacle.kind()),
         Event::Blocked(names, obstacle) => {
             value["reason"] = json!(obstacle.kind());

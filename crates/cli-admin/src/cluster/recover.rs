@@ -108,10 +108,7 @@ async fn plan(arguments: &Arguments, admin: &Admin, budget: Duration) -> Result<
 async fn selected(arguments: &Arguments, admin: &Admin) -> Result<Vec<TopicDescription>> {
     let mut topics = cluster_state::topics(admin).await?;
     let Some(name) = &arguments.topic else {
-        let brokers = admin.describe_cluster().await?.brokers;
-        if let Err(hidden) =
-            cluster_state::visibility(&admin.detached().within(REPORT_TIMEOUT), &brokers, &topics).await.check()
-        {
+        if let Err(hidden) = cluster_state::Visibility::read(admin, REPORT_TIMEOUT).await.unwrap_or_default().check() {
             warn(&format!("{hidden}; their partitions are left out"));
         }
         return Ok(topics);

@@ -10,7 +10,7 @@ use askama::Template;
 use milena_client::admin::{BrokerDescription, QuorumDescription};
 use milena_client::{Partition, Target};
 use milena_http::Response;
-use milena_operations::cluster_state::{is_caught_up, is_denied, with_fenced};
+use milena_operations::cluster_state::{is_caught_up, is_denied, may_describe_cluster, with_fenced};
 use milena_operations::doctor::{Finding, Level};
 use milena_operations::groups::total_lag;
 use milena_operations::is_internal;
@@ -23,7 +23,6 @@ use crate::error::{PageError, Result};
 use crate::figures::{Figure, Unit};
 use crate::history::{Points, Sample};
 use crate::options::{Latency, LocalNode};
-use crate::status::may_describe_cluster;
 
 const TOP_TOPICS: usize = 5;
 

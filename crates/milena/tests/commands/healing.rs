@@ -108,3 +108,18 @@ fn the_loop_names_a_lower_rate_lets_a_new_broker_lead_and_serves_its_probe() {
     };
     assert!(get("/livez").starts_with("HTTP/1.1 200") && get("/metrics").contains("milena_heal_lost_brokers 0"));
 }
+
+#[test]
+fn a_single_run_names_a_rate_of_others_and_the_broker_that_it_leaves_without_leaders() {
+    prepare_test();
+    let mut cluster = Cluster::options().in_memory().start_cluster(3);
+    let server = at(&cluster.address(1));
+    create_t(&server, "--replica-assignment 1:3 --config follower.replication.throttled.replicas=*", "one\n");
+    run(&server, "config set broker default follower.replication.throttled.rate=2000000");
+    await_output(&at(&cluster.address(2)), "config describe broker 2", 0, "2000000");
+    cluster.stop(3);
+
+    let lines = run(&server, "cluster heal --execute");
+    assert!(lines.contains("broker 2 has a lower throttle of 1.91 MiB/s"), "{lines}");
+    assert!(lines.contains("broker 2 does not get its share: a single run makes it no leader"), "{lines}");
+}

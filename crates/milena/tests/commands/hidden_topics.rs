@@ -29,6 +29,7 @@ fn no_step_is_called_safe_and_no_report_complete_while_a_topic_is_hidden() {
     let cluster = cluster();
     let server = cluster.node(1);
     run(server, "group reset payroll --topic shop --to 0 --execute");
+    run(server, "group reset shop-reader --topic shop --topic ledger --to 0 --execute");
     run(server, "acl add User:other read --group payroll");
     hide(&cluster, "ledger");
 
@@ -44,7 +45,7 @@ fn no_step_is_called_safe_and_no_report_complete_while_a_topic_is_hidden() {
     }
     assert_eq!(run_json(server, "topic describe shop")[0]["partitions"][0]["replicas"], json!([1, 3]));
 
-    for line in ["cluster health", "cluster rebalance", "cluster heal", "cluster recover"] {
+    for line in ["cluster health", "cluster rebalance", "cluster heal", "cluster recover", "group lag shop-reader"] {
         await_output(server, line, 0, hidden);
     }
     assert_eq!(run_json(server, "cluster health")["hidden_topics"], json!(["ledger"]));
@@ -53,9 +54,21 @@ fn no_step_is_called_safe_and_no_report_complete_while_a_topic_is_hidden() {
 }
 
 #[test]
+fn a_group_that_the_login_may_not_describe_is_not_called_absent() {
+    let server = with_authorizer().start().unwrap();
+    run(&server, "topic create shop");
+    run(&server, "group reset payroll --topic shop --to 0 --execute");
+    run(&server, "acl add User:other read --group payroll");
+    run(&server, "acl add User:other all --cluster");
+    assert_output(&server, "group lag payroll", 1, "needs Describe on group payroll");
+    assert_output(&server, "group lag absent", 4, "group absent");
+}
+
+#[test]
 fn a_broker_that_is_down_is_named_and_can_be_removed() {
     let mut cluster = cluster();
     cluster.node_mut(2).stop().unwrap();
     await_output(cluster.node(1), "cluster", 0, "fenced");
+    assert_output(cluster.node(1), "cluster heal --execute", 0, "no response from broker 2");
     assert_output(cluster.node(1), "cluster decommission 2 --execute", 0, "no response from broker 2");
 }

@@ -2,6 +2,7 @@
 //! DescribeLogDirs needs only a right on the cluster, and lists them all.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use milena_client::admin::{AclFilter, AclResourceType, TopicDescription};
@@ -10,7 +11,7 @@ use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::DescribeLogDirsRequest;
 
-use super::is_denied;
+use super::{is_denied, may_describe_cluster, topics};
 use crate::{abbreviate, recovery};
 
 /// The remedy for [`HiddenTopics`].
@@ -33,36 +34,68 @@ pub enum Visibility {
 #[error("this login may not describe these topics: {}", abbreviate(.0))]
 pub struct HiddenTopics(pub BTreeSet<String>);
 
-impl Visibility {
-    /// Compares the `visible` topics with the replicas of the `active` brokers. `absent` are the other registered ones.
-    pub async fn read(admin: &Admin, active: &[i32], absent: &[i32], visible: &[TopicDescription]) -> Self {
+/// The topics of which the brokers have replicas.
+#[derive(Debug, Default)]
+pub struct HostedTopics {
+    names: BTreeSet<String>,
+    silent: BTreeSet<i32>,
+}
+
+impl HostedTopics {
+    /// Gives the `active` brokers `timeout` to respond. `absent` are the other registered ones.
+    pub async fn read(admin: &Admin, timeout: Duration, active: &[i32], absent: &[i32]) -> Self {
         // Without an authorizer nothing is hidden, and the long responses are saved.
         let on_cluster = AclFilter { resource_type: AclResourceType::CLUSTER, ..AclFilter::default() };
-        let acls = admin.describe_acls(&on_cluster).await;
+        let acls = admin.within(timeout / 2).describe_acls(&on_cluster).await;
         if is_denied(&acls) || acls.is_err_and(|error| error.code() == Some(ErrorCode::SECURITY_DISABLED)) {
-            return Self::Complete;
+            return Self::default();
         }
 
-        let mut silent = absent.iter().copied().collect_set();
-        let mut unlisted = BTreeSet::new();
-        for (&broker, hosted) in active.iter().zip(join_all(active.iter().map(|&id| hosted_topics(admin, id))).await) {
-            match hosted {
-                Ok(names) => unlisted.extend(names),
-                Err(_) => _ = silent.insert(broker),
+        // A request that a slow disk holds up would block the caller's connection.
+        let admin = &admin.detached().within(timeout);
+        let mut hosted = Self { names: BTreeSet::new(), silent: absent.iter().copied().collect_set() };
+        for (&broker, names) in active.iter().zip(join_all(active.iter().map(|&id| topics_of(admin, id))).await) {
+            match names {
+                Ok(names) => hosted.names.extend(names),
+                Err(_) => _ = hosted.silent.insert(broker),
             }
         }
+        hosted
+    }
+
+    /// Those of brokers that have all responded.
+    pub(crate) fn new(names: BTreeSet<String>) -> Self {
+        Self { names, silent: BTreeSet::new() }
+    }
+
+    /// Whether the `visible` topics are all of them.
+    pub async fn compare(mut self, admin: &Admin, visible: &[TopicDescription]) -> Visibility {
         for topic in visible {
-            unlisted.remove(&topic.name);
+            self.names.remove(&topic.name);
         }
 
-        let hidden = denied_among(admin, unlisted).await;
+        let hidden = denied_among(admin, self.names).await;
         if !hidden.is_empty() {
-            Self::Partial(HiddenTopics(hidden))
-        } else if !silent.is_empty() {
-            Self::Unconfirmed(silent)
+            Visibility::Partial(HiddenTopics(hidden))
+        } else if !self.silent.is_empty() {
+            Visibility::Unconfirmed(self.silent)
         } else {
-            Self::Complete
+            Visibility::Complete
         }
+    }
+}
+
+impl Visibility {
+    /// For a report that does not list the topics itself. It asks nothing that the login would be denied.
+    pub async fn read(admin: &Admin, timeout: Duration) -> Result<Self, Error> {
+        if !may_describe_cluster(&admin.within(timeout), Target::Any).await? {
+            return Ok(Self::Complete);
+        }
+
+        let active = Vec::from_iter(admin.client().cluster().await?.brokers().map(|broker| broker.id));
+        let hosted = HostedTopics::read(admin, timeout, &active, &[]).await;
+        let visible = if hosted.names.is_empty() { Vec::new() } else { topics(admin).await? };
+        Ok(hosted.compare(admin, &visible).await)
     }
 
     /// For a step that is safe only if it knows every partition.
@@ -78,15 +111,20 @@ impl Visibility {
         match self {
             Self::Complete => None,
             Self::Partial(hidden) => Some(format!("{hidden}; their partitions are left out")),
-            Self::Unconfirmed(silent) => Some(format!(
-                "no response from {}; if a topic has no replica elsewhere and this login may not describe it, it is left out",
-                recovery::brokers(silent)
-            )),
+            Self::Unconfirmed(silent) => Some(unconfirmed(silent)),
         }
     }
 }
 
-async fn hosted_topics(admin: &Admin, broker: i32) -> Result<BTreeSet<String>, Error> {
+/// The sentence for [`Visibility::Unconfirmed`].
+pub(crate) fn unconfirmed(silent: &BTreeSet<i32>) -> String {
+    let silent = recovery::brokers(silent);
+    format!(
+        "no response from {silent}; if a topic has no replica elsewhere and this login may not describe it, it is left out"
+    )
+}
+
+async fn topics_of(admin: &Admin, broker: i32) -> Result<BTreeSet<String>, Error> {
     let request = DescribeLogDirsRequest { topics: None };
     let read = admin.client().call(Target::Broker(broker), &request).once().read(|response| {
         check(response.error_code, None)?;

@@ -18,8 +18,8 @@ use super::{
 };
 use crate::abbreviate;
 use crate::cluster_state::{
-    GRANT_DESCRIBE, GRANT_TOPICS, NEEDS_DESCRIBE, RESTORE_QUORUM, UPGRADE_QUORUM, Visibility, active_controller,
-    is_denied, lacks_majority, topic_outcomes, unless_deleted, with_fenced,
+    GRANT_DESCRIBE, GRANT_TOPICS, HostedTopics, NEEDS_DESCRIBE, RESTORE_QUORUM, UPGRADE_QUORUM, Visibility,
+    active_controller, is_denied, lacks_majority, topic_outcomes, unless_deleted, with_fenced,
 };
 use crate::recovery::{self, Reports};
 use crate::throttle::Throttled;
@@ -67,7 +67,8 @@ pub async fn check(admin: &Admin, budget: Duration, stores: Stores, findings: &m
                 }
                 let silent = [absent, reports.stalled(), reports.unresponsive.clone()].concat();
                 let running = Vec::from_iter(responsive.iter().copied().filter(|id| !silent.contains(id)));
-                visible = Box::pin(Visibility::read(&admin.within(budget / 6), &running, &silent, &topics)).await;
+                let hosted = Box::pin(HostedTopics::read(admin, budget / 6, &running, &silent)).await;
+                visible = hosted.compare(admin, &topics).await;
                 visibility(&visible, &mut of_data);
                 // A broker that seems empty may have hidden topics.
                 if visible.check().is_ok() {

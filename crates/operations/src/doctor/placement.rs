@@ -17,6 +17,7 @@ pub(super) fn check(
     findings: &mut Findings,
 ) {
     empty_brokers(brokers, topics, findings);
+    followers(brokers, topics, findings);
     racks(brokers, topics, findings);
     strays(reports, findings);
 }
@@ -33,6 +34,27 @@ fn empty_brokers(brokers: &[BrokerDescription], topics: &[TopicDescription], fin
     if most > 1 && !counts.is_empty() {
         let message = format!("no replicas on {}, and up to {most} on the others", recovery::brokers(counts.keys()));
         let advice = "Unless you are removing them, `milena cluster rebalance` gives empty brokers their share.";
+        findings.add(Level::Note, "placement", message, advice);
+    }
+}
+
+/// A single run of healing leaves such a broker behind.
+fn followers(brokers: &[BrokerDescription], topics: &[TopicDescription], findings: &mut Findings) {
+    let mut followed = brokers.iter().map(|broker| (broker.id, 0_usize)).collect_map();
+    for replicas in topics.iter().flat_map(|topic| &topic.partitions).map(|it| &it.replicas) {
+        if let Some(leader) = replicas.first() {
+            followed.remove(leader);
+        }
+        for id in replicas {
+            followed.entry(*id).and_modify(|count| *count += 1);
+        }
+    }
+
+    // With fewer replicas, it may be chance.
+    followed.retain(|_, count| *count >= 2 * brokers.len());
+    if !followed.is_empty() {
+        let message = format!("no partition prefers {} as its leader", recovery::brokers(followed.keys()));
+        let advice = "Unless that is on purpose, `milena cluster rebalance` evens the leaders out.";
         findings.add(Level::Note, "placement", message, advice);
     }
 }
@@ -75,6 +97,7 @@ mod tests {
         // The racks of the brokers, and the number of partitions on brokers 1 and 2.
         let cases: [(&str, usize, &[&str]); _] = [
             ("--", 2, &[]),
+            ("--", 4, &["no partition prefers broker 2 as its leader"]),
             ("---", 1, &[]),
             ("---", 2, &["no replicas on broker 3, and up to 2 on the others"]),
             ("aaa", 1, &[]),

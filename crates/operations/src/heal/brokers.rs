@@ -1,13 +1,14 @@
 //! The history of each broker: since when it is down, and whether it is owed replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::time::Duration;
 
 use milena_ordered::CollectOrdered;
 use tokio::time::Instant;
 
-use super::event::Event;
-use super::observation::Overview;
+use super::event::{Event, FillObstacle, Unfit};
+use super::observation::{Overview, Survey};
 
 /// The rack of each broker that was ever described.
 pub(super) type Racks = BTreeMap<i32, Option<String>>;
@@ -23,6 +24,8 @@ pub(super) struct Brokers {
     down: BTreeMap<i32, Option<Instant>>,
     /// Those that were reported as lost, and not yet as healed.
     announced: BTreeSet<i32>,
+    /// Those that were there at the loop's start, until a survey has shown whether they have returned from a loss.
+    unexamined: BTreeSet<i32>,
     pub(super) active: BTreeSet<i32>,
     pub(super) lost: BTreeSet<i32>,
     /// Those that have joined, or whose replicas were healed away. Emptiness alone may be a decommission.
@@ -44,6 +47,8 @@ impl Brokers {
         if self.has_survey {
             self.owed.extend(self.listed.difference(&known));
             events.extend(active.difference(&self.active).copied().map(Event::Up));
+        } else if self.after.is_some() {
+            self.unexamined = self.listed.clone();
         }
 
         self.active = active;
@@ -70,11 +75,48 @@ impl Brokers {
         }
     }
 
-    /// Finds the brokers whose replicas an earlier run has healed away. Such a broker is empty, and is still down or has
-    /// its former replicas as strays. One that was drained while it ran has deleted them.
-    pub(super) fn recall_losses(&mut self, counts: &BTreeMap<i32, usize>, stray_bytes: &BTreeMap<i32, u64>) {
-        let empty = self.listed.iter().filter(|id| !counts.contains_key(id));
-        self.owed.extend(empty.filter(|id| !self.active.contains(id) || stray_bytes.contains_key(id)));
+    /// Whether a later survey must examine a broker that did not respond.
+    pub(super) fn awaits_report(&self) -> bool {
+        !self.unexamined.is_empty()
+    }
+
+    /// Whether a broker that was there at the loop's start may have less than its share for an unknown reason.
+    pub(super) fn has_unexamined(&self, survey: &Survey) -> bool {
+        let counts = survey.replica_counts();
+        self.unexamined
+            .iter()
+            .any(|id| self.active.contains(id) && (self.is_short(*id, &counts) || self.leads_nothing(*id, survey)))
+    }
+
+    /// Finds the brokers whose replicas an earlier run has healed away. Such a broker has few, and is still down or has its
+    /// former replicas as strays. One that was drained while it ran has deleted them, and is only named.
+    pub(super) fn recall_losses(&mut self, survey: &Survey, events: &mut Vec<Event>) {
+        if self.unexamined.is_empty() {
+            return;
+        }
+
+        let counts = survey.replica_counts();
+        for id in take(&mut self.unexamined) {
+            let is_active = self.active.contains(&id);
+            if is_active && survey.reports.unresponsive.contains(&id) {
+                self.unexamined.insert(id);
+            } else if self.is_short(id, &counts) && (!is_active || survey.reports.stray_bytes.contains_key(&id)) {
+                self.owed.insert(id);
+            } else if is_active && self.leads_nothing(id, survey) && survey.spare_bytes(id) != Err(Unfit::Cordoned) {
+                events.push(Event::FillBlocked(id, FillObstacle::Earlier));
+            }
+        }
+    }
+
+    /// Whether a broker has less than half of the average number of replicas. New topics may have given it some.
+    fn is_short(&self, id: i32, counts: &BTreeMap<i32, usize>) -> bool {
+        counts.get(&id).unwrap_or(&0) * 2 * self.listed.len() < counts.values().sum()
+    }
+
+    /// Whether a broker is no preferred leader, although each could be that of two partitions.
+    fn leads_nothing(&self, id: i32, survey: &Survey) -> bool {
+        survey.partitions.len() >= 2 * self.listed.len()
+            && survey.partitions.values().all(|it| it.replicas.first() != Some(&id))
     }
 
     /// Starts all counts again: a broker may have returned unseen, or may be unable to without a controller.

@@ -13,11 +13,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Options;
 use super::engine::{Engine, Steps};
-use super::event::Event;
+use super::event::{Event, FillObstacle};
 use super::observation::{Overview, Survey};
 use super::plan::Move;
 use super::throttles::Throttles;
-use crate::cluster_state::{HiddenTopics, Visibility, running_brokers, topics, unless_deleted};
+use crate::cluster_state::{HostedTopics, Visibility, running_brokers, topics, unless_deleted};
 use crate::rebalance::{MAX_MOVING, reassign};
 
 const IDLE_INTERVAL: Duration = Duration::from_secs(3);
@@ -66,6 +66,9 @@ pub async fn once(admin: &Admin, options: Options, report: &mut dyn FnMut(Event)
         }
 
         if let Some(blocked) = driver.engine.outcome() {
+            for id in driver.engine.to_fill() {
+                report(Event::FillBlocked(id, FillObstacle::SingleRun));
+            }
             return Ok(blocked);
         }
         driver.pause().await;
@@ -126,14 +129,15 @@ struct Driver<'a> {
     /// Selects the active broker that serves the reads.
     turn: usize,
     has_failed: bool,
-    /// Those of the last survey.
-    hidden: Option<HiddenTopics>,
+    /// That of the last survey.
+    visibility: Visibility,
 }
 
 impl<'a> Driver<'a> {
     fn new(admin: &'a Admin, options: Options, after: Option<Duration>, max_moving: usize) -> Self {
         let engine = Engine::new(options, after, max_moving);
-        Self { admin, engine, throttles: Throttles::new(options.throttle), turn: 0, has_failed: false, hidden: None }
+        let throttles = Throttles::new(options.throttle);
+        Self { admin, engine, throttles, turn: 0, has_failed: false, visibility: Visibility::Complete }
     }
 
     async fn pause(&self) {
@@ -189,11 +193,22 @@ impl<'a> Driver<'a> {
     }
 
     async fn find_hidden(&mut self, topics: &[TopicDescription]) {
-        let active = self.engine.active_brokers();
-        let hidden = Visibility::read(&self.admin().within(OVERVIEW_TIMEOUT), &active, &[], topics).await.check().err();
-        if hidden != self.hidden {
-            self.engine.events.extend(hidden.clone().map(Event::Hidden));
-            self.hidden = hidden;
+        let admin = &self.admin();
+        let lost = self.engine.lost_brokers();
+        let hosted = HostedTopics::read(admin, OVERVIEW_TIMEOUT, &self.engine.active_brokers(), &lost).await;
+        let visibility = match hosted.compare(admin, topics).await {
+            // No topic needs healing then, seen or not.
+            Visibility::Unconfirmed(_) if lost.is_empty() => Visibility::Complete,
+            other => other,
+        };
+
+        if visibility != self.visibility {
+            self.engine.events.extend(match &visibility {
+                Visibility::Complete => None,
+                Visibility::Unconfirmed(silent) => Some(Event::Unconfirmed(silent.clone())),
+                Visibility::Partial(hidden) => Some(Event::Hidden(hidden.clone())),
+            });
+            self.visibility = visibility;
         }
     }
 
@@ -207,9 +222,9 @@ impl<'a> Driver<'a> {
             }
 
             for event in self.engine.events.drain(..) {
-                match (&event, &self.hidden) {
+                match (&event, &self.visibility) {
                     // The broker may still have replicas of those.
-                    (Event::Healed(_), Some(hidden)) => report(Event::Hidden(hidden.clone())),
+                    (Event::Healed(_), Visibility::Partial(hidden)) => report(Event::Hidden(hidden.clone())),
                     _ => report(event),
                 }
             }

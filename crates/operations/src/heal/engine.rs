@@ -101,8 +101,6 @@ pub(super) struct Engine {
     /// The brokers that had replicas in the last survey, apart from those that were being healed away.
     loaded: BTreeSet<i32>,
     fill: Fill,
-    /// Whether the first survey has yet to show which of the empty brokers have returned from a loss.
-    is_starting: bool,
     /// Since when the cluster has been healthy, with the same brokers and without moves other than those of a fill.
     calm_since: Option<Instant>,
     /// `None` if a survey is due.
@@ -113,18 +111,15 @@ pub(super) struct Engine {
 
 impl Engine {
     pub(super) fn new(options: Options, after: Option<Duration>, max_moving: usize) -> Self {
-        Self {
-            options,
-            after,
-            max_moving,
-            brokers: Brokers::new(after),
-            is_starting: after.is_some(),
-            ..Self::default()
-        }
+        Self { options, after, max_moving, brokers: Brokers::new(after), ..Self::default() }
     }
 
     pub(super) fn active_brokers(&self) -> Vec<i32> {
         self.brokers.active.iter().copied().collect()
+    }
+
+    pub(super) fn lost_brokers(&self) -> Vec<i32> {
+        self.brokers.lost.iter().copied().collect()
     }
 
     /// Also the fenced ones.
@@ -185,7 +180,8 @@ impl Engine {
         if has_throttles || !self.running.is_empty() {
             return now - surveyed_at >= BUSY_SURVEY_INTERVAL;
         }
-        now - surveyed_at >= SURVEY_INTERVAL && !(self.brokers.lost.is_empty() && self.to_fill().is_empty())
+        let is_waiting = !self.brokers.lost.is_empty() || !self.to_fill().is_empty() || self.brokers.awaits_report();
+        is_waiting && now - surveyed_at >= SURVEY_INTERVAL
     }
 
     pub(super) fn request_survey(&mut self) {
@@ -210,9 +206,8 @@ impl Engine {
             .collect_set();
 
         let has_lost_replicas = self.brokers.lost.iter().any(|id| counts.contains_key(id));
-        let may_have_returned = self.is_starting && self.brokers.active.iter().any(|id| !counts.contains_key(id));
         has_lost_replicas
-            || may_have_returned
+            || self.brokers.has_unexamined(survey)
             || !survey.throttled.is_empty()
             || !self.running.is_empty()
             || !self.to_fill().is_empty()
@@ -243,9 +238,7 @@ impl Engine {
         self.rejected.retain(|_, (_, at)| now - *at < REJECTION_BACKOFF);
         self.retire(survey, now);
         self.resume(survey, now);
-        if take(&mut self.is_starting) {
-            self.brokers.recall_losses(&survey.replica_counts(), &survey.reports.stray_bytes);
-        }
+        self.brokers.recall_losses(survey, &mut self.events);
         self.report_progress(survey);
 
         let mut planner = Planner::new(survey, &self.brokers);
@@ -300,6 +293,8 @@ impl Engine {
     /// Called before the request for a move, whose response may be lost.
     pub(super) fn on_start(&mut self, planned: Move, now: Instant) {
         self.brokers.owed.extend(planned.removing().filter(|id| self.brokers.lost.contains(id)));
+        // An empty broker that takes a lost one's place is as good as new.
+        self.brokers.owed.extend(planned.adding().filter(|id| !self.loaded.contains(id)));
         self.cancelled.remove(&planned.name);
         self.running.insert(planned.name.clone(), Running::new(planned, now));
     }
@@ -425,7 +420,8 @@ impl Engine {
         moves
     }
 
-    fn to_fill(&self) -> BTreeSet<i32> {
+    /// The active brokers that are owed replicas or leaders.
+    pub(super) fn to_fill(&self) -> BTreeSet<i32> {
         &self.brokers.owed & &self.brokers.active
     }
 

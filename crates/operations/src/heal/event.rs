@@ -10,7 +10,7 @@ use milena_client::TopicPartition;
 
 use super::plan::Move;
 use crate::abbreviate;
-use crate::cluster_state::HiddenTopics;
+use crate::cluster_state::{HiddenTopics, unconfirmed};
 use crate::recovery::brokers;
 use crate::throttle::RATES;
 
@@ -25,6 +25,8 @@ pub enum Event {
     ThrottleKept(String, String),
     /// The login may not describe these topics, so they do not heal.
     Hidden(HiddenTopics),
+    /// These brokers do not respond, and may have the only replica of such a topic.
+    Unconfirmed(BTreeSet<i32>),
     /// A broker is fenced or unregistered.
     Down(i32),
     /// A broker is active again, or for the first time.
@@ -45,7 +47,7 @@ pub enum Event {
     Move(Move),
     /// How far the running moves have come.
     Progress(Progress),
-    /// The moves on a broker are limited to this rate of another client, which is below the loop's.
+    /// The moves on a broker are limited to this rate of another client, which is below the loop's, if that has one.
     LowerRate(i32, i64),
     /// A running move counts as healing.
     Resumed(TopicPartition),
@@ -64,6 +66,7 @@ impl Event {
             Self::Watching(_) => "watching",
             Self::Failed(_) | Self::ThrottleKept(..) => "failed",
             Self::Hidden(_) => "hidden",
+            Self::Unconfirmed(_) => "unconfirmed",
             Self::Down(_) => "down",
             Self::Up(_) => "up",
             Self::Lost(_) => "lost",
@@ -119,6 +122,7 @@ impl fmt::Display for Event {
             Self::Failed(error) => write!(f, "retrying after an error: {error}"),
             Self::ThrottleKept(topic, error) => write!(f, "the throttle of topic {topic} cannot be changed: {error}"),
             Self::Hidden(hidden) => write!(f, "{hidden}; they are not healed"),
+            Self::Unconfirmed(silent) => f.write_str(&unconfirmed(silent)),
             Self::Down(id) => write!(f, "broker {id} is down"),
             Self::Up(id) => write!(f, "broker {id} is up"),
             Self::Lost(id) => write!(f, "broker {id} is lost"),
@@ -133,7 +137,7 @@ impl fmt::Display for Event {
             }
             Self::LowerRate(id, rate) => write!(
                 f,
-                "broker {id} has a lower throttle of {}/s, which applies in place of --throttle; if no reassignment needs \
+                "broker {id} has a lower throttle of {}/s, which applies to the moves; if no reassignment needs \
                  it, run `milena config unset broker {id} {}`, or the same for `default`",
                 HumanBytes(rate.unsigned_abs()),
                 RATES.join(" ")
@@ -176,6 +180,10 @@ pub enum FillObstacle {
     Cordoned,
     /// The remaining partitions do not fit.
     Space,
+    /// It led nothing when the loop started, which may be on purpose.
+    Earlier,
+    /// Only the loop fills.
+    SingleRun,
 }
 
 impl FillObstacle {
@@ -187,6 +195,8 @@ impl FillObstacle {
             Self::NoRack => "no-rack",
             Self::Cordoned => "cordoned",
             Self::Space => "space",
+            Self::Earlier => "earlier",
+            Self::SingleRun => "single-run",
         }
     }
 
@@ -197,6 +207,10 @@ impl FillObstacle {
             Self::NoRack => "it has no rack, but the others have one; restart it with broker.rack",
             Self::Cordoned => "it is cordoned",
             Self::Space => "further replicas would make it over 80 % full",
+            Self::Earlier => {
+                "it led nothing when the loop started; unless that is on purpose, run `milena cluster rebalance`"
+            }
+            Self::SingleRun => "a single run makes it no leader; `milena cluster rebalance` does",
         }
     }
 }

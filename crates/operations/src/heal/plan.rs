@@ -133,13 +133,13 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// The number of `replicas`, apart from `leaving`, that may be in the rack of `broker`. One without a rack may be in that
-    /// of any other. A broker that was never described may have had a rack to itself.
-    fn in_rack(&self, replicas: &[i32], leaving: i32, broker: i32) -> usize {
+    /// How much `broker` shares its rack with the `replicas` apart from `leaving`; 0 if not at all. One without a rack may
+    /// share any, which is better than sharing one for certain. One that was never described may have had a rack to itself.
+    fn crowding(&self, replicas: &[i32], leaving: i32, broker: i32) -> usize {
         let rack = self.racks.get(&broker);
-        let is_shared =
-            |id: &i32| !self.has_racks || rack == Some(&None) || (rack.is_some() && self.racks.get(id) == rack);
-        replicas.iter().filter(|id| **id != leaving && is_shared(id)).count()
+        let is_shared = |id: &i32| !self.has_racks || (rack.is_some() && self.racks.get(id) == rack);
+        let sharing = replicas.iter().filter(|id| **id != leaving && is_shared(id)).count();
+        2 * sharing + usize::from(self.has_racks && rack == Some(&None))
     }
 
     /// Replaces as many of a partition's `lost` replicas as possible. There must be one. `refused` brokers come last.
@@ -181,14 +181,14 @@ impl<'a> Planner<'a> {
         refused: &[i32],
         cross_racks: bool,
     ) -> Result<i32, Obstacle> {
-        let in_rack = |id| self.in_rack(&planned.new, from, id);
+        let crowding = |id| self.crowding(&planned.new, from, id);
         let mut candidates = Vec::from_iter(self.spare_bytes.keys().copied().filter(|id| !planned.new.contains(id)));
         if candidates.is_empty() {
             return Err(Obstacle::TooFewBrokers);
         }
 
-        if !cross_racks && in_rack(from) == 0 {
-            candidates.retain(|&id| in_rack(id) == 0);
+        if !cross_racks && crowding(from) <= 1 {
+            candidates.retain(|&id| crowding(id) <= crowding(from));
         }
         if candidates.is_empty() {
             return Err(Obstacle::Racks);
@@ -199,7 +199,7 @@ impl<'a> Planner<'a> {
         let best = fit.min_by_key(|&id| {
             (
                 refused.contains(&id),
-                in_rack(id),
+                crowding(id),
                 self.draining.contains(&id),
                 self.topic_count(name, id),
                 self.count(id),
@@ -270,7 +270,7 @@ impl<'a> Planner<'a> {
         let old = &self.survey.partitions[name].replicas;
         let bytes = self.survey.size(name)?;
         let has_gain = |&(from, to): &(i32, i32)| {
-            let [before, after] = [from, to].map(|id| self.in_rack(old, from, id));
+            let [before, after] = [from, to].map(|id| self.crowding(old, from, id));
             let evens_brokers = after <= before && self.count(from) > self.count(to) + 1;
             match gain {
                 Gain::Rack => after == 0 && before > 0,

@@ -666,3 +666,40 @@ fn running_moves_report_their_bytes() {
     world.run(10);
     assert!(world.has_line("60 B of 200 B are copied; running moves: 2"), "{:?}", world.other_lines);
 }
+
+#[test]
+fn a_broker_without_a_rack_is_replaced_by_another_before_a_rack_is_doubled() {
+    let mut world = World::new("ab-a-", &[&[1, 2, 3]]);
+    assert_eq!(world.lose(3), ["t-0 to [1, 2, 5]"]);
+
+    let mut world = World::new("ab-", &[&[1, 2, 3][..]; 6]);
+    world.join(4, 'a');
+    world.run(AFTER);
+    world.complete();
+    assert!(world.replicas.iter().all(|ids| ids.contains(&2) && ids.contains(&3)), "{:?}", world.replicas);
+}
+
+#[test]
+fn an_empty_broker_from_before_the_loop_is_named_and_leads_once_it_replaces_a_lost_one() {
+    let mut world = World::new("----", &[&[1, 2, 3][..], &[2, 3, 1], &[3, 1, 2]].repeat(4));
+    assert_eq!(world.run(2 * AFTER), NOTHING);
+    assert!(world.has_line("broker 4 does not get its share: it led nothing"), "{:?}", world.other_lines);
+
+    world.lose(3);
+    world.complete();
+    world.run(AFTER);
+    world.complete();
+    assert_eq!(world.replicas.iter().filter(|ids| ids[0] == 4).count(), 4);
+}
+
+#[test]
+fn a_returned_broker_is_filled_although_it_has_a_new_replica_and_reports_late() {
+    let mut world = World::new("---", &[[&[1, 2][..]; 8].as_slice(), &[&[3, 1]]].concat());
+    world.reports.unresponsive = vec![3];
+    world.restart(Options::default());
+    assert_eq!(world.run(0), NOTHING);
+
+    world.reports.unresponsive.clear();
+    world.reports.stray_bytes.insert(3, 1);
+    assert_eq!(world.run(2 * AFTER).len(), 5);
+}

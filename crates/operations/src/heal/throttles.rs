@@ -111,6 +111,7 @@ impl Throttles {
         let entries = self.topics.values().flatten().flatten();
         let throttled = entries.filter_map(|entry| Some(parse(entry)?.1)).collect_set();
         self.has_skipped = !survey.reports.unresponsive.is_empty();
+        let limited = if self.rate.is_none() { limited_by_others(admin, moves).await } else { BTreeSet::new() };
         for &id in active.iter().filter(|id| !survey.reports.unresponsive.contains(id)) {
             // The moves of another run keep its rate.
             if self.rate.is_none() && throttled.contains(&id) {
@@ -118,7 +119,8 @@ impl Throttles {
             }
 
             let rate = self.rate.filter(|_| throttled.contains(&id));
-            match self.update_broker(&admin.within(BROKER_TIMEOUT), id, rate).await {
+            let wanted = rate.or(limited.contains(&id).then_some(i64::MAX));
+            match self.update_broker(&admin.within(BROKER_TIMEOUT), id, rate, wanted).await {
                 // A broker that takes no part in the moves must not delay them.
                 Err(error)
                     if rate.is_none()
@@ -167,7 +169,14 @@ impl Throttles {
     }
 
     /// Limits a broker to `rate`, unless another client has set a lower one. Without a rate, restores the earlier ones.
-    async fn update_broker(&mut self, admin: &Admin, id: i32, rate: Option<i64>) -> Result<(), Error> {
+    /// Another client's rate is reported if it is below the `wanted` one.
+    async fn update_broker(
+        &mut self,
+        admin: &Admin,
+        id: i32,
+        rate: Option<i64>,
+        wanted: Option<i64>,
+    ) -> Result<(), Error> {
         let Some((_, configs)) = admin.describe_configs(vec![broker(id)], true).await?.pop() else { return Ok(()) };
         let configs = configs?;
 
@@ -178,7 +187,7 @@ impl Throttles {
             let effective = found.and_then(|it| it.value.as_deref());
             let is_for_broker = found.is_some_and(|it| it.source == ConfigSource::DynamicBroker);
             let other = effective.filter(|it| !is_own(it)).and_then(|it| it.trim().parse::<i64>().ok());
-            lower = lower.into_iter().chain(other.filter(|other| Some(*other) < rate)).min();
+            lower = lower.into_iter().chain(other.filter(|other| Some(*other) < wanted)).min();
             self.rate_change((id, key), effective.filter(|_| is_for_broker), effective, rate)
         });
         match lower {
@@ -252,6 +261,28 @@ fn list_changes(
 /// Whether an entry or a rate begins with a redundant zero.
 fn is_own(text: &str) -> bool {
     matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..])
+}
+
+/// The brokers on which the throttled replicas of another client, such as `*`, cover one of the moves.
+async fn limited_by_others(admin: &Admin, moves: &[&Move]) -> BTreeSet<i32> {
+    let copying = Vec::from_iter(moves.iter().filter(|planned| planned.adding().next().is_some()));
+    let topics = copying.iter().map(|planned| &*planned.name.topic).collect_set();
+    let mut limited = BTreeSet::new();
+    if topics.is_empty() {
+        return limited;
+    }
+
+    let described = admin.describe_configs(topics.into_iter().map(ConfigResource::topic).collect(), false).await;
+    for (topic, configs) in described.unwrap_or_default() {
+        let lists = configs.iter().flatten().filter(|it| REPLICAS.contains(&&*it.name));
+        let entries = Vec::from_iter(lists.flat_map(|it| it.value.iter().flat_map(|list| list.split(','))));
+        for planned in copying.iter().filter(|planned| *planned.name.topic == topic.name) {
+            let is_listed =
+                |id: &i32| entries.iter().any(|it| *it == "*" || parse(it) == Some((planned.name.partition, *id)));
+            limited.extend(planned.old.iter().copied().chain(planned.adding()).filter(is_listed));
+        }
+    }
+    limited
 }
 
 fn entry(name: &TopicPartition, broker: i32) -> String {

@@ -6,11 +6,12 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
+use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
 use super::error::MoveError;
 use super::plan::{Brokers, Goal, Measure, Sizes, factor, plan};
-use crate::cluster_state::ClusterState;
+use crate::cluster_state::{ClusterState, HostedTopics, Visibility};
 use crate::recovery::Reports;
 use crate::throttle::Assignment;
 
@@ -117,6 +118,11 @@ impl Moves {
                     *size = replica.size.max(*size);
                 }
             }
+        }
+        // A broker that was too slow for the first check has responded now.
+        if goal.drained().is_some() && state.visibility != Visibility::Complete {
+            let hosted = HostedTopics::new(sizes.keys().map(|name| name.topic.to_string()).collect_set());
+            hosted.compare(admin, &state.topics).await.check()?;
         }
         // The replicas that an offline partition has left may be far behind.
         for (name, _) in state.partitions().filter(|(_, it)| it.leader.is_none()) {
