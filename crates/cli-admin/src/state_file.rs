@@ -31,7 +31,6 @@ use serde_json::{Value, json};
 
 use self::copies::Copies;
 use self::plan::{Kind, Plan};
-pub(crate) use self::replicas::MAX_OUTAGE_SECONDS;
 use self::source::Problem;
 use self::spare::Spared;
 use self::yaml::{Node, Parsed, each};

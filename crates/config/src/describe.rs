@@ -9,6 +9,7 @@ use crate::broker_key::described_definition;
 use crate::definition::{self, Definition, UpdateMode};
 use crate::documentation;
 use crate::dynamic;
+use crate::enforcement::Enforcement;
 use crate::group;
 use crate::mirror;
 use crate::policy;
@@ -153,7 +154,7 @@ pub fn topic(broker: &BrokerConfig, overrides: &Overrides, options: Options<'_>)
 /// A rule that the controller does not enforce is left out, so that no topic is called protected that can be deleted.
 pub fn topic_policies(
     broker: &BrokerConfig,
-    enforcement: &policy::Enforcement,
+    enforcement: &Enforcement,
     topic: &str,
     options: Options<'_>,
 ) -> Vec<Entry> {

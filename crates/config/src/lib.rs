@@ -28,6 +28,7 @@ pub mod describe;
 pub mod documentation;
 pub mod dynamic;
 pub mod effect;
+pub mod enforcement;
 pub mod environment;
 mod error;
 pub mod group;

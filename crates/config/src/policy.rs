@@ -1,12 +1,10 @@
 //! Topic policies: the cluster-wide keys `milena.policy.NAME.*`, which protect topics and bound their sizes and configs.
 
 mod bound;
-mod enforcement;
 mod keys;
 mod selection;
 mod verdicts;
 
-pub use enforcement::Enforcement;
 pub(crate) use keys::definition;
 pub use keys::{
     DIFFERING_KEYS_KEY, LOWERABLE, QUERY_KEY, UNENFORCING_NODES_KEY, check_changes, is_key, key, other_entries,

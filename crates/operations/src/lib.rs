@@ -61,6 +61,13 @@ pub fn abbreviate<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
     if all.len() > MAX_SHOWN { format!("{shown} and {} more", all.len() - MAX_SHOWN) } else { shown }
 }
 
+/// `broker 1` or `brokers 1, 2`.
+pub fn brokers<'a>(ids: impl IntoIterator<Item = &'a i32>) -> String {
+    let ids = Vec::from_iter(ids);
+    let noun = if ids.len() == 1 { "broker" } else { "brokers" };
+    format!("{noun} {}", abbreviate(ids))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

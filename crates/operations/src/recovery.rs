@@ -14,6 +14,7 @@ use milena_protocol::extended::{DescribeLogDirsRequest, DescribeLogDirsResponse}
 use milena_types::Condition;
 
 use crate::abbreviate;
+pub use crate::brokers;
 use crate::cluster_state::partitions;
 use crate::space::DirectorySpace;
 use crate::tiers::RemoteReports;
@@ -289,11 +290,4 @@ impl Reports {
             !self.unresponsive.contains(&broker) && !unhealthy.contains(&(partition.clone(), broker))
         }
     }
-}
-
-/// `broker 1` or `brokers 1, 2`.
-pub fn brokers<'a>(ids: impl IntoIterator<Item = &'a i32>) -> String {
-    let ids = Vec::from_iter(ids);
-    let noun = if ids.len() == 1 { "broker" } else { "brokers" };
-    format!("{noun} {}", abbreviate(ids))
 }

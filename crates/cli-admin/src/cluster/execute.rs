@@ -10,6 +10,8 @@ use super::progress::MoveProgress;
 
 /// The context of an error in the middle of the moves.
 pub(crate) const UNFINISHED: &str = "started moves continue and keep their throttle; run the command again to finish";
+/// Producers retry through a shorter one: it is half of their default `delivery.timeout.ms`.
+pub(crate) const MAX_OUTAGE_SECONDS: i64 = 60;
 
 /// The flags of the commands that move partitions.
 #[derive(clap::Args)]

@@ -15,11 +15,9 @@ use milena_protocol::ErrorCode;
 
 use super::plan::{Action, Change, Field, Plan, REPLICATION_FACTOR, Step, Target, Values};
 use super::source::Line;
-use crate::cluster::execute::{UNFINISHED, with_progress};
+use crate::cluster::execute::{MAX_OUTAGE_SECONDS, UNFINISHED, with_progress};
 
 const MIN_ISR: &str = "min.insync.replicas";
-/// Producers retry through a shorter one: it is half of their default `delivery.timeout.ms`.
-pub(crate) const MAX_OUTAGE_SECONDS: i64 = 60;
 
 /// The replicas of a topic.
 pub(super) struct Replicas {

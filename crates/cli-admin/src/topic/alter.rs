@@ -12,9 +12,8 @@ use milena_operations::policies;
 use milena_operations::rebalance::Moves;
 
 use crate::ItemResults;
-use crate::cluster::execute::{UNFINISHED, parse_rate, unless_interrupted, with_progress};
+use crate::cluster::execute::{MAX_OUTAGE_SECONDS, UNFINISHED, parse_rate, unless_interrupted, with_progress};
 use crate::cluster::moves;
-use crate::state_file::MAX_OUTAGE_SECONDS;
 
 #[derive(clap::Args)]
 pub(super) struct Alter {

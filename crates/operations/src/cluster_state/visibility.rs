@@ -12,7 +12,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::DescribeLogDirsRequest;
 
 use super::{is_denied, may_describe_cluster, topics};
-use crate::{abbreviate, recovery};
+use crate::{abbreviate, brokers};
 
 /// The remedy for [`HiddenTopics`].
 pub const GRANT_TOPICS: &str = "An administrator can grant it with `milena acl add User:NAME describe --topic '*'`.";
@@ -118,7 +118,7 @@ impl Visibility {
 
 /// The sentence for [`Visibility::Unconfirmed`].
 pub(crate) fn unconfirmed(silent: &BTreeSet<i32>) -> String {
-    let silent = recovery::brokers(silent);
+    let silent = brokers(silent);
     format!(
         "no response from {silent}; if a topic has no replica elsewhere and this login may not describe it, it is left out"
     )

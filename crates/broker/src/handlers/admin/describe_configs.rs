@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use milena_acl::Operation;
 use milena_config::describe::{self, Entry, Options, Source, Synonym};
-use milena_config::policy::{DIFFERING_KEYS_KEY, Enforcement, UNENFORCING_NODES_KEY};
+use milena_config::enforcement::Enforcement;
+use milena_config::policy::{DIFFERING_KEYS_KEY, UNENFORCING_NODES_KEY};
 use milena_config::{BrokerConfig, Overrides};
 use milena_metadata::{ApiError, POLICY_VERSION, validate_topic_name};
 use milena_metadata::{ConfigResource, ConfigResourceType};

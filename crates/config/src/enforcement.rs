@@ -1,7 +1,7 @@
 //! Which of a broker's policies the active controller enforces. Each node reads its own properties file, so a static key
 //! may be missing there.
 
-use super::Policies;
+use crate::policy::Policies;
 use crate::{BrokerConfig, Overrides};
 
 /// How the active controller's policies relate to those of a broker.
