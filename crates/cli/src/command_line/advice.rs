@@ -19,6 +19,7 @@ const SUBCOMMANDS: &[(&[&str], &[&str])] = &[
     (&["reset-offsets", "seek"], &["reset"]),
     (&["truncate", "trim", "trim-prefix", "purge"], &["delete-records"]),
     (&["reassign", "balance"], &["rebalance"]),
+    (&["drain", "evacuate"], &["decommission"]),
 ];
 
 /// The words of other tools, and the whole commands that do their job.
@@ -172,6 +173,17 @@ impl<'c> Place<'c> {
     fn flag(&self, flag: &str, line: &[String]) -> Option<String> {
         let longs = || self.command.get_arguments().filter(|it| !it.is_hide_set()).filter_map(Arg::get_long);
         let has = |usage: &str| longs().any(|long| usage.split(' ').next() == Some(&format!("--{long}")));
+        match (&*self.path, flag) {
+            (path, "config" | "add-config" | "c") if path.ends_with(" topic alter") => {
+                return Some(question(&format!("{} config set topic NAME KEY=VALUE", self.root.get_name())));
+            }
+            // The parser's own tip would run the command.
+            (_, "dry-run") if has("--execute") => {
+                return Some("there is no such flag; see `--execute` in `--help`".to_owned());
+            }
+            (_, "dry-run") => return Some("this command has no dry run".to_owned()),
+            _ => {}
+        }
         if let Some(usage) = lookup(FLAGS, flag).copied().flatten().find(|usage| has(usage)) {
             return Some(question(usage));
         }

@@ -35,7 +35,10 @@ pub fn nearest<'k>(name: &str, known: impl Iterator<Item = &'k str>) -> Option<&
         return None;
     }
     let other_case = similar.iter().copied().find(|it| it.eq_ignore_ascii_case(name));
-    other_case.or_else(|| suggest::nearest(name, similar.into_iter()))
+    // A topic's config for a broker's or the reverse, or one without its unit. Another setting may be fewer edits away.
+    let forms = [name.trim_start_matches("log.").to_owned(), format!("log.{name}"), format!("{name}.ms")];
+    let other_form = similar.iter().copied().find(|it| forms.iter().any(|form| form == it));
+    other_case.or(other_form).or_else(|| suggest::nearest(name, similar.into_iter()))
 }
 
 /// The end of a message about an unknown name. It is empty if no known name is near.

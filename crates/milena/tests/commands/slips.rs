@@ -83,6 +83,8 @@ fn a_mistyped_config_gets_the_nearest_key() {
     topic(&server, "t", 1, "");
     for (line, code, meant) in [
         ("config set topic t retension.ms=1", 1, "retention.ms?"),
+        ("config set topic t log.retention.ms=1", 1, "retention.ms?"),
+        ("topic create u -c retention=1", 1, "retention.ms?"),
         ("config unset topic t retension.ms", 4, "retention.ms?"),
         ("topic create u -c cleanup.polcy=compact", 1, "cleanup.policy?"),
         ("config set broker 1 log.retension.ms=1", 4, "log.retention.ms?"),
@@ -108,6 +110,8 @@ fn a_mistyped_or_foreign_word_gets_the_command_or_flag_that_does_its_job() {
         ("topic consume t", "milena consume"),
         ("topic produce t", "milena produce"),
         ("cluster status", "milena cluster health"),
+        ("cluster drain 4", "milena cluster decommission"),
+        ("topic alter t --config a=b", "milena config set topic NAME KEY=VALUE"),
         ("cluster info", "milena cluster describe"),
         ("health", "milena cluster health"),
         ("describe group g", "milena group describe"),
@@ -129,6 +133,8 @@ fn a_mistyped_or_foreign_word_gets_the_command_or_flag_that_does_its_job() {
         let (_, text) = outputs(isolated(binary()).args(line.split(' ')), 2);
         assert!(text.contains(&format!("did you mean `{meant}`?")), "{line}: {text}");
     }
+    let (_, text) = outputs(isolated(binary()).args(["topic", "delete", "t", "--dry-run"]), 2);
+    assert!(text.contains("--execute") && !text.contains("-- --dry-run"), "{text}");
 }
 
 #[test]
