@@ -49,7 +49,9 @@ async fn list(admin: &Admin, output: Output) -> Result<ExitCode> {
     for policy in policies.all() {
         let filter = policy.topics();
         let selected = Vec::from_iter(names.iter().filter(|name| filter.matches(name)));
-        let is_protected = |name: &&&String| enforced.get(**name).is_some_and(|it| it.check_deletion(name).is_err());
+        let is_protected = |name: &&&String| {
+            enforced.get(**name).is_some_and(|it| it.all().iter().any(|it| it.name == policy.name && it.protects()))
+        };
 
         let mut rules = policy.rules.clone();
         if !policy.lowerable().is_empty() {

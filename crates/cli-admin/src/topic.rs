@@ -344,9 +344,10 @@ impl Delete {
         if !self.execute && self.topics.iter().any(|text| patterns::is_pattern(text)) {
             let protected = print_list(admin, output, &patterns::list(admin, &self.topics, false).await?).await;
             if !protected.is_empty() {
-                output.note(&format!("these topics are protected, and will stay: {}", abbreviate(protected)));
+                output.note(&format!("these topics are protected, and will stay: {}", abbreviate(&protected)));
             }
-            output.note("nothing was changed; pass --execute to delete these topics");
+            let topics = if protected.is_empty() { "these topics" } else { "the others" };
+            output.note(&format!("nothing was changed; pass --execute to delete {topics}"));
             return Ok(ExitCode::SUCCESS);
         }
         let mut results = ItemResults::new("deleted");

@@ -166,6 +166,9 @@ pub fn topic_policies(
             {
                 entries.push(Entry::report(&policy::key(&policy.name, setting), value, Source::Default));
             }
+            if policy.allows_lower_retention(topic) {
+                entries.push(Entry::report(&policy::key(&policy.name, policy::LOWERABLE), topic, Source::Default));
+            }
         }
     }
     entries

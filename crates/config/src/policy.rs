@@ -63,6 +63,16 @@ impl Policy {
         &self.topics
     }
 
+    /// Whether it protects its topics.
+    pub fn protects(&self) -> bool {
+        self.protects
+    }
+
+    /// Whether it protects a topic, but lets its own retention be lowered.
+    pub fn allows_lower_retention(&self, topic: &str) -> bool {
+        self.protects && self.lowerable.iter().any(|pattern| crate::name_filter::matches(pattern, topic))
+    }
+
     /// Its `allow.lower.retention`.
     pub fn lowerable(&self) -> &[String] {
         &self.lowerable

@@ -97,6 +97,7 @@ pub async fn effects_of(admin: &Admin, changes: &[ConfigChange]) -> Result<Effec
     for policy in after.all().iter().filter(|policy| changed.contains(&*policy.name)) {
         effects.selections.push(selection(policy, &names));
         effects.warnings.extend(near_misses(policy, &names));
+        effects.warnings.extend(lowerable(policy, &names));
     }
     Ok(effects)
 }
@@ -109,6 +110,20 @@ fn selection(policy: &Policy, topics: &[&str]) -> String {
         1..=MAX_SELECTED_SHOWN => format!("{start}: {}", enumerate(selected)),
         _ => format!("{start}: {}; `milena policy list -o json` has all", abbreviate(selected)),
     }
+}
+
+/// A sentence on the topics whose retention a policy does not guard, if it lists any.
+fn lowerable(policy: &Policy, topics: &[&str]) -> Option<String> {
+    if policy.lowerable().is_empty() {
+        return None;
+    }
+    let listed =
+        abbreviate(topics.iter().filter(|it| policy.topics().matches(it) && policy.allows_lower_retention(it)));
+    Some(if listed.is_empty() {
+        format!("{} takes names, and has none of a topic that policy {} protects", policy::LOWERABLE, policy.name)
+    } else {
+        format!("policy {} allows a lower retention of: {listed}", policy.name)
+    })
 }
 
 /// A sentence for each pattern that selects fewer topics than it does in Kafka's tools, where it is a regular expression.
@@ -132,7 +147,10 @@ pub(crate) fn near_misses(policy: &Policy, topics: &[&str]) -> Vec<String> {
 
 /// A policy's name and rules in one line.
 pub fn summary(policy: &Policy) -> String {
-    let rules = Vec::from_iter(policy.rules.iter().map(|(setting, value)| format!("{setting}={value}")));
+    let mut rules = Vec::from_iter(policy.rules.iter().map(|(setting, value)| format!("{setting}={value}")));
+    if !policy.lowerable().is_empty() {
+        rules.push(format!("{}={}", policy::LOWERABLE, policy.lowerable().join(",")));
+    }
     format!("{}: {}", policy.name, rules.join(" "))
 }
 

@@ -6,7 +6,6 @@ use std::fmt;
 use super::bound::Number;
 use super::keys::LOWERABLE;
 use super::{Policies, Policy, key};
-use crate::name_filter::matches;
 use crate::value::Value;
 
 const SCHEMAS_TOPIC: &str = "_schemas";
@@ -94,8 +93,10 @@ impl Policies {
             return Err(refusal);
         }
 
-        let is_listed = |policy: &Policy| policy.lowerable.iter().any(|pattern| matches(pattern, topic));
-        let Some(policy) = self.of(topic).find(|policy| policy.protects && !is_listed(policy)) else { return Ok(()) };
+        let Some(policy) = self.of(topic).find(|policy| policy.protects && !policy.allows_lower_retention(topic))
+        else {
+            return Ok(());
+        };
         let refusal = policy.protection(topic, &change(config, before, after));
         Err(Violation(format!("{refusal}. To allow only this, list it in {}", key(&policy.name, LOWERABLE))))
     }

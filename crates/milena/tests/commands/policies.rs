@@ -223,7 +223,14 @@ fn the_retention_of_one_protected_topic_can_be_lowered_on_purpose() {
     set_policy(&server, "protect=true");
     assert_output(&server, "config set topic t retention.ms=1h", 1, "list it in milena.policy.p.allow.lower.retention");
 
+    assert_output(
+        &server,
+        "config set broker default milena.policy.p.allow.lower.retention=true --dry-run",
+        0,
+        "takes names",
+    );
     set_policy(&server, "allow.lower.retention=t");
+    assert_output(&server, "topic describe t", 0, "policy p: protect=true allow.lower.retention=t");
     run(&server, "config set topic t retention.ms=1h retention.bytes=1GiB");
     assert_output(&server, "doctor", 0, "policy p allows a lower retention of: t");
     for line in [
