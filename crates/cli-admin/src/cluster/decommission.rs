@@ -6,7 +6,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use milena_cli::commands::DRY_RUN;
 use milena_cli::output::Output;
 use milena_client::{Admin, Error};
-use milena_operations::cluster_state::{ClusterState, UPGRADE_QUORUM, is_static};
+use milena_operations::cluster_state::{ClusterState, UPGRADE_QUORUM, Visibility, is_static};
 use milena_operations::rebalance::{Goal, MoveError, TooFewBrokers};
 use milena_operations::throttle::broker;
 use milena_protocol::{ErrorCode, Uuid};
@@ -61,7 +61,8 @@ pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) ->
                 execution.run(admin, &rest).await?;
                 rest = moves::plan(admin, goal).await?;
             }
-            output.note(&format!("node {node} has no replicas"));
+            let known = if rest.state.visibility == Visibility::Complete { "" } else { " that this login can see" };
+            output.note(&format!("node {node} has no replicas{known}"));
             steps = Steps::read(admin, &rest.state, node).await?;
             steps.apply(admin, node).await
         };

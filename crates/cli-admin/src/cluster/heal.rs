@@ -92,9 +92,13 @@ async fn preview(admin: &Admin, options: Options, output: Output) -> Result<Exit
 async fn heal_once(admin: &Admin, options: Options, output: Output) -> Result<ExitCode> {
     let mut has_moves = false;
     let mut hidden = None;
+    let mut known = "";
     let mut report = |event: Event| {
         if let Event::Hidden(topics) = &event {
             hidden = Some(topics.clone());
+        }
+        if matches!(event, Event::Unconfirmed(_)) {
+            known = ", as far as this login can see";
         }
         has_moves |= matches!(event, Event::Move(_) | Event::Resumed(_));
         print_event(&event, output, true);
@@ -109,7 +113,8 @@ async fn heal_once(admin: &Admin, options: Options, output: Output) -> Result<Ex
     if let Some(hidden) = hidden {
         return Err(Multiple(vec![format!("{hidden}; they may need healing"), format!("  {GRANT_TOPICS}")]).into());
     }
-    output.note(if has_moves { "no replica is left on a lost broker" } else { "nothing to heal" });
+    let outcome = if has_moves { "no replica is left on a lost broker" } else { "nothing to heal" };
+    output.note(&format!("{outcome}{known}"));
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,5 +1,6 @@
 //! The progress of moves, on standard error. Partitions differ in size, so the time left comes from their bytes.
 
+use std::collections::VecDeque;
 use std::io::{IsTerminal, stderr};
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,8 @@ use milena_operations::rebalance::Moves;
 
 /// Between lines when there is no progress bar.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// The readings from which the rate comes. They span several of a throttle's windows.
+const MAX_READINGS: usize = 12;
 
 pub(super) struct MoveProgress {
     bar: ProgressBar,
@@ -22,8 +25,8 @@ struct State {
     moved: usize,
     bytes: u64,
     copied: u64,
-    /// The first reading. The moves of an earlier run have copied some bytes before it, so the rate counts from here.
-    first: Option<(Instant, u64)>,
+    /// The latest readings of `copied`. The first one follows the burst that a throttle lets through.
+    readings: VecDeque<(Instant, u64)>,
     /// In bytes per second, once there is one.
     rate: Option<f64>,
 }
@@ -38,10 +41,8 @@ impl MoveProgress {
             ProgressBar::hidden()
         };
 
-        let now = Instant::now();
         let partitions = moves.in_progress.len() + moves.target.len();
-        let first = moves.in_progress.is_empty().then_some((now, 0));
-        Self { bar, state: State { partitions, bytes, first, ..State::default() }, last_line: now }
+        Self { bar, state: State { partitions, bytes, ..State::default() }, last_line: Instant::now() }
     }
 
     pub(super) fn add_moved(&mut self, count: usize) {
@@ -66,7 +67,12 @@ impl MoveProgress {
 impl State {
     fn set_remaining(&mut self, bytes: u64, now: Instant) {
         self.copied = self.bytes.saturating_sub(bytes);
-        let (since, before) = *self.first.get_or_insert((now, self.copied));
+        if self.readings.len() == MAX_READINGS {
+            self.readings.pop_front();
+        }
+        self.readings.push_back((now, self.copied));
+
+        let (since, before) = self.readings[0];
         let rate = self.copied.saturating_sub(before) as f64 / (now - since).as_secs_f64();
         self.rate = (rate.is_finite() && rate >= 1.0).then_some(rate);
     }

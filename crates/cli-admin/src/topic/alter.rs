@@ -82,7 +82,10 @@ impl Alter {
              min.insync.replicas={fewest} for the topic, and raise it afterwards",
             seconds + 1
         );
-        ensure!(seconds < MAX_OUTAGE_SECONDS, outage);
+        ensure!(
+            seconds < MAX_OUTAGE_SECONDS,
+            "nothing was changed, because {outage}. A --throttle that copies it within {MAX_OUTAGE_SECONDS} s is accepted too"
+        );
         warn(&outage);
         Ok(())
     }

@@ -70,5 +70,6 @@ fn a_broker_that_is_down_is_named_and_can_be_removed() {
     cluster.node_mut(2).stop().unwrap();
     await_output(cluster.node(1), "cluster", 0, "fenced");
     assert_output(cluster.node(1), "cluster heal --execute", 0, "no response from broker 2");
-    assert_output(cluster.node(1), "cluster decommission 2 --execute", 0, "no response from broker 2");
+    let (code, text) = outcome(cluster.node(1), "cluster decommission 2 --execute");
+    assert!(code == 0 && text.contains("no response from broker 2") && text.contains("this login can see"), "{text}");
 }

@@ -101,6 +101,8 @@ pub(super) struct Engine {
     /// The brokers that had replicas in the last survey, apart from those that were being healed away.
     loaded: BTreeSet<i32>,
     fill: Fill,
+    /// The bytes of the moves that have completed since the loop last had none.
+    moved_bytes: i64,
     /// Since when the cluster has been healthy, with the same brokers and without moves other than those of a fill.
     calm_since: Option<Instant>,
     /// `None` if a survey is due.
@@ -223,6 +225,7 @@ impl Engine {
                     self.running.insert(name, running);
                 }
             } else if partition.replicas == running.planned.new {
+                self.moved_bytes += running.planned.bytes * running.planned.adding().count() as i64;
                 self.events.push(Event::Moved(name));
             } else if running.is_cancelled && partition.replicas.len() == running.planned.old.len() {
                 self.cancelled.insert(name);
@@ -271,12 +274,15 @@ impl Engine {
             obstacles.contains_key(name) || partition.replicas.iter().any(|id| self.brokers.lost.contains(id))
         });
         self.unhealed = unhealed.count();
+        if self.running.is_empty() && steps.start.is_empty() {
+            self.moved_bytes = 0;
+        }
         self.report(obstacles);
         steps
     }
 
     fn report_progress(&mut self, survey: &Survey) {
-        let mut progress = Progress::default();
+        let mut progress = Progress { moves: 0, copied: self.moved_bytes, total: self.moved_bytes };
         for planned in self.moves().filter(|planned| survey.moving.contains_key(&planned.name)) {
             progress.moves += 1;
             let size = survey.size(&planned.name).unwrap_or(planned.bytes);
@@ -285,7 +291,7 @@ impl Engine {
                 progress.copied += survey.replica_size(&planned.name, id).unwrap_or(0).min(size);
             }
         }
-        if progress.total > 0 {
+        if progress.total > self.moved_bytes {
             self.events.push(Event::Progress(progress));
         }
     }

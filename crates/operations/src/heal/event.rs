@@ -156,7 +156,7 @@ impl fmt::Display for Event {
     }
 }
 
-/// The running moves.
+/// The running moves. The bytes include those of the moves that have completed beside or before them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Their number.

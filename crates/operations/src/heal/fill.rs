@@ -14,6 +14,8 @@ use super::plan::{Move, Planner};
 pub(super) struct Fill {
     /// The brokers whose fill has begun.
     pub(super) brokers: BTreeSet<i32>,
+    /// The brokers that have handed a leadership over. They get some back if that leaves them below their share.
+    donors: BTreeSet<i32>,
     /// Why the fill of each other one cannot begin, as last reported.
     waiting: BTreeMap<i32, Event>,
 }
@@ -53,7 +55,7 @@ impl Fill {
 
     /// The next batch among these partitions. It is empty once the brokers have their share.
     pub(super) fn plan<'a>(
-        &self,
+        &mut self,
         planner: &mut Planner<'a>,
         mut names: Vec<&'a TopicPartition>,
         limit: usize,
@@ -61,15 +63,17 @@ impl Fill {
         // The topics take turns.
         names.sort_indirect_by_key(|name| name.partition);
 
-        let moves = planner.fill(&self.brokers, &names, limit);
-        if !moves.is_empty() {
-            return moves;
+        let mut moves = planner.fill(&self.brokers, &names, limit);
+        if moves.is_empty() {
+            let is_fit = |id: &i32| planner.unfit(*id, 0) != Some(Unfit::Cordoned);
+            let fit = self.brokers.union(&self.donors).copied().filter(is_fit).collect();
+            moves = planner.share_leaders(&fit, &names, limit);
         }
-        let fit = self.brokers.iter().copied().filter(|&id| planner.unfit(id, 0) != Some(Unfit::Cordoned)).collect();
-        planner.share_leaders(&fit, &names, limit)
+        self.donors.extend(moves.iter().filter(|it| it.new[0] != it.old[0]).map(|it| it.old[0]));
+        moves
     }
 
-    /// Ends the fill. Returns its brokers, and the partitions that prefer one of them to their leader.
+    /// Ends the fill. Returns its brokers, and the partitions that prefer one of them or a donor to their leader.
     pub(super) fn end(
         &mut self,
         survey: &Survey,
@@ -87,8 +91,9 @@ impl Fill {
             events.push(Event::Filled(id, counts.get(&id).copied().unwrap_or(0)));
         }
 
+        let leaders = &brokers | &take(&mut self.donors);
         let elections = survey.partitions.iter().filter(|(_, partition)| {
-            partition.replicas.first().is_some_and(|id| brokers.contains(id) && partition.leader != Some(*id))
+            partition.replicas.first().is_some_and(|id| leaders.contains(id) && partition.leader != Some(*id))
         });
         let elections = elections.map(|(name, _)| name.clone()).collect();
         (brokers, elections)

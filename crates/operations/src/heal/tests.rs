@@ -703,3 +703,15 @@ fn a_returned_broker_is_filled_although_it_has_a_new_replica_and_reports_late() 
     world.reports.stray_bytes.insert(3, 1);
     assert_eq!(world.run(2 * AFTER).len(), 5);
 }
+
+#[test]
+fn a_broker_that_hands_its_leaders_to_a_new_one_in_its_rack_gets_its_share_back() {
+    let mut world = World::new("abc", &[[&[3, 1, 2][..]; 8], [&[1, 2, 3][..]; 8], [&[2, 3, 1][..]; 8]].concat());
+    world.join(4, 'c');
+    for _ in 0..5 {
+        world.run(AFTER);
+        world.complete();
+    }
+    let leaderships = [1, 2, 3, 4].map(|id| world.replicas.iter().filter(|ids| ids[0] == id).count());
+    assert!(leaderships.iter().all(|count| (5..=7).contains(count)), "{leaderships:?}");
+}

@@ -64,6 +64,15 @@ impl Throttles {
                 |it: ConfigEntry| (REPLICAS.contains(&&*it.name) && it.value?.split(',').any(is_own)).then_some(());
             let (found, _) = readable_configs(admin, topics, own).await?;
             self.topics = found.into_keys().map(|it| (it, Lists::default())).collect_map();
+
+            // The followers' entries show which of the running moves are those of an earlier run.
+            let throttled = topics.iter().filter(|topic| self.topics.contains_key(&topic.name));
+            let (lists, _) =
+                readable_configs(admin, throttled, |it| it.value.filter(|_| it.name == REPLICAS[1])).await?;
+            for (topic, list) in lists {
+                let own = list.split(',').filter(|entry| is_own(entry)).map(str::to_owned);
+                self.topics.entry(topic).or_default()[1].extend(own);
+            }
             self.has_searched = true;
         }
         Ok(())
