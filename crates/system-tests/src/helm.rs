@@ -63,6 +63,8 @@ const ACCEPTED: &[(&str, &str)] = &[
     ("healing.enabled=true", "--max-lost=1\n            - --throttle=50MB\n          image:"),
     ("healing.enabled=true,healing.after=2h,healing.maxLost=2", "--after=2h\n            - --max-lost=2"),
     ("healing.enabled=true,healing.throttle=0,healing.crossRacks=true", "--max-lost=1\n            - --cross-racks"),
+    ("healing.enabled=true", "args:\n            - --listen=:9404"),
+    ("healing.enabled=true,image.tag=0.1.2", "args:\n            - --after=30m"),
     ("healing.enabled=true,maintenance=true", "replicas: 0"),
     ("healing.after=1h", "healing.after has no effect without healing.enabled"),
     ("rollout.image=a/b:c", "image: \"a/b:c"),

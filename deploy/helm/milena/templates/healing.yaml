@@ -6,6 +6,9 @@
 {{- $annotations := dict "kubectl.kubernetes.io/default-container" "healing" }}
 {{- $_ := set $healing "podAnnotations" (merge (default dict $healing.podAnnotations) $annotations) }}
 
+{{- /* Values may pin a release that has no --listen. */}}
+{{- $listens := not (regexMatch "^v?0\\.1\\.[0-2]($|[^0-9])" (toString .Values.image.tag)) }}
+
 {{- /* It should not be lost with a broker. This is a preference, because every machine may have one. */}}
 {{- $brokers := set (deepCopy $selector) "app.kubernetes.io/component" "broker" }}
 {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $brokers) }}
@@ -36,9 +39,11 @@ spec:
         - name: healing
           command: [bash, /mnt/milena/chart/heal.sh]
           args:
+            {{- if $listens }}
+            - --listen=:9404
+            {{- end }}
             - --after={{ default "30m" $healing.after }}
             - --max-lost={{ default 1 $healing.maxLost | int }}
-            - --listen=:9404
             {{- with dig "throttle" "50MB" $healing }}
             - --throttle={{ kindIs "string" . | ternary . (int64 .) }}
             {{- end }}
@@ -46,12 +51,14 @@ spec:
             - --cross-racks
             {{- end }}
           {{- include "milena.container" (list . $healing) | nindent 10 }}
+          {{- if $listens }}
           ports:
             - {name: metrics, containerPort: 9404}
           livenessProbe:
             httpGet: {path: /livez, port: 9404}
             timeoutSeconds: 5
             failureThreshold: 6
+          {{- end }}
           volumeMounts:
             {{- include "milena.mounts" $sources | trim | nindent 12 }}
         {{- if $sources.ca }}
