@@ -53,7 +53,8 @@ spec:
           {{- include "milena.container" (list . $healing) | nindent 10 }}
           {{- if $listens }}
           ports:
-            - {name: metrics, containerPort: 9404}
+            # The name `metrics` would make this pod an endpoint of the nodes' service.
+            - {name: healing, containerPort: 9404}
           livenessProbe:
             httpGet: {path: /livez, port: 9404}
             timeoutSeconds: 5
