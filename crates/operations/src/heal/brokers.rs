@@ -7,7 +7,7 @@ use std::time::Duration;
 use milena_ordered::CollectOrdered;
 use tokio::time::Instant;
 
-use super::event::{Event, FillObstacle, Unfit};
+use super::event::Event;
 use super::observation::{Overview, Survey};
 
 /// The rack of each broker that was ever described.
@@ -89,21 +89,24 @@ impl Brokers {
     }
 
     /// Finds the brokers whose replicas an earlier run has healed away. Such a broker has few, and is still down or has its
-    /// former replicas as strays. One that was drained while it ran has deleted them, and is only named.
-    pub(super) fn recall_losses(&mut self, survey: &Survey, events: &mut Vec<Event>) {
+    /// former replicas as strays. One that was drained while it ran has deleted them. Beside such a broker that is
+    /// down, one that has replicas and leads nothing is its replacement.
+    pub(super) fn recall_losses(&mut self, survey: &Survey) {
         if self.unexamined.is_empty() {
             return;
         }
 
         let counts = survey.replica_counts();
+        let has_loss = self.listed.difference(&self.active).any(|id| self.is_short(*id, &counts));
         for id in take(&mut self.unexamined) {
             let is_active = self.active.contains(&id);
-            if is_active && survey.reports.unresponsive.contains(&id) {
-                self.unexamined.insert(id);
-            } else if self.is_short(id, &counts) && (!is_active || survey.reports.stray_bytes.contains_key(&id)) {
+            let has_returned =
+                self.is_short(id, &counts) && (!is_active || survey.reports.stray_bytes.contains_key(&id));
+            let is_replacement = has_loss && counts.contains_key(&id) && self.leads_nothing(id, survey);
+            if has_returned || is_replacement {
                 self.owed.insert(id);
-            } else if is_active && self.leads_nothing(id, survey) && survey.spare_bytes(id) != Err(Unfit::Cordoned) {
-                events.push(Event::FillBlocked(id, FillObstacle::Earlier));
+            } else if is_active && survey.reports.unresponsive.contains(&id) {
+                self.unexamined.insert(id);
             }
         }
     }

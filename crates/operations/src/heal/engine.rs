@@ -241,7 +241,7 @@ impl Engine {
         self.rejected.retain(|_, (_, at)| now - *at < REJECTION_BACKOFF);
         self.retire(survey, now);
         self.resume(survey, now);
-        self.brokers.recall_losses(survey, &mut self.events);
+        self.brokers.recall_losses(survey);
         self.report_progress(survey);
 
         let mut planner = Planner::new(survey, &self.brokers);

@@ -180,8 +180,6 @@ pub enum FillObstacle {
     Cordoned,
     /// The remaining partitions do not fit.
     Space,
-    /// It led nothing when the loop started, which may be on purpose.
-    Earlier,
     /// Only the loop fills.
     SingleRun,
 }
@@ -195,7 +193,6 @@ impl FillObstacle {
             Self::NoRack => "no-rack",
             Self::Cordoned => "cordoned",
             Self::Space => "space",
-            Self::Earlier => "earlier",
             Self::SingleRun => "single-run",
         }
     }
@@ -207,9 +204,6 @@ impl FillObstacle {
             Self::NoRack => "it has no rack, but the others have one; restart it with broker.rack",
             Self::Cordoned => "it is cordoned",
             Self::Space => "further replicas would make it over 80 % full",
-            Self::Earlier => {
-                "it led nothing when the loop started; unless that is on purpose, run `milena cluster rebalance`"
-            }
             Self::SingleRun => "a single run makes it no leader; `milena cluster rebalance` does",
         }
     }

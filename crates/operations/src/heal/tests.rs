@@ -680,16 +680,20 @@ fn a_broker_without_a_rack_is_replaced_by_another_before_a_rack_is_doubled() {
 }
 
 #[test]
-fn an_empty_broker_from_before_the_loop_is_named_and_leads_once_it_replaces_a_lost_one() {
-    let mut world = World::new("----", &[&[1, 2, 3][..], &[2, 3, 1], &[3, 1, 2]].repeat(4));
-    assert_eq!(world.run(2 * AFTER), NOTHING);
-    assert!(world.has_line("broker 4 does not get its share: it led nothing"), "{:?}", world.other_lines);
+fn an_empty_broker_from_before_the_loop_leads_once_it_replaces_a_lost_one_also_after_a_restart() {
+    for restarts in [false, true] {
+        let mut world = World::new("----", &[&[1, 2, 3][..], &[2, 3, 1], &[3, 1, 2]].repeat(4));
+        assert_eq!(world.run(2 * AFTER), NOTHING);
 
-    world.lose(3);
-    world.complete();
-    world.run(AFTER);
-    world.complete();
-    assert_eq!(world.replicas.iter().filter(|ids| ids[0] == 4).count(), 4);
+        world.lose(3);
+        world.complete();
+        if restarts {
+            world.restart(Options::default());
+        }
+        world.run(AFTER);
+        world.complete();
+        assert_eq!(world.replicas.iter().filter(|ids| ids[0] == 4).count(), 4);
+    }
 }
 
 #[test]
