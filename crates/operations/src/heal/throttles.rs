@@ -121,7 +121,13 @@ impl Throttles {
         let throttled = entries.filter_map(|entry| Some(parse(entry)?.1)).collect_set();
         self.has_skipped = !survey.reports.unresponsive.is_empty();
         let limited = if self.rate.is_none() { limited_by_others(admin, moves).await } else { BTreeSet::new() };
-        for &id in active.iter().filter(|id| !survey.reports.unresponsive.contains(id)) {
+        for &id in active {
+            // One that has just returned may have missed the survey. Its rate is worth a wait if that delays no move.
+            let has_old_rate = moves.is_empty() && self.replaced.keys().any(|(other, _)| *other == id);
+            if survey.reports.unresponsive.contains(&id) && !has_old_rate {
+                continue;
+            }
+
             // The moves of another run keep its rate.
             if self.rate.is_none() && throttled.contains(&id) {
                 continue;
