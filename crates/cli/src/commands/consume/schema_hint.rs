@@ -40,7 +40,8 @@ impl SchemaHint {
             let header = part.find_header(record.headers.iter().map(|header| (header.key, header.value)));
             let Some(Ok(Some(Frame { id, .. }))) = bytes.map(|bytes| Frame::parse(bytes, header)) else { return true };
 
-            let (connection, topic) = (self.connection.clone(), topic.to_owned());
+            let connection = self.connection.clone();
+            let topic = topic.to_owned();
             let (running, lookup) = mpsc::channel();
             std::thread::spawn(move || {
                 if let Some(hint) = hint(&connection, &topic, part, id) {
