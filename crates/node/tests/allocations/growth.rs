@@ -13,10 +13,12 @@ use crate::common::Node;
 use crate::common::requests::{await_completion, create_topic, delete_topic};
 use crate::{MEMORY, TIME, alone};
 
-/// Application lifecycles for warm-up, and measured ones. The group coordinator remembers the last 256 changes of topics,
-/// two for each life, so memory rightly grows until then.
+/// Application lifecycles for warm-up. The group coordinator remembers the last 256 changes of topics, two for each life,
+/// so memory rightly grows until then.
 const WARM_UP: usize = 130;
-const LIVES: usize = 60;
+/// The measured ones. A pool's further thread and a timer's first run each keep some KB for good, whenever they come.
+/// With this many lives, those are a small part of the limit.
+const LIVES: usize = 300;
 /// Maximum average growth per lifecycle, in bytes. Each adds records to internal topics, which have index entries.
 /// Its partitions also stay listed as active until a periodic task, which does not run here, forgets them.
 const MAX_BYTES: isize = 256;
