@@ -22,8 +22,8 @@ pub use notice::NoticeKind;
 pub use retention::{KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Retention, is_kept};
 pub use settings::{Mirror, key};
 pub use topic::{
-    CUTS_REMOTE_KEY, FORCED_REJOINS_KEY, Origin, Promotion, RejoinPoint, State, TOPIC_KEY, TopicMirror, forced_rejoins,
-    halt_key, halts, rejoin_points, rejoin_points_key,
+    CUTS_REMOTE_KEY, Origin, Promotion, RejoinPoint, State, TOPIC_KEY, TopicMirror, halt_key, halts, rejoin_points,
+    rejoin_points_key,
 };
 pub use undo::Undo;
 pub use vendor::Adjustment;
@@ -39,6 +39,8 @@ pub const MAX_GAP: i64 = 1 << 41;
 pub const EPOCH_LEAD: i32 = 100_000;
 /// The cluster-wide key with the next producer id before the first mirror raised it.
 pub const PRODUCER_ID_FLOOR_KEY: &str = "milena.mirrors.producer.id.floor";
+/// The cluster-wide key that counts the forced promotions of `_schemas`. It outlives the topic and its mirror.
+pub const REGISTRY_FAILOVERS_KEY: &str = "milena.mirrors.registry.failovers";
 
 /// Whether a key of a topic or of the cluster belongs to mirroring. No plain config change sets or drops it.
 pub fn is_key(name: &str) -> bool {
@@ -71,6 +73,11 @@ fn plain(stored: &Overrides) -> impl Iterator<Item = (&String, &String)> {
 /// A producer id below this one may belong both to a local producer and to one of a source.
 pub fn producer_id_floor(cluster: &Overrides) -> i64 {
     cluster.get(PRODUCER_ID_FLOOR_KEY).and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+/// The value of [`REGISTRY_FAILOVERS_KEY`].
+pub fn registry_failovers(cluster: &Overrides) -> i32 {
+    cluster.get(REGISTRY_FAILOVERS_KEY).and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
 /// The entries whose keys begin with `prefix`, without it.

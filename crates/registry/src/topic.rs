@@ -57,7 +57,10 @@ impl SchemasTopic {
         let image = self.metadata.image();
         let configs = image.configs().topic(SCHEMAS_TOPIC)?;
         let promotion = TopicMirror::of(configs).filter(|it| it.state == State::Promoted)?.origin?.promotion?;
-        promotion.is_forced.then(|| Failover { epoch: promotion.epoch.0, earlier: mirror::forced_rejoins(configs) })
+
+        // The controller of an earlier release does not count.
+        let count = image.configs().cluster().map_or(0, mirror::registry_failovers);
+        promotion.is_forced.then(|| Failover { epoch: promotion.epoch.0, number: count.max(1) })
     }
 
     /// Returns once [`failover`](Self::failover) differs from `known`.

@@ -12,8 +12,6 @@ use crate::Overrides;
 pub const TOPIC_KEY: &str = "milena.mirror";
 /// Among the configs of a rejoin, the sender's statement that the cuts reach into remote segments. It is not stored.
 pub const CUTS_REMOTE_KEY: &str = "milena.mirror.cuts.remote";
-/// The key that counts the rejoins of `_schemas` after forced promotions. The registry skips further ids for each.
-pub const FORCED_REJOINS_KEY: &str = "milena.mirror.forced.rejoins";
 const HALT_PREFIX: &str = "milena.mirror.halt.";
 const REJOIN_POINTS_PREFIX: &str = "milena.mirror.cut.";
 
@@ -181,11 +179,6 @@ pub fn rejoin_points_key(partition: i32) -> String {
 pub fn rejoin_points(topic: &Overrides) -> impl Iterator<Item = (i32, Vec<RejoinPoint>)> {
     by_partition(topic, REJOIN_POINTS_PREFIX)
         .map(|(index, text)| (index, text.split(',').filter_map(RejoinPoint::parse).collect()))
-}
-
-/// The value of [`FORCED_REJOINS_KEY`] in a topic's configs.
-pub fn forced_rejoins(topic: &Overrides) -> i32 {
-    topic.get(FORCED_REJOINS_KEY).and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
 /// The key with the reason why a partition has halted.

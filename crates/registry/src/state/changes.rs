@@ -14,8 +14,9 @@ use crate::subject::{DEFAULT_CONTEXT, context_of};
 const MAX_RECORD_BYTES: usize = (1 << 20) - 1024;
 /// How many of the ids that another registry hard-deleted a write reserves per context, highest first.
 const MAX_RESERVATIONS: usize = 100;
-/// The ids that each context skips after a forced promotion.
-const SKIPPED_IDS: i32 = 1_000;
+/// The ids that each context skips after a forced promotion. After a drill, the source knows nothing of the ids that were
+/// given out here, and must never reach them.
+const SKIPPED_IDS: i32 = 100_000;
 /// Stands for the unknown schema of a skipped id.
 const NO_GUID: &str = "00000000-0000-0000-0000-000000000000";
 
@@ -24,8 +25,8 @@ const NO_GUID: &str = "00000000-0000-0000-0000-000000000000";
 pub(crate) struct Failover {
     /// Its leader epoch.
     pub epoch: i32,
-    /// The number of earlier ones on this cluster. A rejoin may have cut the schemas that were registered after them.
-    pub earlier: i32,
+    /// Its number on this cluster, from 1. The schemas that were registered after the earlier ones may be gone.
+    pub number: i32,
 }
 
 /// The records of one write, which are appended as one batch.
@@ -132,9 +133,9 @@ impl<'a> Changes<'a> {
     }
 
     /// Skips ids, once for a forced promotion: a copied record may name a schema that was not copied.
-    pub(crate) fn skip_ids(mut self, Failover { epoch, earlier }: Failover) -> Vec<Record> {
+    pub(crate) fn skip_ids(mut self, Failover { epoch, number }: Failover) -> Vec<Record> {
         if self.state.failover_epoch != Some(epoch) {
-            let skipped = SKIPPED_IDS.saturating_mul(earlier.saturating_add(1));
+            let skipped = SKIPPED_IDS.saturating_mul(number);
             for context in self.state.contexts.keys().filter(|context| self.state.max_id(context) < i32::MAX) {
                 let last = self.state.max_id(context).saturating_add(skipped);
                 self.push(&Key::RetiredId(context.clone(), last), Some(Writer::new().string("guid", NO_GUID)));

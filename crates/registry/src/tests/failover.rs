@@ -4,7 +4,7 @@ use super::{Registry, run};
 use crate::state::{Changes, Failover};
 
 fn fail_over(registry: &mut Registry, epoch: i32) {
-    for record in Changes::new(&registry.state).skip_ids(Failover { epoch, earlier: 0 }) {
+    for record in Changes::new(&registry.state).skip_ids(Failover { epoch, number: 1 }) {
         registry.append(record).unwrap();
     }
 }
@@ -21,17 +21,17 @@ fn each_failover_skips_ids_once_in_known_and_unknown_contexts() {
     registry.run(
         r#"
         POST /subjects/c/versions {$INT} => {"id":1}
-        POST /subjects/d/versions {$STRING} => {"id":1003}
-        POST /subjects/:.known:b/versions {$LONG} => {"id":1002}
-        POST /subjects/:.lost:a/versions {$INT} => {"id":1001}
-        GET /schemas/ids/1002 => !40403"#,
+        POST /subjects/d/versions {$STRING} => {"id":100003}
+        POST /subjects/:.known:b/versions {$LONG} => {"id":100002}
+        POST /subjects/:.lost:a/versions {$INT} => {"id":100001}
+        GET /schemas/ids/100002 => !40403"#,
     );
     fail_over(&mut registry, 9);
     registry.run(
         r#"
         COMPACT
-        POST /subjects/e/versions {$EMPTY} => {"id":2004}
-        POST /subjects/:.later:a/versions {$INT} => {"id":2001}"#,
+        POST /subjects/e/versions {$EMPTY} => {"id":200004}
+        POST /subjects/:.later:a/versions {$INT} => {"id":200001}"#,
     );
 }
 
@@ -43,6 +43,6 @@ fn a_schema_that_a_failover_has_lost_can_be_imported_with_its_id() {
         r#"
         PUT /mode/b {"mode":"IMPORT"}
         POST /subjects/b/versions {$LONG,"id":2,"version":1} => {"id":2}
-        POST /subjects/c/versions {$STRING} => {"id":1002}"#,
+        POST /subjects/c/versions {$STRING} => {"id":100002}"#,
     );
 }

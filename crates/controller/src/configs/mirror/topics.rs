@@ -13,10 +13,11 @@ use milena_ordered::CollectOrdered;
 use milena_protocol::extended::incremental_alter_configs_request::{
     CopiedConfig, PartitionCut, PartitionHalt, TopicChange,
 };
+use milena_protocol::messages::ConfigRecord;
 use milena_types::{LeaderEpoch, Offset};
 
 use super::protection::Protection;
-use super::{config_records, set};
+use super::{config_record, config_records, set};
 use crate::error::{ApiError, config_error};
 use crate::mirrors::transition::{self, Current, Next};
 use crate::mirrors::{config_conflict, invalid, stale, support};
@@ -81,9 +82,6 @@ pub(super) fn change(
         let epoch = epoch.filter(|_| is_mirrored).ok_or_else(|| invalid("only a rejoin has cuts."))?;
         check_protected_rejoin(view, change)?;
         add_rejoin_points(topic, &change.cuts, epoch, &mut configs)?;
-        if *topic.name == *SCHEMAS_TOPIC {
-            count_forced_rejoin(&stored, &mut configs);
-        }
     }
 
     // A rejoin and a promotion raise the leader epochs of all partitions, which ends their halts.
@@ -106,16 +104,20 @@ pub(super) fn change(
 
     let mut records = config_records(&ConfigResource::topic(&topic.name), &stored, &configs, str::to_owned);
     records.extend(raised);
+    if *topic.name == *SCHEMAS_TOPIC && is_forced(&configs) && !is_forced(&stored) {
+        records.push(count_registry_failover(view).into());
+    }
     Ok(records)
 }
 
-/// The rejoin after a drill cuts the record of the ids that the registry has given out, so it leaves this one.
-fn count_forced_rejoin(stored: &Overrides, configs: &mut Overrides) {
-    let promotion = TopicMirror::of(stored).and_then(|it| it.origin?.promotion);
-    if promotion.is_some_and(|promotion| promotion.is_forced) {
-        let count = mirror::forced_rejoins(stored).saturating_add(1);
-        configs.insert(mirror::FORCED_REJOINS_KEY.to_owned(), count.to_string());
-    }
+fn is_forced(configs: &Overrides) -> bool {
+    TopicMirror::of(configs).and_then(|it| it.origin?.promotion).is_some_and(|promotion| promotion.is_forced)
+}
+
+/// The end of a drill cuts or deletes the records of the ids that the registry has given out, and leaves only this count.
+fn count_registry_failover(view: View<'_>) -> ConfigRecord<'static> {
+    let count = view.image.configs().cluster().map_or(0, mirror::registry_failovers).saturating_add(1);
+    config_record(&ConfigResource::default_broker(), mirror::REGISTRY_FAILOVERS_KEY.to_owned(), Some(count.to_string()))
 }
 
 /// Removes the keys that only a copy needs.

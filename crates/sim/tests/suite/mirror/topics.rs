@@ -129,7 +129,7 @@ fn schemas_keep_their_ids_and_a_failover_gives_out_none_twice() {
             }
             assert_eq!(register(sim, old, "b"), 2);
             link.run(sim, if is_forced { Command::Force { gap: 10 } } else { Command::Promote });
-            let next = if is_forced { 1002 } else { 3 };
+            let next = if is_forced { 100_002 } else { 3 };
             assert_eq!(register(sim, new, "c"), next);
             link.target.restart(sim);
             assert_eq!(register(sim, new, "d"), next + 1);
