@@ -58,6 +58,8 @@ struct Estate {
     is_whole: bool,
     /// The jobs that ran through the stop, if the store must have all their work.
     counters: Option<Counters>,
+    /// The backup to restore, unless it is the newest.
+    backup: Option<u64>,
 }
 
 impl Week<'_> {
@@ -77,7 +79,7 @@ impl Week<'_> {
             let estate = site.end(self.sim, &partitions, self.journal.has_relay.get(), &mut state);
             site = Site::start(self.sim, domain, nodes, &self.properties);
 
-            let plan = site.restore(self.sim);
+            let plan = site.restore(self.sim, estate.backup);
             site.check(self.sim, &partitions, &estate, &plan);
             state.check(self.sim, site, &plan);
         }
@@ -118,7 +120,11 @@ impl Site {
         let writer = sim.spawn(&name, async move |clients| write(&clients, &shared).await);
         sim.run_for(SECOND);
         pause(sim, 8000);
-        state.change(sim, self);
+        let changed = state.change(sim, self);
+        let takes_older_backup = sim.random_below(3) == 0;
+        if takes_older_backup {
+            state.back_up_later_schema(sim, self);
+        }
         if !is_healthy {
             let faults = if sim.random_below(3) == 0 { Faults::outage() } else { passable_faults(sim) };
             self.set_store_faults(sim, &faults);
@@ -146,7 +152,8 @@ impl Site {
         // No backup may have this one.
         state.register_schema(sim, self);
         let is_orderly = is_stop && is_healthy;
-        let counters = (is_orderly && has_relay).then(|| Counters::start(sim, self));
+        let has_last_offsets = is_orderly && !takes_older_backup;
+        let counters = (has_last_offsets && has_relay).then(|| Counters::start(sim, self));
         self.take_down(sim, is_stop);
         is_over.set(true);
         sim.disconnect_client(&name);
@@ -154,9 +161,10 @@ impl Site {
         Estate {
             logs,
             recovery_points: points.collect(),
-            offset: offset.filter(|_| is_orderly),
+            offset: offset.filter(|_| has_last_offsets),
             is_whole: is_orderly && has_relay,
             counters,
+            backup: takes_older_backup.then(|| first_kept_from(sim, &changed)),
         }
     }
 
@@ -168,19 +176,24 @@ impl Site {
         });
     }
 
-    fn await_backup_with(self, sim: &mut Simulation, is_wanted: impl AsyncFn(&Backups, &Backup) -> bool + 'static) {
+    fn await_backup_with(
+        self,
+        sim: &mut Simulation,
+        is_wanted: impl AsyncFn(&Backups, &Backup) -> bool + 'static,
+    ) -> Backup {
         let backups = Backups::new(Arc::new(sim.store().client()), "");
         self.run(sim, async move |client| {
             let topics = client.admin().list_topics().await.unwrap();
             let cluster = topics.iter().find(|topic| topic.name == "__remote_log_metadata").unwrap().id;
             loop {
                 let newest = backups.read(cluster, &backups.list(cluster).await.unwrap()).await.unwrap();
-                if is_wanted(&backups, &newest.backup.unwrap_or_default()).await {
-                    return;
+                let newest = newest.backup.unwrap_or_default();
+                if is_wanted(&backups, &newest).await {
+                    return newest;
                 }
                 tokio::time::sleep(SECOND).await;
             }
-        });
+        })
     }
 
     fn take_down(self, sim: &mut Simulation, is_stop: bool) {
@@ -207,9 +220,9 @@ impl Site {
     }
 
     /// Runs the command without and with `--execute`, and returns its plan.
-    fn restore(self, sim: &mut Simulation) -> Value {
+    fn restore(self, sim: &mut Simulation, backup: Option<u64>) -> Value {
         let faults = if sim.random_below(2) == 0 { Faults::default() } else { passable_faults(sim) };
-        sim.record(format_args!("restore on cluster `{}` with {faults:?}", self.domain));
+        sim.record(format_args!("restore on cluster `{}` from backup {backup:?} with {faults:?}", self.domain));
         self.set_store_faults(sim, &faults);
 
         let [plan, result] = [false, true].map(|execute| {
@@ -218,7 +231,7 @@ impl Site {
             let host = sim.spawn(&format!("restore{}", self.domain), async move |clients| {
                 let env = clients.env().with_object_store(Arc::new(store));
                 let remote_storage = Some("file:///bucket".to_owned());
-                let arguments = Arguments { remote_storage, force: true, execute, ..Arguments::default() };
+                let arguments = Arguments { remote_storage, backup, force: true, execute, ..Arguments::default() };
                 let admin = ClientKind::Milena.build(&clients).admin();
                 milena_storage_tools::restore::run_in(env, &arguments, &admin, TIMEOUT).await
             });
@@ -275,6 +288,14 @@ impl Site {
             }
         }
     }
+}
+
+/// The number of `backup`, or of the next one that the store has kept.
+fn first_kept_from(sim: &mut Simulation, backup: &Backup) -> u64 {
+    let backups = Backups::new(Arc::new(sim.store().client()), "");
+    let cluster = backup.incarnation;
+    let host = sim.spawn("lister", async move |_| backups.list(cluster).await.unwrap());
+    sim.join(host).iter().map(|id| id.number).find(|number| *number >= backup.number).unwrap()
 }
 
 /// A store that is slow, or fails some requests.

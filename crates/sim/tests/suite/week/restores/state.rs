@@ -35,8 +35,8 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Changes each kind of state, and waits for a backup that has the changes.
-    pub(super) fn change(&mut self, sim: &mut Simulation, site: Site) {
+    /// Changes each kind of state, and returns a backup that has the changes.
+    pub(super) fn change(&mut self, sim: &mut Simulation, site: Site) -> Backup {
         self.round += 1;
         let round = self.round;
         let id = self.register_schema(sim, site);
@@ -44,15 +44,22 @@ impl State {
         self.share_start = site.run(sim, async move |client| change(&client.admin(), round).await.unwrap());
 
         let share_start = self.share_start;
-        let subject = format!("\"{}\"", self.subjects[&id]);
+        let subject = self.subjects[&id].clone();
         site.await_backup_with(sim, async move |backups, backup| {
             let shares = backup.topics.get(LEDGER).and_then(|topic| topic.groups.get(&GroupKind::Share)?.get(QUEUE));
             let has_start = shares.is_some_and(|offsets| offsets[&1].0 == share_start);
             let has_acl = backup.acls.iter().any(|it| it.principal == acl(round).principal);
             let has_group = backup.topics[LEDGER].group_offsets().any(|(_, id, _)| id == GROUP);
-            let schemas = backups.read_schemas(backup).await.unwrap();
-            has_start && has_acl && has_group && schemas.iter().any(|(key, ..)| key.contains(&subject))
-        });
+            has_start && has_acl && has_group && has_subject(backups, backup, &subject).await
+        })
+    }
+
+    /// Registers a schema, and waits for a backup that has it. Its id must also resolve after a restore of an earlier one.
+    pub(super) fn back_up_later_schema(&mut self, sim: &mut Simulation, site: Site) {
+        let id = self.register_schema(sim, site);
+        self.backed_up_ids.insert(id);
+        let subject = self.subjects[&id].clone();
+        site.await_backup_with(sim, async move |backups, backup| has_subject(backups, backup, &subject).await);
     }
 
     /// Registers a new schema, whose id must be unused.
@@ -80,12 +87,18 @@ impl State {
         site.run(sim, async move |client| check(&client.admin(), round, share_start).await.unwrap());
 
         for (id, subject) in &self.subjects {
-            let found = call(sim, site.topology.brokers[0], &format!("GET /schemas/ids/{id}/subjects"), "");
+            let found =
+                call(sim, site.topology.brokers[0], &format!("GET /schemas/ids/{id}/subjects?deleted=true"), "");
             let is_lost = found["error_code"] == 40403 && !self.backed_up_ids.contains(id);
             assert!(is_lost || found == serde_json::json!([subject]), "id {id} of {subject} is now that of {found}");
         }
         self.register_schema(sim, site);
     }
+}
+
+async fn has_subject(backups: &Backups, backup: &Backup, subject: &str) -> bool {
+    let quoted = format!("\"{subject}\"");
+    backups.read_schemas(backup).await.unwrap().iter().any(|(key, ..)| key.contains(&quoted))
 }
 
 /// Returns the share group's start offset. The last change is the new ACL.
