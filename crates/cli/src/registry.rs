@@ -56,6 +56,16 @@ async fn discover(admin: &Admin, given: &Properties) -> Result<Properties> {
     Err(failure)
 }
 
+/// Whether a broker serves a registry. One that cannot be asked may do so.
+pub async fn may_be_served(admin: &Admin) -> Result<bool> {
+    for broker in admin.describe_cluster().await?.brokers.iter().filter(|broker| !broker.fenced) {
+        if !matches!(listener(admin, broker).await, Ok(None)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 async fn listener(admin: &Admin, broker: &BrokerDescription) -> Result<Option<String>> {
     // Unlike a request, this fails at once if the broker is down.
     admin.client().connection(milena_client::Target::Broker(broker.id)).await?;

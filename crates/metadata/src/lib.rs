@@ -52,7 +52,9 @@ pub use quotas::{ClientQuotas, Quota, QuotaEntity, QuotaValues};
 pub use replay::ImageBuilder;
 pub use security::{DelegationToken, DelegationTokens, ScramCredential, ScramCredentials};
 pub use snapshot::VersionedRecord;
-pub use topic_name::{MAX_NAME_LENGTH, OFFSETS_TOPIC, SCHEMAS_TOPIC, is_internal, validate_topic_name};
+pub use topic_name::{
+    MAX_NAME_LENGTH, OFFSETS_TOPIC, SCHEMAS_TOPIC, is_internal, schemas_topic_configs, validate_topic_name,
+};
 pub use topics::{Topic, Topics};
 pub use update::Update;
 pub use version::{MetadataVersion, MetadataVersionError};

@@ -9,6 +9,17 @@ pub const MAX_NAME_LENGTH: usize = 249;
 /// The topic of the schema registry, Milena's or Confluent's. It is not internal, because clients may write it.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
 
+/// The configs with which Milena creates [`SCHEMAS_TOPIC`].
+pub fn schemas_topic_configs(replicas: usize) -> [(&'static str, &'static str); 4] {
+    [
+        ("cleanup.policy", "compact"),
+        // An id that a power loss removes would be given to another schema.
+        ("flush.messages", "1"),
+        ("min.insync.replicas", if replicas < 3 { "1" } else { "2" }),
+        ("unclean.leader.election.enable", "false"),
+    ]
+}
+
 /// Checks the name of a topic.
 ///
 /// # Errors

@@ -1,6 +1,6 @@
 //! How a broker creates `_schemas`, for its registry or for a mirror.
 
-use milena_metadata::SCHEMAS_TOPIC;
+use milena_metadata::{SCHEMAS_TOPIC, schemas_topic_configs};
 use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
 use crate::metadata_cache::MetadataCache;
@@ -13,13 +13,7 @@ pub fn creatable(metadata: &MetadataCache) -> CreatableTopic<'static> {
     let brokers = i16::try_from(metadata.image().cluster().brokers().count()).unwrap_or(i16::MAX);
     let configured = metadata.config().offsets_topic_replication_factor();
     let replication_factor = configured.max(REPLICATION_FACTOR).min(brokers);
-    let configs = [
-        ("cleanup.policy", "compact"),
-        // An id that a power loss removes would be given to another schema.
-        ("flush.messages", "1"),
-        ("min.insync.replicas", if replication_factor < REPLICATION_FACTOR { "1" } else { "2" }),
-        ("unclean.leader.election.enable", "false"),
-    ];
+    let configs = schemas_topic_configs(replication_factor as usize);
     let configs = configs.map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
     CreatableTopic {
         name: SCHEMAS_TOPIC.into(),

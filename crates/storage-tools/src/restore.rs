@@ -117,6 +117,7 @@ impl<'a> Restore<'a> {
             if let Some(number) = arguments.backup.filter(|number| *number != source.number) {
                 *source = bucket.older(source, number).await?;
             }
+            schemas::add_topic(source, bucket, target).await?;
         } else if arguments.backup.is_some() {
             return own::plan(arguments, bucket, target).await;
         }

@@ -18,6 +18,7 @@ use milena_remote::retry::retry;
 use serde_json::Value;
 use tokio::time::Instant;
 
+pub(crate) use self::ids::add_topic;
 use super::bucket::Bucket;
 use super::target::{POLL_INTERVAL, Target};
 
@@ -56,7 +57,8 @@ impl Schemas {
 
     /// For a restore of some topics without the registry's.
     pub(crate) async fn warning_of_omission(source: &Backup, bucket: &Bucket) -> Result<Option<String>> {
-        let is_omitted = source.registry.is_some() && !bucket.is_restored(source.incarnation, PART).await?;
+        let is_omitted =
+            source.topics.contains_key(SCHEMAS_TOPIC) && !bucket.is_restored(source.incarnation, PART).await?;
         Ok(is_omitted.then(|| {
             format!(
                 "without --topic {SCHEMAS_TOPIC}, the schema ids in the restored records may name other schemas here"

@@ -17,7 +17,7 @@ use super::target::Target;
 
 /// The parts of a backup that are restored once. ACLs are separate, because an authorizer may be added later.
 pub(crate) const ACLS: &str = "acls";
-const SETTINGS: &str = "settings";
+pub(super) const SETTINGS: &str = "settings";
 /// A controller limits the records of one operation.
 const ACLS_PER_REQUEST: usize = 5000;
 

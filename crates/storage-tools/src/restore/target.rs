@@ -18,6 +18,8 @@ use milena_remote::catalog;
 use tokio::time::Instant;
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The replication factor of a topic that is in no backup.
+pub(crate) const DEFAULT_REPLICAS: usize = 3;
 /// A controller writes up to 10,000 records at once, the configs among them.
 const PARTITIONS_PER_REQUEST: usize = 9900;
 

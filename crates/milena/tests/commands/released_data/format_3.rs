@@ -80,7 +80,7 @@ fn a_killed_cluster_starts_at_its_resume_points_and_keeps_all_its_state() {
     assert_eq!(read(&server, "orders -g billing -c 1"), "plain");
     check_transactions(&server);
     check_backed_up_state(&server);
-    check_schemas(&fixture, &server);
+    check_schemas(&fixture, &server, 7);
     assert_eq!(read(&server, "notes -e"), "\0\0\0\0\x02\x0e", "the number 7 with schema id 2");
 }
 
@@ -132,7 +132,8 @@ fn a_new_cluster_is_restored_from_the_bucket() {
         .unwrap();
     run(&server, &format!("cluster restore --remote-storage {} --timeout 60 --force --execute", fixture.bucket()));
     check_backed_up_state(&server);
-    check_schemas(&fixture, &server);
+    // The cluster may have given out ids after its last backup.
+    check_schemas(&fixture, &server, 1007);
     produce(&server, "events -p 0", "new\n");
     assert_eq!(read(&server, r"events:0 -e -f %o:%s\n"), "1:a 2:committed 4:aborted 6:b 7:c 8:new");
     assert_eq!(read(&server, "events:0 -e --committed"), "a committed b c new");
@@ -201,7 +202,7 @@ fn check_backed_up_state(server: &Server) {
 }
 
 /// The registry has the released subjects, and continues after their ids.
-fn check_schemas(fixture: &Fixture, server: &Server) {
+fn check_schemas(fixture: &Fixture, server: &Server, next_id: i64) {
     // The last write to `_schemas` sets this.
     await_output(server, "schema config list", 0, "FULL");
     run(server, &format!("schema export {}/export.json", fixture.dir.display()));
@@ -210,5 +211,5 @@ fn check_schemas(fixture: &Fixture, server: &Server) {
     assert!(includes(&actual["subjects"], &released["subjects"]), "{actual}");
     let schema = fixture.dir.join("new.avsc");
     fs::write(&schema, r#""double""#).unwrap();
-    assert_eq!(run_json(server, &format!("schema register new {}", schema.display()))["id"], 7);
+    assert_eq!(run_json(server, &format!("schema register new {}", schema.display()))["id"], next_id);
 }

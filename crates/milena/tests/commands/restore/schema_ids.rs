@@ -26,6 +26,18 @@ impl Node {
         registry::call(&self.address, &line, &json!({ "schema": schema })).unwrap()["id"].as_i64().unwrap()
     }
 
+    /// Leaves the node without its registry, which does not allow the deletion.
+    fn delete_schemas(&mut self) {
+        self.restart_with_registry("");
+        run(&self.server, "topic delete _schemas");
+    }
+
+    fn restart_with_registry(&mut self, listener: &str) {
+        self.server.stop().unwrap();
+        self.server.set("milena.registry.listener", listener).unwrap();
+        self.server.start().unwrap();
+    }
+
     fn get(&self, path: &str) -> Value {
         wait_for(path, || registry::call(&self.address, &format!("GET {path}"), &Value::Null)).unwrap()
     }
@@ -40,10 +52,7 @@ fn an_older_backup_keeps_its_subjects_and_resolves_the_ids_of_later_schemas() {
     let number = back_up_now(&mut old.server, &store);
     let later = old.register("a", "second");
     // The newest backup has no schemas, and the one before it has them all.
-    old.server.stop().unwrap();
-    old.server.set("milena.registry.listener", "").unwrap();
-    old.server.start().unwrap();
-    run(&old.server, "topic delete _schemas");
+    old.delete_schemas();
     old.server.stop().unwrap();
 
     let new = Node::start(store.options());
@@ -120,4 +129,47 @@ fn the_schemas_that_a_resync_cuts_after_a_drill_are_no_loss_and_keep_their_ids()
         store.await_backup(false);
         assert_eq!(store.await_backup(false)["losses"], json!([]));
     }
+}
+
+#[test]
+fn a_drill_has_ids_apart_from_the_source_and_from_a_drill_whose_topic_and_mirror_were_deleted() {
+    let east = Node::start(quick());
+    let mut west = Node::start(quick().cluster_id(mirroring::TARGET_ID));
+    let mut last = east.register("a", "common");
+
+    for drill in ["first", "second"] {
+        run(&west.server, &format!("mirror create m --from {} --execute", east.server.addr()));
+        run(&west.server, "mirror describe m --wait 1m");
+        run(&west.server, "mirror promote m --force --execute");
+        let id = west.register(drill, drill);
+        assert!(id >= last + 100_000, "the {drill} drill begins at id {id}, which is close to {last}");
+        last = id;
+
+        run(&west.server, "mirror delete m --execute");
+        west.delete_schemas();
+        west.restart_with_registry(&west.address.clone());
+    }
+}
+
+#[test]
+fn the_id_of_a_first_schema_that_no_backup_has_is_not_given_out_again_by_any_restore() {
+    let store = Store::new();
+    let mut node = Node::start(rare_backups(store.options()));
+    tiered_topic(&node.server, "t", "ab");
+
+    let mut ids = BTreeSet::new();
+    for _ in 0..2 {
+        back_up_now(&mut node.server, &store);
+        node.server.stop().unwrap();
+        node.server.set("milena.remote.backup.interval.ms", "0").unwrap();
+        node.server.start().unwrap();
+        let id = node.register("late", &format!("number {}", ids.len()));
+        assert!(ids.insert(id), "id {id} is given out again");
+        node.server.kill().unwrap();
+
+        node = Node::start(rare_backups(store.options()));
+        run(&node.server, &store.restore("--force --execute"));
+    }
+    let id = node.register("late", "last");
+    assert!(!ids.contains(&id), "{id} is among {ids:?}");
 }

@@ -13,9 +13,7 @@ use milena_remote::backup::{Backup, TopicBackup};
 use super::{Plan, Planner, TopicPlan};
 use crate::restore::bucket::is_named;
 use crate::restore::left_behind;
-
-/// The replication factor of a topic that is in no backup.
-const DEFAULT_REPLICAS: usize = 3;
+use crate::restore::target::DEFAULT_REPLICAS;
 
 impl Planner<'_> {
     pub(super) async fn choose_topics(&self) -> Result<Plan> {

@@ -4,17 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
+use milena_metadata::{SCHEMAS_TOPIC, schemas_topic_configs};
 use milena_operations::{abbreviate, enumerate};
 use milena_ordered::CollectOrdered;
-use milena_remote::backup::{Backup, SchemaRecord};
+use milena_remote::backup::{Backup, SchemaRecord, TopicBackup};
 use milena_remote::layout::is_lasting;
 use milena_remote::retry::retry;
 use serde_json::{Value, json};
 
-use super::{PART, is_version, remove_expected_offset, without_existing};
+use super::{PART, is_version, read_topic, remove_expected_offset, without_existing};
 use crate::restore::bucket::Bucket;
+use crate::restore::settings::SETTINGS;
+use crate::restore::target::{DEFAULT_REPLICAS, Target};
 
-/// The ids that a cluster may have given out after its last copy of the schemas. A forced promotion skips as many.
+/// The ids that a cluster may have given out after its last copy of the schemas.
 const SKIPPED_IDS: i64 = 1000;
 /// Only an import chooses a higher id. A floor that follows it would leave no ids for any context.
 const MAX_FOLLOWED_ID: i64 = 1 << 30;
@@ -57,22 +60,46 @@ pub(super) async fn protect(
         }
     }
 
-    // Without a tiered topic, no record returns that could have an unknown id. The backup of an earlier release is restored
-    // as that release has documented, with consecutive ids.
-    let newest = &bucket.others[&source.incarnation];
-    // An empty copy counts too: the first schema may have come just after it.
-    let has_copy = source.registry.is_some() || !records.is_empty();
-    let has_records = has_copy && newest.topics.values().any(|topic| topic.is_tiered);
-    let mut skipped = SKIPPED_IDS * successors.len() as i64;
-    if has_records && newest.left_behind.is_some() {
-        skipped += SKIPPED_IDS;
-    } else if has_records {
-        warnings.push("the id of a schema that was registered after the last backup is given out again".to_owned());
-    }
-    if has_copy && highest + skipped > highest_id(records) {
+    let has_records = has_records(source, bucket);
+    let skipped = SKIPPED_IDS * (successors.len() as i64 + i64::from(has_records));
+    if highest + skipped > highest_id(records) {
         set_floor(records, highest + skipped, bucket.now_ms);
     }
     Ok(())
+}
+
+/// Adds an empty `_schemas` to a backup without one, so that the new cluster's registry skips ids. The first schema may
+/// have come just after the last backup.
+pub(crate) async fn add_topic(source: &mut Backup, bucket: &Bucket, target: &Target<'_>) -> Result<()> {
+    let is_needed = !source.topics.contains_key(SCHEMAS_TOPIC)
+        && has_records(source, bucket)
+        && !bucket.is_restored(source.incarnation, SETTINGS).await?
+        && milena_cli::registry::may_be_served(target.admin).await?;
+    if !is_needed {
+        return Ok(());
+    }
+
+    // A registry that is in use has given out its first ids already. An interrupted run has left at most the floor.
+    let mut is_in_use = false;
+    if target.topics.contains_key(SCHEMAS_TOPIC) {
+        let visit = |key: &[u8], _: Option<&[u8]>| {
+            is_in_use |= key != FLOOR_KEY.as_bytes();
+            Ok(())
+        };
+        read_topic(target.admin, visit).await?;
+    }
+    if !is_in_use {
+        let replication_factor = target.brokers.min(DEFAULT_REPLICAS);
+        let configs = schemas_topic_configs(replication_factor).map(|(key, value)| (key.into(), value.into())).into();
+        let topic = TopicBackup { replication_factor, configs, log_start_offsets: vec![0], ..TopicBackup::default() };
+        source.topics.insert(SCHEMAS_TOPIC.to_owned(), topic);
+    }
+    Ok(())
+}
+
+/// Without a tiered topic, no record returns that could have an unknown id.
+fn has_records(source: &Backup, bucket: &Bucket) -> bool {
+    bucket.others[&source.incarnation].topics.values().any(|topic| topic.is_tiered)
 }
 
 /// Skips ids in a cluster that has lost schemas and still has the `existing` records.
