@@ -39,7 +39,7 @@ pub const MAX_GAP: i64 = 1 << 41;
 pub const EPOCH_LEAD: i32 = 100_000;
 /// The cluster-wide key with the next producer id before the first mirror raised it.
 pub const PRODUCER_ID_FLOOR_KEY: &str = "milena.mirrors.producer.id.floor";
-/// The cluster-wide key that counts the forced promotions of `_schemas`. It outlives the topic and its mirror.
+/// The cluster-wide key with the number of the last forced promotion of `_schemas`. It outlives the topic and its mirror.
 pub const REGISTRY_FAILOVERS_KEY: &str = "milena.mirrors.registry.failovers";
 
 /// Whether a key of a topic or of the cluster belongs to mirroring. No plain config change sets or drops it.
@@ -78,6 +78,12 @@ pub fn producer_id_floor(cluster: &Overrides) -> i64 {
 /// The value of [`REGISTRY_FAILOVERS_KEY`].
 pub fn registry_failovers(cluster: &Overrides) -> i32 {
     cluster.get(REGISTRY_FAILOVERS_KEY).and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+/// The lowest number of a forced promotion in this leader epoch. Each copy and each rejoin adds [`EPOCH_LEAD`] to the epochs
+/// of a topic, so the numbers keep rising when two clusters swap their roles.
+pub fn min_failover_number(promotion: &Promotion) -> i32 {
+    (promotion.epoch.0 / EPOCH_LEAD).max(1)
 }
 
 /// The entries whose keys begin with `prefix`, without it.

@@ -38,6 +38,8 @@ pub struct State {
     shadowed: BTreeMap<VersionKey, i32>,
     /// The leader epoch of the last forced promotion for which ids were skipped.
     failover_epoch: Option<i32>,
+    /// Its number, or 0 if it has none.
+    failover_number: i32,
     /// The ids up to this one are skipped in every context, since a whole context may have been lost.
     id_floor: i32,
 }

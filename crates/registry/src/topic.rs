@@ -58,9 +58,10 @@ impl SchemasTopic {
         let configs = image.configs().topic(SCHEMAS_TOPIC)?;
         let promotion = TopicMirror::of(configs).filter(|it| it.state == State::Promoted)?.origin?.promotion?;
 
-        // The controller of an earlier release does not count.
-        let count = image.configs().cluster().map_or(0, mirror::registry_failovers);
-        promotion.is_forced.then(|| Failover { epoch: promotion.epoch.0, number: count.max(1) })
+        // The controller of an earlier release stores no number.
+        let stored = image.configs().cluster().map_or(0, mirror::registry_failovers);
+        let number = stored.max(mirror::min_failover_number(&promotion));
+        promotion.is_forced.then_some(Failover { epoch: promotion.epoch.0, number })
     }
 
     /// Returns once [`failover`](Self::failover) differs from `known`.

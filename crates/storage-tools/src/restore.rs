@@ -29,6 +29,7 @@ use milena_cli::connect;
 use milena_cli::failure::{NotFound, usage};
 use milena_cli::output::{Format, Output};
 use milena_client::Admin;
+use milena_metadata::SCHEMAS_TOPIC;
 use milena_remote::layout::SegmentStore;
 use milena_remote::settings::Settings;
 use milena_runtime::Env;
@@ -108,7 +109,10 @@ impl<'a> Restore<'a> {
             return own::plan(arguments, bucket, target).await;
         }
 
-        let newest = bucket.source(arguments.source.as_deref(), &arguments.topics)?;
+        // A restore adds the registry's topic to a backup that lacks it, so that name then chooses no source.
+        let has_schemas = bucket.others.values().any(|backup| backup.topics.contains_key(SCHEMAS_TOPIC));
+        let topics = Vec::from_iter(arguments.topics.iter().filter(|it| has_schemas || *it != SCHEMAS_TOPIC).cloned());
+        let newest = bucket.source(arguments.source.as_deref(), &topics)?;
         let mut source = newest.cloned();
         let mut last_commits = LastCommits::default();
         if let Some(source) = &mut source {

@@ -25,7 +25,7 @@ const NO_GUID: &str = "00000000-0000-0000-0000-000000000000";
 pub(crate) struct Failover {
     /// Its leader epoch.
     pub epoch: i32,
-    /// Its number on this cluster, from 1. The schemas that were registered after the earlier ones may be gone.
+    /// Its number, from 1. Each number since the last one in the topic may be a drill, whose schemas are gone.
     pub number: i32,
 }
 
@@ -135,13 +135,14 @@ impl<'a> Changes<'a> {
     /// Skips ids, once for a forced promotion: a copied record may name a schema that was not copied.
     pub(crate) fn skip_ids(mut self, Failover { epoch, number }: Failover) -> Vec<Record> {
         if self.state.failover_epoch != Some(epoch) {
-            let skipped = SKIPPED_IDS.saturating_mul(number);
+            let skipped = SKIPPED_IDS.saturating_mul(number.saturating_sub(self.state.failover_number).max(1));
             for context in self.state.contexts.keys().filter(|context| self.state.max_id(context) < i32::MAX) {
                 let last = self.state.max_id(context).saturating_add(skipped);
                 self.push(&Key::RetiredId(context.clone(), last), Some(Writer::new().string("guid", NO_GUID)));
             }
             let floor = self.state.id_floor.saturating_add(skipped);
-            self.push(&Key::Failover, Some(Writer::new().json("epoch", &epoch).json("floor", &floor)));
+            let value = Writer::new().json("epoch", &epoch).json("floor", &floor).json("number", &number);
+            self.push(&Key::Failover, Some(value));
         }
         self.records
     }

@@ -99,6 +99,7 @@ impl State {
             Key::Failover => {
                 self.id_floor = required(&mut value, "floor")?;
                 self.failover_epoch = Some(required(&mut value, "epoch")?);
+                self.failover_number = required(&mut value, "number").unwrap_or(0);
             }
         }
         Ok(())

@@ -3,8 +3,8 @@
 use super::{Registry, run};
 use crate::state::{Changes, Failover};
 
-fn fail_over(registry: &mut Registry, epoch: i32) {
-    for record in Changes::new(&registry.state).skip_ids(Failover { epoch, number: 1 }) {
+fn fail_over(registry: &mut Registry, epoch: i32, number: i32) {
+    for record in Changes::new(&registry.state).skip_ids(Failover { epoch, number }) {
         registry.append(record).unwrap();
     }
 }
@@ -15,9 +15,9 @@ fn each_failover_skips_ids_once_in_known_and_unknown_contexts() {
         POST /subjects/a/versions {$INT} => {"id":1}
         POST /subjects/b/versions {$LONG} => {"id":2}
         POST /subjects/:.known:a/versions {$INT} => {"id":1}"#);
-    fail_over(&mut registry, 7);
+    fail_over(&mut registry, 7, 1);
     registry.run("COMPACT");
-    fail_over(&mut registry, 7);
+    fail_over(&mut registry, 7, 1);
     registry.run(
         r#"
         POST /subjects/c/versions {$INT} => {"id":1}
@@ -26,7 +26,7 @@ fn each_failover_skips_ids_once_in_known_and_unknown_contexts() {
         POST /subjects/:.lost:a/versions {$INT} => {"id":100001}
         GET /schemas/ids/100002 => !40403"#,
     );
-    fail_over(&mut registry, 9);
+    fail_over(&mut registry, 9, 2);
     registry.run(
         r#"
         COMPACT
@@ -38,11 +38,20 @@ fn each_failover_skips_ids_once_in_known_and_unknown_contexts() {
 #[test]
 fn a_schema_that_a_failover_has_lost_can_be_imported_with_its_id() {
     let mut registry = run("POST /subjects/a/versions {$INT}");
-    fail_over(&mut registry, 7);
+    fail_over(&mut registry, 7, 1);
     registry.run(
         r#"
         PUT /mode/b {"mode":"IMPORT"}
         POST /subjects/b/versions {$LONG,"id":2,"version":1} => {"id":2}
         POST /subjects/c/versions {$STRING} => {"id":100002}"#,
     );
+}
+
+#[test]
+fn a_failover_skips_the_ids_of_each_drill_since_the_last_one() {
+    let mut registry = run("POST /subjects/a/versions {$INT}");
+    fail_over(&mut registry, 7, 3);
+    registry.run(r#"POST /subjects/b/versions {$LONG} => {"id":300002}"#);
+    fail_over(&mut registry, 9, 5);
+    registry.run(r#"POST /subjects/c/versions {$STRING} => {"id":500003}"#);
 }

@@ -182,7 +182,8 @@ fn not_restored(plan: &Plan, output: Output) -> Vec<String> {
     });
     let has_schemas = plan.source.as_ref().is_some_and(|source| source.registry.is_some());
     let has_records = |it: &TopicPlan| it.topic.is_tiered || (has_schemas && it.takes_schemas());
-    let untiered = plan.topics.iter().filter(|it| !has_records(it)).map(|it| it.name.clone());
+    // A topic without an id was not in the backup: the restore adds it to skip schema ids.
+    let untiered = plan.topics.iter().filter(|it| !has_records(it) && !it.topic.id.is_zero()).map(|it| it.name.clone());
     // Every partition has a tail, so only this list is shortened for the eye.
     let tails = if output.is_table() { abbreviate(tails) } else { enumerate(tails) };
     let lists = [

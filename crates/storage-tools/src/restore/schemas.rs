@@ -48,9 +48,13 @@ impl Schemas {
         let mut records = backed_up(source, bucket, warnings).await?;
         ids::protect(&mut records, source, bucket, warnings).await?;
 
-        let schemas = Self { source: source.incarnation, records };
+        let mut schemas = Self { source: source.incarnation, records };
         if !schemas.records.is_empty() && target.topics.contains_key(SCHEMAS_TOPIC) {
-            schemas.check_no_others(target.admin).await?;
+            if schemas.versions() > 0 {
+                schemas.check_no_others(target.admin).await?;
+            } else if !ids::takes_bare_floor(target.admin, warnings).await {
+                schemas.records.clear();
+            }
         }
         Ok(schemas)
     }
@@ -114,7 +118,9 @@ impl Schemas {
         self.write(admin).await?;
 
         // A client may have registered one meanwhile.
-        self.check_no_others(admin).await?;
+        if self.versions() > 0 {
+            self.check_no_others(admin).await?;
+        }
         if !is_rehearsal {
             bucket.mark_restored(self.source, PART).await?;
         }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use milena_config::alter::Resource;
 use milena_config::mirror::{
-    self, CUTS_REMOTE_KEY, Checkpoint, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Mirror, RejoinPoint, State, TOPIC_KEY,
-    TopicMirror, key,
+    self, CUTS_REMOTE_KEY, Checkpoint, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Mirror, Promotion, RejoinPoint, State,
+    TOPIC_KEY, TopicMirror, key,
 };
 use milena_config::{Overrides, topic};
 use milena_metadata::{ConfigResource, SCHEMAS_TOPIC, Topic};
@@ -104,20 +104,27 @@ pub(super) fn change(
 
     let mut records = config_records(&ConfigResource::topic(&topic.name), &stored, &configs, str::to_owned);
     records.extend(raised);
-    if *topic.name == *SCHEMAS_TOPIC && is_forced(&configs) && !is_forced(&stored) {
-        records.push(count_registry_failover(view).into());
+    if *topic.name == *SCHEMAS_TOPIC
+        && let (None, Some(promotion)) = (forced_promotion(&stored), forced_promotion(&configs))
+    {
+        records.push(number_registry_failover(view, &promotion).into());
     }
     Ok(records)
 }
 
-fn is_forced(configs: &Overrides) -> bool {
-    TopicMirror::of(configs).and_then(|it| it.origin?.promotion).is_some_and(|promotion| promotion.is_forced)
+fn forced_promotion(configs: &Overrides) -> Option<Promotion> {
+    TopicMirror::of(configs)?.origin?.promotion.filter(|promotion| promotion.is_forced)
 }
 
-/// The end of a drill cuts or deletes the records of the ids that the registry has given out, and leaves only this count.
-fn count_registry_failover(view: View<'_>) -> ConfigRecord<'static> {
-    let count = view.image.configs().cluster().map_or(0, mirror::registry_failovers).saturating_add(1);
-    config_record(&ConfigResource::default_broker(), mirror::REGISTRY_FAILOVERS_KEY.to_owned(), Some(count.to_string()))
+/// The end of a drill cuts or deletes the records of the ids that the registry has given out, and leaves only this number.
+fn number_registry_failover(view: View<'_>, promotion: &Promotion) -> ConfigRecord<'static> {
+    let last = view.image.configs().cluster().map_or(0, mirror::registry_failovers);
+    let number = last.saturating_add(1).max(mirror::min_failover_number(promotion));
+    config_record(
+        &ConfigResource::default_broker(),
+        mirror::REGISTRY_FAILOVERS_KEY.to_owned(),
+        Some(number.to_string()),
+    )
 }
 
 /// Removes the keys that only a copy needs.

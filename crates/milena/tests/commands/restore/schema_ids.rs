@@ -173,3 +173,40 @@ fn the_id_of_a_first_schema_that_no_backup_has_is_not_given_out_again_by_any_res
     let id = node.register("late", "last");
     assert!(!ids.contains(&id), "{id} is among {ids:?}");
 }
+
+#[test]
+fn a_drill_after_a_swap_of_the_roles_has_other_ids_than_one_before() {
+    let east = Node::start(quick());
+    let west = Node::start(quick().cluster_id(mirroring::TARGET_ID));
+    east.register("a", "common");
+    run(&west.server, &format!("mirror create m --from {} --execute", east.server.addr()));
+    run(&west.server, "mirror describe m --wait 1m");
+    run(&west.server, "mirror promote m --force --execute");
+    let first = west.register("first", "first");
+    run(&west.server, "mirror resync m --after-drill --execute");
+    run(&west.server, "mirror promote m --execute");
+
+    run(&east.server, &format!("mirror resync back --from {} --execute", west.server.addr()));
+    run(&east.server, "mirror promote back --force --execute");
+    assert!(east.register("second", "second") >= first + 100_000);
+}
+
+#[test]
+fn without_schemas_in_the_backup_a_registry_with_settings_skips_ids_and_one_with_schemas_gets_a_warning() {
+    for has_schema in [false, true] {
+        let store = Store::new();
+        let mut old = Node::start(store.options());
+        tiered_topic(&old.server, "t", "ab");
+        old.server.stop().unwrap();
+
+        let new = Node::start(store.options());
+        registry::call(&new.address, "PUT /config", &json!({ "compatibility": "FULL" })).unwrap();
+        if has_schema {
+            new.register("own", "own");
+        }
+        run(&new.server, &store.restore("--topic t --force --execute"));
+        let plan = run_json(&new.server, &store.restore("--topic _schemas --force --execute"));
+        assert_eq!(plan["warnings"].to_string().contains("no schema ids are skipped"), has_schema, "{plan}");
+        assert_eq!(new.register("a", "next"), if has_schema { 2 } else { 1001 });
+    }
+}

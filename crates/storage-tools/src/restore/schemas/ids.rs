@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use milena_client::Admin;
 use milena_metadata::{SCHEMAS_TOPIC, schemas_topic_configs};
 use milena_operations::{abbreviate, enumerate};
 use milena_ordered::CollectOrdered;
@@ -75,26 +76,31 @@ pub(crate) async fn add_topic(source: &mut Backup, bucket: &Bucket, target: &Tar
         && has_records(source, bucket)
         && !bucket.is_restored(source.incarnation, SETTINGS).await?
         && milena_cli::registry::may_be_served(target.admin).await?;
-    if !is_needed {
-        return Ok(());
-    }
-
-    // A registry that is in use has given out its first ids already. An interrupted run has left at most the floor.
-    let mut is_in_use = false;
-    if target.topics.contains_key(SCHEMAS_TOPIC) {
-        let visit = |key: &[u8], _: Option<&[u8]>| {
-            is_in_use |= key != FLOOR_KEY.as_bytes();
-            Ok(())
-        };
-        read_topic(target.admin, visit).await?;
-    }
-    if !is_in_use {
+    if is_needed {
         let replication_factor = target.brokers.min(DEFAULT_REPLICAS);
         let configs = schemas_topic_configs(replication_factor).map(|(key, value)| (key.into(), value.into())).into();
         let topic = TopicBackup { replication_factor, configs, log_start_offsets: vec![0], ..TopicBackup::default() };
         source.topics.insert(SCHEMAS_TOPIC.to_owned(), topic);
     }
     Ok(())
+}
+
+/// Whether the new cluster's `_schemas` may get a floor without any schemas. A registry that is in use has given out its
+/// first ids already, and another floor may be higher.
+pub(super) async fn takes_bare_floor(admin: &Admin, warnings: &mut Vec<String>) -> bool {
+    let mut has_floor = false;
+    let read = read_topic(admin, |key, value| {
+        has_floor |= key == FLOOR_KEY.as_bytes();
+        ensure!(has_floor || value.is_none() || !is_version(key), "this cluster has schemas of its own");
+        Ok(())
+    });
+    if let Err(error) = read.await {
+        warnings.push(format!(
+            "no schema ids are skipped, so those in the restored records may name other schemas: {error:#}"
+        ));
+        return false;
+    }
+    !has_floor
 }
 
 /// Without a tiered topic, no record returns that could have an unknown id.

@@ -32,6 +32,8 @@ pub(super) struct State {
     subjects: BTreeMap<i64, String>,
     /// Those of them that a backup is known to have.
     backed_up_ids: BTreeSet<i64>,
+    /// Those that a restore of an older backup adds as soft-deleted.
+    later_ids: BTreeSet<i64>,
 }
 
 impl State {
@@ -58,6 +60,7 @@ impl State {
     pub(super) fn back_up_later_schema(&mut self, sim: &mut Simulation, site: Site) {
         let id = self.register_schema(sim, site);
         self.backed_up_ids.insert(id);
+        self.later_ids.insert(id);
         let subject = self.subjects[&id].clone();
         site.await_backup_with(sim, async move |backups, backup| has_subject(backups, backup, &subject).await);
     }
@@ -87,8 +90,9 @@ impl State {
         site.run(sim, async move |client| check(&client.admin(), round, share_start).await.unwrap());
 
         for (id, subject) in &self.subjects {
-            let found =
-                call(sim, site.topology.brokers[0], &format!("GET /schemas/ids/{id}/subjects?deleted=true"), "");
+            let may_be_deleted = self.later_ids.contains(id) || !self.backed_up_ids.contains(id);
+            let line = format!("GET /schemas/ids/{id}/subjects?deleted={may_be_deleted}");
+            let found = call(sim, site.topology.brokers[0], &line, "");
             let is_lost = found["error_code"] == 40403 && !self.backed_up_ids.contains(id);
             assert!(is_lost || found == serde_json::json!([subject]), "id {id} of {subject} is now that of {found}");
         }
