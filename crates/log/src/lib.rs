@@ -73,7 +73,7 @@ pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, Preparation,
     Recovery, Removal, Slice, TailBudget, TimestampOffset, TxnMarker, read_optimistically,
 };
-pub use log::{EarlyClose, JointFlush, PendingResumePoint, expire_producers, first_producer_expiry};
+pub use log::{EarlyClose, JointFlush, PendingResumePoint, Unread, expire_producers, first_producer_expiry};
 pub use log::{
     ExportCheck, LocalSegment, ProducerReplay, RemoteState, SegmentBuilder, SegmentExport, export_segment,
     repair_snapshot,

@@ -46,6 +46,7 @@ mod tiered;
 mod timestamps;
 mod transactions;
 mod truncate;
+mod unread;
 mod view;
 
 use std::path::Path;
@@ -94,6 +95,7 @@ pub use tiered::{
 };
 pub use timestamps::TimestampOffset;
 pub use transactions::TxnMarker;
+pub use unread::Unread;
 pub use view::{LogView, read_optimistically};
 
 /// One partition's log, exactly as Kafka keeps it on disk. Not synchronised: appends need `&mut`, reads `&`.

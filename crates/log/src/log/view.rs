@@ -155,15 +155,19 @@ impl LogView {
     /// As [`Log::aborted_transactions`].
     pub fn aborted_transactions(&self, offset: Offset, slice: &Slice, end_offset: Offset) -> Result<Vec<AbortedTxn>> {
         let at = segment_at(&self.segments, slice.segment);
-        let aborted = self.segments[at..].iter().filter_map(Segment::aborted).chain(&self.later_aborted);
         transactions::collect_aborted_txns(
             &self.files,
             &self.segments[at],
             self.segment_end(at),
-            aborted,
+            self.aborted_from(at),
             slice,
             offset..end_offset,
         )
+    }
+
+    /// The transaction indexes of the segment at index `at` and of all later ones.
+    pub(super) fn aborted_from(&self, at: usize) -> impl Iterator<Item = &Index<AbortedTxn>> {
+        self.segments[at..].iter().filter_map(Segment::aborted).chain(&self.later_aborted)
     }
 
     /// The aborted transactions that overlap an offset range, and possibly others. Requires

@@ -50,6 +50,11 @@ impl Reader {
         }))
     }
 
+    /// The largest timestamp of the remote segment with `offset`. It comes from the metadata, so the store gets no request.
+    pub fn largest_timestamp_around(&self, partition: &Partition, offset: Offset) -> Option<i64> {
+        Some(Tiers::of(partition, &self.catalog).ok()?.copies(offset).first()?.segment.max_timestamp_ms)
+    }
+
     async fn search(&self, partition: &Partition, timestamp: Option<i64>, local: Found) -> Result<Found, ReadError> {
         loop {
             let tiers = Tiers::of(partition, &self.catalog)?;
