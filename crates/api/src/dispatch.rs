@@ -28,7 +28,7 @@ use crate::registry::{ApiSpec, Bound, ListenerKind, Route, Serve};
 use crate::request::{Call, OwnedRequest};
 use crate::request_log;
 use crate::session::{Principal, Session};
-use crate::stall::{self, ClientId};
+use crate::stall;
 
 /// Limit on the requests that a batched handler gets together.
 const MAX_BATCHED_REQUESTS: usize = 256;
@@ -193,7 +193,6 @@ impl Dispatch {
         frames: &mut Frames<'_>,
         session: &Arc<Session>,
         metrics: &ReactorMetrics,
-        id: &mut ClientId,
         replies: &mut Replies<'_>,
     ) -> Result<(), RequestError> {
         if HAS_QUOTAS && let Some(deadline) = session.throttle.muted_until() {
@@ -201,7 +200,7 @@ impl Dispatch {
             return Ok(());
         }
         let Some(frame) = frames.take() else { return Ok(()) };
-        id.note_request(frame, replies);
+        stall::note_request(frame, session, replies);
         let admitted = key_and_version(frame).map(|(key, version)| self.admit(key, version, session));
         if let Some(Ok(api)) = admitted
             && api.is_batched
@@ -391,7 +390,6 @@ pub struct Client {
     /// `None` on a listener without SASL.
     sasl: Option<Box<Authenticator>>,
     metrics: Arc<ReactorMetrics>,
-    id: ClientId,
 }
 
 impl Service for Dispatch {
@@ -417,7 +415,7 @@ impl Service for Dispatch {
         };
         self.count(peer, (listener.is_some() && sasl.is_none()).then_some(ConnectionEvent::Authenticated));
         let metrics = self.policies.requests.reactor(self.listener, peer.reactor);
-        Client { session, sasl, metrics, id: ClientId::default() }
+        Client { session, sasl, metrics }
     }
 
     fn handshake_failed(&self, peer: &Peer, error: &std::io::Error) {
@@ -436,7 +434,7 @@ impl Service for Dispatch {
 
     fn serve(
         &self,
-        Client { session, sasl, metrics, id }: &mut Client,
+        Client { session, sasl, metrics }: &mut Client,
         frames: &mut Frames<'_>,
         replies: &mut Replies<'_>,
     ) {
@@ -448,9 +446,9 @@ impl Service for Dispatch {
             self.count(&session.peer, sasl.outcome(had_principal));
             served
         } else if self.policies.quotas.is_any_set() {
-            self.serve_next::<true>(frames, session, metrics, id, replies)
+            self.serve_next::<true>(frames, session, metrics, replies)
         } else {
-            self.serve_next::<false>(frames, session, metrics, id, replies)
+            self.serve_next::<false>(frames, session, metrics, replies)
         };
         if let Err(error) = served {
             self.policies.requests.rejected.add(1);
@@ -463,7 +461,7 @@ impl Service for Dispatch {
     }
 
     fn stalled(&self, client: &Client, stall: &Stall) {
-        stall::warn(stall, &client.session, &client.id);
+        stall::warn(stall, &client.session);
     }
 
     fn may_use_reserve(&self, head: &[u8]) -> bool {

@@ -5,6 +5,7 @@ mod access;
 mod audit;
 mod authenticator;
 mod budget;
+pub mod clients;
 mod cost;
 mod dispatch;
 mod error;

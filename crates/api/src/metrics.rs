@@ -107,6 +107,22 @@ impl RequestMetrics {
         Arc::clone(self.reactors.lock().entry((listener == ListenerKind::Controller, index)).or_insert_with(new))
     }
 
+    /// The total time of Produce requests, and the local time of consumers' Fetch requests. This allocates nothing.
+    pub fn data_times(&self) -> [Distribution; 2] {
+        let [mut produce, mut fetch] = <[Distribution; 2]>::default();
+        for (_, reactor) in self.reactors.lock().iter().filter(|((is_controller, _), _)| !is_controller) {
+            if let Some(api) = reactor.0[ApiKey::PRODUCE.0 as usize].get() {
+                api.to_skip.store(0, Relaxed);
+                produce.include(&api.total_time);
+            }
+            if let Some(api) = reactor.0[ApiKey::FETCH.0 as usize].get() {
+                api.to_skip.store(0, Relaxed);
+                fetch.include(&api.local_time);
+            }
+        }
+        [produce, fetch]
+    }
+
     /// The APIs that have been used, by name. As in Kafka, a Fetch also counts as FetchConsumer or FetchFollower.
     pub fn totals(&self) -> BTreeMap<&'static str, RequestTotals> {
         let mut totals = BTreeMap::<_, RequestTotals>::new();

@@ -11,6 +11,7 @@ use milena_metadata::Image;
 use milena_metrics::{Collector, Exposition};
 use milena_net::Peer;
 
+use crate::clients::Clients;
 use crate::metrics::RequestMetrics;
 use crate::quotas::Quotas;
 use crate::session::{self, Principal, Session};
@@ -24,6 +25,8 @@ pub struct Policies {
     pub(crate) quotas: Quotas,
     /// The requests of all listeners.
     pub requests: RequestMetrics,
+    /// Who writes and reads which topic.
+    pub clients: Arc<Clients>,
     /// `None` if the audit log is off.
     pub audit: Option<Arc<AuditLog>>,
 }
@@ -49,6 +52,7 @@ impl Policies {
             early_listeners: config.early_start_listeners().to_vec(),
             quotas: Quotas::new(config),
             requests: RequestMetrics::default(),
+            clients: Arc::default(),
             audit,
         })
     }
@@ -67,7 +71,7 @@ impl Policies {
 
     /// The session of a client.
     pub fn session(&self, peer: Peer, principal: Option<Principal>) -> Session {
-        Session::new(peer, principal, self.authorizer.clone())
+        Session::new(peer, principal, self.authorizer.clone()).listed_in(&self.clients)
     }
 
     /// A new connection as the audit log knows it.

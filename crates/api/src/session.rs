@@ -10,6 +10,7 @@ use milena_acl::{Authorizer, Caller, Identity};
 use milena_audit::Actor;
 use milena_net::Peer;
 
+use crate::clients::{self, Clients, Connection, Recorder, cut};
 use crate::throttle::Throttle;
 
 /// A client's connection and identity.
@@ -29,9 +30,15 @@ pub struct Session {
     pub(crate) has_ended: AtomicBool,
     /// The client's software name and version, from ApiVersions.
     pub software: OnceLock<[Box<str>; 2]>,
+    /// That of the first request. Clients do not change theirs, and the frame of a deferred request is gone.
+    pub(crate) client_id: OnceLock<Box<str>>,
     /// The client in the audit log. `None` if that is off, and for the client in an Envelope, which its broker records.
     pub actor: Option<Arc<Actor>>,
     authorizer: Option<Arc<Authorizer>>,
+    /// `None` within this process.
+    clients: Option<Arc<Clients>>,
+    /// Set by the first write or read, so that a tool that only reads metadata is not listed.
+    listing: OnceLock<Option<Connection>>,
 }
 
 /// A session within this process, without a principal.
@@ -50,8 +57,42 @@ impl Session {
     /// A session whose requests `authorizer` decides. Without one, as in Kafka, a principal may do everything.
     pub fn new(peer: Peer, principal: Option<Principal>, authorizer: Option<Arc<Authorizer>>) -> Self {
         let caller = caller(authorizer.as_ref(), principal.as_ref(), peer.remote.ip());
-        let (throttle, is_replica, has_ended, software) = Default::default();
-        Self { peer, principal, caller, throttle, is_replica, has_ended, software, actor: None, authorizer }
+        Self {
+            peer,
+            principal,
+            caller,
+            throttle: Throttle::default(),
+            is_replica: AtomicBool::default(),
+            has_ended: AtomicBool::default(),
+            software: OnceLock::new(),
+            client_id: OnceLock::new(),
+            actor: None,
+            authorizer,
+            clients: None,
+            listing: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn listed_in(self, clients: &Arc<Clients>) -> Self {
+        Self { clients: Some(Arc::clone(clients)), ..self }
+    }
+
+    /// Counts a request that writes or reads. It holds a lock of this session.
+    #[inline]
+    pub fn recorder(&self) -> Option<Recorder<'_>> {
+        Some(self.listing.get_or_init(|| self.list()).as_ref()?.recorder())
+    }
+
+    #[cold]
+    fn list(&self) -> Option<Connection> {
+        let identity = clients::Identity {
+            user: cut(self.user()).into(),
+            client_id: self.client_id.get().cloned().unwrap_or_default(),
+            host: self.peer.remote.ip().to_canonical(),
+            software: cut(&self.software.get().map(|words| words.join(" ")).unwrap_or_default()).into(),
+            listener: Arc::clone(&self.peer.listener),
+        };
+        Some(Connection::new(self.clients.as_ref()?, identity))
     }
 
     /// Has the session recorded as `client` with the session's principal.
@@ -73,7 +114,12 @@ impl Session {
     pub(crate) fn authenticated(&self, principal: Principal) -> Arc<Self> {
         tracing::debug!(peer = %self.peer.remote, listener = %self.peer.listener, user = &*principal.name, "authenticated");
         let session = Self::new(self.peer.clone(), Some(principal), self.authorizer.clone());
-        Arc::new(Self { software: self.software.clone(), ..session.audited(self.actor.as_deref()) })
+        Arc::new(Self {
+            software: self.software.clone(),
+            client_id: self.client_id.clone(),
+            clients: self.clients.clone(),
+            ..session.audited(self.actor.as_deref())
+        })
     }
 }
 
