@@ -1,6 +1,7 @@
 //! A broker: the client-facing request handlers, the hosted coordinators, and the broker's side of the cluster. It reaches
 //! the controller only by Kafka requests, and learns of changes only from committed metadata.
 
+mod ages;
 pub mod api_table;
 mod auto_topics;
 mod cluster_view;
@@ -9,6 +10,7 @@ mod failover;
 mod forwarder;
 mod guarded;
 mod handlers;
+mod history;
 mod isr_changes;
 mod lifecycle;
 mod listeners;

@@ -17,6 +17,7 @@ use milena_replica::storage::Storage;
 use milena_types::{Condition, Offset};
 use parking_lot::Mutex;
 
+use crate::ages::Ages;
 use crate::coordinators::Coordinators;
 use crate::failover::Failover;
 
@@ -36,6 +37,7 @@ pub struct BrokerMonitor {
     storage: Arc<Storage>,
     replicas: Arc<Replicas>,
     failover: Arc<Failover>,
+    pub(crate) ages: Arc<Ages>,
     state: Mutex<BrokerState>,
     /// Held while reading the free space, so that a hung file system blocks only one scrape.
     statvfs: Mutex<()>,
@@ -53,6 +55,7 @@ impl BrokerMonitor {
             storage: Arc::clone(storage),
             replicas: Arc::clone(replicas),
             failover: Arc::clone(failover),
+            ages: Ages::new(storage.env()),
             state: Mutex::new(BrokerState::Starting),
             statvfs: Mutex::default(),
         }))
@@ -110,7 +113,7 @@ impl BrokerMonitor {
         // The box keeps the loop over all offsets in this crate, which is optimized, and out of the caller's.
         Box::pin(async move {
             if let Some(coordinators) = self.storage.env().metrics().find::<Coordinators>() {
-                coordinators.collect_lag(&self.replicas, out).await;
+                coordinators.collect_lag(&self.replicas, &self.ages, out).await;
             }
         })
     }

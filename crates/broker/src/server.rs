@@ -43,6 +43,7 @@ use crate::failover::Failover;
 use crate::forwarder::Forwarder;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::handlers::{self, Checkpoints, ClientMetrics, Readers, Schemas, Services};
+use crate::history::History;
 use crate::isr_changes::IsrChanges;
 use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, Rollback, explain};
 use crate::listeners::Listeners;
@@ -378,6 +379,7 @@ impl Components {
         self.tiering = Tiering::open(&self.metadata, &self.storage, &self.replicas, &self.channel, &self.producer_ids)?;
         if let Some(tiering) = &self.tiering {
             self.fetchers.set_remote_tier(tiering.manager.reader().clone());
+            self.monitor.ages.set_remote_tier(tiering.manager.reader());
             self.fetchers.set_relay_store(tiering.relay.clone());
         }
         self.has_logs = true;
@@ -423,6 +425,8 @@ impl Components {
         let (isr_changes, task) =
             IsrChanges::start(&self.env, &self.channel, &self.metadata, replicas, Arc::clone(&self.failover))?;
         self.log_tasks.push(task);
+        let history = History::new(storage, &self.metadata, &policies);
+        self.log_tasks.push(history.start()?);
         let routes = handlers::routes();
         let guarded_metadata = GuardedMetadata::new(Arc::clone(&self.metadata));
         let services = Services {
@@ -447,6 +451,8 @@ impl Components {
             remote: self.tiering.as_ref().map(|tiering| Arc::clone(&tiering.manager)),
             relay: self.tiering.as_ref().map(|tiering| Arc::clone(&tiering.relay)),
             mirrors: Arc::clone(&self.mirrors),
+            ages: Arc::clone(&self.monitor.ages),
+            history,
             telemetry: ClientMetrics(Telemetry::new(&self.env, Arc::clone(&self.metadata))),
             directory_readers: self.threads.directory_readers.clone(),
             workers: self.threads.workers.clone(),
@@ -543,6 +549,7 @@ impl Components {
             tiering.stop(self.coordinators.take_last_states()).await;
         }
         self.readers.stop();
+        self.monitor.ages.stop();
         if let Some(cleaner) = self.cleaner.take() {
             cleaner.stop().await;
         }

@@ -1,6 +1,8 @@
 //! The metrics of groups and transactions. Each broker reports the groups that it coordinates. For their lag, it requests
 //! the high watermarks that it does not have from the leaders.
 
+mod seconds;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +22,7 @@ use milena_types::BrokerId;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Coordinators, Shared};
+use crate::ages::Ages;
 
 /// Limit on the label bytes of the reported groups and offsets, because clients choose how many there are.
 const MAX_LABEL_BYTES: usize = 16 << 20;
@@ -113,10 +116,12 @@ impl Coordinators {
     }
 
     /// Writes the members, offsets and lag of each group, under kafka_exporter's names.
-    pub(crate) async fn collect_lag(&self, replicas: &Arc<Replicas>, out: &mut Exposition) {
+    pub(crate) async fn collect_lag(&self, replicas: &Arc<Replicas>, ages: &Arc<Ages>, out: &mut Exposition) {
         let mut committed = self.collect_members(out);
         self.read_share_offsets(&mut committed, lock_deadline(out).into()).await;
-        let ends = self.high_watermarks(replicas, &committed).await;
+        let Shared { env, metadata, .. } = &*self.shared;
+        let client = TopicClient::new(env, metadata, "metrics", Route::Direct(Arc::clone(replicas)));
+        let ends = high_watermarks(&client, &committed).await;
         for Committed { labels, topic, offsets, .. } in &committed {
             let ends = ends.get(topic.as_str());
             let mut offset_sum = 0_i64;
@@ -142,6 +147,7 @@ impl Coordinators {
                 out.gauge("kafka_consumergroup_lag_sum", "Lag in the partitions of a topic.").sample(labels, lag);
             }
         }
+        seconds::collect(&committed, &ends, (&client, replicas, ages), out).await;
     }
 
     /// Writes the number of members of each group, and returns the groups' offsets.
@@ -211,35 +217,32 @@ impl Coordinators {
         }
         committed.retain(|it| it.share.is_none() || it.offsets.iter().any(|(_, offset)| *offset >= 0));
     }
+}
 
-    /// Leaves out the partitions whose leader does not respond.
-    async fn high_watermarks(&self, replicas: &Arc<Replicas>, committed: &[Committed]) -> Ends {
-        let Shared { env, metadata, .. } = &*self.shared;
-        let client = TopicClient::new(env, metadata, "metrics", Route::Direct(Arc::clone(replicas)));
-        let image = metadata.image().clone();
-        let mut ends = Ends::new();
-        let mut by_leader = BTreeMap::<BrokerId, Vec<_>>::new();
-        for Committed { topic, offsets, .. } in committed {
-            let Some(topic) = image.topics().get(topic) else { continue };
-            for &(index, _) in offsets {
-                let partition = PartitionRef::of(topic, index, None);
-                if let Some(end) = client.local_high_watermark(&partition) {
-                    ends.entry(partition.topic).or_default().insert(index, end.0);
-                } else if let Some(leader) = topic.partition(index).and_then(|it| it.leader) {
-                    by_leader.entry(leader).or_default().push(partition);
-                }
+/// Leaves out the partitions whose leader does not respond.
+async fn high_watermarks(client: &TopicClient, committed: &[Committed]) -> Ends {
+    let image = client.metadata().image().clone();
+    let mut ends = Ends::new();
+    let mut by_leader = BTreeMap::<BrokerId, Vec<_>>::new();
+    for Committed { topic, offsets, .. } in committed {
+        let Some(topic) = image.topics().get(topic) else { continue };
+        for &(index, _) in offsets {
+            let partition = PartitionRef::of(topic, index, None);
+            if let Some(end) = client.local_high_watermark(&partition) {
+                ends.entry(partition.topic).or_default().insert(index, end.0);
+            } else if let Some(leader) = topic.partition(index).and_then(|it| it.leader) {
+                by_leader.entry(leader).or_default().push(partition);
             }
         }
-        let responses = by_leader.into_iter().map(async |(leader, partitions)| {
-            let request = client.offsets(leader, Requester::Consumer, OffsetSpec::Latest, &partitions);
-            let offsets = timeout(LEADER_TIMEOUT, request).await.ok()?;
-            let offsets =
-                offsets.inspect_err(|error| tracing::debug!(%leader, %error, "no offsets for the lag metrics"));
-            Some(partitions.into_iter().zip(offsets.ok()?))
-        });
-        for (partition, end) in join_all(responses).await.into_iter().flatten().flatten() {
-            ends.entry(partition.topic).or_default().extend(end.map(|end| (partition.index, end.0)));
-        }
-        ends
     }
+    let responses = by_leader.into_iter().map(async |(leader, partitions)| {
+        let request = client.offsets(leader, Requester::Consumer, OffsetSpec::Latest, &partitions);
+        let offsets = timeout(LEADER_TIMEOUT, request).await.ok()?;
+        let offsets = offsets.inspect_err(|error| tracing::debug!(%leader, %error, "no offsets for the lag metrics"));
+        Some(partitions.into_iter().zip(offsets.ok()?))
+    });
+    for (partition, end) in join_all(responses).await.into_iter().flatten().flatten() {
+        ends.entry(partition.topic).or_default().extend(end.map(|end| (partition.index, end.0)));
+    }
+    ends
 }

@@ -13,11 +13,13 @@ use milena_replica::storage::Storage;
 use milena_runtime::ThreadPool;
 use milena_telemetry::Telemetry;
 
+use crate::ages::Ages;
 use crate::auto_topics::AutoTopics;
 use crate::coordinators::Coordinators;
 use crate::failover::Failover;
 use crate::forwarder::Forwarder;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
+use crate::history::History;
 use crate::isr_changes::IsrChanges;
 use crate::log_progress::LogProgress;
 use crate::publisher::PublisherHandle;
@@ -80,6 +82,9 @@ pub(crate) struct Checkpoints(pub Maintenance);
 
 impl Guarded for Checkpoints {}
 
+/// It needs a `Partition`, which only a guard gives out.
+impl Guarded for Ages {}
+
 /// It gives out nothing of a topic.
 impl Guarded for Failover {}
 
@@ -93,6 +98,7 @@ pub(crate) struct Reporters {
     pub progress: Arc<LogProgress>,
     pub failover: Arc<Failover>,
     pub mirrors: Arc<Mirrors>,
+    pub history: Arc<History>,
     /// `None` if the broker has no store.
     pub remote: Option<Arc<RemoteLogManager>>,
     /// `None` if the broker has no store.
@@ -108,6 +114,7 @@ impl FromServices<Services> for Reporters {
             progress: Arc::clone(&services.progress),
             failover: Arc::clone(&services.failover),
             mirrors: Arc::clone(&services.mirrors),
+            history: Arc::clone(&services.history),
             remote: services.remote.clone(),
             relay: services.relay.clone(),
         }
@@ -149,6 +156,8 @@ services! {
     remote: Option<Arc<RemoteLogManager>>,
     relay: Option<Arc<Relay>>,
     mirrors: Arc<Mirrors>,
+    ages: Arc<Ages>,
+    history: Arc<History>,
     directory_readers: DirectoryReaders,
     workers: Workers,
     telemetry: ClientMetrics,

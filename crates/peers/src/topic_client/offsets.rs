@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use milena_protocol::extended::{self, list_offsets_request::Position};
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::replicas::Replicas;
@@ -76,6 +77,27 @@ impl TopicClient {
         partition: PartitionRef,
     ) -> Result<Offset, RpcError> {
         Ok(self.offsets(broker, requester, spec, &[partition]).await?[0]?)
+    }
+
+    /// Asks another broker for the age in ms of the oldest unread record at each position. The list may end early, and
+    /// that of Kafka is empty.
+    ///
+    /// # Errors
+    /// When there is no valid response.
+    pub async fn ages(
+        &self,
+        broker: BrokerId,
+        positions: &[(&str, i32, Offset)],
+    ) -> Result<Vec<Option<i64>>, RpcError> {
+        let positions = positions.iter().map(|&(topic, partition, offset)| Position {
+            topic: topic.into(),
+            partition,
+            offset: offset.0,
+        });
+        let request =
+            extended::ListOffsetsRequest { replica_id: -1, positions: positions.collect(), ..Default::default() };
+        let response = self.call(broker, &request, MAX_VERSION).await?;
+        Ok(response.decode()?.ages_ms.iter().map(|&age| (age >= 0).then_some(age)).collect())
     }
 
     /// A partition's high watermark, if it is known without a request. Any thread may call it.

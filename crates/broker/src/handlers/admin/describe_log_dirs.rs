@@ -1,6 +1,7 @@
 //! DescribeLogDirs. v2: flexible. v3: top-level error. v4: total and usable bytes. v5: cordoned directories.
-//! Milena's tagged fields turn the request into one of four reports instead; see [`Query`].
+//! Milena's tagged fields turn the request into one of six reports instead; see [`Query`].
 
+mod clients;
 mod recovery;
 mod relay;
 mod remote;
@@ -9,6 +10,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_api::{Access, ListenerKind, Operation};
 use milena_api::{Api, Cost, Handler, HandlerFuture};
@@ -37,7 +39,7 @@ use crate::request_threads::DirectoryReaders;
 type State = (DirectoryReaders, Reporters);
 
 /// A request for a report is at most this long, so a longer one is not decoded twice.
-const MAX_REPORT_REQUEST_BYTES: usize = 512;
+const MAX_REPORT_REQUEST_BYTES: usize = 2048;
 
 /// Reports each log directory's space and the sizes of its replicas.
 pub(in crate::handlers) const API: Api<State> = Api::new(
@@ -49,7 +51,7 @@ pub(in crate::handlers) const API: Api<State> = Api::new(
     Handler::Later(serve),
 );
 
-/// The five requests that share this API. A request with several tagged fields counts as the first that applies.
+/// The seven requests that share this API. A request with several tagged fields counts as the first that applies.
 enum Query {
     /// Replication between racks, for one topic or, if the name is empty, for all.
     Relay { topic: String },
@@ -57,6 +59,10 @@ enum Query {
     Mirrors(MirrorQuery<'static>),
     /// A probe of tiered storage, or a partition's remote segments. A broker without a store ignores the field.
     Remote(Arc<RemoteLogManager>, RemoteQuery<'static>),
+    /// The clients that write and read.
+    Clients(clients::Filter),
+    /// The broker's totals over this time.
+    History(Duration),
     /// The broker's health: see `recovery`.
     Recovery,
     /// Kafka's request. Its list of partitions may be long, so the reader thread decodes that.
@@ -81,6 +87,10 @@ impl Query {
             let topic = topic.into_owned().into();
             let query = RemoteQuery { probe, topic, partition, segment_id, position, next_offset };
             Self::Remote(Arc::clone(manager), query)
+        } else if let Some(query) = &request.clients {
+            Self::Clients(query.into())
+        } else if request.history_ms > 0 {
+            Self::History(Duration::from_millis(request.history_ms.unsigned_abs()))
         } else if request.include_recovery {
             Self::Recovery
         } else {
@@ -95,13 +105,19 @@ fn serve(request: OwnedRequest, (DirectoryReaders(threads), reporters): State) -
         Query::Relay { topic } => run_on(&threads, request, &(reporters, topic), relay::respond),
         Query::Mirrors(query) => run_on(&threads, request, &(reporters.mirrors, query), report_mirrors),
         Query::Remote(manager, query) => Box::pin(remote::serve(request, query, reporters.replicas, manager)),
-        // This report needs no `log-dirs` thread, so it is served while a disk hangs.
-        Query::Recovery => {
-            let response = recovery::report(&reporters);
-            Box::pin(std::future::ready(frame(|out| request.call().respond(out, &response))))
+        // These reports need no `log-dirs` thread, so they are served while a disk hangs.
+        Query::Clients(filter) => ready(frame(|out| clients::respond(&request.call(), &reporters, &filter, out))),
+        Query::History(span) => {
+            let response = DescribeLogDirsResponse { history: reporters.history.report(span), ..Default::default() };
+            ready(frame(|out| request.call().respond(out, &response)))
         }
+        Query::Recovery => ready(frame(|out| request.call().respond(out, &recovery::report(&reporters)))),
         Query::Directories => run_on(&threads, request, &reporters, describe_directories),
     }
+}
+
+fn ready(response: Result<Outgoing, RequestError>) -> HandlerFuture {
+    Box::pin(std::future::ready(response))
 }
 
 fn report_mirrors(

@@ -25,6 +25,7 @@ mod sessions;
 mod success;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod wait;
 
 use std::sync::Arc;

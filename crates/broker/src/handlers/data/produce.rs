@@ -38,6 +38,7 @@ mod reply;
 mod schemas;
 mod success;
 mod trace;
+mod usage;
 mod verify;
 mod wait;
 
@@ -178,6 +179,7 @@ fn serve(
     }
 
     for request in &plan.requests {
+        usage::record(request, &plan, session);
         reply::respond(request, &plan, state.leaders(session), replies)?;
     }
     plan.put_back();

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_acl::Operation;
+use milena_api::clients::{Activity, Use};
 use milena_api::{
     Api, Call, Cost, Handler, Header, ListenerKind, Pool, RequestError, Session, defer, frame, write_response,
 };
@@ -17,7 +18,7 @@ use milena_protocol::messages::ShareFetchRequest;
 use milena_protocol::messages::share_fetch_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchResponse, ShareFetchableTopicResponse,
 };
-use milena_protocol::{ApiKey, ErrorCode, Records, Str};
+use milena_protocol::{ApiKey, ErrorCode, Records, Str, Uuid};
 use milena_replica::millis::millis;
 use tokio::time::Instant;
 
@@ -121,6 +122,20 @@ fn start(
     Ok((pending, ShareFetch { read, min_bytes: max_bytes.min(min_bytes.max(0) as usize), targets }))
 }
 
+/// Counts the fetch in the [list of clients](milena_api::clients).
+fn record_usage(targets: &[FetchTarget], version: i16, client: &Session) {
+    let Some(mut recorder) = client.recorder() else { return };
+    for FetchTarget { id: (id, _), share, acquired, .. } in targets {
+        let is_unknown = matches!(share, Err(ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::TOPIC_AUTHORIZATION_FAILED));
+        let topic = if is_unknown { Uuid::ZERO } else { *id };
+        let Some(usage) = recorder.row(Use { topic, activity: Activity::ReadsShared }, version) else { continue };
+        match share {
+            Ok(_) => usage.bytes += acquired.as_ref().map_or(0, |it| it.slice.len as u64),
+            Err(error) => usage.fail(*error),
+        }
+    }
+}
+
 /// Writes the response. It has the partitions that the request names, and those with records or an error.
 fn respond(
     fetch: ShareFetch,
@@ -129,6 +144,7 @@ fn respond(
     state: &State,
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
+    record_usage(&fetch.targets, header.version, client);
     let empty =
         |partition_index| PartitionData { partition_index, records: Some(Records::Bytes(&[])), ..Default::default() };
     let mut partitions = BTreeMap::new();

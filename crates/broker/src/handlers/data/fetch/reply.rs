@@ -25,7 +25,7 @@ use super::context::{FIRST_TOPIC_ID_VERSION, Fetch, SessionUse};
 use super::read::{PartitionRead, Read};
 use super::sessions::{FetchSessions, Slot};
 use super::success::{self, Content};
-use super::{FetchState, follower, relay};
+use super::{FetchState, follower, relay, usage};
 use crate::handlers::data::leader_hints::{LeaderHints, LeaderLookup};
 use milena_api::{Call, RequestError, is_failure, write_response};
 use milena_replica::metrics::Traffic;
@@ -92,6 +92,8 @@ pub(super) fn respond(
         if fetch.crosses_racks {
             relay::count(fetch.relay, partitions.slots(), read);
         }
+    } else if fetch.is_consumer() {
+        usage::record(fetch, incremental, partitions.slots(), &read.partitions);
     }
 
     if incremental && read.has_records() {

@@ -13,6 +13,7 @@ use milena_records::{Batch, BatchError, Compression, batches};
 use super::plan::{Plan, ProducePart, Request, Topic, TopicName};
 use super::{mirror, repeats};
 use crate::guarded::GuardedTopics;
+use milena_api::clients::BatchKind;
 use milena_api::{Header, RequestError};
 use milena_replica::millis::millis;
 use milena_replica::partition::Partition;
@@ -212,6 +213,8 @@ fn check_part<'f>(
 
     // A trailing partial batch is not stored.
     part.batch.end = part.batch.start + batch.size();
+    part.records = batch.count().cast_unsigned();
+    part.kind = Some(BatchKind { attributes: batch.attributes() as u8, is_idempotent: batch.has_producer_id() });
     part.awaits_isr = acks == -1;
     part.awaits_leader = acks == 1;
 

@@ -10,6 +10,7 @@ use milena_log::VerificationGuard;
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::records::{RejectedRecord, Rejection};
+use milena_api::clients::BatchKind;
 use milena_api::request_log::LoggedRequest;
 use milena_replica::partition::{CommitTicket, Partition, TopicIdentity};
 
@@ -157,6 +158,10 @@ pub(super) struct ProducePart {
     pub frame: usize,
     /// Byte range of the batch in the frame.
     pub batch: Range<usize>,
+    /// The number of its records, once its header is read.
+    pub records: u32,
+    /// How its producer has written it, from then on too.
+    pub kind: Option<BatchKind>,
     /// The partition index.
     pub index: i32,
     /// The target partition, or `None` if it is unknown.
@@ -193,6 +198,8 @@ impl ProducePart {
         Self {
             frame,
             batch,
+            records: 0,
+            kind: None,
             index,
             partition: to.ok(),
             error,
