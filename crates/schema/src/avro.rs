@@ -9,6 +9,7 @@ mod logical;
 pub(crate) mod model;
 mod parse;
 pub(crate) mod print;
+mod sample;
 mod to_json;
 
 use self::logical::Logical;

@@ -139,6 +139,16 @@ impl Codec {
         self.encode_text(&value.to_string()).map(Encoded::with_prefix)
     }
 
+    /// A record to start from, as indented JSON. It may still break a rule such as a JSON Schema's `pattern`.
+    pub fn sample(&self) -> Option<String> {
+        let sample = match &self.schema {
+            Schema::Avro(avro) => avro.sample(),
+            Schema::Protobuf(message) => message.sample(),
+            Schema::Json(graph) => graph.as_ref().ok()?.sample(),
+        };
+        Some(format!("{:#}", sample?))
+    }
+
     /// Encodes JSON text. A JSON Schema record is that text.
     ///
     /// # Errors

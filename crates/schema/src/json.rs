@@ -8,4 +8,5 @@ pub(crate) mod number;
 mod pattern;
 pub(crate) mod print;
 mod resources;
+mod sample;
 mod validate;

@@ -18,6 +18,7 @@ mod protobuf;
 mod reference;
 mod references;
 mod registry;
+mod sample;
 mod source;
 mod subjects;
 mod version;

@@ -2,6 +2,7 @@
 
 mod from_json;
 mod occurrences;
+mod sample;
 mod to_json;
 mod well_known;
 
