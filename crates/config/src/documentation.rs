@@ -12,18 +12,10 @@ use crate::effect::{CLASS_KEYS, UNSUPPORTED_KEYS};
 
 /// One line about a key, never empty.
 pub fn line(definition: &Definition) -> String {
-    if let Some(line) = own_line(definition) {
-        return line.to_owned();
+    if let Some(line) = written_line(definition) {
+        return line;
     }
     let name = definition.name;
-    let topic_key = definition::topic().iter().find(|t| t.broker_key == Some(name));
-    if let Some(line) = topic_key.and_then(own_line) {
-        return format!("For topics without their own value: {line}");
-    }
-    let group_key = definition::group().iter().find(|g| g.broker_key == Some(name));
-    if let Some(line) = group_key.and_then(own_line) {
-        return format!("For groups without their own value: {line}");
-    }
     let default = match definition.default_text() {
         Some(text) if text.is_empty() => ", empty by default".to_owned(),
         Some(text) => format!(", default {text}"),
@@ -31,6 +23,20 @@ pub fn line(definition: &Definition) -> String {
         None => ", unset by default".to_owned(),
     };
     format!("{} of type {}{default}.", name, definition.kind.name())
+}
+
+/// The line about a key, or about the topic's or group's key whose default it is.
+pub fn written_line(definition: &Definition) -> Option<String> {
+    if let Some(line) = own_line(definition) {
+        return Some(line.to_owned());
+    }
+    let name = definition.name;
+    let topic_key = definition::topic().iter().find(|t| t.broker_key == Some(name));
+    if let Some(line) = topic_key.and_then(own_line) {
+        return Some(format!("For topics without their own value: {line}"));
+    }
+    let group_key = definition::group().iter().find(|g| g.broker_key == Some(name));
+    group_key.and_then(own_line).map(|line| format!("For groups without their own value: {line}"))
 }
 
 /// The line of the table, looked up by the key's own catalog: a topic's and a broker's key may share a name.

@@ -2,11 +2,13 @@
 
 mod cluster;
 mod coordinators;
+mod lateness;
 mod memory;
 mod mirrors;
 mod paths;
 mod placement;
 mod policies;
+mod producers;
 mod quorum;
 mod relay;
 mod remote;

@@ -1,5 +1,6 @@
 //! The members, offsets and lag of groups of every type.
 
+mod behind;
 mod lag;
 
 use std::collections::BTreeMap;
@@ -9,6 +10,7 @@ use milena_client::admin::{CommittedOffset, GroupDescription, GroupListing, Offs
 use milena_client::{Admin, Error};
 use milena_ordered::CollectOrdered;
 
+pub use self::behind::{LATE_MS, add_ages, max_behind_ms};
 pub use self::lag::{OffsetProblem, PartitionLag, offset_problems, total_lag};
 use crate::offsets;
 
@@ -77,6 +79,7 @@ pub async fn partition_lags(admin: &Admin, group: &GroupDescription) -> Result<V
     add_assignment(group, &mut lags);
 
     add_log_offsets(admin, lags.iter_mut().collect()).await;
+    add_ages(admin, lags.iter_mut().collect()).await;
     if is_stopped {
         lags.retain(|it| it.committed.is_some() || it.is_unknown());
     }
@@ -93,6 +96,7 @@ pub async fn lags(admin: &Admin, groups: &[GroupListing]) -> Vec<Result<Vec<Part
 
     let lags = all.iter_mut().flatten().flatten().collect();
     add_log_offsets(admin, lags).await;
+    add_ages(admin, all.iter_mut().flatten().flatten().collect()).await;
     all
 }
 

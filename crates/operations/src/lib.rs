@@ -2,7 +2,9 @@
 //! with any Kafka cluster.
 
 pub mod acls;
+pub mod clients;
 pub mod cluster_state;
+pub mod configs;
 pub mod coordinator_records;
 pub mod cut_files;
 pub mod doctor;
@@ -13,9 +15,11 @@ pub mod filter;
 pub mod fixtures;
 pub mod groups;
 pub mod heal;
+pub mod history;
 pub mod internal_records;
 pub mod inventory;
 pub mod json_text;
+pub mod last_writes;
 pub mod mirror;
 pub mod numbers;
 pub mod offsets;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_client::admin::{AclOperation, ConfigChange, ConfigSource};
+use milena_client::admin::{ConfigChange, ConfigSource};
 use milena_client::{Admin, Error, Target, TopicPattern, check};
 use milena_config::Overrides;
 use milena_config::alter::Resource;
@@ -10,9 +10,9 @@ use milena_config::mirror::NameFilter;
 use milena_config::policy::{self, DIFFERING_KEYS_KEY, Policies, Policy, QUERY_KEY, Violation};
 use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::MetadataRequest;
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 
+use crate::configs::Cleanup;
 use crate::{abbreviate, enumerate, throttle};
 
 /// Resources in one DescribeConfigs request, which keeps the response small.
@@ -43,17 +43,8 @@ pub async fn explain_kept_records(admin: &Admin, topic: &str, error: &Error) -> 
 /// Which of these topics are protected. It leaves out those whose configs the login may not read, so that a list of topics
 /// does not log a denial for each.
 pub async fn protected(admin: &Admin, names: &[String]) -> Result<BTreeSet<String>, Error> {
-    let request = MetadataRequest { topics: None, include_topic_authorized_operations: true, ..Default::default() };
-    let read = admin.client().call(Target::Any, &request).read(|response| {
-        let right = 1 << AclOperation::DESCRIBE_CONFIGS.0;
-        let readable = response.topics.iter().filter(|topic| topic.topic_authorized_operations & right != 0);
-        Ok(readable.filter_map(|topic| Some(topic.name.as_ref()?.to_string())).collect_set())
-    });
-    let readable = read.await?;
-
-    let names = Vec::from_iter(names.iter().filter(|name| readable.contains(*name)).cloned());
-    let policies = of_topics(admin, &names).await?.into_iter();
-    Ok(policies.filter(|(name, it)| it.check_deletion(name).is_err()).map(|(name, _)| name).collect_set())
+    let all = Cleanup::read(admin, names).await?.into_iter();
+    Ok(all.filter(|(_, cleanup)| cleanup.is_protected).map(|(name, _)| name).collect_set())
 }
 
 /// What a change of the cluster's defaults does to the topics' policies.
@@ -147,11 +138,16 @@ pub(crate) fn near_misses(policy: &Policy, topics: &[&str]) -> Vec<String> {
 
 /// A policy's name and rules in one line.
 pub fn summary(policy: &Policy) -> String {
+    format!("{}: {}", policy.name, rules(policy).join(" "))
+}
+
+/// A policy's rules, each as `setting=value`.
+pub fn rules(policy: &Policy) -> Vec<String> {
     let mut rules = Vec::from_iter(policy.rules.iter().map(|(setting, value)| format!("{setting}={value}")));
     if !policy.lowerable().is_empty() {
         rules.push(format!("{}={}", policy::LOWERABLE, policy.lowerable().join(",")));
     }
-    format!("{}: {}", policy.name, rules.join(" "))
+    rules
 }
 
 /// The keys of policies as one broker has them.

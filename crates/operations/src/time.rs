@@ -62,6 +62,25 @@ pub fn format(ms: i64) -> String {
     }
 }
 
+/// Formats an age in its largest whole unit, such as `40s` or `6d`. Hours go up to two days.
+pub fn age(ms: i64) -> String {
+    match ms.max(0) / 1000 {
+        seconds @ ..120 => format!("{seconds}s"),
+        seconds @ ..3600 => format!("{}m", seconds / 60),
+        seconds @ ..7200 => format!("1h{:02}m", seconds / 60 % 60),
+        seconds @ ..172_800 => format!("{}h", seconds / 3600),
+        seconds => format!("{}d", seconds / 86_400),
+    }
+}
+
+/// Formats a timestamp as `6d ago`, or as `in 2h` if a wrong clock has put it far ahead.
+pub fn relative(ms: i64) -> String {
+    match now_ms().saturating_sub(ms) {
+        ago @ ..-60_000 => format!("in {}", age(ago.saturating_neg())),
+        ago => format!("{} ago", age(ago)),
+    }
+}
+
 /// The current time in milliseconds since the epoch.
 pub fn now_ms() -> i64 {
     jiff::Timestamp::now().as_millisecond()
@@ -164,6 +183,12 @@ mod tests {
         for text in ["", "-1", "-5m", "nan", "inf", "5x", "1mo"] {
             assert!(duration(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn an_age_is_rounded_down() {
+        let ages = [-5, 119, 120, 3599, 3900, 7200, 172_799, 172_800].map(|seconds| age(seconds * 1000));
+        assert_eq!(ages, ["0s", "119s", "2m", "59m", "1h05m", "2h", "47h", "2d"]);
     }
 
     #[test]

@@ -186,6 +186,7 @@ async fn data(
         (listed.iter().flatten().any(|group| group.kind.eq_ignore_ascii_case("share")), mirrors)
     };
     let mut of_memory = Findings::default();
+    let mut of_producers = Findings::default();
     let (factors, (has_share_groups, mirrors), open, relays, moves, ..) = tokio::join!(
         replication_factors(admin, &brokers),
         groups,
@@ -198,11 +199,12 @@ async fn data(
         Box::pin(super::memory::check(admin, &brokers, &mut of_memory)),
         settings::check_acls(admin, &mut of_acls),
         Box::pin(super::policies::check(admin, &brokers, topics, &mut of_policies)),
+        Box::pin(super::producers::check(admin, topics, reports, &mut of_producers)),
         log_dirs(admin, &brokers, reports, findings),
     );
     partitions(topics, &moves, findings);
     unreplicated(topics, registered, findings);
-    findings.append([of_throttles, of_writes]);
+    findings.append([of_throttles, of_writes, of_producers]);
     internal_topics(topics, registered, &factors, has_share_groups, findings);
     coordinators::hanging_transactions(&open, &mirrors, &mut of_transactions);
     findings.append([of_transactions, of_groups, of_settings, of_memory, of_policies, of_acls, of_mirrors]);

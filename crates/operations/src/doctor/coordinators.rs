@@ -4,6 +4,7 @@ use milena_client::Admin;
 use milena_client::admin::{GroupListing, TopicDescription, TransactionFilter};
 use milena_protocol::ErrorCode;
 
+use super::lateness::{self, Lateness};
 use super::mirrors::is_mirrored;
 use super::writes::{MAX_TRANSACTION_AGE_MS, OpenTransactions};
 use super::{Findings, Level};
@@ -72,6 +73,7 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
     let mut unknown = Vec::new();
     let mut denied = Vec::new();
     let mut invalid = Vec::new();
+    let mut behind = Vec::new();
     for (group, mut partitions) in groups.iter().zip(lags(admin, groups).await) {
         // A consumer that fails at its first record leaves such a group behind.
         if reads_topics(group) && partitions.as_ref().is_ok_and(Vec::is_empty) {
@@ -85,6 +87,7 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
             partitions.retain(|it| !is_mirrored(mirrors, &it.partition.topic));
         }
 
+        behind.extend(Lateness::of(group, partitions.as_deref().unwrap_or_default()));
         for problem in OffsetProblem::ALL {
             if let Some(names) = problem.partitions(partitions.as_deref().unwrap_or_default()) {
                 invalid.push((problem, format!("{} ({names})", group.id)));
@@ -103,6 +106,7 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
     }
 
     invalid_offsets(&invalid, findings);
+    Box::pin(lateness::check(admin, &behind, findings)).await;
     if !denied.is_empty() {
         let message =
             format!("this login may not describe these groups, so their lag is unknown: {}", abbreviate(denied));

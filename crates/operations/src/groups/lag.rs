@@ -17,13 +17,15 @@ pub struct PartitionLag {
     pub end: Option<i64>,
     /// The offsets that are left to consume. Negative if the committed offset is beyond the end.
     pub lag: Option<i64>,
+    /// The age of the oldest unread record. For a share group it is a lower bound.
+    pub behind_ms: Option<i64>,
     /// The client id of a member that the partition is assigned to.
     pub client: Option<String>,
 }
 
 impl PartitionLag {
     pub(super) fn new(partition: TopicPartition, committed: Option<i64>) -> Self {
-        Self { partition, committed, start: None, end: None, lag: None, client: None }
+        Self { partition, committed, start: None, end: None, lag: None, behind_ms: None, client: None }
     }
 
     /// Sets the high watermark, and the lag unless the broker has reported one.
