@@ -54,7 +54,7 @@ enum Command {
         #[arg(long)]
         members: bool,
     },
-    /// Shows the lag of groups in each of their topics.
+    /// Shows the lag of groups in each of their topics, in records and in time.
     Lag {
         /// Group ids; defaults to all groups.
         groups: Vec<String>,
@@ -142,7 +142,8 @@ async fn lag(admin: &Admin, output: Output, ids: &[String]) -> Result<ExitCode> 
     if let Err(hidden) = Visibility::read(admin, VISIBILITY_TIMEOUT).await.unwrap_or_default().check() {
         warn(&format!("{hidden}; any lag in them is left out"));
     }
-    let mut table = Table::new(["group", "type", "state", "topic", "lag", "max_lag"]);
+    let mut table =
+        Table::new(["group", "type", "state", "topic", "lag", "max_lag", "behind_ms"]).with_age_columns(&["behind_ms"]);
     for (group, lags) in listed.iter().zip(groups::lags(admin, &listed).await) {
         warn_of_offsets(&group.id, lags.as_deref().unwrap_or_default());
         let mut row = |lags: &[PartitionLag]| {
@@ -150,7 +151,15 @@ async fn lag(admin: &Admin, output: Output, ids: &[String]) -> Result<ExitCode> 
             let total = groups::total_lag(lags);
             let max = total.and(lags.iter().filter_map(|it| it.lag).max());
             incomplete.extend(lags.iter().find(|it| it.lacks_end()).map(|it| it.partition.topic.to_string()));
-            table.row([json!(group.id), json!(group.kind), json!(group.state), json!(topic), json!(total), json!(max)]);
+            table.row([
+                json!(group.id),
+                json!(group.kind),
+                json!(group.state),
+                json!(topic),
+                json!(total),
+                json!(max),
+                json!(groups::max_behind_ms(lags)),
+            ]);
         };
         match lags {
             Err(error) => results.add(output, &format!("group {}", group.id), Err(error)),
@@ -246,6 +255,9 @@ fn show(output: Output, group: &GroupDescription, table: &Table, lags: Option<&[
             _ if lags.is_empty() => "  lag unknown: no committed offsets".to_owned(),
             _ => "  lag unknown".to_owned(),
         });
+        if group.kind == groups::SHARE && groups::max_behind_ms(lags) > Some(0) {
+            output.note("  BEHIND is a lower bound: a share group may still owe older records");
+        }
     }
     output.table(table);
     output.note("");
@@ -266,9 +278,21 @@ fn warn_of_offsets(group: &str, lags: &[PartitionLag]) {
 }
 
 fn offset_table(lags: &[PartitionLag]) -> Table {
-    let mut table = Table::new(["topic", "partition", "committed", "end", "lag", "client"]);
-    for PartitionLag { partition: TopicPartition { topic, partition }, committed, end, lag, client, .. } in lags {
-        table.row([json!(&**topic), json!(partition), json!(committed), json!(end), json!(lag), json!(client)]);
+    let mut table = Table::new(["topic", "partition", "committed", "end", "lag", "behind_ms", "client"])
+        .with_age_columns(&["behind_ms"]);
+    for PartitionLag {
+        partition: TopicPartition { topic, partition }, committed, end, lag, behind_ms, client, ..
+    } in lags
+    {
+        table.row([
+            json!(&**topic),
+            json!(partition),
+            json!(committed),
+            json!(end),
+            json!(lag),
+            json!(behind_ms),
+            json!(client),
+        ]);
     }
     table
 }

@@ -4,6 +4,7 @@
 
 pub mod acl;
 pub mod apply;
+pub mod client;
 pub mod cluster;
 pub mod completion;
 pub mod config;

@@ -12,6 +12,7 @@ use milena_cli::output::{Format, Output, Table, print_raw, warn};
 use milena_cli::signal::Signal;
 use milena_cli::{connect, output};
 use milena_client::Admin;
+use milena_operations::last_writes::LastWrites;
 use milena_operations::time;
 use serde_json::json;
 
@@ -24,6 +25,9 @@ pub struct Arguments {
     at: connect::Arguments,
     /// Shows only these topics or patterns, and their groups
     topics: Vec<String>,
+    /// Shows a row for each partition instead of each topic
+    #[arg(long)]
+    partitions: bool,
     /// The pause between updates
     #[arg(long, short, value_name = "DURATION", default_value = "2s", value_parser = interval)]
     interval: Duration,
@@ -53,8 +57,17 @@ async fn watch(admin: &Admin, arguments: &Arguments) -> Result<()> {
     let output = arguments.at.output();
     let is_screen = output.is_table() && io::stdout().is_terminal();
     let mut before = Sample::read(admin, &arguments.topics).await?;
+    let mut last_writes = LastWrites::default();
+    let mut render = async |now: &Sample, before: &Sample| {
+        let shown = if is_screen { console::Term::stdout().size().0.into() } else { usize::MAX };
+        if !(arguments.partitions && output.is_table()) {
+            last_writes.read(admin, now.busiest_topics(before, shown)).await;
+        }
+        let partitions = arguments.partitions.then(|| now.partition_table(before));
+        frame(now, [now.topic_table(before, &last_writes), now.group_table(before)], partitions, output, is_screen)
+    };
     if is_screen {
-        print_raw(&frame(&before, &before, output, is_screen));
+        print_raw(&render(&before, &before).await);
     }
     for _ in 0..arguments.count.unwrap_or(u64::MAX) {
         tokio::time::sleep(arguments.interval).await;
@@ -65,8 +78,9 @@ async fn watch(admin: &Admin, arguments: &Arguments) -> Result<()> {
             }
             other => other?,
         };
+        let text = render(&now, &before).await;
         let mut out = io::stdout();
-        match out.write_all(frame(&now, &before, output, is_screen).as_bytes()).and_then(|()| out.flush()) {
+        match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
             written => written.context("standard output")?,
         }
@@ -75,21 +89,28 @@ async fn watch(admin: &Admin, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-fn frame(now: &Sample, before: &Sample, output: Output, is_screen: bool) -> String {
-    let tables = [now.topic_table(before), now.group_table(before)];
-    let [topics, groups] = &tables;
+fn frame(
+    now: &Sample,
+    [topics, groups]: [Table; 2],
+    partitions: Option<Table>,
+    output: Output,
+    is_screen: bool,
+) -> String {
     if !output.is_table() {
-        let object = json!({
+        let mut object = json!({
             "timestamp": now.timestamp,
             "topics": topics.value(),
             "groups": groups.value(),
             "unavailable_partitions": now.unavailable(),
         });
+        if let Some(partitions) = partitions {
+            object["partitions"] = partitions.value();
+        }
         return format!("{}\n", output::escape(&object.to_string()));
     }
     let sum = |table: &Table, column| table.column(column).filter_map(|it| it.as_f64()).fold(0.0, |sum, it| sum + it);
-    let rate = sum(topics, "records_per_second");
-    let lag = match sum(groups, "lag") {
+    let rate = sum(&topics, "records_per_second");
+    let lag = match sum(&groups, "lag") {
         lag if now.unknown_lags() == 0 => lag.to_string(),
         lag if lag > 0.0 => format!("at least {lag}"),
         _ => "unknown".to_owned(),
@@ -98,7 +119,7 @@ fn frame(now: &Sample, before: &Sample, output: Output, is_screen: bool) -> Stri
     if now.unavailable() > 0 {
         title += &format!(", {} unavailable", output::counted(now.unavailable() as u64, "partition", "partitions"));
     }
-    let [topics, groups] = tables.map(|table| table.text(output.has_colours()));
+    let [topics, groups] = [partitions.unwrap_or(topics), groups].map(|table| table.text(output.has_colours()));
     match is_screen {
         true => screen(&title, &topics, &groups, console::Term::stdout().size()),
         false => format!("{title}\n\n{topics}\n{groups}\n"),

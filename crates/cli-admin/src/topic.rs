@@ -8,13 +8,14 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use milena_cli::commands;
 use milena_cli::failure::usage;
-use milena_cli::output::{Output, Table, counted};
+use milena_cli::output::{Output, Table, counted, warn};
 use milena_cli::{connect, patterns};
 use milena_client::Admin;
 use milena_client::admin::{
     ConfigEntry, ConfigResource, ConfigSource, CreatedTopic, NewTopic, TopicDescription, TopicListing, TopicPartition,
 };
 use milena_config::policy::{Policies, Policy};
+use milena_operations::last_writes::{LastWrites, MAX_PARTITIONS};
 use milena_operations::mirror;
 use milena_operations::relay::Reports;
 use milena_operations::{abbreviate, is_internal, policies, throttle};
@@ -38,7 +39,7 @@ pub struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Lists topics.
+    /// Lists topics with their last write.
     #[command(visible_alias = "ls")]
     List {
         /// Only these names or patterns, such as 'orders-*' or '^(orders|returns)'.
@@ -132,14 +133,21 @@ pub(super) fn has_error_code<T>(outcome: &Result<T, milena_client::Error>, code:
 async fn print_list(admin: &Admin, output: Output, topics: &[TopicListing]) -> BTreeSet<String> {
     let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
     let protected = policies::protected(admin, &names).await.unwrap_or_default();
+    let mut last_writes = LastWrites::default();
+    if last_writes.read(admin, topics.iter().map(|it| (it.name.as_str().into(), it.partitions)).collect()).await {
+        warn(&format!(
+            "the last write is looked up in {MAX_PARTITIONS} partitions at most; name the topics to see theirs"
+        ));
+    }
 
     let mut columns = vec!["topic", "partitions", "replication_factor"];
     columns.extend((!protected.is_empty()).then_some("protected"));
-    let mut table = Table::new(columns).with_hidden_columns(&["id", "internal"]);
+    columns.push("last_write_ms");
+    let mut table = Table::new(columns).with_hidden_columns(&["id", "internal"]).with_time_columns(&["last_write_ms"]);
     for topic in topics {
         let mut row = vec![json!(topic.name), json!(topic.partitions), json!(topic.replication_factor)];
         row.extend((!protected.is_empty()).then(|| json!(protected.contains(&topic.name))));
-        row.extend([json!(topic.id.to_string()), json!(topic.internal)]);
+        row.extend([json!(last_writes.of(&topic.name).ms()), json!(topic.id.to_string()), json!(topic.internal)]);
         table.row(row);
     }
     output.table(&table);
@@ -377,9 +385,7 @@ async fn delete_records(admin: &Admin, output: Output, before: &[String]) -> Res
             && let Some((_, offset)) = offsets.iter().find(|(requested, _)| *requested == partition)
             && let Some(ms) = milena_operations::position::as_timestamp(*offset)
         {
-            milena_cli::output::warn(&format!(
-                "{offset} looks like a timestamp; `milena offsets --time @{ms}` shows its offsets"
-            ));
+            warn(&format!("{offset} looks like a timestamp; `milena offsets --time @{ms}` shows its offsets"));
         }
         match deleted {
             Ok(start) => table.row([json!(&*partition.topic), json!(partition.partition), json!(start)]),

@@ -14,6 +14,7 @@ use std::sync::OnceLock;
 use comfy_table::CellAlignment;
 use milena_config::secrets::redact;
 pub use milena_operations::escape::{escape, escape_except_layout, needs_escape};
+use milena_operations::time;
 use milena_ordered::SortIndirect;
 use serde_json::{Map, Value};
 
@@ -55,13 +56,16 @@ pub struct Table {
     shown: usize,
     rows: Vec<Vec<Value>>,
     byte_columns: &'static [&'static str],
+    /// The headings of these two kinds leave out the `_ms` of their names.
+    age_columns: &'static [&'static str],
+    time_columns: &'static [&'static str],
 }
 
 impl Table {
     /// An empty table. A column's name is its key in JSON; its heading is the name in capitals.
     pub fn new(columns: impl Into<Vec<&'static str>>) -> Self {
         let columns = columns.into();
-        Self { shown: columns.len(), columns, rows: Vec::new(), byte_columns: &[] }
+        Self { shown: columns.len(), columns, rows: Vec::new(), byte_columns: &[], age_columns: &[], time_columns: &[] }
     }
 
     /// Adds columns that appear only in JSON and YAML.
@@ -75,6 +79,18 @@ impl Table {
     #[must_use]
     pub fn with_byte_columns(self, byte_columns: &'static [&'static str]) -> Self {
         Self { byte_columns, ..self }
+    }
+
+    /// Shows these columns of milliseconds as ages, such as `6d`, in the text table.
+    #[must_use]
+    pub fn with_age_columns(self, age_columns: &'static [&'static str]) -> Self {
+        Self { age_columns, ..self }
+    }
+
+    /// Shows these columns of timestamps relative to now, such as `6d ago`, in the text table.
+    #[must_use]
+    pub fn with_time_columns(self, time_columns: &'static [&'static str]) -> Self {
+        Self { time_columns, ..self }
     }
 
     /// Sorts the rows by a numeric column, with nulls last.
@@ -111,9 +127,15 @@ impl Table {
     pub fn text(&self, colours: bool) -> String {
         let mut table = comfy_table::Table::new();
         table.load_style(comfy_table::presets::NOTHING);
-        table.set_header(self.columns[..self.shown].iter().map(|name| name.replace('_', "-").to_uppercase()));
+        let heading = |name: &&'static str| {
+            let has_units = self.age_columns.contains(name) || self.time_columns.contains(name);
+            name.strip_suffix("_ms").filter(|_| has_units).unwrap_or(name).replace('_', "-").to_uppercase()
+        };
+        table.set_header(self.columns[..self.shown].iter().map(heading));
         let cell = |(value, column): (&Value, &&'static str)| match value.as_u64() {
             Some(bytes) if self.byte_columns.contains(column) => indicatif::HumanBytes(bytes).to_string(),
+            Some(ms) if self.age_columns.contains(column) => time::age(ms.cast_signed()),
+            Some(ms) if self.time_columns.contains(column) => time::relative(ms.cast_signed()),
             _ => plain(value),
         };
         table.add_rows(self.rows.iter().map(|row| row[..self.shown].iter().zip(&self.columns).map(cell)));

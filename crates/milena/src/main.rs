@@ -25,8 +25,8 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use milena_cli::commands::{consume, perf, produce};
 use milena_cli::{command_line, failure, invocation, output, signal};
 use milena_cli_admin::{
-    acl, apply, cluster, completion, config, doctor, export, group, mirror, offsets, policy, profile, quota, schema,
-    top, topic, txn, user,
+    acl, apply, client, cluster, completion, config, doctor, export, group, mirror, offsets, policy, profile, quota,
+    schema, top, topic, txn, user,
 };
 use milena_storage_tools::{log, restore};
 
@@ -59,6 +59,8 @@ enum Command {
     Group(group::Arguments),
     /// Lists, shows, registers, checks, compares, deletes and moves schemas.
     Schema(schema::Arguments),
+    /// Lists who writes and reads each topic.
+    Client(client::Arguments),
     /// Shows throughput and lag live.
     Top(top::Arguments),
     /// Shows and changes configs.
@@ -150,6 +152,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::Txn(arguments) => txn::run(&arguments),
         Command::User(arguments) => user::run(&arguments),
         Command::Acl(arguments) => acl::run(&arguments),
+        Command::Client(arguments) => client::run(&arguments),
         Command::Quota(arguments) => quota::run(&arguments),
         Command::Policy(arguments) => policy::run(&arguments),
         Command::Mirror(arguments) => mirror::run(&arguments),
