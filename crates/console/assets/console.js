@@ -3,6 +3,7 @@ import { watchForms } from "./forms.js";
 import { watchKeys } from "./keys.js";
 import { keepUpToDate } from "./live.js";
 import { followRecords } from "./messages.js";
+import { watchTimes } from "./times.js";
 
 // A reload or a copied link must not confirm a change again.
 const url = new URL(location.href);
@@ -11,5 +12,6 @@ history.replaceState(null, "", url);
 
 watchForms();
 watchKeys();
+watchTimes();
 keepUpToDate();
 if (document.getElementById("records")) followRecords();

@@ -24,7 +24,19 @@ impl HtmlSafe for Chart {}
 
 impl Chart {
     pub(crate) fn new(title: &'static str, scope: &str, unit: Unit, series: &[(&'static str, Points)]) -> Self {
+        Self::over(MIN_SPAN, title, scope, unit, series)
+    }
+
+    /// A chart whose time axis has at least this many seconds. The time without points stays empty.
+    pub(crate) fn over(
+        min_span: f64,
+        title: &'static str,
+        scope: &str,
+        unit: Unit,
+        series: &[(&'static str, Points)],
+    ) -> Self {
         let (span, max) = extent(series.iter().flat_map(|(_, points)| points));
+        let span = span.max(min_span);
         let top = round_up(max, unit);
         Self {
             title,

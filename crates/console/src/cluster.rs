@@ -8,8 +8,11 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 use milena_client::admin::{AclFilter, GroupListing, OffsetSpec};
 use milena_client::{Admin, Topic, TopicPartition};
+use milena_operations::clients;
+use milena_operations::configs::Cleanup;
 use milena_operations::doctor::{self, Findings, Stores};
 use milena_operations::groups::{self, PartitionLag};
+use milena_operations::last_writes::{LastWrite, LastWrites};
 use milena_operations::mirror::{Report, State};
 use milena_operations::{is_internal, offsets};
 
@@ -61,6 +64,9 @@ pub(crate) struct Cluster {
     mirror_states: Cache<Report>,
     ends: Cache<(PerPartition, Instant)>,
     has_acls: Cache<bool>,
+    clients: Cache<clients::Report>,
+    /// With the time of its first result.
+    last_writes: tokio::sync::Mutex<(Instant, LastWrites)>,
     lag_notice: parking_lot::Mutex<String>,
 }
 
@@ -89,6 +95,8 @@ impl Cluster {
             mirror_states: Cache::default(),
             ends: Cache::default(),
             has_acls: Cache::default(),
+            clients: Cache::default(),
+            last_writes: (Instant::now(), LastWrites::default()).into(),
             lag_notice: String::new().into(),
         }
     }
@@ -236,6 +244,8 @@ impl ClusterView {
         for it in lags.iter_mut().flatten().flatten() {
             it.start = starts.get(&it.partition).copied();
         }
+        let admin = self.admin.skipping(&self.status.reports.stalled());
+        Box::pin(groups::add_ages(&admin, lags.iter_mut().flatten().flatten().collect())).await;
 
         let complete = lags.iter().flatten().filter(|group| group.iter().all(|it| it.end.is_some())).count();
         *self.shared.lag_notice.lock() = match lags.len() - complete {
@@ -278,12 +288,16 @@ impl ClusterView {
 
     /// Why a mirrored or frozen topic takes no writes. Unknown without Describe on the cluster.
     pub(crate) async fn read_only_note(&self, name: &str) -> Option<String> {
+        read_only_note(&*self.mirror_states().await?, name)
+    }
+
+    /// The mirrored and frozen topics, without their progress. Unknown without Describe on the cluster.
+    pub(crate) async fn mirror_states(&self) -> Option<Arc<Report>> {
         if self.status.is_denied() {
             return None;
         }
         let load = async { Ok(Report::read_metadata(&self.admin.within(NOTE_TIMEOUT)).await?) };
-        let report = self.cached(&self.shared.mirror_states, Box::pin(load)).await.ok()?;
-        read_only_note(&report, name)
+        self.cached(&self.shared.mirror_states, Box::pin(load)).await.ok()
     }
 
     /// The same before a write, which can wait longer and must not rely on the cache.
@@ -292,6 +306,35 @@ impl ClusterView {
             return None;
         }
         read_only_note(&Report::read_metadata(&self.admin.within(PART_TIMEOUT)).await.ok()?, name)
+    }
+
+    /// The retention and protection of those topics whose configs the user may read.
+    pub(crate) async fn cleanups(&self, names: &[String]) -> BTreeMap<String, Cleanup> {
+        Box::pin(Cleanup::read(&self.admin.within(NOTE_TIMEOUT), names)).await.unwrap_or_default()
+    }
+
+    /// The last write of each topic, in their order. It can be a minute old.
+    pub(crate) async fn last_writes(&self, topics: &[Arc<Topic>]) -> Vec<LastWrite> {
+        let mut cache = self.shared.last_writes.lock().await;
+        if cache.0 < *self.shared.changed.lock() {
+            *cache = (Instant::now(), LastWrites::default());
+        }
+
+        let wanted = topics.iter().map(|topic| (Arc::clone(&topic.name), topic.partitions.len())).collect();
+        Box::pin(cache.1.read(&self.admin.skipping(&self.status.reports.stalled()), wanted)).await;
+        topics.iter().map(|topic| cache.1.of(&topic.name)).collect()
+    }
+
+    /// The clients of one topic, or of all.
+    pub(crate) async fn clients(&self, topic: Option<&str>) -> Result<Arc<clients::Report>> {
+        // Each denial is a line in the audit log, so an open page does not repeat it.
+        if self.status.is_denied() {
+            return Err(PageError::forbidden("The list of clients needs the Describe permission on the cluster."));
+        }
+
+        let filter = clients::Filter { topic: topic.map(str::to_owned), ..Default::default() };
+        let load = Box::pin(async { Ok(clients::Report::read(&self.part(), &filter).await?) });
+        if topic.is_some() { load.await.map(Arc::new) } else { self.cached(&self.shared.clients, load).await }
     }
 
     /// The offsets of the topics' partitions that have a leader.

@@ -9,6 +9,7 @@ use askama::{DynTemplate, Template};
 use milena_client::{Admin, Client, Topic};
 use milena_http::header::{self, HeaderValue};
 use milena_http::{Body, Response, StatusCode};
+use milena_operations::configs::Cleanup;
 
 use crate::cluster::ClusterView;
 use crate::direction;
@@ -25,10 +26,11 @@ use crate::status::Status;
 pub(crate) const PAGE_ROWS: usize = 50;
 
 /// The navigation: path, name and shortcut key.
-const SECTIONS: [(&str, &str, char); 11] = [
+const SECTIONS: [(&str, &str, char); 12] = [
     ("/", "Overview", 'o'),
     ("/topics", "Topics", 't'),
     ("/groups", "Groups", 'c'),
+    ("/clients", "Clients", 'i'),
     ("/schemas", "Schemas", 's'),
     ("/transactions", "Transactions", 'x'),
     ("/reassignments", "Reassignments", 'r'),
@@ -59,6 +61,8 @@ pub(crate) struct Context {
     pub(crate) stamp: Option<String>,
     /// Why the topic that the request names takes no writes.
     pub(crate) read_only_note: Option<String>,
+    /// That topic's protection, as far as the user may read it.
+    pub(crate) cleanup: Cleanup,
 }
 
 #[derive(Template)]
@@ -136,6 +140,11 @@ impl Context {
         let name = self.params.required("topic")?;
         let topic = self.client().topic(name, false).await.map_err(PageError::from);
         topic.map_err(|error| PageError::new(error.status, format!("Topic {name}: {error}")))
+    }
+
+    /// The topic whose tab this page is. The same page can also stand alone.
+    pub(crate) async fn tab_topic(&self) -> Result<Option<Arc<Topic>>> {
+        if self.section == "Topics" { self.topic().await.map(Some) } else { Ok(None) }
     }
 
     /// Adds a sample, if there is one, to a series of the session and returns the series.

@@ -24,6 +24,16 @@ pub(crate) trait Figure {
         or_unknown(self.figure().map(|ms| Unit::Milliseconds.format(ms as f64)))
     }
 
+    /// An age in milliseconds, such as `6d`, as the commands print it.
+    fn age(&self) -> String {
+        or_unknown(self.figure().map(milena_operations::time::age))
+    }
+
+    /// Whether a group with this age stands out, as it does for `milena doctor`.
+    fn is_late(&self) -> bool {
+        self.figure() >= Some(milena_operations::groups::LATE_MS)
+    }
+
     /// Milliseconds since the epoch, as a date and time in UTC.
     fn time(&self) -> String {
         or_unknown(self.figure().filter(|ms| *ms >= 0).map(time))

@@ -20,8 +20,6 @@ pub(crate) enum Sample {
     Gauge(f64),
     /// The sum of `parts` counters, shown as its increase per second. Sums of different parts are not compared.
     Counter { total: f64, parts: usize },
-    /// Running totals, shown as the mean of each interval.
-    Mean { sum: f64, count: u64 },
 }
 
 #[derive(Debug, Default)]
@@ -51,14 +49,17 @@ impl History {
     }
 }
 
+/// The mean of the last ten points, or 0 without any.
+pub(crate) fn mean(points: &Points) -> f64 {
+    let last = &points[points.len().saturating_sub(10)..];
+    last.iter().map(|(_, value)| value).sum::<f64>() / last.len().max(1) as f64
+}
+
 fn value(at: Instant, sample: Sample, previous: Option<(Instant, Sample)>) -> Option<f64> {
     match (sample, previous) {
         (Sample::Gauge(value), _) => Some(value),
         (Sample::Counter { total, parts }, Some((then, Sample::Counter { total: old_total, parts: old_parts }))) => {
             (parts == old_parts && total >= old_total).then(|| (total - old_total) / (at - then).as_secs_f64())
-        }
-        (Sample::Mean { sum, count }, Some((_, Sample::Mean { sum: old_sum, count: old_count }))) => {
-            (count > old_count).then(|| (sum - old_sum) / (count - old_count) as f64)
         }
         _ => None,
     }

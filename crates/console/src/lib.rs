@@ -30,5 +30,5 @@ mod status;
 pub use audit::Audit;
 pub use console::{Connect, Console};
 pub use oidc::{ClientSecret, OidcError, OidcProvider, OidcSettings};
-pub use options::{Latency, LocalNode, Options, Segment};
+pub use options::{LocalNode, Options, Segment};
 pub use prefix::{PathPrefix, PrefixError};

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use milena_client::ClientBuilder;
 use milena_http::Request;
@@ -60,19 +59,8 @@ impl Options {
 pub trait LocalNode: Send + Sync {
     /// The node id.
     fn id(&self) -> i32;
-    /// The Produce and the Fetch requests since the node started.
-    fn latencies(&self) -> [Latency; 2];
     /// The segments of the node's replica, oldest first, or `None` if it has no replica. May block.
     fn segments(&self, topic: &str, partition: i32) -> Option<Vec<Segment>>;
-}
-
-/// The requests of one API.
-#[derive(Debug, Default, Clone, Copy)]
-pub struct Latency {
-    /// The number of requests.
-    pub requests: u64,
-    /// The sum of their durations.
-    pub total: Duration,
 }
 
 /// A segment of a replica.

@@ -2,6 +2,7 @@
 
 pub(crate) mod acls;
 pub(crate) mod broker;
+pub(crate) mod clients;
 pub(crate) mod configs;
 pub(crate) mod dead_letters;
 pub(crate) mod groups;

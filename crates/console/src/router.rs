@@ -12,8 +12,8 @@ use crate::context::{Context, redirect};
 use crate::error::{PageError, Result};
 use crate::options::Options;
 use crate::pages::{
-    acls, broker, configs, dead_letters, groups, login, messages, mirrors, overview, partition, produce, quotas,
-    reassignments, rebalance, record, reset, schemas, topic_changes, topics, transactions, users,
+    acls, broker, clients, configs, dead_letters, groups, login, messages, mirrors, overview, partition, produce,
+    quotas, reassignments, rebalance, record, reset, schemas, topic_changes, topics, transactions, users,
 };
 use crate::params::Params;
 use crate::place::Place;
@@ -45,6 +45,8 @@ static ROUTES: &[Route] = routes! {
         POST "/topics/empty" => topic_changes::empty, POST "/partitions" => topic_changes::add_partitions,
         GET "/partitions" => topics::partitions, GET "/partition" => partition::show,
         GET "/configs" => configs::list, POST "/configs" => configs::alter,
+        GET "/topic/groups" => groups::list, GET "/topic/clients" => clients::list,
+        GET "/topic/schemas" => schemas::topic::show, GET "/topic/acls" => acls::list,
         GET "/messages" => messages::list, GET "/export" => messages::export,
         GET "/record" => record::show, GET "/record/previous" => record::previous,
         GET "/dead-letters" => dead_letters::preview, POST "/dead-letters" => dead_letters::send,
@@ -52,6 +54,7 @@ static ROUTES: &[Route] = routes! {
     "Groups":
         GET "/groups" => groups::list, GET "/group" => groups::show, POST "/groups/delete" => groups::delete,
         GET "/reset" => reset::preview, POST "/reset" => reset::apply;
+    "Clients": GET "/clients" => clients::list;
     "Schemas":
         GET "/schemas" => schemas::list, GET "/schema" => schemas::show, GET "/schemas/compare" => schemas::compare,
         GET "/schemas/register" => schemas::change::form, POST "/schemas/register" => schemas::change::submit,
@@ -83,6 +86,7 @@ static ASSETS: &[(&str, &str, &str)] = assets! {
     "keys.js": "text/javascript",
     "live.js": "text/javascript",
     "messages.js": "text/javascript",
+    "times.js": "text/javascript",
 };
 
 /// Every path that has a response.
@@ -138,9 +142,13 @@ impl Router {
         let mut view = session.cluster.view(method == Method::POST || section == "Reassignments").await;
         let stamp = self.options.stamp(request);
         view.admin = view.admin.with_handshake_id(stamp.clone());
-        let read_only_note = match params.get("topic") {
-            Some(topic) if section == "Topics" => view.read_only_note(topic).await,
-            _ => None,
+        let (read_only_note, cleanup) = match params.get("topic") {
+            Some(topic) if section == "Topics" => {
+                let names = [topic.to_owned()];
+                let (note, mut cleanups) = tokio::join!(view.read_only_note(topic), view.cleanups(&names));
+                (note, cleanups.remove(topic).unwrap_or_default())
+            }
+            _ => Default::default(),
         };
         let cx = Context {
             options: Arc::clone(&self.options),
@@ -153,6 +161,7 @@ impl Router {
             params,
             stamp,
             read_only_note,
+            cleanup,
         };
         match timeout_at(deadline, self.run(&cx, request, route)).await.unwrap_or_else(|_| Err(PageError::timed_out()))
         {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use milena_client::admin::QuorumDescription;
 use milena_client::{Admin, Error, Partition, Target, Topic, TopicPartition};
-use milena_operations::cluster_state::{is_denied, lacks_majority, may_describe_cluster};
+use milena_operations::cluster_state::{is_denied, lacks_majority, may_describe_cluster, with_fenced};
 use milena_operations::recovery::{Impact, ReplicaCondition, Reports, brokers};
 use milena_operations::tiers::RemoteStatus;
 use milena_ordered::CollectOrdered;
@@ -22,28 +22,36 @@ pub(crate) struct Status {
     pub(crate) quorum: Result<QuorumDescription, Error>,
     pub(crate) reports: Reports,
     pub(crate) read_at: Instant,
+    /// The brokers that are fenced or do not respond.
+    down: BTreeSet<i32>,
     /// The lines of the banner that change only when the cluster does.
     alerts: Vec<String>,
 }
 
 impl Status {
-    fn new(quorum: Result<QuorumDescription, Error>, reports: Reports, read_at: Instant) -> Self {
+    fn new(quorum: Result<QuorumDescription, Error>, reports: Reports, fenced: &[i32], read_at: Instant) -> Self {
+        // A dead broker comes first, because it is the usual cause of the others.
+        let down = fenced.iter().chain(&reports.unresponsive).copied().collect_set();
         let mut alerts = Vec::new();
+        if !reports.unresponsive.is_empty() {
+            alerts.push(format!(
+                "No response from {}. Some records, groups and transactions may be missing.",
+                brokers(&down)
+            ));
+        } else if !down.is_empty() {
+            alerts.push(format!("Down: {}.", brokers(&down)));
+        }
         if lacks_majority(&quorum) {
             alerts.push(
                 "No majority of the controllers responds, so the state of brokers and partitions is unknown."
                     .to_owned(),
             );
         }
-        if !reports.unresponsive.is_empty() {
-            let brokers = brokers(&reports.unresponsive);
-            alerts.push(format!("No response from {brokers}. Some records, groups and transactions may be missing."));
-        }
         alerts.extend(reports.waiting_summary());
         alerts.extend(reports.summaries().filter(|(it, _)| it.impact() < Impact::Unknown).map(|(_, line)| line));
         alerts
             .extend(reports.remote.failing().map(|(partitions, _)| format!("Tiered storage fails for {partitions}.")));
-        Self { quorum, reports, read_at, alerts }
+        Self { quorum, reports, read_at, down, alerts }
     }
 
     /// Whether the user lacks Describe on the cluster.
@@ -56,10 +64,11 @@ impl Status {
         lacks_majority(&self.quorum)
     }
 
-    /// The lines at the top of every page: the alerts, the sick brokers and the volumes that fill.
+    /// The lines at the top of every page: the alerts, one for the sick brokers, and one for the volumes that fill.
     pub(crate) fn banner(&self) -> Vec<String> {
         let short = self.reports.spaces.iter().filter(|space| space.is_short()).map(ToString::to_string);
-        self.alerts.iter().cloned().chain(self.reports.sick.values().map(ToString::to_string)).chain(short).collect()
+        let sick = self.reports.sick.values().filter(|it| !self.down.contains(&it.id)).map(ToString::to_string);
+        self.alerts.iter().cloned().chain(merged(sick.collect())).chain(merged(short.collect())).collect()
     }
 
     pub(crate) fn symptom(&self, broker: &i32) -> Option<&str> {
@@ -110,6 +119,17 @@ impl Status {
     }
 }
 
+/// One line for several of a kind. The page Doctor has them all.
+fn merged(lines: Vec<String>) -> Option<String> {
+    const MAX_SHOWN: usize = 2;
+    let shown = lines[..lines.len().min(MAX_SHOWN)].join("; ");
+    match lines.len() {
+        0 => None,
+        ..=MAX_SHOWN => Some(shown),
+        count => Some(format!("{shown}; and {} more", count - MAX_SHOWN)),
+    }
+}
+
 /// Reads the status for one session.
 pub(crate) struct Probe {
     /// Only for DescribeQuorum, which blocks its connection while there is no controller.
@@ -142,9 +162,10 @@ impl Probe {
             Some(last) => (last.quorum.clone(), reports(&admin, true).await),
             None => tokio::join!(self.quorum(&admin), reports(&admin, false)),
         };
+        let fenced = fenced(&admin.skipping(&reports.unresponsive)).await;
         let is_costly = quorum.is_err() || started.elapsed() >= PROBE_TIMEOUT;
         self.expires = Instant::now() + if is_costly { MAX_AGE } else { Duration::ZERO };
-        let status = Arc::new(Status::new(quorum, reports, started));
+        let status = Arc::new(Status::new(quorum, reports, &fenced, started));
         let brokers = admin.client().known().brokers().map(|broker| broker.id).collect_set();
         let has_changed =
             self.brokers != brokers || self.last.as_ref().is_some_and(|last| last.alerts != status.alerts);
@@ -163,6 +184,16 @@ impl Probe {
             quorum => quorum,
         }
     }
+}
+
+async fn fenced(admin: &Admin) -> Vec<i32> {
+    let described = with_fenced(&admin.within(PROBE_TIMEOUT / 4)).await;
+    described
+        .iter()
+        .flat_map(|cluster| &cluster.brokers)
+        .filter(|broker| broker.fenced)
+        .map(|broker| broker.id)
+        .collect()
 }
 
 async fn reports(admin: &Admin, is_denied: bool) -> Reports {

@@ -21,7 +21,7 @@ pub use endpoints::{controller_listener, standalone_voter};
 pub use error::NodeError;
 pub use http_client::http_client_address;
 pub use https::https_source;
-pub use monitor::{Monitor, Totals};
+pub use monitor::Monitor;
 pub use node::{Node, StartReport};
 pub use quorum::FormerCluster;
 pub use registry::RegistryAccess;

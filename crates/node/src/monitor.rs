@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use milena_api::Policies;
 use milena_broker::{BrokerMonitor, PathWarning, PathWarnings};
 use milena_config::BrokerConfig;
-use milena_metrics::{Distribution, Exposition, Registry};
+use milena_metrics::{Exposition, Registry};
 use milena_replica::metrics::LOCK_TIMEOUT;
 use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
@@ -23,14 +22,6 @@ pub struct Monitor {
     id: BrokerId,
     is_broker: bool,
     path_warnings: Arc<PathWarnings>,
-}
-
-/// The requests of a broker since its start.
-pub struct Totals {
-    /// The durations of Produce requests.
-    pub produce: Distribution,
-    /// The durations of consumers' Fetch requests, without waiting for records.
-    pub fetch: Distribution,
 }
 
 impl Monitor {
@@ -81,15 +72,6 @@ impl Monitor {
         self.registry.collect(out);
         if let Some(broker) = self.registry.find::<BrokerMonitor>() {
             broker.collect_lag(out).await;
-        }
-    }
-
-    /// A few totals, which cost much less than [`collect`](Self::collect).
-    pub fn totals(&self) -> Totals {
-        let mut requests = self.registry.find::<Policies>().map(|it| it.requests.totals()).unwrap_or_default();
-        Totals {
-            produce: requests.remove("Produce").unwrap_or_default().total_time,
-            fetch: requests.remove("FetchConsumer").unwrap_or_default().local_time,
         }
     }
 

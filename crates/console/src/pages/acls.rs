@@ -1,6 +1,9 @@
 //! ACLs.
 
+use std::sync::Arc;
+
 use askama::Template;
+use milena_client::Topic;
 use milena_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
 use milena_http::Response;
 use milena_operations::acls;
@@ -14,6 +17,7 @@ use crate::params::{Params, trim};
 #[template(path = "acls.html")]
 struct AclsPage<'a> {
     cx: &'a Context,
+    topic: Option<Arc<Topic>>,
     has_authorizer: bool,
     rows: &'a [Acl],
     pager: Pager,
@@ -31,15 +35,28 @@ fn warning(acl: &Acl) -> Option<String> {
     acls::warning(acl).or_else(|| acls::wildcard_note(acl))
 }
 
+/// As a topic's tab, it has the ACLs that apply to that topic, also by a prefix or a wildcard.
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
+    let topic = cx.tab_topic().await?;
     let (has_authorizer, mut acls) = match cx.admin().describe_acls(&AclFilter::default()).await {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => (false, Vec::new()),
         acls => (true, acls?),
     };
     let matches = cx.search();
     acls.retain(|acl| matches(&acl.principal) || matches(&acl.resource_name));
+    acls.retain(|acl| topic.as_ref().is_none_or(|topic| applies_to(acl, &topic.name)));
     let (rows, pager) = cx.paginate(&acls);
-    cx.live_page("ACLs", &AclsPage { cx, has_authorizer, rows, pager })
+    cx.live_page(
+        topic.as_ref().map_or("ACLs", |it| &it.name),
+        &AclsPage { cx, topic: topic.clone(), has_authorizer, rows, pager },
+    )
+}
+
+fn applies_to(acl: &Acl, topic: &str) -> bool {
+    let name = acl.resource_name.as_str();
+    let is_prefix = acl.pattern_type == AclPatternType::PREFIXED;
+    acl.resource_type == AclResourceType::TOPIC
+        && if is_prefix { topic.starts_with(name) } else { name == topic || name == "*" }
 }
 
 fn parse(form: &Params) -> Result<Acl> {

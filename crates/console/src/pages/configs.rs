@@ -4,7 +4,7 @@ use askama::Template;
 use milena_client::Topic;
 use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ResourceType};
 use milena_http::Response;
-use milena_operations::units;
+use milena_operations::{configs, units};
 
 use crate::context::{Context, redirect};
 use crate::error::{PageError, Result, single};
@@ -24,10 +24,11 @@ pub(super) struct ConfigRow {
     pub(super) source: &'static str,
     /// Whether the value is set on this topic or broker.
     pub(super) is_override: bool,
+    pub(super) description: Option<String>,
 }
 
 impl ConfigRow {
-    fn new(entry: ConfigEntry, kind: ResourceType) -> Self {
+    fn new(mut entry: ConfigEntry, kind: ResourceType) -> Self {
         let (source, is_override) = match entry.source {
             ConfigSource::Default => ("default", false),
             ConfigSource::DynamicTopic => ("set on topic", true),
@@ -36,7 +37,8 @@ impl ConfigRow {
             ConfigSource::DynamicDefaultBroker => ("cluster default", false),
             _ => ("set at startup", false),
         };
-        Self { entry, source, is_override }
+        entry.read_only |= configs::is_managed(&entry.name);
+        Self { description: configs::description(kind, &entry.name), entry, source, is_override }
     }
 
     pub(super) fn value(&self) -> &str {

@@ -2,12 +2,13 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use askama::Template;
-use milena_client::TopicPartition;
 use milena_client::admin::{GroupDescription, GroupListing};
+use milena_client::{Topic, TopicPartition};
 use milena_http::Response;
-use milena_operations::groups::{self, PartitionLag, total_lag};
+use milena_operations::groups::{self, PartitionLag, max_behind_ms, total_lag};
 
 use crate::chart::{Chart, Line};
 use crate::context::{Context, Pager, redirect};
@@ -19,6 +20,7 @@ use crate::history::{Points, Sample};
 #[template(path = "groups.html")]
 struct GroupsPage<'a> {
     cx: &'a Context,
+    topic: Option<Arc<Topic>>,
     rows: Vec<GroupRow<'a>>,
     pager: Pager,
 }
@@ -27,30 +29,42 @@ struct GroupRow<'a> {
     listing: &'a GroupListing,
     topics: Vec<&'a str>,
     lag: Option<i64>,
+    behind_ms: Option<i64>,
     line: Line,
 }
 
+/// As a topic's tab, it has the groups of that topic with their lag in it.
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
-    let (all, matches) = (cx.cluster().groups().await?, cx.search());
+    let topic = cx.tab_topic().await?;
+    let name = topic.as_ref().map(|topic| &*topic.name);
+    let all = cx.cluster().groups().await?;
+
+    let matches = cx.search();
     let has_type =
         |listing: &GroupListing| cx.params.get("type").is_none_or(|it| it.eq_ignore_ascii_case(kind(listing)));
-    let mut groups: Vec<_> = all.iter().filter(|it| matches(&it.listing.id) && has_type(&it.listing)).collect();
-    if cx.params.is("sort", "lag") {
-        groups.sort_by_cached_key(|group| Reverse(total_lag(&group.partitions)));
-    }
-    let (groups, pager) = cx.paginate(&groups);
-    let rows = groups.iter().map(|group| {
-        let mut topics: Vec<_> = group.partitions.iter().map(|it| &*it.partition.topic).collect();
-        topics.dedup();
-        let lag = total_lag(&group.partitions);
-        GroupRow {
-            listing: &group.listing,
-            topics,
-            lag,
-            line: Line::spark(&record_lag(cx, &group.listing.id, "", lag)),
-        }
+    let selected = all.iter().filter(|it| matches(&it.listing.id) && has_type(&it.listing)).filter_map(|group| {
+        let Some(name) = name else { return Some((&group.listing, &group.partitions[..])) };
+        let mut by_topic = group.partitions.chunk_by(|one, other| one.partition.topic == other.partition.topic);
+        Some((&group.listing, by_topic.find(|lags| *lags[0].partition.topic == *name)?))
     });
-    cx.live_page("Groups", &GroupsPage { cx, rows: rows.collect(), pager })
+    let mut groups = Vec::from_iter(selected);
+    if cx.params.is("sort", "lag") {
+        groups.sort_by_cached_key(|(_, lags)| Reverse(total_lag(*lags)));
+    } else if cx.params.is("sort", "behind") {
+        groups.sort_by_cached_key(|(_, lags)| Reverse(max_behind_ms(*lags)));
+    }
+
+    let (groups, pager) = cx.paginate(&groups);
+    let rows = groups.iter().map(|&(listing, lags)| {
+        let mut topics: Vec<_> = lags.iter().map(|it| &*it.partition.topic).collect();
+        topics.dedup();
+        let lag = total_lag(lags);
+        // No partition's name ends with a space.
+        let series = name.map(|name| format!("{name} ")).unwrap_or_default();
+        let line = Line::spark(&record_lag(cx, &listing.id, &series, lag));
+        GroupRow { listing, topics, lag, behind_ms: max_behind_ms(lags), line }
+    });
+    cx.live_page(name.unwrap_or("Groups"), &GroupsPage { cx, topic: topic.clone(), rows: rows.collect(), pager })
 }
 
 /// A broker that reports no type has only classic groups.
@@ -69,6 +83,7 @@ struct GroupPage<'a> {
     cx: &'a Context,
     group: &'a GroupDescription,
     problems: Vec<String>,
+    behind_ms: Option<i64>,
     charts: [Chart; 2],
     rows: Vec<(&'a PartitionLag, Line)>,
     pager: Pager,
@@ -102,9 +117,10 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
         Chart::new("Records per second", "all partitions", Unit::Count, &rates),
     ];
     let problems = groups::offset_problems(&lags);
+    let behind_ms = max_behind_ms(&lags);
     let (lags, pager) = cx.paginate(&lags);
     let rows = lags.iter().map(|it| (it, Line::spark(&record_lag(cx, &group.id, &it.partition.to_string(), it.lag))));
-    cx.live_page(&group.id, &GroupPage { cx, group: &group, problems, charts, rows: rows.collect(), pager })
+    cx.live_page(&group.id, &GroupPage { cx, group: &group, problems, behind_ms, charts, rows: rows.collect(), pager })
 }
 
 /// Partition numbers by topic.

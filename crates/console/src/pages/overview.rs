@@ -1,5 +1,6 @@
 //! The overview of the cluster, and the findings of `milena doctor`.
 
+mod charts;
 mod traffic;
 
 use std::cmp::Reverse;
@@ -7,22 +8,20 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use askama::Template;
+use milena_client::Partition;
 use milena_client::admin::{BrokerDescription, QuorumDescription};
-use milena_client::{Partition, Target};
 use milena_http::Response;
-use milena_operations::cluster_state::{is_caught_up, is_denied, may_describe_cluster, with_fenced};
+use milena_operations::cluster_state::{is_caught_up, is_denied, with_fenced};
 use milena_operations::doctor::{Finding, Level};
-use milena_operations::groups::total_lag;
+use milena_operations::groups::{max_behind_ms, total_lag};
 use milena_operations::is_internal;
 
+use self::charts::{Charts, Readings, SPANS};
 use super::topics::{TopicRow, topic_rows};
-use crate::chart::Chart;
 use crate::cluster::topic_sum;
 use crate::context::Context;
 use crate::error::{PageError, Result};
-use crate::figures::{Figure, Unit};
-use crate::history::{Points, Sample};
-use crate::options::{Latency, LocalNode};
+use crate::figures::Figure;
 
 const TOP_TOPICS: usize = 5;
 
@@ -42,8 +41,9 @@ struct OverviewPage<'a> {
     condition: Option<String>,
     groups: Option<i64>,
     lag: Option<i64>,
+    behind_ms: Option<i64>,
     bytes: Option<i64>,
-    charts: Vec<Chart>,
+    charts: Charts,
     has_traffic: bool,
     rows: Vec<TopicRow>,
     acls_may_hide: bool,
@@ -61,20 +61,16 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
     let topics = view.topics().await?;
     let started = Instant::now();
     let cluster = with_fenced(cx.admin()).await?;
-    let round_trip = started.elapsed().as_secs_f64() * 1000.0;
+    let round_trip = started.elapsed();
     let mut public: Vec<_> =
         topics.iter().filter(|topic| !is_internal(&topic.name, topic.is_internal)).cloned().collect();
-    let (ends, read_at) = &*view.all_ends().await?;
-    let records = Sample::Counter { total: ends.values().map(|end| *end as f64).sum(), parts: ends.len() };
-    let records = [("produced", cx.session.history.lock().record("records".to_owned(), records, *read_at))];
-    let mut charts = vec![Chart::new("Records per second", "cluster", Unit::Count, &records)];
-    let (sizes, groups, node) = tokio::join!(view.sizes(), view.groups(), visible_node(cx));
+    let (ends, _) = &*view.all_ends().await?;
+    let (sizes, groups) = tokio::join!(view.sizes(), view.groups());
     let bytes = sizes.values().copied().reduce(i64::saturating_add);
-    let log_size = || Chart::new("Log size", "cluster", Unit::Bytes, &gauge(cx, "stored", bytes.map(|it| it as f64)));
-    charts.push(traffic::chart(cx, cluster.brokers.len()).unwrap_or_else(log_size));
-    charts.push(latency_chart(cx, node, round_trip));
+    let charts = Box::pin(charts::read(cx, &cluster.brokers, Readings { stored_bytes: bytes, round_trip })).await?;
     public.sort_by_cached_key(|topic| Reverse(topic_sum(ends, topic)));
     let partitions: Vec<&Partition> = topics.iter().flat_map(|topic| &topic.partitions).collect();
+    let lags = groups.iter().flat_map(|groups| groups.iter()).flat_map(|it| &it.partitions);
     let page = OverviewPage {
         cx,
         id: cluster.id,
@@ -92,7 +88,8 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
         is_confirmed: partitions.iter().all(|it| cx.status().confirms(it)),
         condition: cx.status().worst(None),
         groups: groups.as_ref().ok().and_then(|groups| groups.len().figure()),
-        lag: total_lag(groups.unwrap_or_default().iter().flat_map(|it| &it.partitions)),
+        lag: total_lag(lags.clone()),
+        behind_ms: max_behind_ms(lags),
         bytes,
         charts,
         has_traffic: !cx.status().reports.traffic.is_empty(),
@@ -116,34 +113,6 @@ fn broker_rows(cx: &Context, brokers: Vec<BrokerDescription>, partitions: &[&Par
         BrokerRow { rates: traffic::of_broker(cx, broker.id), broker, leaders, replicas }
     };
     brokers.into_iter().map(row).collect()
-}
-
-/// The local node, if the user has Describe on the cluster.
-async fn visible_node(cx: &Context) -> Option<&dyn LocalNode> {
-    let node = cx.options.node.as_deref()?;
-    may_describe_cluster(&cx.cluster().part(), Target::Any).await.ok()?.then_some(node)
-}
-
-fn latency_chart(cx: &Context, node: Option<&dyn LocalNode>, round_trip: f64) -> Chart {
-    let Some(node) = node else {
-        return Chart::new(
-            "Latency",
-            "from the console",
-            Unit::Milliseconds,
-            &gauge(cx, "round trip", Some(round_trip)),
-        );
-    };
-    let mean = |name: &'static str, it: Latency| {
-        let sample = Sample::Mean { sum: it.total.as_secs_f64() * 1000.0, count: it.requests };
-        (name, cx.record(&["node", name], Some(sample)))
-    };
-    let [produce, fetch] = node.latencies();
-    let series = [mean("produce", produce), mean("fetch", fetch)];
-    Chart::new("Mean latency", &format!("broker {}", node.id()), Unit::Milliseconds, &series)
-}
-
-fn gauge(cx: &Context, name: &'static str, value: Option<f64>) -> [(&'static str, Points); 1] {
-    [(name, cx.record(&[name], value.map(Sample::Gauge)))]
 }
 
 #[derive(Template)]

@@ -64,6 +64,14 @@ pub(crate) async fn form(cx: &Context) -> Result<Response> {
     } else if let Some(place) = page.written {
         // Without scripts, the form gets its values back from the record. The visitor may not be allowed to read it.
         _ = tokio::time::timeout(cx.cluster().time_left() / 4, page.fill(place)).await;
+    } else if page.has_schemas && !["key", "value", "key_format", "value_format"].iter().any(|it| cx.params.has(it)) {
+        // The form works without the registry too.
+        let empty = Draft::submitted(&cx.params);
+        let decoder = Decoder::automatic(cx, &topic.name);
+        let samples = blocking(move || Ok(empty.with_samples(&decoder)));
+        if let Ok(Ok(draft)) = tokio::time::timeout(cx.cluster().time_left() / 4, samples).await {
+            page.draft = draft;
+        }
     }
     cx.page(&topic.name, &page)
 }

@@ -1,6 +1,7 @@
 //! The subjects of the schema registry: their list, a version, and a comparison of two.
 
 pub(crate) mod change;
+pub(crate) mod topic;
 
 use std::time::{Duration, Instant};
 

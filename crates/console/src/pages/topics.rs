@@ -10,19 +10,22 @@ use futures_util::future::OptionFuture;
 use milena_client::admin::{NewTopic, OffsetSpec};
 use milena_client::{Partition, Topic, TopicPartition};
 use milena_http::Response;
+use milena_operations::configs::Cleanup;
 use milena_operations::groups::total_lag;
-use milena_operations::is_internal;
+use milena_operations::last_writes::LastWrite;
 use milena_operations::policies;
 use milena_operations::relay::{Reports, Traffic};
+use milena_operations::time::{self, now_ms};
 use milena_operations::units;
+use milena_operations::{enumerate, is_internal};
 use milena_ordered::SortIndirect;
 
 use crate::chart::Line;
 use crate::cluster::{GroupOffsets, PerPartition, optional, topic_sum};
 use crate::context::{Context, Pager, redirect};
 use crate::error::{PageError, Result, single};
-use crate::figures::Figure;
-use crate::history::Sample;
+use crate::figures::{Figure, UNKNOWN};
+use crate::history::{Sample, mean};
 use crate::internal_topics;
 use crate::params::trim;
 use crate::status::Status;
@@ -45,6 +48,13 @@ pub(super) struct TopicRow {
     pub(super) bytes: Option<i64>,
     pub(super) problem: Option<String>,
     pub(super) rate: Line,
+    last_write: LastWrite,
+    /// Whether its offsets have ever advanced.
+    was_written: bool,
+    /// `None` if the user may not read its configs.
+    pub(super) cleanup: Option<Cleanup>,
+    /// The state of a topic that is or was mirrored.
+    pub(super) mirror: Option<&'static str>,
     /// Ids and lags.
     pub(super) groups: Vec<(String, Option<i64>)>,
 }
@@ -52,6 +62,30 @@ pub(super) struct TopicRow {
 impl TopicRow {
     pub(super) fn replicas(&self) -> usize {
         self.topic.partitions.first().map_or(0, |partition| partition.replicas.len())
+    }
+
+    /// The time can be a minute old, so a recent one is not given in seconds.
+    pub(super) fn last_write(&self) -> String {
+        match self.last_write {
+            LastWrite::At(ms) if (now_ms() - ms).abs() < 120_000 => "just now".to_owned(),
+            LastWrite::At(ms) => time::relative(ms),
+            LastWrite::Empty if !self.was_written => "never".to_owned(),
+            LastWrite::Empty if self.records == Some(0) => "all deleted".to_owned(),
+            LastWrite::Empty | LastWrite::Unknown => UNKNOWN.to_owned(),
+        }
+    }
+
+    /// The cleanup policy, and the retention.
+    pub(super) fn retention(&self) -> [String; 2] {
+        let Some(cleanup) = &self.cleanup else { return [UNKNOWN.to_owned(), String::new()] };
+        let policy =
+            [(cleanup.compacts, "compact"), (cleanup.deletes, "delete")].into_iter().filter(|(is_set, _)| *is_set);
+        let limits =
+            [cleanup.retention_ms.map(|ms| ms.duration()), cleanup.retention_bytes.map(|bytes| bytes.human_size())];
+
+        let limits = enumerate(limits.into_iter().flatten());
+        let limits = if limits.is_empty() && !cleanup.compacts { "forever".to_owned() } else { limits };
+        [enumerate(policy.map(|(_, name)| name)), limits]
     }
 }
 
@@ -82,6 +116,10 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
     } else if cx.params.is("sort", "lag") {
         let consumers = consumers(&groups);
         topics.sort_by_cached_key(|topic| Reverse(consumers.get(&*topic.name).and_then(|groups| groups[0].1)));
+    } else if cx.params.is("sort", "last write") {
+        let mut by_time = Vec::from_iter(view.last_writes(&topics).await.into_iter().zip(topics));
+        by_time.sort_indirect_by_key(|(last_write, _)| *last_write);
+        topics = by_time.into_iter().map(|(_, topic)| topic).collect();
     } else if cx.params.has("sort") {
         topics.sort_indirect_by_key(|topic| Reverse(topic.partitions.len()));
     }
@@ -127,10 +165,17 @@ pub(super) async fn topic_rows(cx: &Context, topics: &[Arc<Topic>]) -> Vec<Topic
 async fn rows_with_sizes(cx: &Context, topics: &[Arc<Topic>], sizes: &PerPartition) -> Vec<TopicRow> {
     let view = cx.cluster();
     let groups = view.groups().await.unwrap_or_default();
-    let (starts, ends) =
-        tokio::join!(view.offsets(topics, OffsetSpec::Earliest), view.offsets(topics, OffsetSpec::Latest));
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.to_string()));
+    let (starts, ends, mut cleanups, mirrors) = tokio::join!(
+        view.offsets(topics, OffsetSpec::Earliest),
+        view.offsets(topics, OffsetSpec::Latest),
+        view.cleanups(&names),
+        view.mirror_states()
+    );
+    // A search would delay the requests behind it, so it comes last.
+    let last_writes = view.last_writes(topics).await;
     let mut consumers = consumers(&groups);
-    let row = |topic: &Arc<Topic>| {
+    let row = |(topic, last_write): (&Arc<Topic>, _)| {
         let end = topic_sum(&ends, topic);
         let sample = end.map(|end| Sample::Counter { total: end as f64, parts: 1 });
         TopicRow {
@@ -139,10 +184,14 @@ async fn rows_with_sizes(cx: &Context, topics: &[Arc<Topic>], sizes: &PerPartiti
             bytes: topic_sum(sizes, topic),
             problem: problem(cx.status(), topic),
             rate: Line::spark(&cx.record(&["topic", &topic.name], sample)),
+            last_write,
+            was_written: end != Some(0),
+            cleanup: cleanups.remove(&*topic.name),
+            mirror: mirrors.as_ref().and_then(|report| Some(report.topics.get(&*topic.name)?.state.name())),
             groups: consumers.remove(&*topic.name).unwrap_or_default(),
         }
     };
-    topics.iter().map(row).collect()
+    topics.iter().zip(last_writes).map(row).collect()
 }
 
 #[derive(Template)]
@@ -153,8 +202,8 @@ struct PartitionsPage<'a> {
     summary: TopicRow,
     traffic: Option<Traffic>,
     relays: Reports,
-    /// One line for each.
-    policies: Vec<String>,
+    /// The name and the rules of each.
+    policies: Vec<(String, Vec<String>)>,
     rows: Vec<PartitionRow<'a>>,
     pager: Pager,
 }
@@ -164,6 +213,9 @@ struct PartitionRow<'a> {
     start: Option<i64>,
     end: Option<i64>,
     bytes: Option<i64>,
+    rate: Line,
+    /// Whether it gets at least twice the records of the average other partition.
+    is_hot: bool,
 }
 
 pub(crate) async fn partitions(cx: &Context) -> Result<Response> {
@@ -179,13 +231,18 @@ pub(crate) async fn partitions(cx: &Context) -> Result<Response> {
     );
     let sizes = view.sizes().await;
     let [topic] = &topics;
+    let total = topic_sum(&ends, topic).map(|end| Sample::Counter { total: end as f64, parts: 1 });
+    let total_rate = mean(&cx.record(&["partitions", &topic.name], total));
     let (partitions, pager) = cx.paginate(&topic.partitions);
     let rows = partitions.iter().map(|partition| {
         let key = TopicPartition::new(Arc::clone(&topic.name), partition.index);
         let [start, end, bytes] = [&starts, &ends, &sizes].map(|figures| figures.get(&key).copied());
-        PartitionRow { partition, start, end, bytes }
+        let rates =
+            cx.record(&["partition", &key.to_string()], end.map(|end| Sample::Counter { total: end as f64, parts: 1 }));
+        let is_hot = is_hot(mean(&rates), total_rate, topic.partitions.len());
+        PartitionRow { partition, start, end, bytes, rate: Line::spark(&rates), is_hot }
     });
-    let policies = policies.all().iter().map(policies::summary).collect();
+    let policies = policies.all().iter().map(|policy| (policy.name.clone(), policies::rules(policy))).collect();
     let traffic = relays.traffic(&topic.name);
     cx.live_page(
         &topic.name,
@@ -200,6 +257,11 @@ pub(crate) async fn partitions(cx: &Context) -> Result<Response> {
             pager,
         },
     )
+}
+
+/// A few records are never spread evenly.
+fn is_hot(own: f64, total: f64, partitions: usize) -> bool {
+    partitions > 1 && own >= 1.0 && own >= 2.0 * (total - own) / (partitions - 1) as f64
 }
 
 pub(crate) async fn create(cx: &Context) -> Result<Response> {

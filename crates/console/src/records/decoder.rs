@@ -8,7 +8,9 @@ use milena_operations::ParseError;
 use milena_operations::internal_records::InternalTopic;
 use milena_operations::record_json::JsonPart;
 use milena_records::Record;
-use milena_schema::{Codec, Decoded, LogicalTypes, Part, RegistryClient, SchemaError, SchemaId, escape_subject};
+use milena_schema::{
+    Codec, Decoded, LogicalTypes, Part, RegistryClient, SchemaError, SchemaId, Selector, escape_subject,
+};
 
 use super::payload::{Detail, Format, Payload, hex};
 use crate::context::Context;
@@ -52,6 +54,14 @@ impl Decoder {
 
     pub(super) fn schema_file(&self, part: Part) -> Option<&Codec> {
         self.value_schema.as_ref().filter(|_| part == Part::Value)
+    }
+
+    /// The schema for a new record. `None` without a schema file and a registry.
+    pub(super) fn latest_schema(&self, part: Part) -> Option<Result<Codec, SchemaError>> {
+        if let Some(codec) = self.schema_file(part) {
+            return Some(Ok(codec.clone()));
+        }
+        Some(self.registry.as_ref()?.codec(Selector::Subject(&part.subject(&self.topic), None), None))
     }
 
     fn decode(

@@ -3,7 +3,7 @@
 //! A browser changes line breaks and zero bytes, so each part of a copy gets a format that restores its exact bytes.
 
 use milena_operations::numbers::NumberType;
-use milena_schema::{Decoded, Format as SchemaFormat, Frame, LogicalTypes, Part, SchemaError, Selector};
+use milena_schema::{Decoded, Format as SchemaFormat, Frame, LogicalTypes, Part, SchemaError};
 use serde_json::Value;
 
 use super::decoder::Decoder;
@@ -63,6 +63,20 @@ impl Draft {
         Self { key, value, keeps_headers: headers.is_none(), headers: headers.unwrap_or_default() }
     }
 
+    /// Chooses the topic's schema for each part that has one, with a sample of it.
+    pub(crate) fn with_samples(mut self, destination: &Decoder) -> Self {
+        for field in [&mut self.key, &mut self.value] {
+            if let Some(Ok(codec)) = destination.latest_schema(field.part) {
+                "schema".clone_into(&mut field.format);
+                field.text = codec.sample().unwrap_or_default();
+            }
+        }
+
+        // The key's field has one line.
+        self.key.text = self.key.text.lines().map(str::trim_start).collect();
+        self
+    }
+
     /// `destination` has the schemas of the topic that gets the record.
     pub(crate) fn encode(&self, destination: &Decoder, source: Option<Source<'_>>) -> Result<Outgoing> {
         let mut headers = source.filter(|_| self.keeps_headers).map(|it| it.record.headers.clone()).unwrap_or_default();
@@ -118,11 +132,8 @@ impl Field {
             ("hex", _) => parse_hex(text).ok_or_else(|| invalid("is not pairs of hex digits"))?,
             ("schema", _) => {
                 let json = json()?;
-                let subject = part.subject(&destination.topic);
-                let codec = match (destination.schema_file(part), &destination.registry) {
-                    (Some(codec), _) => Ok(codec.clone()),
-                    (_, Some(registry)) => registry.codec(Selector::Subject(&subject, None), None),
-                    _ => return Err(PageError::invalid(format!("No schema is configured for the {}.", part.name()))),
+                let Some(codec) = destination.latest_schema(part) else {
+                    return Err(PageError::invalid(format!("No schema is configured for the {}.", part.name())));
                 };
                 // It would name the schema of the original.
                 headers.retain(|(name, _)| source.is_none() || name != part.header());

@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 
 use super::dead_letter::DeadLetter;
 use super::fetch::{MAX_FETCH_BYTES, StoredRecord, Visibility, blocking, fetch};
-use super::payload::{Detail, Payload};
+use super::payload::{Detail, Format, Payload};
 use super::query::RecordQuery;
 use crate::error::Result;
 
@@ -26,6 +26,8 @@ const MAX_BUFFERED_HITS: usize = 2000;
 const MAX_CONCURRENT_FETCHES: usize = 8;
 /// A backward window with more bytes is abandoned for a smaller one. This happens after a gap left by compaction.
 const MAX_WINDOW_BYTES: usize = 8 << 20;
+/// The headers that a preview shows.
+const MAX_HEADERS: usize = 4;
 /// Sizes the first fetch of a window.
 const ASSUMED_RECORD_BYTES: i64 = 1024;
 
@@ -42,6 +44,9 @@ pub(crate) struct Hit {
     pub(crate) timestamp: i64,
     pub(crate) key: Payload,
     pub(crate) value: Payload,
+    /// The first few, each as its name and its value.
+    pub(crate) headers: Vec<[Payload; 2]>,
+    pub(crate) more_headers: usize,
     pub(crate) visibility: Visibility,
     pub(crate) letter: Option<DeadLetter>,
 }
@@ -190,7 +195,23 @@ impl Window {
             }
             let [key, value] = [Part::Key, Part::Value].map(|it| query.decoder.payload(record, it, Detail::Preview));
             let letter = DeadLetter::of(record.headers);
-            self.hits.push_back(Hit { partition, offset, timestamp, key, value, visibility, letter });
+            let preview = |bytes| Payload::new(bytes, Format::Auto, Detail::Preview);
+            // A dead letter's own headers are many, and its reason is shown instead.
+            let is_own = |key| letter.as_ref().is_some_and(|it| it.has_added(&String::from_utf8_lossy(key)));
+            let mut others = record.headers.iter().filter(|header| !is_own(header.key));
+            let headers = others.by_ref().take(MAX_HEADERS).map(|it| [Some(it.key), it.value].map(preview)).collect();
+            let more_headers = others.count();
+            self.hits.push_back(Hit {
+                partition,
+                offset,
+                timestamp,
+                key,
+                value,
+                headers,
+                more_headers,
+                visibility,
+                letter,
+            });
         }
         Ok(())
     }

@@ -10,13 +10,20 @@ use crate::history::{Points, Sample};
 /// The sum of the reports, if there are any. The cluster has this many `brokers`.
 pub(super) fn chart(cx: &Context, brokers: usize) -> Option<Chart> {
     let reports = &cx.status().reports.traffic;
-    let first = reports.keys().next()?;
-    let scope = match reports.len() {
-        1 => format!("broker {first}"),
-        count if count < brokers => format!("{count} of {brokers} brokers"),
+    if reports.is_empty() {
+        return None;
+    }
+    let series = rates(cx, "cluster", &Vec::from_iter(reports.values()));
+    Some(Chart::new("Bytes per second", &scope(reports.keys(), brokers), Unit::Bytes, &series))
+}
+
+/// Says which of this many `brokers` a chart covers.
+pub(super) fn scope<'a>(covered: impl Iterator<Item = &'a i32>, brokers: usize) -> String {
+    match Vec::from_iter(covered)[..] {
+        [only] => format!("broker {only}"),
+        ref some if some.len() < brokers => format!("{} of {brokers} brokers", some.len()),
         _ => "cluster".to_owned(),
-    };
-    Some(Chart::new("Bytes per second", &scope, Unit::Bytes, &rates(cx, "cluster", &Vec::from_iter(reports.values()))))
+    }
 }
 
 /// A broker's latest bytes per second, in and out.

@@ -13,10 +13,10 @@ use milena_client::Client;
 use milena_config::BrokerConfig;
 use milena_config::broker::Listener;
 use milena_config::value::parse_list;
-use milena_console::{Console, Latency, LocalNode, Options, PathPrefix, Segment};
+use milena_console::{Console, LocalNode, Options, PathPrefix, Segment};
 use milena_http::Handler;
 use milena_metadata::Endpoint;
-use milena_node::{Monitor, Totals};
+use milena_node::Monitor;
 use milena_schema::RegistryClient;
 
 use super::console_audit::ConsoleAudit;
@@ -165,11 +165,6 @@ struct Local(Monitor);
 impl LocalNode for Local {
     fn id(&self) -> i32 {
         self.0.node_id().0
-    }
-
-    fn latencies(&self) -> [Latency; 2] {
-        let Totals { produce, fetch } = self.0.totals();
-        [produce, fetch].map(|it| Latency { requests: it.count(), total: it.total() })
     }
 
     fn segments(&self, topic: &str, partition: i32) -> Option<Vec<Segment>> {

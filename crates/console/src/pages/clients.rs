@@ -1,0 +1,51 @@
+//! Who writes and reads, in all topics or in one.
+
+use std::sync::Arc;
+
+use askama::Template;
+use milena_client::Topic;
+use milena_http::Response;
+use milena_operations::clients::{Client, Report, Usage};
+
+use crate::context::{Context, Pager};
+use crate::error::Result;
+use crate::figures::Figure;
+
+#[derive(Template)]
+#[template(path = "clients.html")]
+struct ClientsPage<'a> {
+    cx: &'a Context,
+    topic: Option<Arc<Topic>>,
+    report: &'a Report,
+    rows: &'a [&'a (Client, Usage)],
+    pager: Pager,
+}
+
+/// How a producer writes, or the version of a consumer's requests.
+fn details(usage: &Usage) -> String {
+    let mut parts = Vec::from_iter(usage.codec.map(|codec| format!("compression {}", codec.name())));
+    parts.extend(usage.is_idempotent.then(|| "idempotent".to_owned()));
+    parts.extend(usage.is_transactional.then(|| "transactional".to_owned()));
+    parts.push(format!("API version {} on {}", usage.api_version, usage.listener));
+    parts.join(", ")
+}
+
+pub(crate) async fn list(cx: &Context) -> Result<Response> {
+    let topic = cx.tab_topic().await?;
+    let report = cx.cluster().clients(topic.as_ref().map(|topic| &*topic.name)).await?;
+
+    let matches = cx.search();
+    let mut rows = Vec::from_iter(report.rows.iter().filter(|(client, usage)| {
+        let mut texts =
+            [&client.user, &client.client_id, &client.host].into_iter().chain(&client.software).chain(&client.topic);
+        (usage.is_failing() || !cx.params.has("failing")) && texts.any(|text| matches(text))
+    }));
+    // The order of the others does not change with their traffic, so that rows stay under the pointer.
+    rows.sort_by_cached_key(|(_, usage)| !usage.is_failing());
+
+    let (rows, pager) = cx.paginate(&rows);
+    cx.live_page(
+        topic.as_ref().map_or("Clients", |it| &it.name),
+        &ClientsPage { cx, topic: topic.clone(), report: &report, rows, pager },
+    )
+}
