@@ -62,6 +62,10 @@ pub fn cut(text: &str) -> &str {
     &text[..text.floor_char_boundary(MAX_TEXT_BYTES)]
 }
 
+fn has_expired(at: u32, now: u32) -> bool {
+    u64::from(now.saturating_sub(at)) > RETENTION.as_secs()
+}
+
 /// The clients of one node.
 #[derive(Debug, Default)]
 pub struct Clients {
@@ -75,8 +79,11 @@ impl Clients {
     pub fn tick(&self, now: Duration, exists: impl Fn(Uuid) -> bool) {
         let now = now.as_secs() as u32;
         self.now.store(now, Relaxed);
-        let is_live = |it: &Use, usage: &Usage| !usage.has_expired(now) && (it.topic.is_zero() || exists(it.topic));
-        self.ledger.lock().sweep_page(is_live);
+        let is_live =
+            |it: &Use, usage: &Usage| !has_expired(usage.seen_at, now) && (it.topic.is_zero() || exists(it.topic));
+        let mut ledger = self.ledger.lock();
+        ledger.sweep_page(is_live);
+        ledger.dropped.age(now);
     }
 
     /// The rows that `matches` selects, with their connections added up. It holds a lock for at most 1,024 rows.
@@ -84,7 +91,7 @@ impl Clients {
         let now = self.now.load(Relaxed);
         let mut rows = BTreeMap::<Key, Usage>::new();
         let mut add = |key: Key, usage: Usage| {
-            if !usage.has_expired(now) && matches(&key) {
+            if !has_expired(usage.seen_at, now) && matches(&key) {
                 rows.entry(key).or_default().merge(&usage);
             }
         };
@@ -108,12 +115,16 @@ impl Clients {
                 open.into_iter().for_each(|(it, usage)| add((it, Arc::clone(&table.identity)), usage));
             }
         }
+
+        for usage in rows.values_mut() {
+            usage.last_error.take_if(|(_, at)| has_expired(*at, now));
+        }
         rows
     }
 
-    /// The rows for which there was no memory.
+    /// The rows for which there was no memory. It returns to 0 a day after the last.
     pub fn dropped_rows(&self) -> u64 {
-        self.ledger.lock().dropped
+        self.ledger.lock().dropped.count
     }
 }
 
@@ -210,7 +221,7 @@ impl Recorder<'_> {
         let Connection { clients, table } = self.connection;
         let mut ledger = clients.ledger.lock();
         if self.state.rows.len() >= MAX_OPEN_ROWS || !ledger.admit_row(table, &mut self.state.number) {
-            ledger.dropped += 1;
+            ledger.dropped.add();
             self.state.refused_at = Some(self.now);
             return None;
         }

@@ -8,7 +8,7 @@ use milena_cli::connect;
 use milena_cli::output::{Output, Table, warn};
 use milena_client::Admin;
 use milena_operations::clients::{Activity, Client, Coverage, Filter, Report, Usage};
-use milena_operations::time::now_ms;
+use milena_operations::time::{age, now_ms};
 use serde_json::{Value, json};
 
 /// A broker that takes longer is named as missing.
@@ -93,11 +93,17 @@ fn table(report: &Report) -> Table {
             json!(client.topic),
             json!(client.activity.text()),
             json!(usage.bytes),
-            json!(usage.last_error.map(|(code, _)| code.name())),
+            json!(last_error(usage)),
             json!(usage.seen()),
         ]);
     }
     table
+}
+
+/// An error from which the client has recovered must not read as a current one.
+fn last_error(usage: &Usage) -> Option<String> {
+    let (code, age_ms) = usage.last_error?;
+    Some(if usage.is_failing() { code.name().to_owned() } else { format!("{} ({} ago)", code.name(), age(age_ms)) })
 }
 
 fn client_value(client: &Client, usage: &Usage) -> Value {

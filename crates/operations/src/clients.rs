@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use milena_client::{Admin, Error, Target, check};
-use milena_ordered::SortIndirect;
+use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::extended::DescribeLogDirsRequest;
 use milena_protocol::extended::describe_log_dirs_request::ClientQuery;
 use milena_protocol::extended::describe_log_dirs_response::{ClientReport, ClientRow};
@@ -114,6 +114,11 @@ impl Usage {
     /// Whether it had an error within five minutes of its last request, so that a job which has given up counts too.
     pub fn is_failing(&self) -> bool {
         self.last_error.is_some_and(|(_, age_ms)| age_ms - self.seen_age_ms <= FAILING_MS)
+    }
+
+    /// Whether it has sent a request within five minutes.
+    pub fn is_active(&self) -> bool {
+        self.seen_age_ms <= FAILING_MS
     }
 
     /// `now`, or an age such as `2m`.
@@ -231,8 +236,9 @@ impl Report {
         times.sort_indirect_by_key(|(_, (ms, _))| *ms);
 
         let times = Vec::from_iter(times.iter().map(|(age, (_, ids))| format!("{age} on {}", brokers(ids))));
-        (!times.is_empty())
-            .then(|| format!("This covers the last {}. An absent client may still exist.", times.join("; ")))
+        (!times.is_empty()).then(|| {
+            format!("These are the clients of the last {}. An absent client may still exist.", times.join("; "))
+        })
     }
 
     /// One sentence for each reason why clients may be missing.
@@ -262,6 +268,11 @@ impl Report {
         }
         gaps
     }
+}
+
+/// The number of clients in these rows. One has a row for each topic and activity.
+pub fn count<'a>(rows: impl IntoIterator<Item = &'a (Client, Usage)>) -> usize {
+    rows.into_iter().map(|(client, _)| (&client.user, &client.client_id, &client.host)).collect_set().len()
 }
 
 fn add(rows: &mut BTreeMap<Client, Usage>, report: &ClientReport<'_>) -> Coverage {

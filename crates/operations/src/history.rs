@@ -27,7 +27,7 @@ impl History {
         Self(reported.filter(|(_, samples)| !samples.is_empty()).collect())
     }
 
-    /// The broker that covers the shortest time, and that time in ms. A sum reaches no further back.
+    /// The broker that covers the shortest time, and that time in ms. Earlier sums lack its part.
     pub fn youngest(&self) -> Option<(i32, i64)> {
         self.0.iter().filter_map(|(id, samples)| Some((*id, samples.last()?.age_ms))).min_by_key(|(_, age)| *age)
     }
@@ -48,7 +48,8 @@ impl History {
     /// `value` gets the ages in ms at which an interval begins and ends.
     fn series(&self, span: Duration, points: u32, value: impl Fn(f64, f64) -> Option<f64>) -> Vec<(f64, f64)> {
         let step = span.as_millis() as f64 / f64::from(points);
-        let reach = self.youngest().map_or(0.0, |(_, age)| age as f64).min(span.as_millis() as f64);
+        let reach = self.0.values().filter_map(|samples| samples.last()).map(|oldest| oldest.age_ms).max().unwrap_or(0);
+        let reach = reach.min(span.as_millis() as i64) as f64;
 
         let mut series = Vec::new();
         for to in (0..points).rev().map(|index| f64::from(index) * step).filter(|to| *to < reach) {
@@ -68,7 +69,7 @@ impl History {
     }
 }
 
-/// Interpolates between the samples around an age.
+/// Interpolates between the samples around an age. Before the oldest, the total does not change.
 fn total_at(samples: &[Totals], figure: Figure, age_ms: f64) -> f64 {
     let at = samples.partition_point(|sample| (sample.age_ms as f64) < age_ms).min(samples.len() - 1);
     let older = &samples[at];
@@ -77,7 +78,7 @@ fn total_at(samples: &[Totals], figure: Figure, age_ms: f64) -> f64 {
         return figure(older) as f64;
     }
 
-    let share = (older.age_ms as f64 - age_ms) / (older.age_ms as f64 - newer.age_ms as f64);
+    let share = (older.age_ms as f64 - age_ms).max(0.0) / (older.age_ms as f64 - newer.age_ms as f64);
     figure(older) as f64 + share * (figure(newer) as f64 - figure(older) as f64)
 }
 
@@ -97,8 +98,11 @@ mod tests {
         let rates = |history: &History| history.rates(|it| it.bytes_in, Duration::from_secs(40), 4);
         assert_eq!(rates(&history), [(40.0, 10.0), (30.0, 10.0), (20.0, 10.0), (10.0, 10.0), (0.0, 10.0)]);
 
-        history.0.insert(2, samples(&[(0, 30), (10, 0), (15, 0)]));
-        assert_eq!(rates(&history), [(15.0, 10.0), (10.0, 10.0), (0.0, 13.0)]);
+        history.0.insert(2, samples(&[(0, 40), (10, 10), (15, 0)]));
+        assert_eq!(rates(&history), [(40.0, 10.0), (30.0, 10.0), (20.0, 10.0), (10.0, 11.0), (0.0, 13.0)]);
         assert_eq!(history.youngest(), Some((2, 15_000)));
+
+        history.0.remove(&1);
+        assert_eq!(rates(&history), [(15.0, 2.0), (10.0, 2.0), (0.0, 3.0)]);
     }
 }

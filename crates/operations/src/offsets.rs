@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::{join_all, join3};
-use milena_client::admin::{ListedOffset, OffsetSpec, Outcomes, TopicListing, TopicPartition};
+use milena_client::admin::{OffsetSpec, TopicListing, TopicPartition};
 use milena_client::{Admin, Error, Metadata, Target, Topic, check};
 use milena_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use milena_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
@@ -41,26 +41,11 @@ pub fn partitions_of(topics: &[TopicListing]) -> Vec<TopicPartition> {
 
 /// Looks up offsets. Partitions that fail are left out, and those without a leader or with a skipped one are not
 /// waited for.
-pub async fn list(admin: &Admin, partitions: Vec<TopicPartition>, spec: OffsetSpec) -> BTreeMap<TopicPartition, i64> {
-    let listed = request(admin, partitions, spec).await;
-    listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?))).collect()
-}
-
-/// As [`list`], with the timestamps, and with the partitions that have no such record.
-pub async fn list_all(
-    admin: &Admin,
-    partitions: Vec<TopicPartition>,
-    spec: OffsetSpec,
-) -> BTreeMap<TopicPartition, ListedOffset> {
-    let listed = request(admin, partitions, spec).await;
-    listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.ok()?))).collect()
-}
-
-async fn request(
+pub async fn list(
     admin: &Admin,
     mut partitions: Vec<TopicPartition>,
     spec: OffsetSpec,
-) -> Outcomes<TopicPartition, ListedOffset> {
+) -> BTreeMap<TopicPartition, i64> {
     let known = admin.client().known();
     if !partitions.iter().all(|partition| has_leader(admin, &known, partition))
         && let Ok(fresh) = admin.client().all_topics().await
@@ -68,7 +53,8 @@ async fn request(
         partitions.retain(|partition| has_leader(admin, &fresh, partition));
     }
     let requested = partitions.into_iter().map(|partition| (partition, spec)).collect();
-    admin.list_offsets(requested).await
+    let listed = admin.list_offsets(requested).await;
+    listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?))).collect()
 }
 
 fn has_leader(admin: &Admin, metadata: &Metadata, partition: &TopicPartition) -> bool {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::{Identity, Key, Table, Usage, Use};
+use super::{Identity, Key, Table, Usage, Use, has_expired};
 
 /// Limit on the memory of all rows.
 pub(super) const MAX_BYTES: usize = 16 << 20;
@@ -29,7 +29,29 @@ pub(super) struct Ledger {
     bytes: usize,
     /// The part of `bytes` that the closed rows take.
     closed_bytes: usize,
-    pub(super) dropped: u64,
+    pub(super) dropped: Dropped,
+}
+
+/// The rows for which there was no memory.
+#[derive(Debug, Default)]
+pub(super) struct Dropped {
+    pub(super) count: u64,
+    /// The first tick after the last one.
+    last_at: Option<u32>,
+}
+
+impl Dropped {
+    pub(super) fn add(&mut self) {
+        self.count += 1;
+        self.last_at = None;
+    }
+
+    /// Forgets them once they would have expired anyway.
+    pub(super) fn age(&mut self, now: u32) {
+        if has_expired(*self.last_at.get_or_insert(now), now) {
+            self.count = 0;
+        }
+    }
 }
 
 impl Ledger {
@@ -59,7 +81,7 @@ impl Ledger {
 
             let bytes = size_of_closed(&key);
             if !self.reserve(bytes) {
-                self.dropped += 1;
+                self.dropped.add();
                 continue;
             }
             self.closed_bytes += bytes;
@@ -99,7 +121,7 @@ impl Ledger {
         while self.bytes + bytes > MAX_BYTES {
             let (_, oldest) = self.order.pop_first().expect("closed rows take the other bytes");
             self.remove(&oldest);
-            self.dropped += 1;
+            self.dropped.add();
         }
         self.bytes += bytes;
         true

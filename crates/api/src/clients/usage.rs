@@ -2,8 +2,6 @@
 
 use milena_protocol::ErrorCode;
 
-use super::RETENTION;
-
 /// What a client does with a topic. Each value of `acks` has its own, so that a corrected producer leaves its old row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Activity {
@@ -81,9 +79,5 @@ impl Usage {
             self.api_version = other.api_version;
             self.batch_kind = other.batch_kind.or(self.batch_kind);
         }
-    }
-
-    pub(super) fn has_expired(&self, now: u32) -> bool {
-        u64::from(now.saturating_sub(self.seen_at)) > RETENTION.as_secs()
     }
 }

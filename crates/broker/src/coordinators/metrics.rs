@@ -219,14 +219,15 @@ impl Coordinators {
     }
 }
 
-/// Leaves out the partitions whose leader does not respond.
+/// Those of whole topics, because a partition without an offset may have records. It leaves out the partitions whose leader
+/// does not respond.
 async fn high_watermarks(client: &TopicClient, committed: &[Committed]) -> Ends {
     let image = client.metadata().image().clone();
     let mut ends = Ends::new();
     let mut by_leader = BTreeMap::<BrokerId, Vec<_>>::new();
-    for Committed { topic, offsets, .. } in committed {
-        let Some(topic) = image.topics().get(topic) else { continue };
-        for &(index, _) in offsets {
+    for name in committed.iter().map(|it| it.topic.as_str()).collect_set() {
+        let Some(topic) = image.topics().get(name) else { continue };
+        for index in (0..).take(topic.partitions.len()) {
             let partition = PartitionRef::of(topic, index, None);
             if let Some(end) = client.local_high_watermark(&partition) {
                 ends.entry(partition.topic).or_default().insert(index, end.0);

@@ -3,6 +3,7 @@
 
 mod record;
 mod space;
+mod unread;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet};

@@ -74,6 +74,7 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
     let mut denied = Vec::new();
     let mut invalid = Vec::new();
     let mut behind = Vec::new();
+    let mut ageless = Vec::new();
     for (group, mut partitions) in groups.iter().zip(lags(admin, groups).await) {
         // A consumer that fails at its first record leaves such a group behind.
         if reads_topics(group) && partitions.as_ref().is_ok_and(Vec::is_empty) {
@@ -87,6 +88,9 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
             partitions.retain(|it| !is_mirrored(mirrors, &it.partition.topic));
         }
 
+        if partitions.iter().flatten().any(|it| it.lag > Some(0) && it.behind_ms.is_none()) {
+            ageless.push(&group.id);
+        }
         behind.extend(Lateness::of(group, partitions.as_deref().unwrap_or_default()));
         for problem in OffsetProblem::ALL {
             if let Some(names) = problem.partitions(partitions.as_deref().unwrap_or_default()) {
@@ -117,7 +121,12 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
         findings.failed("groups", &abbreviate(unknown));
     }
     if inactive.is_empty() && slow.is_empty() && findings.all.is_empty() {
-        findings.ok("groups", format!("{}, none lagging", groups.len()));
+        let limit = if ageless.is_empty() {
+            String::new()
+        } else {
+            format!(" by count; the age is unknown for {}", abbreviate(ageless))
+        };
+        findings.ok("groups", format!("{}, none lagging{limit}", groups.len()));
     }
     if !inactive.is_empty() {
         let advice = "Start their consumers, or remove unused groups with `milena group delete`.";

@@ -20,8 +20,9 @@ pub(super) async fn check(admin: &Admin, topics: &[TopicDescription], reports: &
     let replicated = topics.iter().filter(|topic| topic.partitions.iter().any(|it| it.replicas.len() > 1));
     let replicated = replicated.map(|topic| &topic.name).collect_set();
     let producers = report.rows.iter().filter_map(|(client, usage)| {
-        let topic = client.topic.as_ref().filter(|name| replicated.contains(name))?;
-        let is_cause = matches!(client.activity, Activity::Writes(0 | 1)) && usage.seen_age_ms <= EXEMPTION_MS;
+        let topic = client.topic.as_ref().filter(|_| usage.batches > 0 && usage.seen_age_ms <= EXEMPTION_MS)?;
+        let is_cause = client.activity == Activity::Writes(0)
+            || (client.activity == Activity::Writes(1) && replicated.contains(topic));
         is_cause.then(|| {
             format!(
                 "{} of {} at {} ({} to {topic})",

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use milena_metrics::Exposition;
+use milena_ordered::CollectOrdered;
 use milena_peers::topic_client::TopicClient;
 use milena_replica::replicas::Replicas;
 use milena_types::{BrokerId, Offset};
@@ -31,7 +32,7 @@ struct Lookups<'c> {
 #[derive(Clone, Copy, Default)]
 struct Behind {
     max_ms: i64,
-    /// The partitions with an offset whose age is unknown.
+    /// The partitions whose age is unknown.
     unknown: usize,
 }
 
@@ -40,30 +41,29 @@ pub(super) async fn collect(committed: &[Committed], ends: &Ends, leaders: Leade
     let mut behind = vec![Behind::default(); committed.len()];
     let mut by_leader = BTreeMap::<BrokerId, Lookups<'_>>::new();
     let mut budget = MAX_LOOKUPS;
-    let mut omitted = 0;
+    let empty = ends.iter().map(|(name, ends)| (&**name, ends.values().filter(|end| **end == 0).count())).collect_map();
     for (owner, Committed { topic: name, offsets, .. }) in committed.iter().enumerate() {
         let ends = ends.get(name.as_str());
         let topic = image.topics().get(name);
-        let mut is_omitted = false;
-        for &(index, offset) in offsets.iter().filter(|(_, offset)| *offset >= 0) {
-            let end = ends.and_then(|ends| ends.get(&index));
-            if end == Some(&offset) {
-                continue;
-            }
 
-            behind[owner].unknown += 1;
+        // Every partition that may have records is unknown until it has an age.
+        let known = &mut behind[owner];
+        known.unknown = topic
+            .map_or(1, |topic| topic.partitions.len().saturating_sub(empty.get(name.as_str()).copied().unwrap_or(0)));
+        for &(index, offset) in offsets.iter().filter(|(_, offset)| *offset >= 0) {
+            let Some(&end) = ends.and_then(|ends| ends.get(&index)) else { continue };
             let leader = topic.and_then(|topic| topic.partition(index)?.leader);
-            let Some(leader) = leader.filter(|_| end > Some(&offset)) else { continue };
-            if budget == 0 {
-                is_omitted = true;
-                continue;
+            if offset == end && end > 0 {
+                known.unknown = known.unknown.saturating_sub(1);
+            } else if offset > end && end == 0 {
+                known.unknown += 1;
+            } else if let Some(leader) = leader.filter(|_| offset < end && budget > 0) {
+                budget -= 1;
+                let lookups = by_leader.entry(leader).or_default();
+                lookups.positions.push((name, index, Offset(offset)));
+                lookups.owners.push(owner);
             }
-            budget -= 1;
-            let lookups = by_leader.entry(leader).or_default();
-            lookups.positions.push((name, index, Offset(offset)));
-            lookups.owners.push(owner);
         }
-        omitted += usize::from(is_omitted);
     }
 
     let requests = by_leader.iter().flat_map(|(leader, Lookups { positions, owners })| {
@@ -74,9 +74,11 @@ pub(super) async fn collect(committed: &[Committed], ends: &Ends, leaders: Leade
         if let Some(age) = age {
             let known = &mut behind[*owner];
             known.max_ms = known.max_ms.max(age);
-            known.unknown -= 1;
+            known.unknown = known.unknown.saturating_sub(1);
         }
     }
+
+    let incomplete = behind.iter().filter(|it| it.unknown > 0).count();
 
     // An unknown partition can only raise the maximum, so just a zero would mislead.
     let known = committed.iter().zip(behind).filter(|(_, it)| it.max_ms > 0 || it.unknown == 0);
@@ -84,8 +86,8 @@ pub(super) async fn collect(committed: &[Committed], ends: &Ends, leaders: Leade
         out.gauge("milena_consumergroup_lag_seconds", "Age of the oldest unread record in a topic.")
             .sample(labels, max_ms as f64 / 1000.0);
     }
-    let help = "Topics of groups whose lag in seconds exceeds the lookups of a scrape.";
-    out.gauge("milena_consumergroup_lag_seconds_omitted", help).value(omitted);
+    let help = "Pairs of a group and a topic with a partition whose age is unknown.";
+    out.gauge("milena_consumergroup_lag_seconds_incomplete", help).value(incomplete);
 }
 
 async fn request(

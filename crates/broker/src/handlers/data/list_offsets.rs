@@ -1,6 +1,8 @@
 //! ListOffsets. v1: one offset for a timestamp. v2: isolation level, throttle time. v4: leader epochs. v6: flexible.
 //! v7: -3, the largest timestamp. v8: -4, the local log start. v9: -5, the last tiered offset. v10: timeout. v11: -6, the
-//! first offset that waits for tiering. With Milena's tagged positions, it returns their [ages](crate::ages) instead.
+//! first offset that waits for tiering. Milena's tagged fields can request [`times`] instead.
+
+mod times;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -10,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use indexmap::IndexMap;
 use milena_acl::Operation;
-use milena_api::{defer, frame, write_response};
+use milena_api::{defer, frame};
 use milena_log::{Log, LogError, LogView, TimestampOffset};
 use milena_net::{Outgoing, Replies};
 use milena_protocol::extended::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
@@ -23,7 +25,7 @@ use milena_remote::read::ReadError;
 use milena_replica::millis::millis;
 use milena_types::{LeaderEpoch, Offset};
 
-use crate::ages::{Ages, MAX_POSITIONS};
+use crate::ages::Ages;
 use crate::failover::{Failover, POLL_INTERVAL, Resolution};
 use crate::guarded::{GuardedEnv, GuardedReplicas, GuardedTopics};
 use crate::handlers::services::{Readers, RemoteReader};
@@ -64,8 +66,8 @@ type Unconfirmed = BTreeMap<String, BTreeSet<i32>>;
 /// Responds inline unless a lookup has to read records, or this broker may have been replaced.
 fn serve(call: &Call<'_>, state: &State, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: ListOffsetsRequest<'_> = call.request()?;
-    if !request.positions.is_empty() {
-        serve_ages(call, &request, state, replies);
+    if !request.positions.is_empty() || request.only_timestamps {
+        times::serve(call, &request, state, replies);
         return Ok(());
     }
 
@@ -81,24 +83,6 @@ fn serve(call: &Call<'_>, state: &State, replies: &mut Replies<'_>) -> Result<()
     }
     defer(Box::pin(serve_search(OwnedRequest::new(call, replies), state.clone(), Unconfirmed::new())), replies);
     Ok(())
-}
-
-#[cold]
-fn serve_ages(call: &Call<'_>, request: &ListOffsetsRequest<'_>, state: &State, replies: &mut Replies<'_>) {
-    let (replicas, _, _, ages, ..) = state;
-    let topics = replicas.topics(&call.session.caller, Operation::Describe);
-    let positions = Vec::from_iter(request.positions.iter().take(MAX_POSITIONS).map(|position| {
-        let partition = topics.by_name(&position.topic).and_then(|topic| topic.leader(position.partition));
-        (partition.ok().cloned(), Offset(position.offset))
-    }));
-
-    let header = call.header.detached();
-    let ages = Arc::clone(ages);
-    let respond = async move {
-        let ages_ms = ages.look_up(positions).await.into_iter().map(|age| age.unwrap_or(-1)).collect();
-        frame(|out| write_response(&header, out, &ListOffsetsResponse { ages_ms, ..Default::default() }).map(drop))
-    };
-    defer(Box::pin(respond), replies);
 }
 
 /// Waits until the leaderships are confirmed. An application that reads up to a former leader's end offset would miss
