@@ -2,18 +2,26 @@
 
 /// Deeper values are left out or empty.
 const MAX_DEPTH: usize = 6;
-/// After this many values too.
-const MAX_VALUES: usize = 500;
+/// So is everything after this many bytes of names and texts.
+const MAX_BYTES: usize = 64 << 10;
+/// What a value counts besides its text.
+const VALUE_BYTES: usize = 128;
 
-/// Counts the values of a sample.
+/// Counts the size of a sample.
 #[derive(Default)]
 pub(crate) struct Budget(usize);
 
 impl Budget {
     /// Whether there may be another value at this depth.
     pub(crate) fn take(&mut self, depth: usize) -> bool {
-        self.0 += 1;
-        depth <= MAX_DEPTH && self.0 <= MAX_VALUES
+        self.0 += VALUE_BYTES;
+        depth <= MAX_DEPTH && self.0 <= MAX_BYTES
+    }
+
+    /// A copy of one of the schema's texts, if it fits.
+    pub(crate) fn copy(&mut self, text: &str) -> Option<String> {
+        self.0 = self.0.saturating_add(text.len());
+        (self.0 <= MAX_BYTES).then(|| text.to_owned())
     }
 }
 
@@ -40,6 +48,17 @@ mod tests {
             let sample = codec.sample().unwrap();
             assert!(sample.contains("\"id\"") && sample.contains("\"last\"") && sample.len() < 2000, "{sample}");
             codec.encode_text(&sample).unwrap_or_else(|error| panic!("{error}: {sample}"));
+        }
+    }
+
+    #[test]
+    fn a_sample_is_short_however_often_a_schema_uses_a_long_value() {
+        for long in [serde_json::json!(vec![1; 5000]), "x".repeat(5000).into()] {
+            let uses = (0..240).map(|index| (index.to_string(), serde_json::json!({ "$ref": "#/$defs/long" })));
+            let properties = serde_json::Map::from_iter(uses);
+            let schema = serde_json::json!({ "properties": properties, "$defs": { "long": { "enum": [long] } } });
+            let codec = Codec::new(Format::Json, &schema.to_string(), References::default()).unwrap();
+            assert!(codec.sample().unwrap().len() < 100_000);
         }
     }
 }

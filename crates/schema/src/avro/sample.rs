@@ -32,7 +32,7 @@ impl Avro {
             Kind::Int | Kind::Long | Kind::Float | Kind::Double => Json::Number("0".to_owned()),
             Kind::Bytes | Kind::String => "".into(),
             Kind::Fixed(size) => (*size <= MAX_FIXED_BYTES).then(|| Json::String("0".repeat(*size)))?,
-            Kind::Enum { symbols, .. } => symbols.first()?.as_str().into(),
+            Kind::Enum { symbols, .. } => Json::String(budget.copy(symbols.first()?)?),
             Kind::Array(item) => Json::Array(Vec::from_iter(self.sample_of(*item, enclosing, budget))),
             Kind::Map(_) => Json::Object(Object::new()),
             Kind::Union(branches) => {
@@ -43,7 +43,7 @@ impl Avro {
             Kind::Record(fields) => {
                 enclosing.push(id);
                 let values = fields.iter().filter_map(|(name, field)| {
-                    Some((name.clone(), self.sample_of(field.type_id, enclosing, budget)?))
+                    Some((budget.copy(name)?, self.sample_of(field.type_id, enclosing, budget)?))
                 });
                 let values = values.collect();
                 enclosing.pop();

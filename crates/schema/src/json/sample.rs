@@ -24,12 +24,12 @@ impl Graph {
     fn sample_within(&self, id: NodeId, enclosing: &mut Vec<NodeId>, budget: &mut Budget) -> Option<Json> {
         let node = &self[id];
         if let Some(allowed) = node.keywords.get("enum").and_then(Json::as_array) {
-            return allowed.first().cloned();
+            return scalar(allowed.first()?, budget);
         }
         if let Some(properties) = node.named("properties") {
             let values = properties
                 .iter()
-                .filter_map(|(name, id)| Some((name.clone(), self.sample_of(*id, enclosing, budget)?)));
+                .filter_map(|(name, id)| Some((budget.copy(name)?, self.sample_of(*id, enclosing, budget)?)));
             return Some(Json::Object(values.collect()));
         }
         let first_of = |keyword| node.list(keyword)?.first().copied();
@@ -41,14 +41,26 @@ impl Graph {
         Some(match types.into_iter().find(|name| *name != "null") {
             Some("string") => "".into(),
             Some("boolean") => Json::Bool(false),
-            Some("integer" | "number") => {
-                node.keywords.get("minimum").cloned().unwrap_or_else(|| Json::Number("0".to_owned()))
-            }
+            Some("integer" | "number") => node
+                .keywords
+                .get("minimum")
+                .and_then(|minimum| scalar(minimum, budget))
+                .unwrap_or_else(|| Json::Number("0".to_owned())),
             Some("array") => {
                 Json::Array(Vec::from_iter(node.one("items").and_then(|item| self.sample_of(item, enclosing, budget))))
             }
             Some(_) => Json::Object(Object::new()),
             None => Json::Null,
         })
+    }
+}
+
+/// A copy of a value of the schema. An array or an object could have any size.
+fn scalar(value: &Json, budget: &mut Budget) -> Option<Json> {
+    match value {
+        Json::Null | Json::Bool(_) => Some(value.clone()),
+        Json::Number(digits) => budget.copy(digits).map(Json::Number),
+        Json::String(text) => budget.copy(text).map(Json::String),
+        Json::Array(_) | Json::Object(_) => None,
     }
 }

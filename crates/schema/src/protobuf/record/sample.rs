@@ -22,7 +22,7 @@ impl Protobuf {
             Kind::Scalar(Scalar::Bool) => Json::Bool(false),
             Kind::Scalar(Scalar::String | Scalar::Bytes) => "".into(),
             Kind::Scalar(_) => Json::Number("0".to_owned()),
-            Kind::Enum(index) => self.model.enums[index].numbers.first()?.0.as_str().into(),
+            Kind::Enum(index) => Json::String(budget.copy(self.model.enums[index].numbers.first()?.0)?),
             Kind::Message(id) => match Form::of(&self.model, id) {
                 Form::Timestamp => "1970-01-01T00:00:00Z".into(),
                 Form::Duration => "0s".into(),
@@ -48,9 +48,9 @@ impl Protobuf {
                 }
                 kind => self.sample_of(kind, enclosing, budget),
             };
-            if let Some(value) = value {
+            if let Some((value, name)) = value.zip(budget.copy(&field.name)) {
                 oneofs.extend(field.oneof);
-                values.insert(field.name.clone(), value);
+                values.insert(name, value);
             }
         }
         enclosing.pop();
