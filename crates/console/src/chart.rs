@@ -18,6 +18,8 @@ pub(crate) struct Chart {
     top: String,
     middle: String,
     span: String,
+    /// The width of the part at the left in which a figure is missing, in percent.
+    gap: f64,
 }
 
 impl HtmlSafe for Chart {}
@@ -45,7 +47,13 @@ impl Chart {
             top: unit.format(top),
             middle: unit.format(top / 2.0),
             span: Unit::Milliseconds.format(span.round() * 1000.0),
+            gap: 0.0,
         }
+    }
+
+    /// Shades this share of the time axis, from its beginning.
+    pub(crate) fn with_gap(self, share: f64) -> Self {
+        Self { gap: (share * 1000.0).round() / 10.0, ..self }
     }
 
     fn is_empty(&self) -> bool {

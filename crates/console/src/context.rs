@@ -1,7 +1,7 @@
 //! A request as a page sees it, and the responses that a page can give.
 
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use askama::filters::HtmlSafe;
@@ -61,8 +61,8 @@ pub(crate) struct Context {
     pub(crate) stamp: Option<String>,
     /// Why the topic that the request names takes no writes.
     pub(crate) read_only_note: Option<String>,
-    /// That topic's protection, as far as the user may read it.
-    pub(crate) cleanup: Cleanup,
+    /// That topic's protection, as far as the user may read it. It comes with the [topic](Self::topic).
+    pub(crate) cleanup: OnceLock<Cleanup>,
 }
 
 #[derive(Template)]
@@ -139,7 +139,23 @@ impl Context {
     pub(crate) async fn topic(&self) -> Result<Arc<Topic>> {
         let name = self.params.required("topic")?;
         let topic = self.client().topic(name, false).await.map_err(PageError::from);
-        topic.map_err(|error| PageError::new(error.status, format!("Topic {name}: {error}")))
+        let topic = topic.map_err(|error| PageError::new(error.status, format!("Topic {name}: {error}")))?;
+
+        if self.cleanup.get().is_none() {
+            let cleanup = self.view.cleanups(&[name.to_owned()]).await.remove(name).unwrap_or_default();
+            self.cleanup.get_or_init(|| cleanup);
+        }
+        Ok(topic)
+    }
+
+    /// Whether a policy refuses the deletion of that topic.
+    pub(crate) fn is_protected(&self) -> bool {
+        self.cleanup.get().is_some_and(|cleanup| cleanup.is_protected)
+    }
+
+    /// Whether one refuses the deletion of its records.
+    pub(crate) fn keeps_records(&self) -> bool {
+        self.cleanup.get().is_some_and(|cleanup| cleanup.keeps_records)
     }
 
     /// The topic whose tab this page is. The same page can also stand alone.

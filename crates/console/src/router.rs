@@ -1,6 +1,6 @@
 //! Maps a request to its page. The login, CSRF and read-only checks are here, so that no page can miss one.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
@@ -142,13 +142,9 @@ impl Router {
         let mut view = session.cluster.view(method == Method::POST || section == "Reassignments").await;
         let stamp = self.options.stamp(request);
         view.admin = view.admin.with_handshake_id(stamp.clone());
-        let (read_only_note, cleanup) = match params.get("topic") {
-            Some(topic) if section == "Topics" => {
-                let names = [topic.to_owned()];
-                let (note, mut cleanups) = tokio::join!(view.read_only_note(topic), view.cleanups(&names));
-                (note, cleanups.remove(topic).unwrap_or_default())
-            }
-            _ => Default::default(),
+        let read_only_note = match params.get("topic") {
+            Some(topic) if section == "Topics" => view.read_only_note(topic).await,
+            _ => None,
         };
         let cx = Context {
             options: Arc::clone(&self.options),
@@ -161,7 +157,7 @@ impl Router {
             params,
             stamp,
             read_only_note,
-            cleanup,
+            cleanup: OnceLock::new(),
         };
         match timeout_at(deadline, self.run(&cx, request, route)).await.unwrap_or_else(|_| Err(PageError::timed_out()))
         {

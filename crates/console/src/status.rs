@@ -125,7 +125,7 @@ fn merged(lines: Vec<String>) -> Option<String> {
     let shown = lines[..lines.len().min(MAX_SHOWN)].join("; ");
     match lines.len() {
         0 => None,
-        ..=MAX_SHOWN => Some(shown),
+        1..=MAX_SHOWN => Some(shown),
         count => Some(format!("{shown}; and {} more", count - MAX_SHOWN)),
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use milena_client::Topic;
 use milena_http::Response;
-use milena_operations::clients::{Client, Report, Usage};
+use milena_operations::clients::{self, Client, Report, Usage};
 
 use crate::context::{Context, Pager};
 use crate::error::Result;
@@ -18,6 +18,7 @@ struct ClientsPage<'a> {
     topic: Option<Arc<Topic>>,
     report: &'a Report,
     rows: &'a [&'a (Client, Usage)],
+    count: usize,
     pager: Pager,
 }
 
@@ -40,12 +41,13 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
             [&client.user, &client.client_id, &client.host].into_iter().chain(&client.software).chain(&client.topic);
         (usage.is_failing() || !cx.params.has("failing")) && texts.any(|text| matches(text))
     }));
-    // The order of the others does not change with their traffic, so that rows stay under the pointer.
-    rows.sort_by_cached_key(|(_, usage)| !usage.is_failing());
+    // Finished jobs come last. The order does not change with the traffic, so that rows stay under the pointer.
+    rows.sort_by_cached_key(|(_, usage)| (!usage.is_failing(), !usage.is_active()));
 
+    let count = clients::count(rows.iter().copied());
     let (rows, pager) = cx.paginate(&rows);
     cx.live_page(
         topic.as_ref().map_or("Clients", |it| &it.name),
-        &ClientsPage { cx, topic: topic.clone(), report: &report, rows, pager },
+        &ClientsPage { cx, topic: topic.clone(), report: &report, rows, count, pager },
     )
 }

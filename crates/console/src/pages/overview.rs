@@ -11,6 +11,7 @@ use askama::Template;
 use milena_client::Partition;
 use milena_client::admin::{BrokerDescription, QuorumDescription};
 use milena_http::Response;
+use milena_operations::clients;
 use milena_operations::cluster_state::{is_caught_up, is_denied, with_fenced};
 use milena_operations::doctor::{Finding, Level};
 use milena_operations::groups::{max_behind_ms, total_lag};
@@ -42,6 +43,7 @@ struct OverviewPage<'a> {
     groups: Option<i64>,
     lag: Option<i64>,
     behind_ms: Option<i64>,
+    failing_clients: usize,
     bytes: Option<i64>,
     charts: Charts,
     has_traffic: bool,
@@ -65,7 +67,7 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
     let mut public: Vec<_> =
         topics.iter().filter(|topic| !is_internal(&topic.name, topic.is_internal)).cloned().collect();
     let (ends, _) = &*view.all_ends().await?;
-    let (sizes, groups) = tokio::join!(view.sizes(), view.groups());
+    let (sizes, groups, failing_clients) = tokio::join!(view.sizes(), view.groups(), failing_clients(cx));
     let bytes = sizes.values().copied().reduce(i64::saturating_add);
     let charts = Box::pin(charts::read(cx, &cluster.brokers, Readings { stored_bytes: bytes, round_trip })).await?;
     public.sort_by_cached_key(|topic| Reverse(topic_sum(ends, topic)));
@@ -90,6 +92,7 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
         groups: groups.as_ref().ok().and_then(|groups| groups.len().figure()),
         lag: total_lag(lags.clone()),
         behind_ms: max_behind_ms(lags),
+        failing_clients,
         bytes,
         charts,
         has_traffic: !cx.status().reports.traffic.is_empty(),
@@ -97,6 +100,12 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
         rows: topic_rows(cx, &public[..public.len().min(TOP_TOPICS)]).await,
     };
     cx.live_page("Overview", &page)
+}
+
+/// Those that are still trying. The page Clients also has the jobs that have given up.
+async fn failing_clients(cx: &Context) -> usize {
+    let Ok(report) = cx.cluster().clients(None).await else { return 0 };
+    clients::count(report.rows.iter().filter(|(_, usage)| usage.is_failing() && usage.is_active()))
 }
 
 fn broker_rows(cx: &Context, brokers: Vec<BrokerDescription>, partitions: &[&Partition]) -> Vec<BrokerRow> {

@@ -31,6 +31,7 @@ use crate::params::trim;
 use crate::status::Status;
 
 pub(super) const METADATA_RETRY: Duration = Duration::from_millis(50);
+const STALE_MS: i64 = 24 * 3_600_000;
 
 #[derive(Template)]
 #[template(path = "topics.html")]
@@ -72,6 +73,15 @@ impl TopicRow {
             LastWrite::Empty if !self.was_written => "never".to_owned(),
             LastWrite::Empty if self.records == Some(0) => "all deleted".to_owned(),
             LastWrite::Empty | LastWrite::Unknown => UNKNOWN.to_owned(),
+        }
+    }
+
+    /// Whether it was in use, but not for a day.
+    pub(super) fn is_stale(&self) -> bool {
+        match self.last_write {
+            LastWrite::At(ms) => now_ms() - ms > STALE_MS,
+            LastWrite::Empty => self.was_written && self.records == Some(0),
+            LastWrite::Unknown => false,
         }
     }
 

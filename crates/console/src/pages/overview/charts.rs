@@ -28,11 +28,14 @@ pub(super) static SPANS: [Span; 3] = [
     Span { key: "day", label: "day", time: Duration::from_hours(24), points: 144 },
 ];
 
+/// The total is higher than the sum of the users' topics, because it has the internal ones.
+const WRITTEN: &str = "with offset commits";
+
 pub(super) struct Charts {
     pub(super) all: [Chart; 3],
     /// The brokers that keep a history.
     pub(super) brokers: Vec<i32>,
-    /// Why the charts begin late.
+    /// Why a part of the charts is shaded.
     pub(super) gap: Option<String>,
 }
 
@@ -56,7 +59,9 @@ pub(super) async fn read(cx: &Context, brokers: &[BrokerDescription], readings: 
     };
 
     let scope = traffic::scope(history.0.keys(), brokers.len());
-    let chart = |title, unit, series: &[_]| Chart::over(span.time.as_secs_f64(), title, &scope, unit, series);
+    let missing = (1.0 - covered_ms as f64 / span.time.as_millis() as f64).max(0.0);
+    let chart =
+        |title, unit, series: &[_]| Chart::over(span.time.as_secs_f64(), title, &scope, unit, series).with_gap(missing);
     let rate = |name, figure: Figure| (name, history.rates(figure, span.time, span.points));
     let mean_ms = |name, figures: [Figure; 2]| {
         let micros = history.means(figures, span.time, span.points);
@@ -65,7 +70,7 @@ pub(super) async fn read(cx: &Context, brokers: &[BrokerDescription], readings: 
 
     // Offsets give the records of a whole cluster that also has Kafka's brokers.
     let records = if chosen.is_some() || keeping.len() == asked.len() {
-        chart("Records per second", Unit::Count, &[rate("produced", |it| it.records_in)])
+        chart("Records per second", Unit::Count, &[rate(WRITTEN, |it| it.records_in)])
     } else {
         sampled_records(cx).await?
     };
@@ -75,8 +80,12 @@ pub(super) async fn read(cx: &Context, brokers: &[BrokerDescription], readings: 
         mean_ms("fetch", [|it| it.fetch_micros, |it| it.fetches]),
     ];
 
-    let gap = (covered_ms < span.time.as_millis() as i64)
-        .then(|| format!("Broker {youngest} started {} ago, and keeps no history from before.", time::age(covered_ms)));
+    let gap = (missing > 0.0).then(|| {
+        format!(
+            "Broker {youngest} started {} ago, and has no figures for the shaded time before that.",
+            time::age(covered_ms)
+        )
+    });
     let all = [
         records,
         chart("Bytes per second", Unit::Bytes, &bytes),
@@ -99,7 +108,7 @@ async fn sampled(cx: &Context, brokers: usize, readings: &Readings) -> Result<[C
 async fn sampled_records(cx: &Context) -> Result<Chart> {
     let (ends, read_at) = &*cx.cluster().all_ends().await?;
     let records = Sample::Counter { total: ends.values().map(|end| *end as f64).sum(), parts: ends.len() };
-    let records = [("produced", cx.session.history.lock().record("records".to_owned(), records, *read_at))];
+    let records = [(WRITTEN, cx.session.history.lock().record("records".to_owned(), records, *read_at))];
     Ok(Chart::new("Records per second", "cluster", Unit::Count, &records))
 }
 
