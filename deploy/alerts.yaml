@@ -260,6 +260,19 @@ groups:
         annotations:
           summary: '{{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}.'
           runbook: docs/troubleshoot/alerts.md#milenaconsumerlag
+      - alert: MilenaConsumerStuck
+        # The age, if a partition has lag and the offset of 15 minutes ago, and the group had members within a day.
+        expr: max by (job, consumergroup, topic) (milena_consumergroup_lag_seconds) * max by (job, consumergroup, topic) ((max by (job, consumergroup, topic, partition) (kafka_consumergroup_lag) > bool 0) * (max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset) == bool max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset offset 15m))) * on (job, consumergroup) group_left () (max by (job, consumergroup) (max_over_time(kafka_consumergroup_members[1d])) > bool 0) > 900
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.consumergroup }} has stopped in {{ $labels.topic }}. Its oldest unread record is {{ $value | humanizeDuration }} old.'
+          runbook: docs/troubleshoot/alerts.md#milenaconsumerstuck
+      - alert: MilenaShareRecordsDiscarded
+        expr: increase(milena_share_discarded_records_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'Share groups on {{ $labels.instance }} have discarded records that no dead-letter queue has. Its log names them.'
+          runbook: docs/troubleshoot/alerts.md#milenasharerecordsdiscarded
       - alert: MilenaMirrorHalted
         expr: sum by (job, mirror, topic) (milena_mirror_halted_partitions) > 0
         labels: {severity: critical}

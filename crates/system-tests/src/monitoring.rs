@@ -76,6 +76,7 @@ fn run(options: Options) -> Result<()> {
     ensure!(alerts.is_empty(), "a healthy broker has alerts: {alerts:?}");
     mirror_alerts(&prometheus, &mut source, &server)?;
     slow_mirror_alerts(server.dir(), &deploy.join("alerts.yaml"))?;
+    group_alerts(server.dir(), &deploy.join("alerts.yaml"))?;
     server.kill()?;
     prometheus.await_result(r#"ALERTS{alertname="MilenaNodeDown"}"#)?;
     Ok(())
@@ -122,7 +123,37 @@ fn slow_mirror_alerts(dir: &Path, rules: &Path) -> Result<()> {
     });
     let firing = [("Behind", "behind"), ("Paused", "paused"), ("SkippedOffsets", "behind"), ("SkippedOffsets", "restarted")]
         .map(|(name, mirror)| json!({"labels": format!(r#"{{alertname="MilenaMirror{name}",mirror="{mirror}"}}"#), "value": 1}));
-    let query = r#"sum by (alertname, mirror) (ALERTS{alertstate="firing"})"#;
+    expect_firing(dir, rules, &series, r#"sum by (alertname, mirror) (ALERTS{alertstate="firing"})"#, &firing)
+}
+
+/// Only a group that has members, an old unread record and an offset that stands still is stuck.
+fn group_alerts(dir: &Path, rules: &Path) -> Result<()> {
+    let mut series = vec![json!({"series": "milena_share_discarded_records_total", "values": "0+0x74 3+0x5"})];
+    for (group, offset, lag, seconds, members) in [
+        ("stuck", "5+0x80", "9+0x80", "0+60x80", "1+0x80"),
+        ("crashed", "5+0x80", "9+0x80", "0+60x80", "1+0x9 0+0x70"),
+        ("backfilling", "5+1x80", "900-1x80", "90000+0x80", "1+0x80"),
+        ("just-moved-here", "_x75 5+0x5", "_x75 9+0x5", "_x75 90000+0x5", "_x75 1+0x5"),
+        ("marker-only", "5+0x80", "1+0x80", "0+0x80", "1+0x80"),
+        ("abandoned", "5+0x80", "9+0x80", "0+60x80", "0+0x80"),
+    ] {
+        for (name, labels, values) in [
+            ("kafka_consumergroup_current_offset", r#",topic="t",partition="0""#, offset),
+            ("kafka_consumergroup_lag", r#",topic="t",partition="0""#, lag),
+            ("milena_consumergroup_lag_seconds", r#",topic="t""#, seconds),
+            ("kafka_consumergroup_members", "", members),
+        ] {
+            series.push(json!({"series": format!(r#"{name}{{consumergroup="{group}"{labels}}}"#), "values": values}));
+        }
+    }
+
+    let firing =
+        [r#"ConsumerStuck",consumergroup="stuck"#, r#"ConsumerStuck",consumergroup="crashed"#, "ShareRecordsDiscarded"]
+            .map(|labels| json!({"labels": format!(r#"{{alertname="Milena{labels}"}}"#), "value": 1}));
+    expect_firing(dir, rules, &series, r#"sum by (alertname, consumergroup) (ALERTS{alertstate="firing"})"#, &firing)
+}
+
+fn expect_firing(dir: &Path, rules: &Path, series: &[Value], query: &str, firing: &[Value]) -> Result<()> {
     let check = json!({"expr": query, "eval_time": "80m", "exp_samples": firing});
     let test = json!({"interval": "1m", "input_series": series, "promql_expr_test": [check]});
     fs::write(dir.join("rules-test.yml"), json!({"rule_files": [rules], "tests": [test]}).to_string())?;
@@ -138,7 +169,10 @@ fn queries(deploy: &Path) -> Result<Vec<String>> {
     let alerts: Vec<_> =
         rules.lines().filter_map(|line| line.trim().strip_prefix("expr: ")?.rsplitn(3, ' ').last()).collect();
     ensure!(!panels.is_empty() && alerts.len() == rules.matches("- alert:").count(), "some queries were not found");
-    Ok(panels.iter().chain(&alerts).map(|it| it.replace("$job", "milena").replace("$__rate_interval", "5m")).collect())
+    // This server has no samples from 15 minutes ago.
+    let runnable =
+        |it: &&str| it.replace("$job", "milena").replace("$__rate_interval", "5m").replace(" offset 15m", "");
+    Ok(panels.iter().chain(&alerts).map(runnable).collect())
 }
 
 /// Kafka's established names break promtool's naming rules, but nothing else may.
