@@ -5,6 +5,7 @@ mod audit;
 mod browser;
 mod chores;
 mod copies;
+mod daily;
 mod direction;
 mod mirrors;
 mod nginx;

@@ -19,7 +19,9 @@ fn names_and_values_are_escaped_in_tables_messages_and_errors() {
     let server = authorization::with_authorizer().set("broker.rack", ESCAPED).start().expect("a broker");
     topic(&server, "t", 1, "v\n");
     outputs(&server, "produce t -X transactional.id={name} --file /dev/null");
+    outputs(&server, "consume t --from beginning -e -X client.id={name}");
     for line in [
+        "client list",
         "acl add User:{name} read --topic x{name}",
         "kafka-acls {at} --add --allow-principal User:{name} --allow-host {name} --group x{name}",
         "quota set --user {name} producer_byte_rate=1",

@@ -5,6 +5,7 @@ mod apply;
 mod audit;
 mod authorization;
 mod broker_log;
+mod clients;
 mod connecting;
 mod console;
 mod consuming;
@@ -47,6 +48,7 @@ mod slips;
 mod subjects;
 mod telemetry;
 mod tiers;
+mod times;
 mod validation;
 mod warnings;
 

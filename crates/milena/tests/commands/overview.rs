@@ -13,7 +13,9 @@ fn top_shows_the_records_that_arrive_and_ends_when_its_output_is_closed() {
     let mut top = command(&server, "top t -i 50ms -o json").spawn().unwrap();
     let mut next = || serde_json::from_str::<Value>(&lines(&mut top, 1)[0]).unwrap();
     let idle = json!({ "group": "g", "type": "classic", "state": "Empty", "records_per_second": 0.0, "lag": 1, "lag_change": 0 });
-    assert_eq!(next()["groups"], json!([idle]));
+    let mut groups = next()["groups"].take();
+    assert!(groups[0].as_object_mut().unwrap().remove("behind_ms").unwrap().is_u64());
+    assert_eq!(groups, json!([idle]));
     produce(&server, "t -p 1", "b\nc\n");
     wait_until("a rate", || next()["topics"][0]["records_per_second"].as_f64() > Some(0.0));
     wait_until("the lag", || next()["groups"][0]["lag"] == 3);

@@ -39,6 +39,12 @@ fn watch_records_arrive(browser: &Browser, server: &Server, site: &Site) {
         browser.wait_for_text("#records td:last-child", value);
     }
     browser.wait("$('#records').rows.length == 2 && !$('#markup')");
+    browser.call(
+        "goog/cdp/execute",
+        &json!({ "cmd": "Emulation.setTimezoneOverride", "params": { "timezoneId": "Asia/Tokyo" } }),
+    );
+    browser.click("#local-time");
+    browser.wait("Date.parse($('time').innerText.replace(' ', 'T') + '+09:00') == $('time').dataset.ms");
     browser.click("#records td:last-child");
     browser.wait_for_text("#value", MARKUP);
     browser.wait("$('#crc').innerText.includes(': valid') && !$('#markup')");

@@ -12,7 +12,17 @@ fn daily_changes_are_made_on_one_broker() {
 fn a_topic_shows_its_policies_and_refusals_name_them() {
     let (server, site) = Site::embedded(milena().set("milena.policy.prod.protect", "true"));
     topic(&server, "jobs", 1, "1\n");
-    site.expect("/partitions?topic=jobs", "Policies prod: protect=true");
+    let page =
+        site.expect("/partitions?topic=jobs", "Policies Policy Rules prod protect=true").assert(200, "jobs protected");
+    assert!(!page.body.contains("/topics/delete") && !page.body.contains("/topics/empty"));
+    site.expect("/topics", "jobs protected 1 1 1");
+    run(&server, "config set broker default milena.policy.other.topics=none");
+    assert!(
+        !site
+            .expect("/broker?id=1&q=milena.policy.", "milena.policy.other.topics")
+            .body
+            .contains("Edit milena.policy.")
+    );
     for path in ["/topics/empty", "/topics/delete"] {
         site.post(path, "topic=jobs&confirm=jobs").assert(400, "Policy prod protects topic jobs");
     }

@@ -29,7 +29,7 @@ fn the_topic_list_has_the_same_sizes_in_every_order() {
 fn topics_groups_users_and_quotas_are_administered() {
     let server = server();
     let site = Site::standalone(&server, "");
-    site.expect("/", "Bytes per second broker 1").assert(200, "The Kafka API has no request latency");
+    site.expect("/", "Bytes per second broker 1").assert(200, "Mean latency broker 1");
     topics(&site);
     groups(&server, &site);
     users_and_quotas(&site);
@@ -40,7 +40,7 @@ pub(super) fn topics(site: &Site) {
     site.expect("/doctor", "accepts connections");
     site.expect("/reassignments", "No partition is moving");
     site.expect(&site.submit("/topics", "topic=shop&partitions=51&configs=retention.ms%3D2d"), "1 to 50 of 51");
-    site.expect("/partitions?topic=shop&page=9", "Size shop-50 1 1 1 0 0 0 B");
+    site.expect("/partitions?topic=shop&page=9", "Size Records/s shop-50 1 1 1 0 0 0 B");
     site.expect("/topics?q=HO&sort=size", "shop 51 1 0 0 B");
     site.expect(&format!("/topics?q={}", encode(MARKUP)), "No topic matches");
     site.expect("/configs?topic=shop", "retention.ms 172800000 2 d set on topic");
@@ -107,7 +107,10 @@ pub(super) fn groups(server: &Server, site: &Site) {
         client.admin().alter_share_offsets("queue", &offsets).await.unwrap().remove(0).1.unwrap();
     });
     site.expect("/groups?type=share", "queue share Empty a 4");
-    site.expect(&site.submit("/reset", "id=queue&offset=a:0:2"), "Start offset High watermark Lag Trend a-0 – 2 5 3");
+    site.expect(
+        &site.submit("/reset", "id=queue&offset=a:0:2"),
+        "Start offset High watermark Lag Behind Trend a-0 – 2 5 3",
+    );
 }
 
 pub(super) fn users_and_quotas(site: &Site) {
@@ -136,8 +139,8 @@ fn a_stalled_reassignment_and_an_offline_partition_are_shown() {
         client.admin().alter_reassignments(&target, false).await.unwrap().remove(0).1.unwrap();
     });
     let site = Site::standalone(cluster.node(1), "");
-    site.expect("/reassignments", "t-0 2 1 2 1 0 B of 72 B");
-    site.expect("/", "fenced");
+    site.expect("/reassignments", "t-0 2 1 2 1 0 B of 72 B 0 B/s –");
+    assert!(site.expect("/", "fenced").text().contains("Shortcuts ? Down: broker 2."), "the first banner");
     site.expect("/", "1 offline");
     site.expect("/rebalance?by=bytes", "cannot balance by bytes: the size of");
     site.expect("/broker?id=2", "Broker 2 fenced").assert(200, "Unknown while the broker is unavailable");
