@@ -26,6 +26,7 @@
 mod acknowledge;
 mod acquire;
 mod invariants;
+mod settled;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -36,6 +37,7 @@ use milena_types::Offset;
 pub use acknowledge::Acknowledgement;
 pub use acquire::{AcquireLimits, LogBatch};
 
+use self::settled::Settled;
 use super::batches::{append, merge};
 use super::{ShareState, StateBatch};
 
@@ -176,8 +178,9 @@ pub struct SharePartition {
     pub rules: DeliveryRules,
     state_epoch: i32,
     leader_epoch: i32,
-    /// The in-flight records, by first offset. The spans reach from the start offset to `end` without gaps.
+    /// The in-flight records, by first offset. With the settled ones, they reach from the start offset to `end`.
     spans: BTreeMap<Offset, Span>,
+    settled: Settled,
     /// The first offset that has never been in flight.
     end: Offset,
     needs_write: bool,
@@ -199,6 +202,7 @@ impl SharePartition {
             state_epoch,
             leader_epoch,
             spans: BTreeMap::new(),
+            settled: Settled::default(),
             end: Offset(start_offset),
             needs_write: false,
             progress: (start_offset, delivery_complete_count),
@@ -212,7 +216,7 @@ impl SharePartition {
             let end = Offset(batch.last_offset).saturating_add(1);
             partition.extend(end, RecordState::from_wire(&batch, &rules), batch.delivery_count.max(0));
         }
-        partition.advance_start();
+        partition.settle();
         partition
     }
 
@@ -227,7 +231,7 @@ impl SharePartition {
         self.split_at(log_start);
         self.spans = self.spans.split_off(&log_start);
         self.end = self.end.max(log_start);
-        self.advance_start();
+        self.settle();
     }
 
     /// The start offset and delivery complete count of the last successful write. Only a reset lowers the stored pair.
@@ -246,9 +250,7 @@ impl SharePartition {
 
     /// Whether the persistent state is all there is, so that the partition can be unloaded.
     pub fn is_idle(&self) -> bool {
-        !self.needs_write
-            && self.writing.is_none()
-            && self.spans.values().all(|it| it.is_acquirable() || it.is_complete())
+        !self.needs_write && self.writing.is_none() && self.spans.values().all(Span::is_acquirable)
     }
 
     /// Whether there are changes that no write has taken yet.
@@ -264,7 +266,7 @@ impl SharePartition {
         self.needs_write = false;
 
         let mut batches = Vec::new();
-        let mut complete = 0;
+        let mut complete = self.settled.records();
         for (first, span) in &mut self.spans {
             if span.is_complete() {
                 complete += span.end - *first;
@@ -306,7 +308,7 @@ impl SharePartition {
         for span in self.spans.values_mut().filter(|span| span.durability == Durability::Writing) {
             span.durability = if succeeded { Durability::Written } else { Durability::Changed };
         }
-        self.advance_start();
+        self.settle();
     }
 
     /// The records that were discarded since the last call.
@@ -364,14 +366,18 @@ impl SharePartition {
         self.spans.range_mut(offsets).map(|(_, span)| span)
     }
 
-    /// Moves the start offset past the spans that are complete and written.
-    fn advance_start(&mut self) {
-        while let Some(first) = self.spans.first_entry()
-            && first.get().is_complete()
-            && first.get().durability == Durability::Written
-        {
-            first.remove();
-        }
+    /// Removes the spans that are complete and written. The start offset passes those that no other precedes.
+    fn settle(&mut self) {
+        let mut follows_open = false;
+        self.spans.retain(|first, span| {
+            let is_open = !span.is_complete() || span.durability != Durability::Written;
+            if follows_open && !is_open {
+                self.settled.add(*first..span.end, (span.state.to_wire(), span.delivery_count));
+            }
+            follows_open |= is_open;
+            is_open
+        });
+        self.settled.forget_below(self.start_offset());
         self.assert_invariants();
     }
 }

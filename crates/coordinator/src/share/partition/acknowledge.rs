@@ -127,8 +127,16 @@ impl SharePartition {
             // `validate` lets a batch begin at the last offset of the previous one, which acknowledges it twice.
             let is_repeated = previous == Some(first);
             previous = Some(last);
-            let mut spans = self.spans.range(..=last).rev().take_while(|(_, span)| span.end > first);
-            if is_repeated || !spans.all(|(_, span)| is_held(&span.state)) {
+
+            // The member's spans must join, from the last offset back. A gap between two has settled records.
+            let mut held_from = last + 1;
+            for (start, span) in self.spans.range(..=last).rev() {
+                if held_from <= first || span.end < held_from || !is_held(&span.state) {
+                    break;
+                }
+                held_from = *start;
+            }
+            if is_repeated || held_from > first.max(self.start_offset()) {
                 return invalid(
                     "the member does not hold a record: its lock has expired, or it is acknowledged already",
                 );

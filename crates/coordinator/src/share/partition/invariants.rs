@@ -11,9 +11,16 @@ impl SharePartition {
 
         let mut next = self.start_offset();
         assert!(self.progress.0 <= next.0, "the stored start offset is ahead: {self:?}");
+        let mut settled = self.settled.runs().peekable();
+        let mut pass_settled = |next: &mut _| {
+            while let Some(run) = settled.next_if(|run| run.start == *next) {
+                *next = run.end;
+            }
+        };
         for (first, span) in &self.spans {
             assert!(*first == next && *first < span.end, "the spans do not join at {next}: {self:?}");
             next = span.end;
+            pass_settled(&mut next);
 
             let reaches_disk = match span.durability {
                 Durability::Written => true,
@@ -28,5 +35,6 @@ impl SharePartition {
             }
         }
         assert_eq!(next, self.end, "the spans end early: {self:?}");
+        assert_eq!(self.settled.runs().map(|run| run.end - run.start).sum::<i64>(), self.settled.records());
     }
 }

@@ -220,11 +220,15 @@ impl Model {
                 "{offset} is dropped: {record:?}"
             );
         }
+        let spans = self.partition.spans.iter().map(|(first, span)| (*first..span.end, Some(span)));
+        let mut all = Vec::from_iter(spans.chain(self.partition.settled.runs().map(|run| (run, None))));
+        all.sort_by_key(|(offsets, _)| offsets.start);
         let (mut next, mut open) = (start, 0);
-        for (first, span) in &self.partition.spans {
-            assert!(*first == next && span.end > next, "{:?}", self.partition);
-            open += if span.is_complete() || span.delivery_count == 0 { 0 } else { span.end - next };
-            next = span.end;
+        for (offsets, span) in all {
+            assert!(offsets.start == next && offsets.end > next, "{:?}", self.partition);
+            open +=
+                if span.is_none_or(|it| it.is_complete() || it.delivery_count == 0) { 0 } else { offsets.end - next };
+            next = offsets.end;
         }
         assert_eq!(next, self.partition.end);
         let removed = || (start.0..next.0).filter(|offset| self.batch_at(*offset).is_none()).count() as i64;
