@@ -508,6 +508,7 @@ impl Components {
             readers: self.readers.clone(),
             remote: self.tiering.as_ref().map(|tiering| Arc::clone(tiering.manager.reader())),
             discarded: self.env.metrics().register(Arc::default()),
+            waiting: self.env.metrics().register(Arc::default()),
             next_warning_ms: 0.into(),
         })
     }

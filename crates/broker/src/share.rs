@@ -5,10 +5,11 @@
 //! |---|---|
 //! | `sessions` | the sessions and share partitions of each group |
 //! | `hosted` | one share partition: its lock, its leadership and its state writes |
-//! | `task` | a share partition's background work: loading, lock timeouts, repeated writes, noticing resets |
+//! | `task` | a share partition's background work: loading, lock timeouts, the ends of waits, repeated writes, noticing resets |
 //! | `read` | finds batches in the log and acquires their records |
 //! | `dead_letters` | writes undeliverable records to a group's dead-letter queue |
 //! | `discarded` | counts and logs the undeliverable records of groups without such a queue |
+//! | `waiting` | counts the records that wait for their next delivery |
 //! | `context` | the components that these use, and the group configs |
 
 mod context;
@@ -18,6 +19,7 @@ mod hosted;
 mod read;
 mod sessions;
 mod task;
+mod waiting;
 
 pub(crate) use context::{ShareContext, ShareGroupConfig};
 pub(crate) use hosted::{AcknowledgeResponse, HostedShare};

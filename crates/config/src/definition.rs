@@ -129,9 +129,11 @@ pub fn topic() -> &'static Catalog {
     &CATALOG
 }
 
-/// Group keys.
+/// Group keys. Those that Kafka lacks are internal, like those of topics.
 pub fn group() -> &'static Catalog {
-    static CATALOG: LazyLock<Catalog> = LazyLock::new(|| Catalog::new("group", &[include_str!("../data/group.tsv")]));
+    static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
+        Catalog::new("group", &[include_str!("../data/group.tsv"), include_str!("../data/group_milena.tsv")])
+    });
     &CATALOG
 }
 

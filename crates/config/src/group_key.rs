@@ -37,11 +37,13 @@ group_keys! {
     SHARE_ASSIGNMENT_INTERVAL_MS: i64 = "share.assignment.interval.ms";
     SHARE_AUTO_OFFSET_RESET: String = "share.auto.offset.reset";
     SHARE_DELIVERY_COUNT_LIMIT: i32 = "share.delivery.count.limit";
+    SHARE_DELIVERY_DELAY_MS: i64 = "milena.share.delivery.delay.ms";
     SHARE_HEARTBEAT_INTERVAL_MS: i64 = "share.heartbeat.interval.ms";
     SHARE_ISOLATION_LEVEL: String = "share.isolation.level";
     SHARE_PARTITION_MAX_RECORD_LOCKS: i64 = "share.partition.max.record.locks";
     SHARE_RECORD_LOCK_DURATION_MS: i32 = "share.record.lock.duration.ms";
     SHARE_RENEW_ACKNOWLEDGE_ENABLE: bool = "share.renew.acknowledge.enable";
+    SHARE_RETRY_BACKOFF_MS: String = "milena.share.retry.backoff.ms";
     SHARE_SESSION_TIMEOUT_MS: i64 = "share.session.timeout.ms";
     STREAMS_ACCEPTABLE_RECOVERY_LAG: i64 = "streams.acceptable.recovery.lag";
     STREAMS_ASSIGNMENT_INTERVAL_MS: i64 = "streams.assignment.interval.ms";

@@ -4,6 +4,10 @@
 use crate::error::ConfigError;
 use crate::value::{Value, java_trim};
 
+const MAX_WAITS: usize = 24;
+const MAX_WAIT_MS: u32 = 86_400_000;
+const WAITS: &str = "a list of at most 24 numbers from 0 to 86400000";
+
 /// The values that a key allows, as written in a table's `valid` column.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Validator {
@@ -43,6 +47,8 @@ pub enum Validator {
     ThrottledReplicas,
     /// `offset-reset`: `earliest`, `latest` or `by_duration:` with an ISO 8601 duration.
     OffsetReset,
+    /// `waits`: a few times in ms, which may repeat.
+    Waits,
 }
 
 /// A numeric bound, and its text for messages.
@@ -82,6 +88,7 @@ impl Validator {
             "servers" => Self::Servers,
             "throttled-replicas" => Self::ThrottledReplicas,
             "offset-reset" => Self::OffsetReset,
+            "waits" => Self::Waits,
             _ => panic!("unknown validator {cell:?} in a table"),
         }
     }
@@ -125,6 +132,9 @@ impl Validator {
             }
             (Self::NonNull, Value::Null) => reject("entry must be non null".to_owned()),
             (Self::NonEmpty, Value::String(text)) if text.is_empty() => reject("String must be non-empty".to_owned()),
+            (Self::Waits, Value::List(entries)) if !waits_are_valid(entries) => {
+                reject(format!("Value must be {WAITS}"))
+            }
             (Self::Voters, Value::List(entries)) => check_voters(name, entries),
             (Self::Servers, Value::List(entries)) => check_servers(name, entries),
             (Self::ThrottledReplicas, Value::List(entries)) if !throttled_replicas_are_valid(entries) => {
@@ -162,9 +172,14 @@ impl Validator {
             Self::Voters => Some("{id}@{host}:{port},...".to_owned()),
             Self::Servers => Some("{host}:{port},...".to_owned()),
             Self::ThrottledReplicas => Some("* or {partition}:{broker},...".to_owned()),
+            Self::Waits => Some(WAITS.to_owned()),
             Self::OffsetReset => Some("latest, earliest, by_duration:PnDTnHnMn.nS".to_owned()),
         }
     }
+}
+
+fn waits_are_valid(entries: &[String]) -> bool {
+    entries.len() <= MAX_WAITS && entries.iter().all(|entry| entry.parse().is_ok_and(|ms: u32| ms <= MAX_WAIT_MS))
 }
 
 fn check_range(

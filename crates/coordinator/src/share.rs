@@ -13,5 +13,7 @@ mod partition;
 mod states;
 
 pub use api::{ShareError, ShareKey, ShareState, StateBatch, StateOperation, StateResult};
-pub use partition::{Acknowledgement, AcquireLimits, DeadLetter, DeliveryRules, Discarded, LogBatch, SharePartition};
+pub use partition::{
+    Acknowledgement, AcquireLimits, Backoff, DeadLetter, DeliveryRules, Discarded, LogBatch, SharePartition,
+};
 pub use states::{ShareStates, StateRequest, StateSettings};

@@ -83,11 +83,15 @@ pub const REMOTE_CUT_LEVEL: i16 = 3;
 /// A node that registers this feature enforces topic policies. Like [`MIRROR_VERSION`], it is never finalized.
 pub const POLICY_VERSION: &str = "milena.policy.version";
 
-/// The features in a node's registration: [`features`], [`MIRROR_VERSION`] and [`POLICY_VERSION`].
+/// A broker that registers this feature makes the records of share groups wait. It is never finalized either.
+pub const SHARE_BACKOFF_VERSION: &str = "milena.share.backoff.version";
+
+/// The features in a node's registration: [`features`], and Milena's own.
 pub fn registered_features() -> impl Iterator<Item = &'static Feature> + Clone {
     static MIRRORING: Feature = plain(MIRROR_VERSION, REMOTE_CUT_LEVEL, &[]);
     static POLICIES: Feature = plain(POLICY_VERSION, 1, &[]);
-    FEATURES.iter().chain([&MIRRORING, &POLICIES])
+    static BACKOFF: Feature = plain(SHARE_BACKOFF_VERSION, 1, &[]);
+    FEATURES.iter().chain([&MIRRORING, &POLICIES, &BACKOFF])
 }
 
 /// Looks up a feature by name.

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use milena_config::group_key::{self, GroupKey};
 use milena_config::{BrokerConfig, Overrides};
-use milena_coordinator::share::DeliveryRules;
-use milena_metadata::ConfigResource;
+use milena_coordinator::share::{Backoff, DeliveryRules};
+use milena_metadata::{ConfigResource, SHARE_BACKOFF_VERSION};
 use milena_peers::controller_channel::ControllerChannel;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_remote::read::Reader;
@@ -15,6 +15,7 @@ use milena_runtime::{Env, ThreadPool};
 use milena_types::Offset;
 
 use super::discarded::DiscardedRecords;
+use super::waiting::WaitingRecords;
 use crate::coordinators::Coordinators;
 
 /// The level of `share.version` that has dead-letter queues.
@@ -31,6 +32,7 @@ pub(crate) struct ShareContext {
     pub readers: ThreadPool,
     pub remote: Option<Arc<Reader>>,
     pub discarded: Arc<DiscardedRecords>,
+    pub waiting: Arc<WaitingRecords>,
     /// In ticks.
     pub next_warning_ms: AtomicI64,
 }
@@ -40,12 +42,15 @@ pub(crate) struct ShareContext {
 pub(crate) struct ShareGroupConfig {
     pub rules: DeliveryRules,
     pub isolation: Isolation,
+    /// The end of the metadata that these are from. A share partition reads its waits only when that has grown.
+    pub metadata_end: Offset,
 }
 
 /// A snapshot of a group's effective configs.
 pub(super) struct GroupValues {
     broker: Arc<BrokerConfig>,
     overrides: Option<Arc<Overrides>>,
+    metadata_end: Offset,
 }
 
 impl GroupValues {
@@ -81,8 +86,29 @@ impl ShareContext {
     }
 
     pub(super) fn group_values(&self, id: &str) -> GroupValues {
-        let overrides = self.metadata.image().configs().get(&ConfigResource::group(id)).cloned();
-        GroupValues { broker: Arc::clone(&self.metadata.config()), overrides }
+        let image = self.metadata.image();
+        let overrides = image.configs().get(&ConfigResource::group(id)).cloned();
+        GroupValues {
+            broker: Arc::clone(&self.metadata.config()),
+            overrides,
+            metadata_end: image.provenance().end_offset(),
+        }
+    }
+
+    /// A group's back-off in one partition, and its delay in ms.
+    pub(super) fn waits(&self, id: &str, partition: &Partition) -> (Backoff, i64) {
+        let group = self.group_values(id);
+        let list = group.get(group_key::SHARE_RETRY_BACKOFF_MS);
+        let waits_ms = Vec::from_iter(list.split(',').filter_map(|ms| ms.parse().ok()));
+        let is_sparse = !waits_ms.is_empty() && self.all_replicas_wait(partition);
+        (Backoff { waits_ms, is_sparse }, group.get(group_key::SHARE_DELIVERY_DELAY_MS))
+    }
+
+    fn all_replicas_wait(&self, partition: &Partition) -> bool {
+        let image = self.metadata.image();
+        let waits = |id| image.cluster().broker(id).is_some_and(|it| it.features.contains_key(SHARE_BACKOFF_VERSION));
+        let described = image.topics().get_by_id(partition.topic.id).and_then(|topic| topic.partition(partition.index));
+        described.is_some_and(|it| it.replicas.iter().all(|id| waits(*id)))
     }
 
     pub(crate) fn group_config(&self, id: &str) -> ShareGroupConfig {
@@ -96,6 +122,7 @@ impl ShareContext {
                 && self.coordinators.share_version() >= DEAD_LETTER_VERSION,
         };
         let is_committed = group.get(group_key::SHARE_ISOLATION_LEVEL) == "read_committed";
-        ShareGroupConfig { rules, isolation: if is_committed { Isolation::Committed } else { Isolation::Uncommitted } }
+        let isolation = if is_committed { Isolation::Committed } else { Isolation::Uncommitted };
+        ShareGroupConfig { rules, isolation, metadata_end: group.metadata_end }
     }
 }

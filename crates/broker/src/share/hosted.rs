@@ -3,17 +3,15 @@
 
 use std::sync::Arc;
 
-use milena_coordinator::share::{
-    Acknowledgement, DeliveryRules, ShareError, ShareKey, SharePartition, StateOperation, StateResult,
-};
+use milena_coordinator::share::{Acknowledgement, ShareError, ShareKey, SharePartition, StateOperation, StateResult};
 use milena_protocol::ErrorCode;
 use milena_replica::partition::Partition;
-use milena_types::LeaderEpoch;
+use milena_types::{LeaderEpoch, Offset};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
 use super::discarded::DiscardLog;
-use super::{SessionMember, ShareContext};
+use super::{SessionMember, ShareContext, ShareGroupConfig};
 use crate::coordinators::Persister;
 
 /// The result of a partition's acknowledgements, or their pending state write.
@@ -41,6 +39,12 @@ pub(super) struct HostedState {
     pub wake_at_ms: i64,
     /// How many sessions have added the partition since the last check for a reset. Nothing is acquired meanwhile.
     pub pending_checks: u64,
+    /// `milena.share.delivery.delay.ms`.
+    pub delay_ms: i64,
+    /// The end of the metadata from which the delay and the engine's back-off were read.
+    waits_read_at: Offset,
+    /// Its part of the metric of waiting records.
+    waiting: i64,
     /// This broker has been the leader in all epochs up to this one.
     led_until: LeaderEpoch,
     /// The acknowledgements that wait for the write in flight.
@@ -69,6 +73,9 @@ impl HostedShare {
             engine: Ok(None),
             wake_at_ms: 0,
             pending_checks: 0,
+            delay_ms: 0,
+            waits_read_at: Offset(-1),
+            waiting: 0,
             led_until: leader_epoch,
             writing,
             queued,
@@ -104,6 +111,7 @@ impl HostedShare {
     fn close(&self, state: &mut HostedState, code: ErrorCode) {
         if state.engine.is_ok() {
             state.engine = Err(code);
+            self.context.waiting.update(&mut state.waiting, 0);
             state.discard_log.write(&self.key.group, &self.partition);
             respond(&mut state.writing, code);
             respond(&mut state.queued, code);
@@ -154,10 +162,30 @@ impl HostedShare {
         self.close(&mut self.lock(), code);
     }
 
-    /// Makes the background task wake in time for a lock that begins at `now_ms`.
-    pub(super) fn watch_lock(&self, state: &HostedState, now_ms: i64, rules: &DeliveryRules) {
-        if now_ms + i64::from(rules.lock_duration_ms) < state.wake_at_ms {
+    /// Gives a loaded engine the group's current configs.
+    pub(super) fn configure(&self, state: &mut HostedState, config: &ShareGroupConfig) {
+        let Ok(Some(engine)) = &mut state.engine else { return };
+        engine.rules = config.rules;
+        if config.metadata_end > state.waits_read_at {
+            state.waits_read_at = config.metadata_end;
+            (engine.backoff, state.delay_ms) = self.context.waits(&self.key.group, &self.partition);
+        }
+    }
+
+    /// Makes the background task wake in time for a lock that begins at `now_ms`, and for the end of the first wait.
+    pub(super) fn watch_deadlines(&self, state: &HostedState, now_ms: i64) {
+        let Ok(Some(engine)) = &state.engine else { return };
+        if engine.next_due_ms().min(now_ms + i64::from(engine.rules.lock_duration_ms)) < state.wake_at_ms {
             self.work_due.notify_one();
+        }
+    }
+
+    /// Updates the metric of waiting records.
+    pub(super) fn count_waiting(&self, state: &mut HostedState) {
+        if let Ok(Some(engine)) = &state.engine
+            && (state.waiting > 0 || !engine.backoff.waits_ms.is_empty())
+        {
+            self.context.waiting.update(&mut state.waiting, engine.waiting());
         }
     }
 
@@ -166,14 +194,14 @@ impl HostedShare {
         self: &Arc<Self>,
         member: &SessionMember,
         batches: &[Acknowledgement<'_>],
-        rules: DeliveryRules,
+        config: &ShareGroupConfig,
     ) -> AcknowledgeResponse {
         let (now_ms, mut state) = (self.context.ticks_ms(), self.lock());
+        self.configure(&mut state, config);
         let engine = state.engine.as_mut().map_err(|code| *code)?.as_mut().ok_or(ErrorCode::INVALID_RECORD_STATE)?;
-        engine.rules = rules;
         let (waiter, response) = engine.acknowledge(&member.id, batches, now_ms)?.then(oneshot::channel).unzip();
         state.queued.extend(waiter);
-        self.watch_lock(&state, now_ms, &rules);
+        self.watch_deadlines(&state, now_ms);
         self.flush(state);
         Ok(response)
     }
@@ -181,7 +209,7 @@ impl HostedShare {
     /// Releases a member's records, and leaves the write to the background task.
     pub(super) fn release_member(&self, member: &Arc<str>) {
         if let Ok(Some(engine)) = &mut self.lock().engine {
-            engine.release_member(member);
+            engine.release_member(member, self.context.ticks_ms());
             if engine.needs_write() {
                 self.work_due.notify_one();
             }
@@ -222,6 +250,7 @@ impl HostedShare {
             Err(error) => return self.fail(error),
         };
         let mut state = self.state.lock();
+        self.count_waiting(&mut state);
         let HostedState { engine: Ok(Some(engine)), writing, is_unused, .. } = &mut *state else { return };
         let before = engine.next_offset();
         engine.written(result.is_ok());

@@ -11,13 +11,14 @@ use milena_io::FileExt;
 use milena_log::{LogError, Slice};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::share_fetch_response::AcquiredRecords;
-use milena_records::layout::{COUNT_AT, LAST_OFFSET_DELTA_AT, LENGTH_AT, MAGIC_AT, PRODUCER_ID_AT};
+use milena_records::layout::{COUNT_AT, LAST_OFFSET_DELTA_AT, LENGTH_AT, MAGIC_AT, MAX_TIMESTAMP_AT, PRODUCER_ID_AT};
 use milena_records::{BATCH_OVERHEAD, LOG_OVERHEAD, MAGIC, NO_PRODUCER_ID};
 use milena_remote::read::RemoteReads;
 use milena_replica::checks::Check;
 use milena_replica::partition::FetchedSlice;
 use milena_types::Offset;
 
+use super::task::MAX_SLEEP_MS;
 use super::{HostedShare, SessionMember, ShareGroupConfig};
 
 /// After a batch below this size, reading ahead costs less than a system call for each header.
@@ -25,6 +26,8 @@ const SMALL_BATCH_BYTES: usize = 2 << 10;
 const READ_AHEAD_BYTES: usize = 16 << 10;
 /// Limit on one read from tiered storage. A fetch usually acquires far less than its `max_bytes`.
 const REMOTE_READ_BYTES: usize = 1 << 20;
+/// The position of the timestamp in a message of format 1.
+const LEGACY_TIMESTAMP_AT: usize = 18;
 
 /// The parameters of a ShareFetch, with the remainder of its limits.
 pub(crate) struct ShareRead {
@@ -53,38 +56,55 @@ pub(crate) enum ReadOutcome {
     Nothing,
     /// The records are not recent, so the read must be repeated where it may block.
     NeedsDisk,
-    /// Only aborted or removed records were found. Others may follow.
+    /// Only aborted, removed or delayed records were found. Others may follow.
     Skipped,
     /// The records would exceed the quota.
     Throttled,
     Acquired(AcquiredSlice),
 }
 
+/// What a fetch wants from the log.
+struct Wanted {
+    offsets: Range<Offset>,
+    /// The records from here on have had no delivery, so the group's delay applies to them.
+    first_new: Offset,
+    delay_ms: i64,
+}
+
+/// What a read needs to know of a batch.
+struct Header {
+    offsets: Range<Offset>,
+    size: usize,
+    producer_id: Option<i64>,
+    max_timestamp: Option<i64>,
+}
+
 impl HostedShare {
     /// The offsets to read; `None` if there is nothing to acquire.
-    fn offsets_to_read(&self, read: &ShareRead) -> Result<Option<Range<Offset>>, ErrorCode> {
+    fn offsets_to_read(&self, read: &ShareRead) -> Result<Option<Wanted>, ErrorCode> {
         let mut state = self.lock();
+        self.configure(&mut state, &read.config);
+        let delay_ms = state.delay_ms;
         let is_verified = state.pending_checks == 0;
         let Some(engine) = state.engine.as_mut().map_err(|code| *code)?.as_mut().filter(|_| is_verified) else {
             return Ok(None);
         };
         let log_start = self.context.earliest_offset(&self.partition);
-        engine.rules = read.config.rules;
         if engine.next_offset().is_some_and(|next| next < log_start) {
             engine.skip_to(log_start);
             self.work_due.notify_one();
         }
         let readable_to = self.partition.readable_to(read.config.isolation);
-        Ok(engine
-            .offsets_to_read(read.limits.max_records)
-            .filter(|it| it.start < readable_to && !read.member.is_closed()))
+        let offsets = engine.offsets_to_read(read.limits.max_records);
+        let offsets = offsets.filter(|it| it.start < readable_to && !read.member.is_closed());
+        Ok(offsets.map(|offsets| Wanted { offsets, first_new: engine.first_new_offset(), delay_ms }))
     }
 
     /// The bytes that count towards `min_bytes`. Old records and errors satisfy any minimum.
     pub(crate) fn available_bytes(&self, read: &ShareRead) -> usize {
         match self.offsets_to_read(read) {
             Ok(None) => 0,
-            Ok(Some(offsets)) if self.partition.is_recent(offsets.start) => {
+            Ok(Some(Wanted { offsets, .. })) if self.partition.is_recent(offsets.start) => {
                 let found = self.partition.read(offsets.start, read.max_bytes, true, read.config.isolation);
                 found.map_or(read.max_bytes, |found| found.map_or(0, |found| found.slice.len))
             }
@@ -97,7 +117,8 @@ impl HostedShare {
     /// # Errors
     /// The partition's error code for the response.
     pub(crate) fn acquire(self: &Arc<Self>, read: &mut ShareRead, may_block: bool) -> Result<ReadOutcome, ErrorCode> {
-        while let Some(offsets) = self.offsets_to_read(read)? {
+        while let Some(wanted) = self.offsets_to_read(read)? {
+            let offsets = &wanted.offsets;
             if !may_block && !self.partition.is_recent(offsets.start) {
                 return Ok(ReadOutcome::NeedsDisk);
             }
@@ -115,15 +136,15 @@ impl HostedShare {
                 },
             };
             let Some(found) = found else { break };
-            let batches = self.scan(&found, &offsets)?;
+            let batches = self.scan(&found, &wanted)?;
+            let due_bytes = batches.iter().rfind(|batch| batch.due_ms.is_none()).map_or(0, |batch| batch.bytes.end);
             let now_ms = self.context.ticks_ms();
             let mut state = self.lock();
             let ranges = match &mut state.engine {
                 Ok(Some(engine)) if engine.next_offset() == Some(offsets.start) && !read.member.is_closed() => {
                     // Before the acquisition, because withholding acquired records would use up their deliveries.
-                    let bytes = batches.last().map_or(0, |batch| batch.bytes.end);
                     read.throttle_ms =
-                        read.metered.as_ref().map_or(0, |client| client.throttle.try_charge_fetch(bytes));
+                        read.metered.as_ref().map_or(0, |client| client.throttle.try_charge_fetch(due_bytes));
                     if read.throttle_ms > 0 {
                         return Ok(ReadOutcome::Throttled);
                     }
@@ -132,10 +153,10 @@ impl HostedShare {
                 // Another request came first.
                 _ => continue,
             };
-            self.watch_lock(&state, now_ms, &read.config.rules);
+            self.watch_deadlines(&state, now_ms);
             self.flush(state);
             if let Some(reads) = &mut read.remote {
-                reads.collect(&self.partition, batches.last().map_or(0, |batch| batch.bytes.end));
+                reads.collect(&self.partition, due_bytes);
             }
             let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return Ok(ReadOutcome::Skipped) };
             // A range that ends in a gap gets the next batch too, because clients ignore ranges without batches.
@@ -149,8 +170,18 @@ impl HostedShare {
         Ok(ReadOutcome::Nothing)
     }
 
-    fn scan(&self, found: &FetchedSlice, offsets: &Range<Offset>) -> Result<Vec<LogBatch>, ErrorCode> {
-        match scan_headers(found, offsets, self.partition.high_watermark()) {
+    /// When to look at a batch again, in ticks, if the group's delay holds it. That is soon also for a long delay, because
+    /// the setting, the wall clock or the log start may change.
+    fn due_ms(&self, wanted: &Wanted, header: &Header) -> Option<i64> {
+        let timestamp =
+            header.max_timestamp.filter(|_| wanted.delay_ms > 0 && header.offsets.start >= wanted.first_new)?;
+        let left_ms = timestamp.saturating_add(wanted.delay_ms) - self.context.env.now_ms();
+        (left_ms > 0).then(|| self.context.ticks_ms() + left_ms.min(MAX_SLEEP_MS))
+    }
+
+    fn scan(&self, found: &FetchedSlice, wanted: &Wanted) -> Result<Vec<LogBatch>, ErrorCode> {
+        let offsets = &wanted.offsets;
+        match scan_headers(found, offsets, self.partition.high_watermark(), |header| self.due_ms(wanted, header)) {
             // A follower may have truncated the file.
             _ if !self.partition.is_leader() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Ok(batches) if batches.is_empty() => {
@@ -176,8 +207,14 @@ impl HostedShare {
     }
 }
 
-/// Lists the batches of a slice that cover as many offsets as `wanted`, up to the first incomplete or invalid one.
-fn scan_headers(found: &FetchedSlice, wanted: &Range<Offset>, high_watermark: Offset) -> io::Result<Vec<LogBatch>> {
+/// Lists the batches of a slice that cover as many offsets as `wanted`, up to the first incomplete or invalid one. A
+/// batch that is not due is the last.
+fn scan_headers(
+    found: &FetchedSlice,
+    wanted: &Range<Offset>,
+    high_watermark: Offset,
+    due_ms: impl Fn(&Header) -> Option<i64>,
+) -> io::Result<Vec<LogBatch>> {
     let slice = &found.slice;
     let mut batches = Vec::<LogBatch>::new();
     let (mut buffer, mut buffer_at) = (Vec::new(), 0);
@@ -189,7 +226,9 @@ fn scan_headers(found: &FetchedSlice, wanted: &Range<Offset>, high_watermark: Of
             slice.file.read_exact_at(&mut buffer, slice.position + position as u64)?;
             buffer_at = position;
         }
-        let Some((offsets, size, producer_id)) = parse_header(&buffer[position - buffer_at..], next) else { break };
+        let Some(header) = parse_header(&buffer[position - buffer_at..], next) else { break };
+        let due_ms = due_ms(&header);
+        let Header { offsets, size, producer_id, .. } = header;
         if position + size > slice.len || offsets.is_empty() || offsets.end > high_watermark {
             break;
         }
@@ -200,27 +239,38 @@ fn scan_headers(found: &FetchedSlice, wanted: &Range<Offset>, high_watermark: Of
         let mut aborted = found.aborted.iter().filter(|txn| Some(txn.producer_id) == producer_id);
         let is_aborted = aborted.any(|txn| (txn.first_offset..txn.last_offset).contains(&offsets.start));
         next = offsets.end;
-        batches.push(LogBatch { offsets, bytes: position..position + size, is_aborted });
+        batches.push(LogBatch { offsets, bytes: position..position + size, is_aborted, due_ms });
         position += size;
+        if due_ms.is_some() {
+            break;
+        }
     }
     Ok(batches)
 }
 
-/// A batch's offsets from `next` on, its size and its producer id.
-fn parse_header(header: &[u8], next: Offset) -> Option<(Range<Offset>, usize, Option<i64>)> {
+/// The offsets begin at `next` or later.
+fn parse_header(header: &[u8], next: Offset) -> Option<Header> {
     let int = |at: usize| Some(i32::from_be_bytes(*header.get(at..)?.first_chunk()?));
     let long = |at: usize| Some(i64::from_be_bytes(*header.get(at..)?.first_chunk()?));
     let offset = Offset(long(0)?);
     let size = LOG_OVERHEAD + usize::try_from(int(LENGTH_AT)?).ok()?;
-    if header.get(MAGIC_AT)?.cast_signed() < MAGIC {
+    let timestamp = |at| long(at).filter(|ms| *ms >= 0);
+    let magic = header.get(MAGIC_AT)?.cast_signed();
+    if magic < MAGIC {
         // A message of format 0 or 1 states only its last offset.
-        return Some((next..offset.saturating_add(1), size, None));
+        let max_timestamp = timestamp(LEGACY_TIMESTAMP_AT).filter(|_| magic == 1);
+        return Some(Header { offsets: next..offset.saturating_add(1), size, producer_id: None, max_timestamp });
     }
     let end = offset.saturating_add(i64::from(int(LAST_OFFSET_DELTA_AT)?) + 1);
     // A mirror's filler can span billions of offsets. As a gap before its last one, they are passed in one step.
     let is_filler = int(COUNT_AT) == Some(0) && long(PRODUCER_ID_AT) == Some(NO_PRODUCER_ID);
     let start = if is_filler { end.saturating_add(-1) } else { offset };
-    Some((start.max(next)..end, size, long(PRODUCER_ID_AT)))
+    Some(Header {
+        offsets: start.max(next)..end,
+        size,
+        producer_id: long(PRODUCER_ID_AT),
+        max_timestamp: timestamp(MAX_TIMESTAMP_AT),
+    })
 }
 
 #[cfg(test)]
@@ -234,6 +284,6 @@ mod tests {
     fn only_the_last_offset_of_a_filler_is_acquired() {
         let mut filler = Vec::new();
         push_fillers(&mut filler, Offset(5)..Offset(1_000_000), LeaderEpoch(0));
-        assert_eq!(parse_header(&filler, Offset(7)).unwrap().0, Offset(999_999)..Offset(1_000_000));
+        assert_eq!(parse_header(&filler, Offset(7)).unwrap().offsets, Offset(999_999)..Offset(1_000_000));
     }
 }

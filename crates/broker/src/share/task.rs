@@ -15,7 +15,7 @@ use super::{HostedShare, dead_letters};
 use crate::coordinators::Persister;
 
 /// The longest sleep. Without requests, the end of the leadership is noticed after this time.
-const MAX_SLEEP_MS: i64 = 10_000;
+pub(super) const MAX_SLEEP_MS: i64 = 10_000;
 const RESET_CHECK_INTERVAL_MS: i64 = 10_000;
 const LOAD_BACKOFF_MS: i64 = 100;
 
@@ -51,13 +51,29 @@ pub(super) async fn run(share: &Arc<HostedShare>, evict: &dyn Fn()) {
 
 /// Returns how long to sleep, in ms; `None` once the share partition is closed.
 fn expire_and_flush(share: &Arc<HostedShare>) -> Option<i64> {
-    let (now_ms, rules) = (share.context.ticks_ms(), share.context.group_config(&share.key.group).rules);
+    let (now_ms, config) = (share.context.ticks_ms(), share.context.group_config(&share.key.group));
     let mut state = share.lock();
-    let next_ms = state.engine.as_mut().ok()?.as_mut().and_then(|engine| {
-        engine.rules = rules;
-        engine.expire_locks(now_ms)
-    });
-    let sleep_ms = next_ms.map_or(MAX_SLEEP_MS, |next_ms| MAX_SLEEP_MS.min(next_ms - now_ms));
+    let before = state.engine.as_ref().ok()?.as_ref().and_then(SharePartition::next_offset);
+    share.configure(&mut state, &config);
+
+    let mut next_ms = i64::MAX;
+    if let Ok(Some(engine)) = &mut state.engine {
+        // A fetch notices deleted records only when they are due, and they could fill the window until then.
+        if !engine.backoff.waits_ms.is_empty() {
+            engine.skip_to(share.context.earliest_offset(&share.partition));
+        }
+        next_ms = engine.expire_locks(now_ms).unwrap_or(i64::MAX);
+        engine.end_waits(now_ms);
+        next_ms = next_ms.min(engine.next_due_ms());
+
+        // The end of a wait has no write that would wake the fetches.
+        if engine.next_offset() != before {
+            share.group_changed.notify_waiters();
+        }
+    }
+    share.count_waiting(&mut state);
+
+    let sleep_ms = MAX_SLEEP_MS.min(next_ms - now_ms);
     state.wake_at_ms = now_ms + sleep_ms;
     share.flush(state);
     Some(sleep_ms)

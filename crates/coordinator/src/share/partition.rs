@@ -9,7 +9,8 @@
 //! | state | next state |
 //! |---|---|
 //! | Available | Acquired by a fetch; Archived if it is aborted or compaction has removed it |
-//! | Acquired | Acknowledged if accepted; Available if released or its lock expires; Archived as a gap |
+//! | Acquired | Acknowledged if accepted; Available or Waiting if released or its lock expires; Archived as a gap |
+//! | Waiting | Available, once the group's [back-off](Backoff) has passed |
 //! | Archiving | Archived, once the dead-letter queue has dealt with it |
 //! | Acknowledged, Archived | None: the delivery is complete, and the start offset may pass the record |
 //!
@@ -25,6 +26,7 @@
 
 mod acknowledge;
 mod acquire;
+mod backoff;
 mod invariants;
 mod settled;
 
@@ -36,6 +38,7 @@ use milena_types::Offset;
 
 pub use acknowledge::Acknowledgement;
 pub use acquire::{AcquireLimits, LogBatch};
+pub use backoff::Backoff;
 
 use self::settled::Settled;
 use super::batches::{append, merge};
@@ -96,17 +99,17 @@ impl Discarded {
 enum RecordState {
     Available,
     Acquired { member: Arc<str>, deadline_ms: i64 },
+    Waiting { since_ms: i64 },
     Acknowledged,
     Archiving { is_rejected: bool },
     Archived,
 }
 
 impl RecordState {
-    /// The persistent delivery state. Acquisitions are not persisted, so an acquired record counts as
-    /// available.
+    /// The persistent delivery state. Acquisitions and waits are not persisted, so such a record counts as available.
     fn to_wire(&self) -> i8 {
         match self {
-            Self::Available | Self::Acquired { .. } => 0,
+            Self::Available | Self::Acquired { .. } | Self::Waiting { .. } => 0,
             Self::Acknowledged => 2,
             Self::Archiving { .. } => 3,
             Self::Archived => 4,
@@ -160,15 +163,31 @@ impl Span {
         self.durability = Durability::Changed;
     }
 
-    /// Ends an acquisition without success. `first` is the first offset of this span.
-    fn release(&mut self, first: Offset, rules: &DeliveryRules, discarded: &mut Discarded) {
-        let is_exhausted = self.delivery_count >= rules.delivery_limit;
-        self.change(if is_exhausted { rules.undeliverable(false) } else { RecordState::Available });
+    /// Ends an acquisition without success. `first` is the first offset of this span, and `wait` the time until its next
+    /// delivery.
+    fn release(&mut self, first: Offset, rules: &DeliveryRules, wait: Range<i64>, released: &mut Released) {
+        if self.delivery_count >= rules.delivery_limit {
+            self.change(rules.undeliverable(false));
+        } else if wait.is_empty() {
+            self.change(RecordState::Available);
+        } else {
+            self.change(RecordState::Waiting { since_ms: wait.start });
+            released.next_due_ms = released.next_due_ms.min(wait.end);
+        }
 
         if self.state == RecordState::Archived {
-            discarded.merge(Discarded { count: (self.end - first).unsigned_abs(), offsets: Some(first..self.end) });
+            let count = (self.end - first).unsigned_abs();
+            released.discarded.merge(Discarded { count, offsets: Some(first..self.end) });
         }
     }
+}
+
+/// What has become of the released records that are not available.
+#[derive(Debug)]
+struct Released {
+    discarded: Discarded,
+    /// When the first wait ends.
+    next_due_ms: i64,
 }
 
 /// One group's delivery state of one partition. Times are in ms of a monotonic clock.
@@ -176,6 +195,8 @@ impl Span {
 pub struct SharePartition {
     /// The group's current rules.
     pub rules: DeliveryRules,
+    /// The group's current back-off.
+    pub backoff: Backoff,
     state_epoch: i32,
     leader_epoch: i32,
     /// The in-flight records, by first offset. With the settled ones, they reach from the start offset to `end`.
@@ -188,7 +209,9 @@ pub struct SharePartition {
     progress: (i64, i32),
     /// The progress of the write in flight.
     writing: Option<(i64, i32)>,
-    discarded: Discarded,
+    released: Released,
+    /// The time at which the first new record is due, if it is known to be early.
+    delayed_until_ms: Option<i64>,
 }
 
 impl SharePartition {
@@ -199,6 +222,7 @@ impl SharePartition {
 
         let mut partition = Self {
             rules,
+            backoff: Backoff::default(),
             state_epoch,
             leader_epoch,
             spans: BTreeMap::new(),
@@ -207,7 +231,8 @@ impl SharePartition {
             needs_write: false,
             progress: (start_offset, delivery_complete_count),
             writing: None,
-            discarded: Discarded::default(),
+            released: Released { discarded: Discarded::default(), next_due_ms: i64::MAX },
+            delayed_until_ms: None,
         };
 
         // The offsets between the stored batches are available.
@@ -223,6 +248,11 @@ impl SharePartition {
     /// The share-partition start offset: delivery of the records below it is complete.
     pub fn start_offset(&self) -> Offset {
         self.spans.keys().next().copied().unwrap_or(self.end)
+    }
+
+    /// The first offset that has never been in flight.
+    pub fn first_new_offset(&self) -> Offset {
+        self.end
     }
 
     /// Forgets the records below the log start offset. Their acknowledgements still succeed.
@@ -313,7 +343,7 @@ impl SharePartition {
 
     /// The records that were discarded since the last call.
     pub fn take_discarded(&mut self) -> Discarded {
-        std::mem::take(&mut self.discarded)
+        std::mem::take(&mut self.released.discarded)
     }
 
     /// The records to write to the dead-letter queue, in order.

@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use milena_acl::Operation;
 use milena_api::{Call, Session};
-use milena_coordinator::share::{Acknowledgement, DeliveryRules, ShareError};
+use milena_coordinator::share::{Acknowledgement, ShareError};
 use milena_protocol::{ErrorCode, Str};
 
 use crate::guarded::{GuardedMetadata, GuardedReplicas, GuardedTopics};
 use crate::handlers::data::leader_hints::{LeaderHints, LeaderLookup};
 use crate::handlers::services::Readers;
-use crate::share::{AcknowledgeResponse, SessionMember, SessionRequest, ShareSessions, TopicIdPartition};
+use crate::share::{
+    AcknowledgeResponse, SessionMember, SessionRequest, ShareGroupConfig, ShareSessions, TopicIdPartition,
+};
 
 pub(in crate::handlers) type State = (Arc<ShareSessions>, GuardedReplicas, GuardedMetadata, Readers);
 
@@ -83,7 +85,7 @@ impl PendingAcknowledgements {
         is_renewal: bool,
         (sessions, topics): (&ShareSessions, &GuardedTopics<'_>),
         member: &SessionMember,
-        rules: DeliveryRules,
+        config: &ShareGroupConfig,
     ) -> Self {
         let apply = |(topic, index), batches: &[Acknowledgement<'_>]| {
             let partition = topics.by_id(topic).and_then(|topic| topic.leader(index));
@@ -94,7 +96,7 @@ impl PendingAcknowledgements {
                 return Ok(None);
             }
             let share = sessions.get(member, partition?).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-            share.acknowledge(member, batches, rules)
+            share.acknowledge(member, batches, config)
         };
         Self(requested.iter().map(|(id, batches)| (*id, apply(*id, batches))).collect())
     }

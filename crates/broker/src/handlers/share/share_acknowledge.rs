@@ -73,11 +73,12 @@ fn start(
         return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
     }
     let member = sessions.update(&session, &[], &[])?;
-    let rules = sessions.group_config(&session.group).rules;
+    let config = sessions.group_config(&session.group);
     let (requested, topics) = (requested_partitions!(request), replicas.topics(&call.session.caller, Operation::Read));
-    let pending = PendingAcknowledgements::start(&requested, request.is_renew_ack, (sessions, &topics), &member, rules);
+    let pending =
+        PendingAcknowledgements::start(&requested, request.is_renew_ack, (sessions, &topics), &member, &config);
     if session.epoch == FINAL_EPOCH {
         sessions.close(&member);
     }
-    Ok((pending, rules.lock_duration_ms))
+    Ok((pending, config.rules.lock_duration_ms))
 }

@@ -94,9 +94,7 @@ fn start(
     let config = sessions.group_config(&session.group);
     let topics = replicas.topics(&call.session.caller, Operation::Read);
     let pending = match acknowledges {
-        true => {
-            PendingAcknowledgements::start(&requested, request.is_renew_ack, (sessions, &topics), &member, config.rules)
-        }
+        true => PendingAcknowledgements::start(&requested, request.is_renew_ack, (sessions, &topics), &member, &config),
         false => PendingAcknowledgements::default(),
     };
     if epoch == FINAL_EPOCH {

@@ -92,7 +92,10 @@ impl SharePartition {
                 match (kind, &mut span.state) {
                     (GAP, _) => span.change(RecordState::Archived),
                     (ACCEPT, _) => span.change(RecordState::Acknowledged),
-                    (RELEASE, _) => span.release(*first, &rules, &mut self.discarded),
+                    (RELEASE, _) => {
+                        let wait = now_ms..now_ms + self.backoff.wait_ms(span.delivery_count);
+                        span.release(*first, &rules, wait, &mut self.released);
+                    }
                     (REJECT, _) => span.change(rules.undeliverable(true)),
                     (RENEW, RecordState::Acquired { deadline_ms, .. }) => {
                         *deadline_ms = now_ms + i64::from(rules.lock_duration_ms);
@@ -150,15 +153,15 @@ impl SharePartition {
     }
 
     /// Releases the records that were acquired with this very `Arc`. Those of the member's next session, which has another
-    /// one, stay acquired.
-    pub fn release_member(&mut self, member: &Arc<str>) {
-        self.release_if(&mut |holder, _| std::ptr::eq(holder, &**member));
+    /// one, stay acquired. A record in its first delivery does not wait, so that a deployment delays no fresh one.
+    pub fn release_member(&mut self, member: &Arc<str>, now_ms: i64) {
+        self.release_if(now_ms, 2, &mut |holder, _| std::ptr::eq(holder, &**member));
     }
 
     /// Releases the records whose locks have expired, and returns when the next lock expires.
     pub fn expire_locks(&mut self, now_ms: i64) -> Option<i64> {
         let mut next = None;
-        self.release_if(&mut |_, deadline_ms| {
+        self.release_if(now_ms, 1, &mut |_, deadline_ms| {
             if deadline_ms > now_ms {
                 next = Some(deadline_ms.min(next.unwrap_or(i64::MAX)));
             }
@@ -167,13 +170,16 @@ impl SharePartition {
         next
     }
 
-    /// Releases the acquired records for which `condition` holds. It gets the member and the lock's deadline.
-    fn release_if(&mut self, condition: &mut dyn FnMut(&str, i64) -> bool) {
+    /// Releases the acquired records for which `condition` holds. It gets the member and the lock's deadline. They
+    /// wait if they have had `waits_from` deliveries.
+    fn release_if(&mut self, now_ms: i64, waits_from: i16, condition: &mut dyn FnMut(&str, i64) -> bool) {
         for (first, span) in &mut self.spans {
             if let RecordState::Acquired { member, deadline_ms } = &span.state
                 && condition(member, *deadline_ms)
             {
-                span.release(*first, &self.rules, &mut self.discarded);
+                let count = span.delivery_count;
+                let wait_ms = if count >= waits_from { self.backoff.wait_ms(count) } else { 0 };
+                span.release(*first, &self.rules, now_ms..now_ms + wait_ms, &mut self.released);
                 self.needs_write = true;
             }
         }

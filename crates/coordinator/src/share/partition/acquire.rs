@@ -10,6 +10,12 @@ use super::{RecordState, SharePartition, Span};
 
 /// Limit on the offsets by which completing a batch exceeds the limits of a fetch and of the in-flight records.
 const MAX_OVERSHOOT: i64 = 10_000;
+/// With this many spans and settled runs, a sparse state takes no new record, so that its snapshot fits one batch.
+pub(super) const MAX_SPANS: usize = 10_000;
+/// Limit on the offsets of a sparse state, because the complete ones are stored as a count of 32 bits.
+pub(super) const MAX_WIDTH: i64 = i32::MAX as i64 - MAX_OVERSHOOT;
+/// A read of a sparse state skips no more offsets in a row, because the response would have their bytes too.
+const MAX_SKIPPED: i64 = 64;
 
 /// A record batch in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +26,8 @@ pub struct LogBatch {
     pub bytes: Range<usize>,
     /// Whether the batch belongs to an aborted transaction, and the group reads committed records only.
     pub is_aborted: bool,
+    /// Until when to hold a new batch that the group's delay does not allow yet. Only the last batch of a read has it.
+    pub due_ms: Option<i64>,
 }
 
 /// The limits of a ShareFetch.
@@ -134,14 +142,23 @@ impl<'a> Acquirer<'a> {
 impl SharePartition {
     /// How many more offsets may be in flight.
     fn capacity(&self) -> i64 {
-        self.rules.max_in_flight - (self.end - self.start_offset())
+        let width = self.end - self.start_offset();
+        if self.delayed_until_ms.is_some() {
+            0
+        } else if !self.backoff.is_sparse {
+            self.rules.max_in_flight - width
+        } else if self.spans.len() + self.settled.runs().len() >= MAX_SPANS {
+            0
+        } else {
+            (self.rules.max_in_flight - (width - self.settled.records())).min(MAX_WIDTH - width)
+        }
     }
 
     fn next_acquirable(&self, from: Offset) -> Option<Offset> {
         self.spans.range(from..).find(|(_, span)| span.is_acquirable()).map(|(first, _)| *first)
     }
 
-    /// The first offset that can be acquired; `None` at the limit of in-flight records.
+    /// The first offset that can be acquired; `None` at the limit of in-flight records, or before a delayed one.
     pub fn next_offset(&self) -> Option<Offset> {
         self.next_acquirable(Offset::ZERO).or_else(|| (self.capacity() > 0).then_some(self.end))
     }
@@ -150,13 +167,22 @@ impl SharePartition {
     pub fn offsets_to_read(&self, max_records: i64) -> Option<Range<Offset>> {
         let from = self.next_offset()?;
         let mut left = max_records;
+        let mut reached = from;
+        let is_far = |next: Offset, reached: Offset| self.backoff.is_sparse && next - reached > MAX_SKIPPED;
         for (first, span) in self.spans.range(from..).filter(|(_, span)| span.is_acquirable()) {
+            if is_far(*first, reached) {
+                return Some(from..reached);
+            }
             if span.end - *first >= left {
                 // A redelivery may exceed the limit, up to the end of the earlier acquisition.
                 let end = if span.delivery_count == 0 { *first + left } else { span.acquisition.end };
                 return Some(from..end);
             }
             left -= span.end - *first;
+            reached = span.end;
+        }
+        if is_far(self.end, reached) {
+            return Some(from..reached);
         }
 
         // The rest are records that have never been in flight.
@@ -174,11 +200,13 @@ impl SharePartition {
     ) -> Vec<AcquiredRecords> {
         let Some(from) = self.next_offset() else { return Vec::new() };
         let (Some(first_batch), Some(last_batch)) = (batches.first(), batches.last()) else { return Vec::new() };
-        let read_end = last_batch.offsets.end;
+        let read_end = if last_batch.due_ms.is_some() { last_batch.offsets.start } else { last_batch.offsets.end };
 
-        // Without capacity, only records that are in flight already can be acquired.
+        // Without capacity, only records that are in flight already can be acquired. As in Kafka, a small capacity limits
+        // those too, but not in a sparse state, which waiting records often fill.
         let capacity = self.capacity();
-        let budget = if capacity > 0 { limits.max_records.min(capacity) } else { limits.max_records };
+        let limits_all = capacity > 0 && !self.backoff.is_sparse;
+        let budget = if limits_all { limits.max_records.min(capacity) } else { limits.max_records };
         let deadline_ms = now_ms + i64::from(self.rules.lock_duration_ms);
         let lock = RecordState::Acquired { member: Arc::clone(member), deadline_ms };
         let mut acquirer =
@@ -198,6 +226,7 @@ impl SharePartition {
             // No in-flight record is left to acquire, so new records come in flight, unless this is a throttled
             // redelivery.
             if first == self.end && capacity > 0 && acquirer.budget > 0 && acquirer.throttle.is_none() {
+                acquirer.budget = acquirer.budget.min(capacity);
                 self.extend(acquirer.rounded_end(first).min(read_end), RecordState::Available, 0);
             }
 
@@ -206,6 +235,9 @@ impl SharePartition {
             first = self.deliver(first..end.min(read_end), &mut acquirer);
         }
 
+        if last_batch.due_ms.is_some() && self.end >= read_end {
+            self.delayed_until_ms = last_batch.due_ms;
+        }
         self.assert_invariants();
         acquirer.acquired
     }

@@ -21,6 +21,8 @@ struct ModelRecord {
     deliveries: i16,
     is_finished: bool,
     is_dead_letter: bool,
+    /// The end of its back-off.
+    due_ms: i64,
 }
 
 impl ModelRecord {
@@ -53,7 +55,7 @@ impl Model {
         let batch = |_| {
             let first = end;
             end += rng.i64(1..=MAX_BATCH);
-            LogBatch { offsets: first..end, bytes: 0..0, is_aborted: rng.u8(..8) == 0 }
+            LogBatch { offsets: first..end, bytes: 0..0, is_aborted: rng.u8(..8) == 0, due_ms: None }
         };
         let log = (0..40).map(batch).collect();
         let rules = DeliveryRules {
@@ -64,8 +66,11 @@ impl Model {
             has_dead_letter_queue: rng.bool(),
         };
         let state = ShareState { start_offset: 0, ..Default::default() };
-        let (partition, records) =
+        let (mut partition, records) =
             (SharePartition::new(state.clone(), rules), vec![ModelRecord::default(); end.0 as usize]);
+        if seed % 2 == 1 {
+            partition.backoff = Backoff { waits_ms: vec![rng.i64(0..99), rng.i64(0..400)], is_sparse: rng.u8(..4) > 0 };
+        }
         let (stored, unlocked) = ((state, records.clone()), records.clone());
         Self {
             rng,
@@ -104,6 +109,7 @@ impl Model {
                 assert!(self.batch_at(offset).is_none_or(|batch| !batch.is_aborted), "{offset} is aborted");
                 let record = &mut self.records[offset as usize];
                 assert!(record.lock.is_none() && !record.is_finished, "{offset} is delivered as {record:?}");
+                assert!(record.due_ms <= self.now_ms, "{offset} is early: {record:?}");
                 (record.lock, record.deliveries) = (Some((member, self.now_ms + 100)), record.deliveries + 1);
                 assert_eq!(range.delivery_count, record.deliveries, "{offset}");
                 count += 1;
@@ -137,7 +143,8 @@ impl Model {
 
     fn unlock(&mut self, at: usize, kind: i8) {
         self.records[at].unlock(kind, &self.partition.rules);
-        self.unlocked[at] = self.records[at].clone();
+        self.unlocked[at] = ModelRecord { due_ms: 0, ..self.records[at].clone() };
+        self.records[at].due_ms = self.now_ms + self.partition.backoff.wait_ms(self.records[at].deliveries);
         if kind == RELEASE && self.records[at].is_finished && !self.records[at].is_dead_letter {
             self.discarded.push(Offset(at as i64));
         }
@@ -150,10 +157,13 @@ impl Model {
         assert_eq!(self.partition.take_discarded(), Discarded { count: expected.len() as u64, offsets });
     }
 
-    fn release_if(&mut self, condition: impl Fn((&str, i64)) -> bool) {
+    fn release_if(&mut self, is_closed: bool, condition: impl Fn((&str, i64)) -> bool) {
         for at in 0..self.records.len() {
             if self.records[at].lock.is_some_and(&condition) {
                 self.unlock(at, RELEASE);
+                if is_closed && self.records[at].deliveries == 1 {
+                    self.records[at].due_ms = 0;
+                }
             }
         }
     }
@@ -190,16 +200,20 @@ impl Model {
                 self.now_ms += self.rng.i64(1..70);
                 let now_ms = self.now_ms;
                 assert!(self.partition.expire_locks(now_ms).is_none_or(|next| next > now_ms));
-                self.release_if(|lock| lock.1 <= now_ms);
+                self.partition.end_waits(now_ms);
+                assert!(self.partition.next_due_ms() > now_ms);
+                self.release_if(false, |lock| lock.1 <= now_ms);
             }
             94..97 => {
-                self.partition.release_member(session(member));
-                self.release_if(|lock| lock.0 == member);
+                self.partition.release_member(session(member), self.now_ms);
+                self.release_if(true, |lock| lock.0 == member);
             }
             97 if self.log.len() > 1 => _ = self.log.remove(self.rng.usize(..self.log.len() - 1)),
             98 => self.log_start = (self.partition.start_offset() + 2).clamp(self.log_start, self.log_end()),
             _ => {
-                self.partition = SharePartition::new(self.stored.0.clone(), self.partition.rules);
+                let backoff = self.partition.backoff.clone();
+                self.partition =
+                    SharePartition { backoff, ..SharePartition::new(self.stored.0.clone(), self.partition.rules) };
                 (self.records, self.unlocked, self.writing) = (self.stored.1.clone(), self.stored.1.clone(), None);
             }
         }
@@ -257,7 +271,7 @@ fn a_record_has_one_holder_and_is_delivered_until_it_is_finished_and_never_after
 #[test]
 fn individual_acknowledgements_cost_one_span_and_a_huge_batch_is_split() {
     let mut partition = Model::new(0).partition;
-    let batch = LogBatch { offsets: Offset(0)..Offset(1_000_000), bytes: 0..0, is_aborted: false };
+    let batch = LogBatch { offsets: Offset(0)..Offset(1_000_000), bytes: 0..0, is_aborted: false, due_ms: None };
     let limits = AcquireLimits { max_records: 1, batch_size: 1, is_strict: false };
     let last_offset = partition.acquire(&"a".into(), limits, &[batch], 0)[0].last_offset;
     assert_eq!((last_offset, partition.next_offset()), (10_000, None));
@@ -273,11 +287,12 @@ fn the_late_release_of_a_closed_session_leaves_the_records_of_the_next() {
     let limits = AcquireLimits { max_records: 1, batch_size: 1, is_strict: true };
     let [closed, next] = ["a"; 2].map(Arc::from);
     for (offset, session) in [(0, &closed), (1, &next)] {
-        let batch = LogBatch { offsets: Offset(offset)..Offset(offset + 1), bytes: 0..0, is_aborted: false };
+        let batch =
+            LogBatch { offsets: Offset(offset)..Offset(offset + 1), bytes: 0..0, is_aborted: false, due_ms: None };
         assert_eq!(partition.acquire(session, limits, &[batch], 0).len(), 1);
     }
 
-    partition.release_member(&closed);
+    partition.release_member(&closed, 0);
 
     let accept = |offset| [Acknowledgement { first_offset: offset, last_offset: offset, types: &[ACCEPT] }];
     assert!(partition.acknowledge("a", &accept(0), 0).is_err());

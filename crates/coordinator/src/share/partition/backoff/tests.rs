@@ -1,0 +1,216 @@
+use std::ops::Range;
+use std::sync::{Arc, LazyLock};
+
+use milena_types::Offset;
+
+use super::super::acknowledge::{ACCEPT, REJECT, RELEASE};
+use super::super::acquire::{MAX_SPANS, MAX_WIDTH};
+use super::super::{Acknowledgement, AcquireLimits, DeliveryRules, LogBatch};
+use super::*;
+use crate::share::{ShareState, StateBatch};
+
+static MEMBER: LazyLock<Arc<str>> = LazyLock::new(|| "a".into());
+const LOCK_MS: i64 = 30;
+
+fn loaded(waits_ms: &[i64], batches: Vec<StateBatch>) -> SharePartition {
+    let rules = DeliveryRules {
+        delivery_limit: 5,
+        max_in_flight: 10,
+        lock_duration_ms: LOCK_MS as i32,
+        may_renew: true,
+        has_dead_letter_queue: false,
+    };
+    let mut partition = SharePartition::new(ShareState { start_offset: 0, batches, ..Default::default() }, rules);
+    partition.backoff = Backoff { waits_ms: waits_ms.to_vec(), is_sparse: true };
+    partition
+}
+
+fn batch(offsets: Range<i64>, due_ms: Option<i64>) -> LogBatch {
+    LogBatch { offsets: Offset(offsets.start)..Offset(offsets.end), bytes: 0..0, is_aborted: false, due_ms }
+}
+
+fn acquire(partition: &mut SharePartition, batches: &[LogBatch], max_records: i64, now_ms: i64) -> Vec<i64> {
+    let limits = AcquireLimits { max_records, batch_size: max_records, is_strict: true };
+    partition.acquire(&MEMBER, limits, batches, now_ms).iter().flat_map(|it| it.first_offset..=it.last_offset).collect()
+}
+
+/// Fetches from an endless log with one record in each batch.
+fn fetch(partition: &mut SharePartition, max_records: i64, now_ms: i64) -> Vec<i64> {
+    let Some(wanted) = partition.offsets_to_read(max_records) else { return Vec::new() };
+    let batches = Vec::from_iter((wanted.start.0..wanted.end.0).map(|at| batch(at..at + 1, None)));
+    acquire(partition, &batches, max_records, now_ms)
+}
+
+fn write(partition: &mut SharePartition) -> ShareState {
+    let change = partition.take_write().unwrap();
+    partition.written(true);
+    change
+}
+
+fn acknowledge(partition: &mut SharePartition, offsets: &[i64], kind: i8, now_ms: i64) -> ShareState {
+    for &offset in offsets {
+        let batch = Acknowledgement { first_offset: offset, last_offset: offset, types: &[kind] };
+        partition.acknowledge(&MEMBER, &[batch], now_ms).unwrap();
+    }
+    write(partition)
+}
+
+#[derive(Debug, Clone, Copy)]
+enum End {
+    Release,
+    Timeout,
+    Close,
+    Reject,
+}
+
+#[test]
+fn the_wait_follows_from_the_delivery_and_from_how_it_ends() {
+    // `None` is no further delivery.
+    let cases = [
+        (End::Release, [Some(100), Some(200), Some(400), Some(400), None]),
+        (End::Timeout, [Some(100), Some(200), Some(400), Some(400), None]),
+        (End::Close, [Some(0), Some(200), Some(400), Some(400), None]),
+        (End::Reject, [None; 5]),
+    ];
+    for (end, waits) in cases {
+        let mut partition = loaded(&[100, 200, 400], Vec::new());
+        let mut now_ms = 0;
+        for wait_ms in waits {
+            assert_eq!(fetch(&mut partition, 1, now_ms), [0], "{end:?}");
+            now_ms += LOCK_MS;
+            let own = |types| [Acknowledgement { first_offset: 0, last_offset: 0, types }];
+            match end {
+                End::Release => _ = partition.acknowledge(&MEMBER, &own(&[RELEASE]), now_ms).unwrap(),
+                End::Reject => _ = partition.acknowledge(&MEMBER, &own(&[REJECT]), now_ms).unwrap(),
+                End::Timeout => _ = partition.expire_locks(now_ms),
+                End::Close => partition.release_member(&MEMBER, now_ms),
+            }
+
+            let stored = write(&mut partition).batches[0].delivery_state;
+            assert_eq!(stored, if wait_ms.is_some() { 0 } else { 4 }, "{end:?}");
+            let Some(wait_ms) = wait_ms else { break };
+            now_ms += wait_ms;
+            if wait_ms > 0 {
+                assert_eq!(partition.next_due_ms(), now_ms, "{end:?}");
+                partition.end_waits(now_ms - 1);
+                assert_eq!(
+                    (partition.waiting(), partition.next_offset(), partition.is_idle()),
+                    (1, Some(Offset(1)), false)
+                );
+                partition.end_waits(now_ms);
+            }
+            assert!(partition.is_idle() && partition.next_due_ms() == i64::MAX, "{end:?}");
+        }
+        assert_eq!(partition.start_offset(), Offset(1), "{end:?}");
+    }
+}
+
+#[test]
+fn a_new_setting_applies_to_running_waits_and_a_new_leader_has_none() {
+    for (waits_ms, due_ms) in [(vec![], i64::MAX), (vec![20], i64::MAX), (vec![50], 60), (vec![5000], 5010)] {
+        let mut partition = loaded(&[1000], Vec::new());
+        fetch(&mut partition, 1, 0);
+        let stored = acknowledge(&mut partition, &[0], RELEASE, 10);
+        assert_eq!(fetch(&mut loaded(&[1000], stored.batches), 1, 11), [0]);
+
+        partition.backoff.waits_ms = waits_ms;
+        partition.end_waits(30);
+        assert_eq!((partition.next_due_ms(), partition.waiting()), (due_ms, i64::from(due_ms < i64::MAX)));
+    }
+}
+
+#[test]
+fn a_waiting_record_stops_its_partition_only_where_kafka_may_lead() {
+    for (is_sparse, end) in [(true, 901), (false, 10)] {
+        let mut partition = loaded(&[1000], Vec::new());
+        partition.backoff.is_sparse = is_sparse;
+        fetch(&mut partition, 1, 0);
+        acknowledge(&mut partition, &[0], RELEASE, 0);
+
+        let mut complete = 0;
+        for _ in 0..100 {
+            let offsets = fetch(&mut partition, 100, 0);
+            if !offsets.is_empty() {
+                complete = acknowledge(&mut partition, &offsets, ACCEPT, 0).delivery_complete_count;
+            }
+        }
+        assert_eq!((partition.first_new_offset(), i64::from(complete)), (Offset(end), end - 1));
+        assert_eq!((partition.spans.len(), partition.settled.runs().len()), (1, 1));
+    }
+}
+
+#[test]
+fn waiting_records_fill_the_window_and_return_together() {
+    let mut partition = loaded(&[1000], Vec::new());
+    let first = fetch(&mut partition, 9, 0);
+    acknowledge(&mut partition, &first, RELEASE, 0);
+    assert_eq!(fetch(&mut partition, 100, 0), [9]);
+    acknowledge(&mut partition, &[9], RELEASE, 500);
+    assert_eq!(partition.next_offset(), None);
+
+    partition.end_waits(1500);
+    assert_eq!(fetch(&mut partition, 1, 1500), [0]);
+    acknowledge(&mut partition, &[0], ACCEPT, 1500);
+    assert_eq!(fetch(&mut partition, 100, 1500), Vec::from_iter(1..=10));
+}
+
+#[test]
+fn a_state_that_is_too_large_or_too_wide_takes_only_retries() {
+    let complete = |first_offset, last_offset, delivery_state| StateBatch {
+        first_offset,
+        last_offset,
+        delivery_state,
+        delivery_count: 1,
+    };
+    let alternating =
+        |count: usize| Vec::from_iter((1..count as i64).map(|at| complete(at, at, 2 + 2 * (at % 2) as i8)));
+    let cases = [
+        (alternating(MAX_SPANS - 1), true),
+        (alternating(MAX_SPANS), false),
+        (vec![complete(1, MAX_WIDTH - 2, 2)], true),
+        (vec![complete(1, MAX_WIDTH - 1, 2)], false),
+    ];
+    for (batches, takes_new) in cases {
+        let mut partition = loaded(&[1000], batches);
+        assert_eq!(fetch(&mut partition, 100, 0), [0]);
+        assert_eq!(partition.next_offset().is_some(), takes_new);
+    }
+}
+
+#[test]
+fn a_read_ends_at_a_long_range_of_complete_records() {
+    for (last_complete, wanted) in [(64, 0..74), (65, 0..1)] {
+        let complete = StateBatch { first_offset: 1, last_offset: last_complete, delivery_state: 2, delivery_count: 1 };
+        let open = StateBatch {
+            first_offset: last_complete + 1,
+            last_offset: last_complete + 2,
+            delivery_state: 0,
+            ..complete
+        };
+        let partition = loaded(&[1000], vec![complete, open]);
+        assert_eq!(partition.offsets_to_read(100), Some(Offset(wanted.start)..Offset(wanted.end)));
+    }
+}
+
+#[test]
+fn a_batch_that_is_not_due_holds_new_records_but_no_retry() {
+    let mut partition = loaded(&[], Vec::new());
+    assert_eq!(acquire(&mut partition, &[batch(0..2, None), batch(2..4, Some(50))], 100, 0), [0, 1]);
+    assert_eq!((partition.next_offset(), partition.next_due_ms()), (None, 50));
+
+    acknowledge(&mut partition, &[1], RELEASE, 10);
+    assert_eq!(fetch(&mut partition, 100, 10), [1]);
+    partition.end_waits(49);
+    assert_eq!(partition.next_offset(), None);
+    partition.end_waits(50);
+    assert_eq!(fetch(&mut partition, 2, 50), [2, 3]);
+}
+
+#[test]
+fn a_gap_before_a_batch_that_is_not_due_is_passed() {
+    let mut partition =
+        loaded(&[], vec![StateBatch { first_offset: 0, last_offset: 0, delivery_state: 0, delivery_count: 1 }]);
+    assert!(acquire(&mut partition, &[batch(5..6, Some(50))], 100, 0).is_empty());
+    write(&mut partition);
+    assert_eq!((partition.start_offset(), partition.next_offset()), (Offset(5), None));
+}
