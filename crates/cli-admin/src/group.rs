@@ -16,6 +16,7 @@ use milena_client::Admin;
 use milena_client::admin::{GroupDescription, TopicPartition};
 use milena_operations::cluster_state::Visibility;
 use milena_operations::groups::{self, PartitionLag};
+use milena_operations::share_waits::Waits;
 use milena_protocol::ErrorCode;
 use serde_json::{Value, json};
 
@@ -220,8 +221,9 @@ async fn describe(admin: &Admin, output: Output, ids: &[String], members: bool) 
         let member_table = member_table(&group);
         let lags = if members { None } else { Some(read_lags(admin, &group).await?) };
         let table = lags.as_deref().map_or_else(|| member_table.clone(), offset_table);
+        let waits = if group.kind == groups::SHARE { Waits::of_group(admin, id).await } else { None };
         if output.is_table() {
-            show(output, &group, &table, lags.as_deref());
+            show(output, &group, waits.as_ref(), &table, lags.as_deref());
         }
         let mut value = json!({
             "group": group.id,
@@ -232,6 +234,10 @@ async fn describe(admin: &Admin, output: Output, ids: &[String], members: bool) 
             "epoch": group.epoch,
             "members": member_table.value(),
         });
+        if let Some(waits) = waits {
+            value["delivery_delay_ms"] = json!(waits.delay_ms);
+            value["retry_backoff_ms"] = json!(waits.backoff_ms);
+        }
         if !members {
             value["offsets"] = table.value();
         }
@@ -243,10 +249,13 @@ async fn describe(admin: &Admin, output: Output, ids: &[String], members: bool) 
     Ok(results.code())
 }
 
-fn show(output: Output, group: &GroupDescription, table: &Table, lags: Option<&[PartitionLag]>) {
+fn show(output: Output, group: &GroupDescription, waits: Option<&Waits>, table: &Table, lags: Option<&[PartitionLag]>) {
     let count = counted(group.members.len() as u64, "member", "members");
     let assignor = if group.assignor.is_empty() { String::new() } else { format!(", {}", group.assignor) };
     output.note(&format!("group {} ({}): {}, {count}{assignor}", group.id, group.kind, group.state));
+    if let Some(waits) = waits {
+        output.note(&format!("  {}", waits.text()));
+    }
     if let Some(lags) = lags {
         let is_partial = lags.iter().any(|it| it.is_unknown() || it.end.is_none());
         output.note(&match groups::total_lag(lags) {

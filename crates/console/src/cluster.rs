@@ -14,6 +14,7 @@ use milena_operations::doctor::{self, Findings, Stores};
 use milena_operations::groups::{self, PartitionLag};
 use milena_operations::last_writes::{LastWrite, LastWrites};
 use milena_operations::mirror::{Report, State};
+use milena_operations::share_waits::Waits;
 use milena_operations::{is_internal, offsets};
 
 use crate::error::{PageError, Result};
@@ -68,6 +69,8 @@ pub(crate) struct Cluster {
     /// With the time of its first result.
     last_writes: tokio::sync::Mutex<(Instant, LastWrites)>,
     lag_notice: parking_lot::Mutex<String>,
+    /// The last share group that was found to have no waits, and when.
+    without_waits: parking_lot::Mutex<(String, Instant)>,
 }
 
 /// The cluster as one page sees it.
@@ -98,6 +101,7 @@ impl Cluster {
             clients: Cache::default(),
             last_writes: (Instant::now(), LastWrites::default()).into(),
             lag_notice: String::new().into(),
+            without_waits: (String::new(), Instant::now()).into(),
         }
     }
 
@@ -323,6 +327,21 @@ impl ClusterView {
         let wanted = topics.iter().map(|topic| (Arc::clone(&topic.name), topic.partitions.len())).collect();
         Box::pin(cache.1.read(&self.admin.skipping(&self.status.reports.stalled()), wanted)).await;
         topics.iter().map(|topic| cache.1.of(&topic.name)).collect()
+    }
+
+    /// A share group's waits. The user may not be allowed to read them, and each denial is a line in the audit log. So an
+    /// open page that has found none asks again only after a minute.
+    pub(crate) async fn waits(&self, group: &str) -> Option<Waits> {
+        let (last, read_at) = self.shared.without_waits.lock().clone();
+        if last == group && read_at.elapsed() < Duration::from_mins(1) {
+            return None;
+        }
+
+        let waits = Box::pin(Waits::of_group(&self.part(), group)).await;
+        if waits.is_none() {
+            *self.shared.without_waits.lock() = (group.to_owned(), Instant::now());
+        }
+        waits
     }
 
     /// The clients of one topic, or of all.

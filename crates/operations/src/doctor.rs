@@ -15,6 +15,7 @@ mod remote;
 mod replicas;
 mod rpo;
 mod settings;
+mod share_waits;
 mod writes;
 
 pub use cluster::{check, connect_failure};

@@ -31,6 +31,7 @@ pub mod record_json;
 pub mod recovery;
 pub mod relay;
 pub mod reset;
+pub mod share_waits;
 pub mod space;
 pub mod streams;
 pub mod throttle;

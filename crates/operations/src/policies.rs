@@ -213,7 +213,7 @@ impl BrokerKeys {
     }
 }
 
-/// The effective values of `keys`, by resource. Topics that are denied or do not exist are left out.
+/// The effective values of `keys`, by resource. Those that are denied or do not exist are left out.
 pub(crate) async fn describe(
     admin: &Admin,
     target: Target<'_>,
@@ -221,7 +221,8 @@ pub(crate) async fn describe(
     names: &[String],
     keys: &[&str],
 ) -> Result<BTreeMap<String, Overrides>, Error> {
-    const ABSENT: [ErrorCode; 3] = [
+    const ABSENT: [ErrorCode; 4] = [
+        ErrorCode::GROUP_AUTHORIZATION_FAILED,
         ErrorCode::TOPIC_AUTHORIZATION_FAILED,
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         ErrorCode::INVALID_TOPIC_EXCEPTION,

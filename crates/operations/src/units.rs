@@ -24,6 +24,11 @@ pub fn config_value(name: &str, value: &str) -> Result<String, ParseError> {
         return Ok(parts?.join(separator));
     }
 
+    if name == milena_config::group_key::SHARE_RETRY_BACKOFF_MS.name && value.contains(',') {
+        let waits: Result<Vec<_>, _> = value.split(',').map(|wait| config_value(name, wait)).collect();
+        return Ok(waits?.join(","));
+    }
+
     let text = value.trim();
     // Kafka takes this duration only in the form of ISO 8601.
     if name.ends_with("auto.offset.reset")

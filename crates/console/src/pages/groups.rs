@@ -9,6 +9,7 @@ use milena_client::admin::{GroupDescription, GroupListing};
 use milena_client::{Topic, TopicPartition};
 use milena_http::Response;
 use milena_operations::groups::{self, PartitionLag, max_behind_ms, total_lag};
+use milena_operations::share_waits::Waits;
 
 use crate::chart::{Chart, Line};
 use crate::context::{Context, Pager, redirect};
@@ -83,6 +84,7 @@ struct GroupPage<'a> {
     cx: &'a Context,
     group: &'a GroupDescription,
     problems: Vec<String>,
+    waits: Option<Waits>,
     behind_ms: Option<i64>,
     charts: [Chart; 2],
     rows: Vec<(&'a PartitionLag, Line)>,
@@ -117,10 +119,14 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
         Chart::new("Records per second", "all partitions", Unit::Count, &rates),
     ];
     let problems = groups::offset_problems(&lags);
+    let waits = if group.kind == groups::SHARE { cx.cluster().waits(&group.id).await } else { None };
     let behind_ms = max_behind_ms(&lags);
     let (lags, pager) = cx.paginate(&lags);
     let rows = lags.iter().map(|it| (it, Line::spark(&record_lag(cx, &group.id, &it.partition.to_string(), it.lag))));
-    cx.live_page(&group.id, &GroupPage { cx, group: &group, problems, behind_ms, charts, rows: rows.collect(), pager })
+    cx.live_page(
+        &group.id,
+        &GroupPage { cx, group: &group, problems, waits, behind_ms, charts, rows: rows.collect(), pager },
+    )
 }
 
 /// Partition numbers by topic.

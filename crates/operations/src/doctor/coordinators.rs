@@ -1,5 +1,7 @@
 //! Checks the transactions and the groups of the coordinators that respond.
 
+use std::collections::BTreeMap;
+
 use milena_client::Admin;
 use milena_client::admin::{GroupListing, TopicDescription, TransactionFilter};
 use milena_protocol::ErrorCode;
@@ -7,9 +9,9 @@ use milena_protocol::ErrorCode;
 use super::lateness::{self, Lateness};
 use super::mirrors::is_mirrored;
 use super::writes::{MAX_TRANSACTION_AGE_MS, OpenTransactions};
-use super::{Findings, Level};
+use super::{Findings, Level, share_waits};
 use crate::abbreviate;
-use crate::groups::{OffsetProblem, lags, reads_topics, total_lag};
+use crate::groups::{OffsetProblem, SHARE, lags, reads_topics, total_lag};
 use crate::mirror::Report;
 
 /// Lag in records at which an active group is reported.
@@ -75,6 +77,7 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
     let mut invalid = Vec::new();
     let mut behind = Vec::new();
     let mut ageless = Vec::new();
+    let mut shared_topics = BTreeMap::new();
     for (group, mut partitions) in groups.iter().zip(lags(admin, groups).await) {
         // A consumer that fails at its first record leaves such a group behind.
         if reads_topics(group) && partitions.as_ref().is_ok_and(Vec::is_empty) {
@@ -90,6 +93,10 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
 
         if partitions.iter().flatten().any(|it| it.lag > Some(0) && it.behind_ms.is_none()) {
             ageless.push(&group.id);
+        }
+        if let (SHARE, Ok(partitions)) = (&*group.kind, &partitions) {
+            let topics = partitions.chunk_by(|one, other| one.partition.topic == other.partition.topic);
+            shared_topics.insert(group.id.clone(), topics.map(|it| it[0].partition.topic.to_string()).collect());
         }
         behind.extend(Lateness::of(group, partitions.as_deref().unwrap_or_default()));
         for problem in OffsetProblem::ALL {
@@ -110,7 +117,8 @@ pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Rep
     }
 
     invalid_offsets(&invalid, findings);
-    Box::pin(lateness::check(admin, &behind, findings)).await;
+    let waits = Box::pin(share_waits::check(admin, &shared_topics, findings)).await;
+    Box::pin(lateness::check(admin, &behind, &waits, findings)).await;
     if !denied.is_empty() {
         let message =
             format!("this login may not describe these groups, so their lag is unknown: {}", abbreviate(denied));

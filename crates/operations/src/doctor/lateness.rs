@@ -1,5 +1,7 @@
 //! Judges groups by the age of their oldest unread record.
 
+use std::collections::BTreeMap;
+
 use milena_client::Admin;
 use milena_client::admin::GroupListing;
 use milena_ordered::CollectOrdered;
@@ -7,6 +9,7 @@ use milena_ordered::CollectOrdered;
 use super::{Findings, Level};
 use crate::configs::Cleanup;
 use crate::groups::{LATE_MS, PartitionLag, max_behind_ms};
+use crate::share_waits::Waits;
 use crate::{abbreviate, time};
 
 /// How far a group is behind in one topic.
@@ -28,8 +31,13 @@ impl<'g> Lateness<'g> {
     }
 }
 
-/// Without the right to read a topic's configs, only the age counts.
-pub(super) async fn check(admin: &Admin, all: &[Lateness<'_>], findings: &mut Findings) {
+/// Without the right to read a topic's configs, only the age counts. The `waits` of a share group are not lateness.
+pub(super) async fn check(
+    admin: &Admin,
+    all: &[Lateness<'_>],
+    waits: &BTreeMap<String, Waits>,
+    findings: &mut Findings,
+) {
     let names = Vec::from_iter(all.iter().map(|it| it.topic.clone()).collect_set());
     let cleanups = Cleanup::read(admin, &names).await.unwrap_or_default();
 
@@ -40,7 +48,7 @@ pub(super) async fn check(admin: &Admin, all: &[Lateness<'_>], findings: &mut Fi
         let retention_ms = cleanups.get(topic).and_then(|cleanup| cleanup.retention_ms);
         if let Some(retention_ms) = retention_ms.filter(|ms| *behind_ms > ms / 2) {
             at_risk.push(format!("{} ({age} in {topic}, which keeps {})", group.id, time::age(retention_ms)));
-        } else if *behind_ms >= LATE_MS && group.state != "Empty" {
+        } else if behind_ms - waits.get(&group.id).map_or(0, Waits::total_ms) >= LATE_MS && group.state != "Empty" {
             late.push(format!("{} ({age} in {topic})", group.id));
         }
     }
