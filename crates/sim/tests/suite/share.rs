@@ -22,6 +22,8 @@ pub(crate) const GROUP: &str = "workers";
 pub(crate) const DEAD_LETTERS: &str = "dlq.workers";
 const LOCK_DURATION: Duration = Duration::from_secs(1);
 const DELIVERY_LIMIT: i64 = 3;
+/// In most runs, the wait before the last delivery.
+const BACKOFF: Duration = Duration::from_millis(700);
 
 /// Short intervals, so that lock timeouts, snapshots and pruning happen during a run.
 pub(crate) const PROPERTIES: &str = "\
@@ -48,6 +50,7 @@ struct ShareHistory {
 
 pub(crate) struct ShareLoad {
     topic: &'static str,
+    backoff: Duration,
     history: Rc<RefCell<ShareHistory>>,
     hosts: Vec<ClientHost<()>>,
 }
@@ -56,6 +59,14 @@ impl ShareLoad {
     /// Starts two members for each partition of `topic`.
     pub(crate) fn start(sim: &mut Simulation, topic: &'static str) -> Self {
         sim.block_on(configure);
+        let backoff = sim.pick(&[Duration::ZERO, BACKOFF, BACKOFF]);
+        if !backoff.is_zero() {
+            let waits = format!("200,{}", backoff.as_millis());
+            sim.block_on(async move |clients| {
+                set_configs(&clients, GROUP, &[("milena.share.retry.backoff.ms", &waits)]).await
+            });
+        }
+
         // The configs must have reached all brokers.
         sim.run_for(Duration::from_secs(1));
         let history = Rc::<RefCell<ShareHistory>>::default();
@@ -68,12 +79,12 @@ impl ShareLoad {
                 hosts.push(sim.spawn(host, async move |clients| consume(&clients, topic, mode, &history).await));
             }
         }
-        Self { topic, history, hosts }
+        Self { topic, backoff, history, hosts }
     }
 
     /// Waits until every record of `logs` is finished, and checks the deliveries.
     pub(crate) fn finish(self, sim: &mut Simulation, logs: &Logs, watcher: &Watcher) {
-        let Self { topic, history, hosts } = self;
+        let Self { topic, backoff, history, hosts } = self;
         let mut open = Vec::from_iter(logs.keys().filter(|at| at.0 == topic).map(|at| (at.1, at.2)));
         sim.run_at_most(Duration::from_secs(90), |_| {
             open.retain(|position| !history.borrow().finished.contains(position));
@@ -86,7 +97,7 @@ impl ShareLoad {
             assert_eq!(logs.get(position), Some(id), "a share consumer got a lost or aborted record at {position:?}");
         }
         watcher.await_full_isr(sim);
-        deliveries::check(&sim.take_share_traffic(), topic, watcher);
+        deliveries::check(&sim.take_share_traffic(), topic, backoff, watcher);
     }
 }
 
@@ -102,9 +113,13 @@ pub(crate) async fn configure(clients: ClientFactory) {
         ("share.delivery.count.limit", &DELIVERY_LIMIT.to_string()),
         ("errors.deadletterqueue.topic.name", DEAD_LETTERS),
     ];
-    let changes = changes.map(|(key, value)| ConfigChange::Set(key.into(), value.into()));
-    let group = ConfigResource { kind: ResourceType::Group, name: GROUP.into() };
-    let altered = admin.alter_configs(vec![(group, changes.into())], false).await;
+    set_configs(&clients, GROUP, &changes).await;
+}
+
+pub(crate) async fn set_configs(clients: &ClientFactory, group: &str, configs: &[(&str, &str)]) {
+    let changes = configs.iter().map(|&(key, value)| ConfigChange::Set(key.into(), value.into())).collect();
+    let group = ConfigResource { kind: ResourceType::Group, name: group.into() };
+    let altered = client(clients).admin().alter_configs(vec![(group, changes)], false).await;
     altered.unwrap().into_iter().for_each(|(_, outcome)| outcome.unwrap());
 }
 

@@ -1,10 +1,12 @@
 //! Checks a share group's deliveries, as its requests and the brokers' responses show them:
 //!
 //! - Within a leader epoch, no two members hold a record at once. Locks end with their leadership.
+//! - Within a leader epoch, a third delivery waits for the back-off.
 //! - No request gets a record whose acceptance was confirmed before, unless it goes to a deposed leader.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use milena_protocol::framing::decode_request_header;
 use milena_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
@@ -31,14 +33,15 @@ struct Exchange<'c> {
     acknowledged: BTreeMap<(i32, i64), i8>,
     /// The partitions whose acknowledgements have succeeded.
     confirmed: Vec<i32>,
-    acquired: Vec<(i32, i64)>,
+    /// With their delivery counts.
+    acquired: BTreeMap<(i32, i64), i16>,
 }
 
 fn decode(connection: &CapturedConnection, correlation_id: i32) -> Exchange<'_> {
     let ((sent, request), response) =
         (&connection.requests[&correlation_id], connection.responses.get(&correlation_id));
     let (header, mut body) = decode_request_header(request).unwrap();
-    let (mut acknowledged, mut confirmed, mut acquired) = (BTreeMap::new(), Vec::new(), Vec::new());
+    let (mut acknowledged, mut confirmed, mut acquired) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
     macro_rules! read {
         ($request:ident, $error:ident) => {{
             let request = $request::decode(&mut body, header.request_api_version).unwrap();
@@ -58,8 +61,10 @@ fn decode(connection: &CapturedConnection, correlation_id: i32) -> Exchange<'_> 
     let (member, closes_session) = if header.request_api_key == ApiKey::SHARE_FETCH.0 {
         let (session, partitions) = read!(ShareFetchRequest, acknowledge_error_code);
         for data in partitions {
-            let offsets = data.acquired_records.iter().flat_map(|range| range.first_offset..=range.last_offset);
-            acquired.extend(offsets.map(|offset| (data.partition_index, offset)));
+            for range in &data.acquired_records {
+                let offsets = range.first_offset..=range.last_offset;
+                acquired.extend(offsets.map(|offset| ((data.partition_index, offset), range.delivery_count)));
+            }
         }
         session
     } else {
@@ -80,19 +85,27 @@ fn held(all: &[Exchange<'_>], fetch: &Exchange<'_>, position: (i32, i64)) -> Ran
     fetch.time.end..releases.map(|it| it.time.start).chain(disconnects).fold(fetch.time.start + LOCK_DURATION, Ord::min)
 }
 
-pub(super) fn check(connections: &[CapturedConnection], topic: &str, watcher: &Watcher) {
+pub(super) fn check(connections: &[CapturedConnection], topic: &str, backoff: Duration, watcher: &Watcher) {
     let all = Vec::from_iter(connections.iter().flat_map(|it| it.requests.keys().map(|id| decode(it, *id))));
     let epochs = |it: &Exchange<'_>, partition| watcher.led_epochs(it.broker, &(topic.to_owned(), partition), &it.time);
     let mut deliveries = BTreeMap::<_, Vec<_>>::new();
     let (mut redeliveries, mut acceptances) = (0, 0);
     for fetch in &all {
-        for &position in &fetch.acquired {
+        for &position in fetch.acquired.keys() {
             let (led, held) = (epochs(fetch, position.0), held(&all, fetch, position));
             let others: &mut Vec<(&Exchange<'_>, _, Range<Instant>)> = deliveries.entry(position).or_default();
             for (other, _, other_held) in others.iter().filter(|it| it.1 == led && led.0 == led.1) {
                 redeliveries += 1;
                 let overlaps = held.start.max(other_held.start) < held.end.min(other_held.end);
                 assert!(!overlaps, "{position:?} is held twice:\n{fetch:?}\n{other:?}");
+
+                let delivery = |count| [fetch, *other].into_iter().find(|it| it.acquired[&position] == count);
+                if let (Some(second), Some(third)) = (delivery(2), delivery(3)) {
+                    assert!(
+                        third.time.end >= second.time.start + backoff,
+                        "{position:?} is early:\n{second:?}\n{third:?}"
+                    );
+                }
             }
             others.push((fetch, led, held));
         }

@@ -4,6 +4,7 @@ mod application;
 mod healing;
 mod jobs;
 mod policies;
+mod queue;
 mod settings;
 mod store;
 mod stream;
@@ -46,6 +47,7 @@ pub(super) struct Switch {
 const SMALL_INTERNAL_TOPICS: &[&str] = &[
     "offsets.topic.num.partitions=3",
     "transaction.state.log.num.partitions=3",
+    "share.coordinator.state.topic.num.partitions=2",
     "rlmm.config.remote.log.metadata.topic.num.partitions=1",
 ];
 /// A day lasts seconds, and should see some rounds of the background work.
@@ -74,6 +76,7 @@ pub(super) const ALL: &[Switch] = &[
     Switch { name: "transactions", percent: 50, properties: &[], start: jobs::start_transactions },
     Switch { name: "offset commits", percent: 35, properties: &[], start: jobs::start_commits },
     Switch { name: "an application", percent: 20, properties: &[], start: application::start },
+    Switch { name: "a job queue", percent: 20, properties: &[], start: queue::start },
     Switch { name: "compaction", percent: 50, properties: &[], start: table::start },
     Switch { name: "retention", percent: 20, properties: &[], start: topics::start_retention },
     Switch { name: "short-lived topics", percent: 60, properties: &[], start: topics::start_churn },
