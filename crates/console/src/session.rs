@@ -3,9 +3,9 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use milena_client::admin::ScramMechanism;
-use milena_client::{ClientBuilder, Error, Target};
+use milena_client::{ClientBuilder, Target};
 use milena_http::{Request, StatusCode};
+use milena_operations::logins::{self, CHECK_INTERVAL, MAX_UNCHECKED, password_mechanisms};
 use milena_schema::RegistryClient;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -25,10 +25,6 @@ const MAX_SESSIONS_PER_USER: usize = 8;
 const MAX_IDLE: Duration = Duration::from_secs(3600);
 const MAX_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
-/// The pause between two checks of a session's credentials, and the timeout of one.
-const VERIFY_INTERVAL: Duration = Duration::from_secs(10);
-/// A session is suspended this long after its last successful check began. A page in progress then ends within the minute.
-const MAX_UNVERIFIED: Duration = Duration::from_secs(45);
 const MAX_CONCURRENT_LOGINS: usize = 2;
 /// Of a user name and password together.
 const MAX_CREDENTIAL_BYTES: usize = 4096;
@@ -83,7 +79,7 @@ impl Session {
     pub(crate) fn check_login(&self) -> Result<()> {
         match self.verified.lock().filter(|_| !self.has_expired()) {
             None => Err(PageError::new(StatusCode::UNAUTHORIZED, "The session has ended.")),
-            Some(at) if self.user.is_some() && at.elapsed() >= MAX_UNVERIFIED => {
+            Some(at) if self.user.is_some() && at.elapsed() >= MAX_UNCHECKED => {
                 Err(PageError::new(StatusCode::BAD_GATEWAY, "No broker can be reached to verify your login."))
             }
             Some(_) => Ok(()),
@@ -151,11 +147,9 @@ impl Sessions {
         let mut failure =
             FailedLogin { audit: options.audit.as_deref(), request, user, reason: NOT_ACCEPTED.to_owned() };
         let mut rejections = Vec::new();
-        for mechanism in password_mechanisms(options) {
-            let mut client = options.client.clone().handshake_id(stamp.clone());
-            client.property("sasl.mechanism", mechanism)?;
-            client
-                .property("sasl.jaas.config", &milena_operations::users::password_login(mechanism, user, password))?;
+        for mechanism in password_mechanisms(&options.login) {
+            let client =
+                logins::with_password(options.client.clone().handshake_id(stamp.clone()), mechanism, user, password)?;
             let session = Session::new(client, Some(user), registry.clone())?;
             match self.admit(session).await {
                 Ok(session) => {
@@ -250,25 +244,21 @@ async fn expire(open: Arc<OpenSessions>, session: Weak<Session>) {
     }
 }
 
-/// Ends the session once the cluster rejects its credentials. That takes a new connection, because a broker keeps the open ones
-/// of a changed or deleted user.
+/// Ends the session once the cluster rejects its credentials.
 async fn verify(open: Arc<OpenSessions>, session: Weak<Session>) {
     let mut rejected_since = None;
     loop {
-        tokio::time::sleep(VERIFY_INTERVAL).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(session) = session.upgrade() else { return };
         let started = Instant::now();
-        let admin = session.cluster.admin.detached();
-        let login = tokio::time::timeout(VERIFY_INTERVAL, admin.client().connection(Target::Any)).await;
-        admin.client().close(Duration::ZERO).await;
-        match login {
-            Ok(Ok(_)) => {
+        match logins::check(session.cluster.admin.client()).await {
+            Ok(()) => {
                 rejected_since = None;
                 if let Some(verified) = session.verified.lock().as_mut() {
                     *verified = started;
                 }
             }
-            Ok(Err(error @ Error::Authentication { .. })) if !error.is_tls_failure() => {
+            Err(error) if logins::is_rejection(&error) => {
                 // A broker that could not be reached at the last refresh fetches the token's key only now.
                 if session.grant.is_some() && started - *rejected_since.get_or_insert(started) < KEY_FETCH_TIME {
                     continue;
@@ -279,15 +269,9 @@ async fn verify(open: Arc<OpenSessions>, session: Weak<Session>) {
                 return open.lock().retain(|(other, _)| !Arc::ptr_eq(other, &session));
             }
             // An outage logs no user out.
-            Ok(Err(_)) | Err(_) => {}
+            Err(_) => {}
         }
     }
-}
-
-/// The configured mechanisms that take a password. SCRAM is first, because it does not send the password.
-pub(crate) fn password_mechanisms(options: &Options) -> Vec<&'static str> {
-    let known = [ScramMechanism::Sha512.name(), ScramMechanism::Sha256.name(), "PLAIN"];
-    known.into_iter().filter(|name| options.login.iter().any(|it| it.eq_ignore_ascii_case(name))).collect()
 }
 
 #[cfg(test)]
@@ -313,7 +297,7 @@ mod tests {
         let sessions = Sessions::new();
         let alice = open(&sessions, "alice");
         assert!(alice.check_login().is_ok());
-        tokio::time::sleep(MAX_UNVERIFIED).await;
+        tokio::time::sleep(MAX_UNCHECKED).await;
         assert!(sessions.find(alice.id.as_str()).unwrap().check_login().unwrap_err().is_outage());
     }
 

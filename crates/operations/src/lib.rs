@@ -2,6 +2,7 @@
 //! with any Kafka cluster.
 
 pub mod acls;
+pub mod batches;
 pub mod clients;
 pub mod cluster_state;
 pub mod configs;
@@ -20,6 +21,7 @@ pub mod internal_records;
 pub mod inventory;
 pub mod json_text;
 pub mod last_writes;
+pub mod logins;
 pub mod mirror;
 pub mod numbers;
 pub mod offsets;

@@ -7,11 +7,11 @@ use std::time::Duration;
 use askama::Template;
 use milena_client::{RecordMetadata, Topic};
 use milena_http::Response;
+use milena_operations::batches::Visibility;
 
 use super::messages::{Selection, cursor, length, select};
 use crate::context::Context;
 use crate::error::{PageError, Result};
-use crate::records::fetch::Visibility;
 use crate::records::original::{Original, destination, parse_place};
 use crate::records::outgoing::Sender;
 use crate::records::query::RecordQuery;

@@ -4,6 +4,7 @@ mod sso;
 
 use askama::Template;
 use milena_http::{Method, Request, Response, StatusCode};
+use milena_operations::logins::password_mechanisms;
 use tokio::time::{Instant, timeout_at};
 
 use crate::context::{html, redirect};
@@ -12,7 +13,7 @@ use crate::oidc::{CALLBACK, KEY_FETCH_TIME};
 use crate::options::Options;
 use crate::params::{Params, url};
 use crate::place::{ClusterLink, Place};
-use crate::session::{Session, Sessions, password_mechanisms};
+use crate::session::{Session, Sessions};
 use crate::{cookie, guard};
 
 const START: &str = "/login/sso";
@@ -89,7 +90,7 @@ impl Login<'_> {
             user: self.params.text("user"),
             next,
             token: self.sessions.login_token.as_str(),
-            has_passwords: !password_mechanisms(self.options).is_empty(),
+            has_passwords: !password_mechanisms(&self.options.login).is_empty(),
             provider_login: provider.map(|_| url(START, &[("next", next)])),
             provider_logout: self.logout_url().filter(|_| self.params.has("out")),
             has_ended: error.is_none() && !id.is_empty() && self.sessions.find(id).is_none(),

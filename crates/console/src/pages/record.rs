@@ -6,6 +6,7 @@ use askama::Template;
 use milena_client::Topic;
 use milena_client::admin::OffsetSpec;
 use milena_http::Response;
+use milena_operations::batches::{Fetched, StoredRecord, Visibility, fetch};
 use milena_records::{Batch, EndTransaction, layout};
 use milena_schema::Part;
 
@@ -16,7 +17,7 @@ use crate::figures::Figure;
 use crate::params::url;
 use crate::records::dead_letter::DeadLetter;
 use crate::records::decoder::bytes_of;
-use crate::records::fetch::{Fetched, MAX_FETCH_BYTES, StoredRecord, Visibility, blocking, fetch};
+use crate::records::fetch::{MAX_FETCH_BYTES, blocking};
 use crate::records::payload::{Detail, Format, Payload, hex};
 use crate::records::query::RecordQuery;
 use crate::records::scan::Scan;
@@ -110,7 +111,7 @@ pub(crate) async fn previous(cx: &Context) -> Result<Response> {
 /// Reads the first record from `offset` on. Compaction may have removed the one at the offset itself.
 fn first<T>(fetched: Fetched, offset: i64, read: impl Fn(&StoredRecord<'_>) -> T) -> Result<T> {
     let mut found = None;
-    fetched.visit(offset..i64::MAX, &mut |stored| {
+    fetched.visit::<PageError>(offset..i64::MAX, &mut |stored| {
         found = Some(read(stored));
         Ok(ControlFlow::Break(()))
     })?;

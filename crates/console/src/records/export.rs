@@ -7,6 +7,7 @@ use bytes::Bytes;
 use milena_client::Client;
 use milena_client::TopicPartition;
 use milena_http::{Body, StatusCode};
+use milena_operations::batches::{StoredRecord, Visibility, fetch};
 use milena_operations::record_json::JsonRecord;
 use milena_records::Record;
 use milena_schema::{LogicalTypes, Part};
@@ -14,7 +15,7 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::Sender;
 
-use super::fetch::{MAX_FETCH_BYTES, StoredRecord, Visibility, blocking, fetch};
+use super::fetch::{MAX_FETCH_BYTES, blocking};
 use super::query::RecordQuery;
 use super::scan::Spans;
 use crate::direction;
@@ -58,7 +59,7 @@ async fn write(session: &Session, query: &Arc<RecordQuery>, spans: Spans, sender
             let (query, partition, range) = (Arc::clone(query), partition.clone(), unread.clone());
             let encode = move || {
                 let mut lines = Vec::new();
-                let next = fetched.visit(range, &mut |stored| {
+                let next = fetched.visit::<PageError>(range, &mut |stored| {
                     let is_data = matches!(stored.visibility, Visibility::Visible | Visibility::Unstable);
                     if is_data && query.matches(&stored.record)? {
                         write_line(&query, &partition, stored, &mut lines)?;

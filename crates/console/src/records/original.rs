@@ -4,9 +4,10 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use milena_client::{Topic, TopicPartition};
+use milena_operations::batches::fetch;
 
 use super::dead_letter::DeadLetter;
-use super::fetch::{blocking, fetch};
+use super::fetch::blocking;
 use super::outgoing::Outgoing;
 use crate::context::Context;
 use crate::error::{PageError, Result};
@@ -45,7 +46,7 @@ impl Original {
         let fetched = fetch(cx.client(), &at, offset, 1).await?;
         let read = move || {
             let mut found = None;
-            fetched.visit(offset..offset.saturating_add(1), &mut |stored| {
+            fetched.visit::<PageError>(offset..offset.saturating_add(1), &mut |stored| {
                 found = Some(Self {
                     record: Outgoing::copy_of(stored)?,
                     topic: at.topic.to_string(),

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use milena_client::{Compression, Producer, Record, RecordMetadata};
+use milena_operations::batches::{MAX_DECOMPRESSED_BYTES, StoredRecord, Visibility};
 use milena_schema::Part;
 
-use super::fetch::{MAX_DECOMPRESSED_BYTES, StoredRecord, Visibility};
 use crate::context::Context;
 use crate::error::{PageError, Result};
 

@@ -10,14 +10,15 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use milena_client::{Client, TopicPartition};
+use milena_operations::batches::{StoredRecord, Visibility, fetch};
 use milena_schema::Part;
 use tokio::sync::Semaphore;
 
 use super::dead_letter::DeadLetter;
-use super::fetch::{MAX_FETCH_BYTES, StoredRecord, Visibility, blocking, fetch};
+use super::fetch::{MAX_FETCH_BYTES, blocking};
 use super::payload::{Detail, Format, Payload};
 use super::query::RecordQuery;
-use crate::error::Result;
+use crate::error::{PageError, Result};
 
 /// How long a request goes on after it has read from every partition.
 const TIME_LIMIT: Duration = Duration::from_millis(500);
@@ -171,7 +172,7 @@ impl Scan<'_> {
         let (query, newest_first) = (Arc::clone(&self.query), self.newest_first);
         let (partition, range) = (lane.partition.partition, window.next..lane.unread.end);
         let decode = move || {
-            window.next = fetched.visit(range, &mut |stored| {
+            window.next = fetched.visit::<PageError>(range, &mut |stored| {
                 if stored.visibility != Visibility::Control {
                     window.add(&query, partition, stored, capacity)?;
                 }
