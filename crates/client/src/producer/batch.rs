@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use milena_records::{Batch, BatchBuilder, BatchMut, Compression, Compressor, Decompressor};
+use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
 use super::accumulator::{Accumulator, Key, OpenBatch};
@@ -105,7 +106,8 @@ impl SealedBatch {
         batch_size: usize,
         compressor: &mut Compressor,
     ) -> Result<Vec<Self>, Box<(Self, Error)>> {
-        let builders = match self.parts(template, batch_size) {
+        // Create at least two parts, even if all records would fit into one.
+        let builders = match self.parts(template, batch_size.min(self.memory / 2), &FxHashMap::default()) {
             Ok(builders) => builders,
             Err(error) => return Err(Box::new((self, error))),
         };
@@ -136,15 +138,47 @@ impl SealedBatch {
         Ok(parts.into_iter().map(|(_, part)| part).collect())
     }
 
-    fn parts(&self, template: &BatchBuilder, batch_size: usize) -> Result<Vec<BatchBuilder>, Error> {
+    /// Fails the records that the broker has `rejected`, and returns the others as a batch that takes this one's place. `None`,
+    /// and no change, unless there are both kinds.
+    pub(super) fn sift(
+        &self,
+        rejected: &FxHashMap<i32, Error>,
+        accumulator: &Accumulator,
+        template: &BatchBuilder,
+        compressor: &mut Compressor,
+    ) -> Option<Self> {
+        let builder = self.parts(template, usize::MAX, rejected).ok()?.pop()?;
+        if !(1..self.records).contains(&builder.count()) {
+            return None;
+        }
+
+        let completion = Arc::new(Completion::new(Arc::clone(&self.completion.topic), self.key.1));
+        let open = OpenBatch { number: self.number, key: self.key, builder, completion, created_at: self.created_at };
+        let rest = Self::seal(open, None, compressor).ok()?;
+        let number = accumulator.register_split_part(&rest.completion);
+
+        let rejected = (0..self.records).filter_map(|index| Some((index, rejected.get(&index)?.clone()))).collect();
+        self.completion.complete(Outcome::Sifted { rejected, rest: Arc::clone(&rest.completion) });
+        accumulator.finished(self.number, 0);
+        Some(Self { number, order: self.order, memory: self.memory, ..rest })
+    }
+
+    /// Copies the records into builders of about `limit` bytes, apart from those whose indexes are `skipped`.
+    fn parts(
+        &self,
+        template: &BatchBuilder,
+        limit: usize,
+        skipped: &FxHashMap<i32, Error>,
+    ) -> Result<Vec<BatchBuilder>, Error> {
         let unreadable = |_| Error::from(milena_protocol::ErrorCode::CORRUPT_MESSAGE);
         let batch = Batch::parse(&self.bytes).map_err(|_| Error::from(milena_protocol::ErrorCode::CORRUPT_MESSAGE))?;
         let mut decompressor = Decompressor::new(MAX_DECOMPRESSED);
-        // Create at least two parts, even if all records would fit into one.
-        let limit = batch_size.min(self.memory / 2);
         let mut parts = vec![template.clone()];
-        for record in batch.records(&mut decompressor).map_err(unreadable)? {
+        for (index, record) in (0..).zip(batch.records(&mut decompressor).map_err(unreadable)?) {
             let record = record.map_err(unreadable)?;
+            if skipped.contains_key(&index) {
+                continue;
+            }
             let mut last = parts.len() - 1;
             let size = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
             if !parts[last].is_empty() && parts[last].uncompressed_size() + size > limit {

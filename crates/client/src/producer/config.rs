@@ -62,6 +62,7 @@ pub(super) struct ProducerConfig {
     pub(super) transactional_id: Option<String>,
     pub(super) transaction_timeout: Duration,
     pub(super) create_topics: bool,
+    pub(super) has_independent_records: bool,
 }
 
 /// Tokio rounds a deadline up to a millisecond, and then rounds its sleep up again.
@@ -132,6 +133,7 @@ impl ProducerBuilder {
             transactional_id: None,
             transaction_timeout: ms(60_000),
             create_topics: true,
+            has_independent_records: false,
         };
         Self { client, config, set: BTreeSet::new(), levels: [None; 5] }
     }
@@ -206,6 +208,15 @@ impl ProducerBuilder {
     #[must_use]
     pub fn auto_create_topics(mut self, allowed: bool) -> Self {
         self.config.create_topics = allowed;
+        self
+    }
+
+    /// For Milena's REST proxy, whose callers share batches. If the broker rejects some records of a batch, the others are
+    /// sent again in its place. A record that may have been written fails with a retriable error, whatever the last one was.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn independent_records(mut self) -> Self {
+        self.config.has_independent_records = true;
         self
     }
 

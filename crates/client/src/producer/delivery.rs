@@ -22,6 +22,8 @@ pub(super) enum Outcome {
     /// The batch was too large and was split. Each part comes with the index of its first record. A batch that was joined
     /// to an earlier one has that as its only part, with a negative index.
     Split(Arc<[(i32, Arc<Completion>)]>),
+    /// The broker has rejected the records with these indexes, which ascend. The others form the batch `rest`.
+    Sifted { rejected: Arc<[(i32, Error)]>, rest: Arc<Completion> },
 }
 
 /// The shared result of one batch.
@@ -80,8 +82,10 @@ impl Completion {
         let mut left = vec![self];
         while let Some(completion) = left.pop() {
             let mut waker_slot = None;
-            if let Outcome::Split(parts) = poll_fn(|cx| completion.poll(cx, &mut waker_slot)).await {
-                left.extend(parts.iter().map(|(_, part)| Arc::clone(part)));
+            match poll_fn(|cx| completion.poll(cx, &mut waker_slot)).await {
+                Outcome::Split(parts) => left.extend(parts.iter().map(|(_, part)| Arc::clone(part))),
+                Outcome::Sifted { rest, .. } => left.push(rest),
+                Outcome::Written { .. } | Outcome::Failed { .. } => {}
             }
         }
     }
@@ -127,6 +131,14 @@ impl Future for Delivery {
                 Poll::Ready(Outcome::Failed { error, records }) => {
                     let own = records.and_then(|records| records.get(&this.index).cloned());
                     return Poll::Ready(Err(own.unwrap_or(error)));
+                }
+                Poll::Ready(Outcome::Sifted { rejected, rest }) => {
+                    match rejected.binary_search_by_key(&this.index, |(index, _)| *index) {
+                        Ok(own) => return Poll::Ready(Err(rejected[own].1.clone())),
+                        Err(earlier) => this.index -= earlier as i32,
+                    }
+                    this.completion = rest;
+                    this.waker_slot = None;
                 }
                 Poll::Ready(Outcome::Split(parts)) => {
                     let after = parts.partition_point(|(first, _)| *first <= this.index);

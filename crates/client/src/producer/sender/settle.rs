@@ -134,6 +134,9 @@ impl Sender {
                 if is_stale_metadata(code) {
                     self.refresh.request(batch.key.0, topic);
                 }
+                if self.resend_valid_records(&batch, &result) {
+                    return;
+                }
                 let failed = if result.records.is_empty() {
                     Outcome::Failed { error: error(), records: None }
                 } else {
@@ -146,6 +149,25 @@ impl Sender {
                 self.retry_or(batch, failed, code.is_retriable());
             }
         }
+    }
+
+    /// Queues the records of a rejected batch that the broker has not named, if records are independent. Returns whether it has.
+    fn resend_valid_records(&mut self, batch: &SealedBatch, result: &PartitionResult) -> bool {
+        // The broker may have an earlier attempt at a batch that is in doubt.
+        let is_unwritten = !batch.in_doubt && !batch.completion.is_done();
+        if !self.config.has_independent_records || result.records.is_empty() || !is_unwritten {
+            return false;
+        }
+        let rest = batch.sift(&record_errors(result), &self.accumulator, &self.template, &mut self.compressor);
+        let Some(rest) = rest else { return false };
+
+        // It has no sequence yet. The renumbering gives it one, before those of the later batches.
+        self.accumulator.metrics.record_error_total.increment((batch.records - rest.records).unsigned_abs().into());
+        let partition = self.partitions.entry(batch.key).or_default();
+        partition.sequences.rejected();
+        partition.enqueue_retry(rest);
+        self.retry_queue.insert(batch.key);
+        true
     }
 
     fn written(&mut self, batch: SealedBatch, base_offset: Option<i64>, append_time: Option<i64>) {
@@ -191,6 +213,16 @@ impl Sender {
         } else if batch.sent > 0 {
             partition.sequences.rejected();
         }
+        let failed = match failed {
+            Outcome::Failed { error, .. }
+                if batch.in_doubt && self.config.has_independent_records && !error.is_retriable() =>
+            {
+                let message =
+                    Some(format!("an earlier attempt may have been written, and the last has failed: {error}").into());
+                Outcome::Failed { error: Error::Broker { code: ErrorCode::REQUEST_TIMED_OUT, message }, records: None }
+            }
+            failed => failed,
+        };
         self.batch_failed(&failed, batch.records);
         self.finish(batch, failed);
     }
