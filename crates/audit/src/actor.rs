@@ -28,6 +28,8 @@ pub enum Via {
     Console,
     /// The schema registry.
     Registry,
+    /// The REST proxy.
+    Rest,
     /// The node acts on its own.
     Node,
 }
@@ -111,6 +113,7 @@ impl Actor {
                 Via::Protocol(listener) => ("protocol", Some(&**listener)),
                 Via::Console => ("console", None),
                 Via::Registry => ("registry", None),
+                Via::Rest => ("rest", None),
                 Via::Node => ("node", None),
             };
             fields["action"] = event.action.into();

@@ -1,5 +1,5 @@
-//! The HTTP/1.1 server of the metrics endpoint, the web console and the schema registry. It limits connections, headers,
-//! bodies and time, and leaves routing to its handler.
+//! The HTTP/1.1 server of the metrics endpoint, the web console, the schema registry and the REST proxy. It limits
+//! connections, headers, bodies and time, and leaves routing to its handler.
 
 mod body;
 mod host;

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::convert::Infallible;
-use std::io;
+use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
@@ -37,6 +37,10 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// A new connection is not idle for this long, because its first message may be on the way.
 const GRACE_PERIOD: Duration = Duration::from_millis(500);
 
+/// For a connection that is refused before its request.
+const REFUSAL: &[u8] =
+    b"HTTP/1.1 503 Service Unavailable\r\nretry-after: 1\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+
 /// Returns the TLS configuration for the next connection, so that certificates can be replaced.
 pub type TlsSource = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
 
@@ -52,6 +56,8 @@ pub struct Options {
     pub on_tls_failure: Option<TlsFailureHook>,
     /// A further connection replaces the oldest idle one, or else waits.
     pub max_connections: usize,
+    /// Whether such a connection gets status 503 instead of waiting. With TLS it is only closed.
+    pub refuses_when_full: bool,
     /// A larger request body gets status 413.
     pub max_body_bytes: usize,
     /// For the bytes that all requests in progress have sent beyond their first 16 KiB. One that exceeds it gets status 503.
@@ -61,7 +67,7 @@ pub struct Options {
     /// A slower handler is dropped, with status 504. A streamed body has no time limit.
     pub handler_timeout: Duration,
     /// The response to a request that exceeds a limit or has a malformed body.
-    pub error_response: fn(StatusCode) -> Response,
+    pub error_response: Arc<dyn Fn(StatusCode) -> Response + Send + Sync>,
 }
 
 impl Default for Options {
@@ -70,11 +76,12 @@ impl Default for Options {
             tls: None,
             on_tls_failure: None,
             max_connections: 128,
+            refuses_when_full: false,
             max_body_bytes: 4 << 20,
             body_budget_bytes: 128 << 20,
             io_timeout: Duration::from_secs(30),
             handler_timeout: Duration::from_secs(90),
-            error_response: |status| text(status, format!("{status}\n")),
+            error_response: Arc::new(|status| text(status, format!("{status}\n"))),
         }
     }
 }
@@ -144,7 +151,11 @@ async fn accept(listener: TcpListener, options: Options, handler: Handler) {
             sleep(ACCEPT_BACKOFF).await;
             continue;
         };
-        free_a_slot(&mut open, shared.options.max_connections).await;
+        if !free_a_slot(&mut open, &shared.options).await {
+            // The client may have gone.
+            let _ = refuse(stream, &shared.options);
+            continue;
+        }
         let socket = Socket::new(stream, shared.options.io_timeout);
         let activity = socket.activity();
         let shared = Rc::clone(&shared);
@@ -158,7 +169,9 @@ async fn accept(listener: TcpListener, options: Options, handler: Handler) {
 }
 
 /// At the limit, closes the oldest idle connection, so that a client that leaks connections cannot fail the probes.
-async fn free_a_slot(open: &mut Vec<OpenConnection>, max_connections: usize) {
+/// Returns whether there is a slot.
+async fn free_a_slot(open: &mut Vec<OpenConnection>, options: &Options) -> bool {
+    let max_connections = options.max_connections;
     loop {
         // Lets the previous connection read its request, and a closed one end.
         tokio::task::yield_now().await;
@@ -166,13 +179,23 @@ async fn free_a_slot(open: &mut Vec<OpenConnection>, max_connections: usize) {
             open.retain(|(task, _)| !task.is_finished());
         }
         if open.len() < max_connections {
-            return;
+            return true;
         }
         match open.iter().find(|(_, activity)| is_idle(activity)) {
             Some((task, _)) => task.abort(),
+            None if options.refuses_when_full => return false,
             None => sleep(ACCEPT_BACKOFF).await,
         }
     }
+}
+
+/// Never waits. Closing a socket with unread bytes would reset it, so those that have arrived are read.
+fn refuse(stream: TcpStream, options: &Options) -> io::Result<()> {
+    let mut stream = stream.into_std()?;
+    if options.tls.is_none() {
+        stream.write_all(REFUSAL)?;
+    }
+    stream.read(&mut [0; FREE_BODY_BYTES]).map(drop)
 }
 
 fn is_idle(activity: &Weak<Cell<Instant>>) -> bool {
@@ -206,7 +229,7 @@ async fn serve(socket: Socket, address: SocketAddr, shared: &Shared) -> io::Resu
         let in_progress = activity.upgrade();
         request.extensions_mut().insert(peer);
         request.extensions_mut().insert(Arc::clone(connection));
-        let response = respond(request, shared).await.unwrap_or_else(options.error_response);
+        let response = respond(request, shared).await.unwrap_or_else(&*options.error_response);
         // The closure lives as long as the body.
         let hold = move |never: Infallible| {
             let _held = &in_progress;

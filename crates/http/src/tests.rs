@@ -123,6 +123,14 @@ fn at_the_limit_an_idle_connection_is_closed_and_a_busy_one_is_not() {
 }
 
 #[test]
+fn at_the_limit_a_further_connection_can_be_refused() {
+    let server = start(Options { max_connections: 1, refuses_when_full: true, ..Options::default() });
+    let mut busy = send(&server, "/endless", "\r\n");
+    busy.read_exact(&mut [0]).unwrap();
+    assert!(receive(TcpStream::connect(server.address()).unwrap()).starts_with("HTTP/1.1 503"));
+}
+
+#[test]
 fn at_the_limit_a_silent_connection_is_closed_and_one_in_its_handshake_is_not() {
     const ALERT: u8 = 21;
     const HANDSHAKE: u8 = 22;

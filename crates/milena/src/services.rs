@@ -22,7 +22,9 @@ pub const METRICS: &str = "milena.metrics.listener";
 pub const CONSOLE: &str = "milena.console.listener";
 /// The setting with the address of the schema registry.
 pub const REGISTRY: &str = "milena.registry.listener";
-/// The setting of each service, and its value on a node without a configuration file.
+/// The setting with the address of the REST proxy, which is off unless it is set.
+pub const REST: &str = "milena.rest.listener";
+/// The setting of each other service, and its value on a node without a configuration file.
 pub const SERVICES: [(&str, &str); 3] =
     [(CONSOLE, "127.0.0.1:9080"), (METRICS, "127.0.0.1:9080"), (REGISTRY, "127.0.0.1:8081")];
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use milena_broker::{BrokerMonitor, PathWarning, PathWarnings};
 use milena_config::BrokerConfig;
-use milena_metrics::{Exposition, Registry};
+use milena_metrics::{Collector, Exposition, Registry};
 use milena_replica::metrics::LOCK_TIMEOUT;
 use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
@@ -40,6 +40,11 @@ impl Monitor {
     /// Has the node that starts with `env` report to this monitor.
     pub fn attach(&self, env: Env) -> Env {
         env.with_metrics(self.registry.clone())
+    }
+
+    /// Adds the metrics of a service beside the node, for as long as `collector` lives.
+    pub fn register<T: Collector>(&self, collector: Arc<T>) -> Arc<T> {
+        self.registry.register(collector)
     }
 
     /// `node.id`.

@@ -232,6 +232,7 @@ lookups! {
     milena_produce_validation: Option<&str> = "milena.produce.validation";
     milena_registry_confluent_group_id: Option<&str> = "milena.registry.confluent.group.id";
     milena_registry_listener: Option<&str> = "milena.registry.listener";
+    milena_rest_listener: Option<&str> = "milena.rest.listener";
     milena_remote_storage_url: Option<&str> = "milena.remote.storage.url";
     remote_log_metadata_manager_class_name: Option<&str> = "remote.log.metadata.manager.class.name";
     remote_log_metadata_manager_impl_prefix: Option<&str> = "remote.log.metadata.manager.impl.prefix";

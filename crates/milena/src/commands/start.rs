@@ -2,18 +2,20 @@
 
 mod auto_format;
 mod console;
-mod console_audit;
 mod ephemeral;
 mod founding;
 mod http;
+mod http_audit;
 mod local;
 mod logging;
 mod member;
 mod memory;
+mod own_client;
 mod paths;
 mod peer_tls;
 mod process;
 mod rejoin;
+mod rest;
 mod routes;
 mod secure;
 mod strimzi;
@@ -77,6 +79,9 @@ pub struct Arguments {
     /// Does not serve the schema registry, and leaves port 8081 to another one.
     #[arg(long)]
     no_registry: bool,
+    /// Produces and reads records over HTTP, at 127.0.0.1:8082 or, with --secure, with TLS on the node's host. milena.rest.listener sets another address.
+    #[arg(long)]
+    rest: bool,
     /// For tests: takes free ports and a temporary directory, prints the addresses as one line of JSON, and ends with its parent. The log goes to standard error.
     #[arg(long, conflicts_with_all = ["node_id", "secure"])]
     ephemeral: bool,
@@ -197,6 +202,9 @@ fn run_node(
             fatal = failed => Err(fatal),
         }
     })?;
+    if rejoin.is_none() {
+        http.drain();
+    }
     node.stop_blocking()?;
     if let Some(rejoin) = rejoin {
         rejoin.write(&config)?;
@@ -236,6 +244,7 @@ fn configure(
     };
     let secure_host = arguments.secure.then(|| secure::client_host(&settings));
     let defaults = DefaultListeners::apply(secure_host.as_deref(), &mut settings);
+    rest::apply_flag(arguments, secure_host.as_deref(), &mut settings)?;
     memory::apply_limit(arguments, &mut settings);
     let config = settings::validate(&settings)?;
     check_supported(&config)?;

@@ -41,7 +41,7 @@ impl RegistryService {
             on_tls_failure: Some(audit.hook(Via::Registry)),
             // The logs, Kafka's clients and the probes need the other descriptors.
             max_connections: MAX_CONNECTIONS.min(milena_io::open_files_limit() / 8),
-            error_response: limit_error,
+            error_response: Arc::new(limit_error),
             ..Options::default()
         };
         let slot = Arc::new(OnceLock::new());

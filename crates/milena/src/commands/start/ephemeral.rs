@@ -157,12 +157,15 @@ pub(super) fn client_address(node: &Node, config: &BrokerConfig) -> Option<Strin
 
 /// Prints the only line of standard output. That fails if the parent has ended before this process could note it.
 pub(super) fn announce(brokers: &[String], http: &HttpServers, data_dir: &str) -> Result<()> {
-    let line = json!({
+    let mut line = json!({
         "bootstrap_servers": brokers.join(","),
         "schema_registry_url": http.registry_url(),
         "console_url": http.console_url,
         "data_dir": data_dir,
         "pid": process::id(),
     });
+    if let Some(url) = http.rest_url() {
+        line["rest_url"] = url.into();
+    }
     io::stdout().write_all(format!("{line}\n").as_bytes()).context("printing the addresses")
 }

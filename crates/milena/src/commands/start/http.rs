@@ -1,11 +1,11 @@
-//! The HTTP listeners of the metrics, the console and the schema registry. They open before the node starts, so that probes
-//! get a response during log recovery.
+//! The HTTP listeners of the metrics, the console, the schema registry and the REST proxy. They open before the node starts,
+//! so that probes get a response during log recovery.
 
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
 use milena::local_cluster::set_defaults;
-use milena::services::{Address, CONSOLE, METRICS, REGISTRY, RegistryService, SERVICES, TlsAudit};
+use milena::services::{Address, CONSOLE, METRICS, REGISTRY, REST, RegistryService, SERVICES, TlsAudit};
 use milena_audit::Via;
 use milena_cli::output::warn;
 use milena_config::{BrokerConfig, Settings};
@@ -14,6 +14,7 @@ use milena_node::{Monitor, Node, https_source};
 
 use super::console::PendingConsole;
 use super::print_line;
+use super::rest::RestService;
 use super::routes::Routes;
 
 /// The keys of the listeners that the user has not asked for. The node also starts if they cannot be opened.
@@ -54,6 +55,7 @@ pub(super) struct HttpServers {
     pub(super) console_url: Option<String>,
     metrics_url: Option<String>,
     registry: Option<RegistryService>,
+    rest: Option<RestService>,
     tls_audit: TlsAudit,
 }
 
@@ -87,8 +89,9 @@ impl HttpServers {
                 .tolerate(&[METRICS], http.open(address, &|hosts| Routes::handler(monitors(), None, hosts), configs))?;
             http.metrics_url = bound.map(|bound| address.url(bound));
         }
-        // Last, so that its default port yields to a configured one.
+        // After those, so that its default port yields to a configured one.
         http.open_registry(configs, defaults)?;
+        http.open_rest(configs, monitor).context(REST)?;
         Ok(http)
     }
 
@@ -126,6 +129,26 @@ impl HttpServers {
         Ok(())
     }
 
+    fn open_rest(&mut self, nodes: &[&BrokerConfig], monitor: &Monitor) -> Result<()> {
+        let Some(address) = Address::of(REST, nodes[0].milena_rest_listener())? else { return Ok(()) };
+        if nodes[0].is_broker() {
+            let registry_url = self.registry.as_ref().map(RegistryService::socket_url);
+            self.rest = Some(RestService::open(address, nodes, monitor, registry_url.as_deref())?);
+        } else {
+            warn(&format!("{REST} has no effect on a node that is only a controller"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn rest_url(&self) -> Option<&str> {
+        self.rest.as_ref().map(|rest| &*rest.url)
+    }
+
+    /// Lets the requests with records finish. Call it before the broker stops.
+    pub(super) fn drain(&self) {
+        self.rest.iter().for_each(RestService::drain);
+    }
+
     /// The address that the schema registry is bound to, or an empty text.
     pub(super) fn registry_setting(&self) -> &str {
         self.registry.as_ref().map_or("", |registry| &registry.setting)
@@ -135,7 +158,7 @@ impl HttpServers {
         self.registry.as_ref().map(|registry| &*registry.url)
     }
 
-    /// Opens the console and the registry of ready nodes, and prints the addresses.
+    /// Opens the console, the registry and the REST proxy of ready nodes, and prints the addresses.
     pub(super) fn announce(&mut self, nodes: &[&Node]) {
         if let Some((mut console, url)) = self.console.take().zip(self.console_url.as_ref()) {
             self.tls_audit.attach(nodes[0]);
@@ -149,6 +172,10 @@ impl HttpServers {
         if let Some(registry) = &self.registry {
             nodes.iter().for_each(|node| registry.mount(node));
             print_line(format_args!("milena: schema registry at {}", registry.url));
+        }
+        if let Some(rest) = &mut self.rest {
+            rest.mount(nodes[0]);
+            print_line(format_args!("milena: REST proxy at {}", rest.url));
         }
     }
 }

@@ -13,7 +13,7 @@ use milena_cli::settings;
 use super::http::{DefaultListeners, HttpServers};
 use super::{
     Arguments, INTERRUPTED, STOPPED, ephemeral, host_and_port, listen_for_signals, memory, paths, print_line,
-    report_signal, secure, systemd,
+    report_signal, rest, secure, systemd,
 };
 
 /// Not the directory of a single node, so that both can be tried from one place.
@@ -36,6 +36,7 @@ pub(super) fn run(
     // After a restart of all nodes, the first one back leads most partitions until this check.
     set_defaults(&mut shared, "--nodes", [("leader.imbalance.check.interval.seconds", "10".to_owned())]);
     let defaults = DefaultListeners::apply(is_secure.then_some(host), &mut shared);
+    rest::apply_flag(arguments, is_secure.then_some(host), &mut shared)?;
     memory::apply_limit(arguments, &mut shared);
     let mut signals = listen_for_signals()?;
     let layout = Layout { nodes, dir, host, port, is_secure };
@@ -72,6 +73,7 @@ pub(super) fn run(
         return Err(error);
     }
     report_signal(signals.wait_unless(cluster.failed())?);
+    http.drain();
     signals.block_on(async |_| cluster.stop().await)?;
     print_line(format_args!("{STOPPED}"));
     Ok(ExitCode::SUCCESS)

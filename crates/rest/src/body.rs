@@ -1,0 +1,286 @@
+//! Parses the body of a produce request. Keys and values stay text, so numbers keep their digits and fields their order.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::marker::PhantomData;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde::Deserialize;
+use serde::de::{self, Deserializer, SeqAccess, Visitor};
+use serde_json::value::RawValue;
+
+use crate::error::{Code, RestError, Result};
+use crate::format::{self, Format};
+use crate::records::{Entry, Field, Records};
+
+const MAX_RECORDS: usize = 50_000;
+const MAX_HEADERS: usize = 1000;
+/// Begins the message of a list that is too long, because serde's errors have no kinds of ours.
+const TOO_MANY: &str = "a list has more than";
+
+/// How a request names the schema of its keys or values.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum SchemaName {
+    Id(u32),
+    /// It is registered under the topic's subject.
+    Text(String),
+}
+
+/// A request's records. In a format with a schema, their keys and values are still JSON.
+#[derive(Debug, Default)]
+pub(crate) struct Parsed {
+    pub(crate) records: Records,
+    /// For the keys and the values.
+    pub(crate) schemas: [Option<SchemaName>; 2],
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = r#"an object such as {"records":[{"value":...}]}"#)]
+struct BodyJson<'a> {
+    #[serde(borrow)]
+    records: Limited<RecordJson<'a>, MAX_RECORDS>,
+    key_schema: Option<String>,
+    key_schema_id: Option<u32>,
+    value_schema: Option<String>,
+    value_schema_id: Option<u32>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = r#"a record such as {"key":...,"value":...}"#)]
+struct RecordJson<'a> {
+    #[serde(borrow)]
+    key: Option<&'a RawValue>,
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
+    partition: Option<i32>,
+    timestamp: Option<i64>,
+    #[serde(borrow)]
+    headers: Option<Limited<HeaderJson<'a>, MAX_HEADERS>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = r#"a header such as {"key":"name","value":"BASE64"}"#)]
+struct HeaderJson<'a> {
+    key: String,
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
+}
+
+/// A list that is refused as soon as it is too long. Its items are much larger than their shortest text.
+struct Limited<T, const MAX: usize>(Vec<T>);
+
+impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for Limited<T, MAX> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+        deserializer.deserialize_seq(ListVisitor(PhantomData))
+    }
+}
+
+struct ListVisitor<T, const MAX: usize>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for ListVisitor<T, MAX> {
+    type Value = Limited<T, MAX>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> std::result::Result<Self::Value, A::Error> {
+        let mut items = Vec::new();
+        while let Some(item) = list.next_element()? {
+            if items.len() == MAX {
+                return Err(de::Error::custom(format_args!("{TOO_MANY} {MAX} items")));
+            }
+            items.push(item);
+        }
+        Ok(Limited(items))
+    }
+}
+
+pub(crate) fn parse(body: &[u8], media_type: &str, format: Format) -> Result<Parsed> {
+    let text = format::text(body, media_type)?;
+    let json: BodyJson<'_> = serde_json::from_str(&text).map_err(|error| rejection(&error))?;
+    if json.records.0.is_empty() {
+        return Err(Code::INVALID.because("The request has no records."));
+    }
+
+    let mut records =
+        Records { bytes: Vec::with_capacity(text.len()), entries: Vec::with_capacity(json.records.0.len()) };
+    for (index, record) in json.records.0.into_iter().enumerate() {
+        let entry = entry(record, format, &mut records);
+        records
+            .entries
+            .push(entry.map_err(|error| error.code.because(format!("records[{index}]: {}", error.message)))?);
+    }
+
+    let schemas = [(json.key_schema_id, json.key_schema), (json.value_schema_id, json.value_schema)];
+    let schemas = schemas.map(|(id, text)| id.map(SchemaName::Id).or(text.map(SchemaName::Text)));
+    if schemas.iter().any(Option::is_some) && !matches!(format, Format::Schema(_)) {
+        let advice = "A schema needs a Content-Type with avro, jsonschema or protobuf, such as application/vnd.kafka.avro.v2+json.";
+        return Err(Code::INVALID.because(advice));
+    }
+    Ok(Parsed { records, schemas })
+}
+
+/// Parses a body in each format, and returns how many of them take it.
+pub fn parse_for_fuzzing(body: &[u8]) -> usize {
+    [Format::Json, Format::Binary, Format::Text].into_iter().filter(|format| parse(body, "", *format).is_ok()).count()
+}
+
+fn rejection(error: &serde_json::Error) -> RestError {
+    let message = error.to_string();
+    if !error.is_data() {
+        Code::MALFORMED.because(format!("The body is not JSON: {message}"))
+    } else if message.starts_with(TOO_MANY) {
+        Code::TOO_LARGE.because(message)
+    } else {
+        Code::INVALID.because(message)
+    }
+}
+
+fn entry(json: RecordJson<'_>, format: Format, records: &mut Records) -> Result<Entry> {
+    if json.timestamp.is_some_and(|ms| ms < 0) {
+        return Err(Code::INVALID.because("the timestamp is negative"));
+    }
+
+    let key = field(json.key, "key", format, &mut records.bytes)?;
+    let value = field(json.value, "value", format, &mut records.bytes)?;
+    let mut headers = Vec::new();
+    for header in json.headers.into_iter().flat_map(|list| list.0) {
+        headers.push((header.key, field(header.value, "header's value", Format::Binary, &mut records.bytes)?));
+    }
+    Ok(Entry { key, value, partition: json.partition, timestamp: json.timestamp, headers })
+}
+
+/// Appends the bytes of a key or a value to `out`.
+fn field(json: Option<&RawValue>, name: &str, format: Format, out: &mut Vec<u8>) -> Result<Field> {
+    let Some(json) = json.map(RawValue::get) else { return Ok(None) };
+    let start = out.len();
+    match format {
+        Format::Json | Format::Schema(_) => compact(json.as_bytes(), out),
+        Format::Text => out.extend_from_slice(string(json, name)?.as_bytes()),
+        Format::Binary => BASE64
+            .decode_vec(&*string(json, name)?, out)
+            .map_err(|error| Code::MALFORMED.because(format!("the {name} is not base64 with padding: {error}")))?,
+    }
+    Ok(Some(start..out.len()))
+}
+
+fn string<'j>(json: &'j str, name: &str) -> Result<Cow<'j, str>> {
+    let Some(content) = json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) else {
+        return Err(Code::INVALID.because(format!("the {name} must be a string in this format")));
+    };
+    if !content.contains('\\') {
+        return Ok(content.into());
+    }
+    let unescaped = serde_json::from_str::<String>(json);
+    unescaped.map(Cow::from).map_err(|error| Code::MALFORMED.because(format!("the {name} is not Unicode: {error}")))
+}
+
+/// Appends valid JSON without the whitespace between its tokens.
+fn compact(mut json: &[u8], out: &mut Vec<u8>) {
+    while let Some(&byte) = json.first() {
+        let length = if byte == b'"' { string_length(json) } else { 1 };
+        match length {
+            1 if byte.is_ascii_whitespace() => {}
+            1 => out.push(byte),
+            _ => out.extend_from_slice(&json[..length]),
+        }
+        json = &json[length..];
+    }
+}
+
+/// The length of the valid string that `json` begins with, with both quotes.
+fn string_length(json: &[u8]) -> usize {
+    let mut at = 1;
+    loop {
+        at += memchr::memchr2(b'"', b'\\', &json[at..]).expect("the parser has found the end of the string");
+        if json[at] == b'"' {
+            return at + 1;
+        }
+        at += 2;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    fn value(json: &str, format: Format) -> std::result::Result<Option<String>, u32> {
+        let body = format!(r#"{{"records":[{{"value": {json} }}]}}"#);
+        let records = parse(body.as_bytes(), "", format).map_err(|error| error.code.0)?.records;
+        Ok(records.get(&records.entries[0].value).map(|bytes| String::from_utf8(bytes.to_vec()).unwrap()))
+    }
+
+    #[test]
+    fn each_format_stores_what_was_meant() {
+        for (format, json, expected) in [
+            (
+                Format::Json,
+                "{ \"b\" :\t1.10,\r\n\"a\": [1e400, 12345678901234567890123] }",
+                Ok(Some(r#"{"b":1.10,"a":[1e400,12345678901234567890123]}"#)),
+            ),
+            (Format::Json, r#"[ "a \" b\\" , "\u00e9" ]"#, Ok(Some(r#"["a \" b\\","\u00e9"]"#))),
+            (Format::Json, r#""key""#, Ok(Some(r#""key""#))),
+            (Format::Json, "null", Ok(None)),
+            (Format::Json, "{a}", Err(400)),
+            (Format::Text, r#""a\n\u00e9""#, Ok(Some("a\né"))),
+            (Format::Text, r#""""#, Ok(Some(""))),
+            (Format::Text, r#""\ud800""#, Err(400)),
+            (Format::Text, "1", Err(422)),
+            (Format::Binary, r#""Pz8\/""#, Ok(Some("???"))),
+            (Format::Binary, r#""aGk=""#, Ok(Some("hi"))),
+            (Format::Binary, r#""hello""#, Err(400)),
+            (Format::Binary, "{}", Err(422)),
+        ] {
+            assert_eq!(value(json, format), expected.map(|text| text.map(str::to_owned)), "{format:?} {json}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_body_gets_the_code_of_its_fault() {
+        let records = |count| format!(r#"{{"records":[{}]}}"#, vec!["{}"; count].join(","));
+        for (body, code) in [
+            ("", Some(400)),
+            (r#"{"records":[{}]} x"#, Some(400)),
+            ("{}", Some(422)),
+            (r#"{"records":[{"vaule":1}]}"#, Some(422)),
+            (r#"{"records":[{"timestamp":-2}]}"#, Some(422)),
+            (r#"{"records":[{"headers":[{"key":"h","value":"x"}]}]}"#, Some(400)),
+            (r#"{"records":[{}],"value_schema_id":1}"#, Some(422)),
+            (r#"{"records":[{"key":null,"partition":null,"headers":null}],"key_schema":null}"#, None),
+            (&records(0), Some(422)),
+            (&records(MAX_RECORDS), None),
+            (&records(MAX_RECORDS + 1), Some(413)),
+            (&format!(r#"{{"records":[{{"value":{}{}}}]}}"#, "[".repeat(100_000), "]".repeat(100_000)), None),
+        ] {
+            let found = parse(body.as_bytes(), "", Format::Json).err().map(|error| error.code.0);
+            assert_eq!(found, code, "{body:.60}");
+        }
+    }
+
+    #[test]
+    fn an_edited_body_is_refused_or_keeps_its_values() {
+        let original =
+            br#"{"records":[{"key":"YQ==","value":{"a \" \\": [1, "b c"]},"headers":[{"key":"h"}]},{"value":"\\"}]}"#;
+        let mut rng = fastrand::Rng::with_seed(1);
+        for _ in 0..20_000 {
+            let mut body = original.to_vec();
+            for _ in 0..rng.usize(1..4) {
+                let at = rng.usize(..body.len());
+                let byte = *rng.choice(b" \n\"\\{}[],:0a\xff").unwrap();
+                body.splice(at..at + rng.usize(..2), rng.bool().then_some(byte));
+            }
+
+            parse_for_fuzzing(&body);
+            let Ok(Parsed { records, .. }) = parse(&body, "", Format::Json) else { continue };
+            let expected: Value = serde_json::from_slice(&body).unwrap();
+            for (index, entry) in records.entries.iter().enumerate() {
+                let stored: Value = serde_json::from_slice(records.get(&entry.value).unwrap_or(b"null")).unwrap();
+                assert_eq!(stored, expected["records"][index]["value"], "{}", String::from_utf8_lossy(&body));
+            }
+        }
+    }
+}

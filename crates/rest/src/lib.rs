@@ -1,0 +1,60 @@
+//! Records over HTTP: the produce half of the REST Proxy's v2 dialect, a route for raw bodies, and a read without state.
+//! The proxy is an ordinary Kafka client with each caller's own credentials, so ACLs, quotas and validation apply unchanged.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `proxy` | the checks of every request, and the end of the last ones |
+//! | `route` | the paths and their query |
+//! | `logins` | a client for each set of credentials |
+//! | `format`, `body`, `records` | the media types, the parser, and the records that it makes |
+//! | `schemas` | encodes those records with a schema |
+//! | `produce`, `read`, `describe` | the routes |
+//! | `resources` | the memory and the threads that all requests share |
+
+mod body;
+mod describe;
+mod error;
+mod format;
+mod logins;
+mod metrics;
+mod produce;
+mod proxy;
+mod read;
+mod records;
+mod resources;
+mod route;
+mod schemas;
+
+use std::sync::Arc;
+
+use milena_client::ClientBuilder;
+use milena_http::Request;
+use milena_schema::RegistryClient;
+
+pub use body::parse_for_fuzzing;
+pub use metrics::Metrics;
+pub use proxy::{Proxy, server_options};
+
+/// How a proxy reaches its cluster.
+pub struct Options {
+    /// Without credentials.
+    pub client: ClientBuilder,
+    /// The SASL mechanisms of the cluster's listener. If there are any, every request needs a login.
+    pub mechanisms: Vec<String>,
+    /// The registry for the formats with a schema. It gets the caller's credentials too.
+    pub registry: Option<Arc<RegistryClient>>,
+    /// `auto.create.topics.enable`.
+    pub creates_topics: bool,
+    /// The names that the `Host` header may have, besides addresses. `None` allows all.
+    pub hosts: Option<Vec<String>>,
+    /// The node's audit log.
+    pub audit: Option<Arc<dyn Audit>>,
+}
+
+/// The proxy's part in the audit log. The brokers record denials.
+pub trait Audit: Send + Sync {
+    /// The proof for brokers that a connection only tries the login of this request, so that they do not record its failure.
+    fn stamp(&self, request: &Request) -> Option<String>;
+    /// Records a login that has failed with every mechanism.
+    fn login_failed(&self, request: &Request, user: &str, reason: &str);
+}
