@@ -120,6 +120,12 @@ fn without_sizes(text: &str) -> Vec<String> {
     size.replace_all(text, "SIZE").split_whitespace().map(str::to_owned).collect()
 }
 
+/// The words of an output without the ages of the page's records, which grow each day.
+fn without_ages(text: &str) -> Vec<String> {
+    let age = regex_lite::Regex::new(r#"\b\d+d(\d+h)?\b|"behind_ms": \d+"#).expect("a valid regex");
+    age.replace_all(&plain(text), "AGE").split_whitespace().map(str::to_owned).collect()
+}
+
 /// Records that the sessions look at.
 fn prepare(server: &Server) {
     let mut client = server.client().expect("a connection");
@@ -155,7 +161,9 @@ fn the_cli_page_shows_the_real_console_output() {
         let got = run(&server, command);
         // What differs only in ids, or in what was measured, stays as it is.
         let differs_only_in_figures = command.starts_with("milena perf ") && unmeasured(&got) == unmeasured(&shown)
-            || command == "milena cluster rebalance" && without_sizes(&got) == without_sizes(&shown);
+            || command == "milena cluster rebalance" && without_sizes(&got) == without_sizes(&shown)
+            || ["topic list", "group "].iter().any(|it| command.contains(it))
+                && without_ages(&got) == without_ages(&shown);
         if differs_only_in_figures || plain(&got) == plain(&shown) {
             actual += &shown;
         } else {
