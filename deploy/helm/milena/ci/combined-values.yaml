@@ -17,6 +17,7 @@ extraVolumes:
 extraVolumeMounts:
   - {name: tier, mountPath: /mnt/milena/tier}
 registry: {enabled: true}
+rest: {enabled: true}
 console:
   enabled: true
   ingress: {enabled: true, host: console.example.com, path: /kafka}

@@ -5,3 +5,4 @@ auth: {enabled: false, allowAnonymousFromOutside: true}
 external: {enabled: true, type: NodePort, firstNodePort: 9094}
 healing: {enabled: true}
 minReadySeconds: 1
+rest: {enabled: true}

@@ -110,6 +110,9 @@ template:
           {{- if and $isBroker $.Values.registry.enabled }}
           - {name: registry, containerPort: 8081}
           {{- end }}
+          {{- if and $isBroker ($.Values.rest).enabled }}
+          - {name: rest, containerPort: 8082}
+          {{- end }}
           {{- range $name, $_ := $listeners }}
           - {name: {{ quote $name }}, containerPort: {{ int .port }}}
           {{- end }}

@@ -13,6 +13,9 @@ initial.broker.registration.timeout.ms: 3600000
 milena.log.relay.enable: true
 replica.selector.class: org.apache.kafka.common.replica.RackAwareReplicaSelector
 {{- end }}
+{{- if ($.Values.rest).enabled }}
+milena.console.allowed.hosts: {{ include "milena.serviceHosts" (list $ "") | replace " " "," }}
+{{- end }}
 {{- if $.Values.tls.enabled }}
 ssl.allow.san.changes: true
 {{- end }}
@@ -68,6 +71,9 @@ milena.remote.storage.url: {{ quote . }}
 {{- end }}
 {{- if $.Values.registry.enabled }}
 milena.registry.listener: {{ ternary "https" "http" $.Values.tls.enabled }}://:8081
+{{- end }}
+{{- if ($.Values.rest).enabled }}
+milena.rest.listener: {{ ternary "https" "http" $.Values.tls.enabled }}://:8082
 {{- end }}
 {{- end }}
 {{- end }}

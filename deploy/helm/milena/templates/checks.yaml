@@ -58,6 +58,12 @@
 {{- end }}
 
 {{- $ports := list 8081 9091 9092 9093 9094 9404 (int $external.port) }}
+{{- if (.Values.rest).enabled }}
+{{- $ports = append $ports 8082 }}
+{{- if hasKey (default dict .Values.listeners) "rest" }}
+{{- fail "listeners.rest: with rest.enabled, the REST proxy has this name" }}
+{{- end }}
+{{- end }}
 {{- range $name, $_ := .Values.listeners }}
 {{- $hasNodePorts := and .external (eq $external.type "NodePort") }}
 {{- if not $.Values.auth.enabled }}

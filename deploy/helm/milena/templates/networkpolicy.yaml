@@ -13,7 +13,7 @@ spec:
     - from:
         - podSelector:
             matchLabels: {{- include "milena.selector" . | nindent 14 }}
-    - ports: [{port: 9092}, {port: 8081}{{ range .Values.listeners }}, {port: {{ int .port }}}{{ end }}]
+    - ports: [{port: 9092}, {port: 8081}{{ if (.Values.rest).enabled }}, {port: 8082}{{ end }}{{ range .Values.listeners }}, {port: {{ int .port }}}{{ end }}]
       {{- with .Values.networkPolicy.clients }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -31,6 +31,9 @@ spec:
     {{- if .Values.registry.enabled }}
     - {name: registry, port: 8081}
     {{- end }}
+    {{- if (.Values.rest).enabled }}
+    - {name: rest, port: 8082}
+    {{- end }}
     {{- range $name, $_ := .Values.listeners }}
     {{- if not .external }}
     - {name: {{ quote $name }}, port: {{ int .port }}}
