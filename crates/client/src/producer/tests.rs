@@ -3,6 +3,7 @@
 
 mod ambiguous;
 mod distance;
+mod independent;
 mod transactions;
 
 use std::collections::VecDeque;
@@ -15,7 +16,9 @@ use milena_protocol::messages::api_versions_response::ApiVersion;
 use milena_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use milena_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use milena_protocol::messages::produce_response::{
+    BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
+};
 use milena_protocol::messages::{
     ApiVersionsResponse, InitProducerIdResponse, MetadataResponse, ProduceRequest, ProduceResponse,
 };
@@ -239,9 +242,11 @@ impl FakeBroker {
             if fault == Fault::Moved {
                 *leader = *leader % BROKERS + 1;
             }
+            let record_errors = independent::invalid_records(&batch);
             let appended = match fault {
                 Fault::Rejected(code) => Err(code),
                 _ if *leader != id => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+                _ if !record_errors.is_empty() => Err(ErrorCode::INVALID_RECORD),
                 _ => state.append(partition.index, &batch, limit),
             };
             let error_code = appended.err().or(state.error_after_append).map_or(0, |code| code.0);
@@ -249,6 +254,7 @@ impl FakeBroker {
                 index: partition.index,
                 error_code,
                 base_offset: appended.unwrap_or(-1),
+                record_errors: if appended == Err(ErrorCode::INVALID_RECORD) { record_errors } else { Vec::new() },
                 ..Default::default()
             }
         });

@@ -38,11 +38,13 @@ mod placement;
 mod policies;
 mod positions;
 mod released_data;
+mod rest;
 mod restore;
 mod schemas;
 mod security;
 #[cfg(target_os = "linux")]
 mod server_scripts;
+mod share_waits;
 mod signals;
 mod slips;
 mod subjects;

@@ -150,6 +150,7 @@ fn the_reference_has_every_metric() {
         ("milena.remote.storage.url", &format!("file://{}", dir.path().join("store").display())),
         ("milena.audit.log", dir.path().join("audit.log").to_str().unwrap()),
         ("milena.registry.listener", &registry),
+        ("milena.rest.listener", "127.0.0.1:0"),
         ("offsets.topic.num.partitions", "1"),
     ]);
     milena_testkit::registry::await_ready(&registry).unwrap();
