@@ -13,6 +13,7 @@ mod mirror;
 mod readme;
 mod registry;
 mod relay;
+mod rest;
 mod rounds;
 mod scaling;
 mod scrape;
@@ -150,6 +151,8 @@ enum Cell {
     Memory,
     /// Measures the schema registry's time to load, its memory and the CPU time of a lookup
     Registry(registry::Args),
+    /// Measures the REST proxy beside the native producer, and a bystander during a flood
+    Rest(rest::Args),
     /// Measures Milena's CPU time per request with one reactor and with several
     Scaling(scaling::Args),
     /// Measures Milena's CPU time for a scrape of /metrics with 10,000 partitions
@@ -198,6 +201,7 @@ fn measure(args: &Args) -> Result<()> {
             Cell::Console(args) => console::run(args),
             Cell::Memory => memory::run(),
             Cell::Registry(args) => registry::run(args),
+            Cell::Rest(args) => rest::run(args),
             Cell::Scaling(args) => scaling::run(args),
             Cell::Scrape(args) => scrape::run(args),
             Cell::Startup(args) => startup::run(args),

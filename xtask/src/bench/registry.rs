@@ -132,7 +132,7 @@ fn cpu_us_per_request(server: &Server, address: &str, paths: &[String]) -> Resul
     Ok((cpu_ns(server)? - before) / 1e3 / paths.len() as f64)
 }
 
-fn cpu_ns(server: &Server) -> Result<f64> {
+pub(super) fn cpu_ns(server: &Server) -> Result<f64> {
     let tasks = fs::read_dir(proc_dir(server)?.join("task"))?;
     tasks.map(|task| first_number(&fs::read_to_string(task?.path().join("schedstat"))?)).sum()
 }
@@ -141,11 +141,11 @@ fn proc_dir(server: &Server) -> Result<PathBuf> {
     Ok(format!("/proc/{}", server.pid().context("the server has stopped")?).into())
 }
 
-fn first_number(text: &str) -> Result<f64> {
+pub(super) fn first_number(text: &str) -> Result<f64> {
     Ok(text.split_whitespace().next().context("no number")?.parse()?)
 }
 
-fn median(measure: &mut dyn FnMut() -> Result<f64>) -> Result<f64> {
+pub(super) fn median(measure: &mut dyn FnMut() -> Result<f64>) -> Result<f64> {
     let mut values = (0..ROUNDS).map(|_| measure()).collect::<Result<Vec<_>>>()?;
     values.sort_by(f64::total_cmp);
     Ok(values[ROUNDS / 2])
