@@ -3,16 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::admin::{AclOperation, ResourceType};
-use milena_client::{Admin, Error, Target};
+use milena_client::{Admin, Error, Target, check};
 use milena_config::alter::Resource;
 use milena_config::policy::{self, Policies, QUERY_KEY};
 use milena_config::{Overrides, definition, documentation, mirror};
 use milena_ordered::CollectOrdered;
-use milena_protocol::messages::MetadataRequest;
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use milena_protocol::messages::metadata_request::MetadataRequestTopic;
+use milena_protocol::messages::{DescribeConfigsRequest, MetadataRequest};
 
-use crate::policies::describe;
-
+/// Resources in one DescribeConfigs request, which keeps the response small.
+const MAX_RESOURCES: usize = 500;
 const CLEANUP_POLICY: &str = "cleanup.policy";
 const RETENTION_MS: &str = "retention.ms";
 const RETENTION_BYTES: &str = "retention.bytes";
@@ -58,6 +60,44 @@ impl Cleanup {
             keeps_records: policies.check_record_deletion(name).is_err(),
         }
     }
+}
+
+/// The effective values of `keys`, by resource. Those that are denied or do not exist are left out.
+pub(crate) async fn describe(
+    admin: &Admin,
+    target: Target<'_>,
+    kind: Resource,
+    names: &[String],
+    keys: &[&str],
+) -> Result<BTreeMap<String, Overrides>, Error> {
+    const ABSENT: [ErrorCode; 4] = [
+        ErrorCode::GROUP_AUTHORIZATION_FAILED,
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode::INVALID_TOPIC_EXCEPTION,
+    ];
+
+    let mut described = BTreeMap::new();
+    for names in names.chunks(MAX_RESOURCES) {
+        let resources = names.iter().map(|name| DescribeConfigsResource {
+            resource_type: kind.code(),
+            resource_name: name.into(),
+            configuration_keys: Some(keys.iter().map(|key| (*key).into()).collect()),
+        });
+        let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+        let read = admin.client().call(target, &request).read(|response| {
+            let mut resources = Vec::new();
+            for result in response.results.iter().filter(|result| !ABSENT.contains(&ErrorCode(result.error_code))) {
+                check(result.error_code, result.error_message.as_deref())?;
+                let values =
+                    result.configs.iter().filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())));
+                resources.push((result.resource_name.to_string(), values.collect_map()));
+            }
+            Ok(resources)
+        });
+        described.extend(read.await?);
+    }
+    Ok(described)
 }
 
 async fn readable(admin: &Admin, names: &[String]) -> Result<BTreeSet<String>, Error> {

@@ -7,7 +7,7 @@ use milena_config::Overrides;
 use milena_config::alter::Resource;
 use milena_config::group_key::{SHARE_DELIVERY_COUNT_LIMIT, SHARE_DELIVERY_DELAY_MS, SHARE_RETRY_BACKOFF_MS};
 
-use crate::policies::describe;
+use crate::configs::describe;
 use crate::{enumerate, time};
 
 /// A group's settings.

@@ -8,12 +8,12 @@ use milena_config::alter::Resource;
 use milena_config::broker::MemoryBudget;
 
 use super::{Findings, Level};
-use crate::{policies, recovery};
+use crate::{configs, recovery};
 
 pub(super) async fn check(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
     let describe = async |id: i32| {
         let keys = [MemoryBudget::KEY, MemoryBudget::WARNING_KEY];
-        let described = policies::describe(admin, Target::Broker(id), Resource::Broker, &[id.to_string()], &keys).await;
+        let described = configs::describe(admin, Target::Broker(id), Resource::Broker, &[id.to_string()], &keys).await;
         described.unwrap_or_default().into_values().next().unwrap_or_default()
     };
 

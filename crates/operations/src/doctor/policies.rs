@@ -14,7 +14,8 @@ use milena_config::{Overrides, definition};
 use milena_ordered::CollectOrdered;
 
 use super::{Findings, Level};
-use crate::policies::{BrokerKeys, describe, near_misses};
+use crate::configs::describe;
+use crate::policies::{BrokerKeys, near_misses};
 use crate::{abbreviate, enumerate, recovery};
 
 const CHECK: &str = "policies";

@@ -16,7 +16,7 @@ use milena_protocol::messages::offset_for_leader_epoch_request::{
 };
 
 use super::{MirrorError, MirrorReport, Report};
-use crate::policies;
+use crate::configs::describe;
 
 pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 pub(super) const DELETE_RETENTION: &str = "delete.retention.ms";
@@ -152,7 +152,7 @@ pub(super) async fn check_source(source: &Admin, mirror: &MirrorReport) -> Resul
 pub(super) async fn configs(admin: &Admin, names: &[String]) -> Result<BTreeMap<String, Overrides>, Error> {
     // A broker shows the state of mirroring and the policies only if they are asked for by name.
     let keys = [CLEANUP_POLICY, DELETE_RETENTION, REMOTE_STORAGE, RETENTION_BYTES, RETENTION_MS, TOPIC_KEY, QUERY_KEY];
-    policies::describe(admin, Target::Any, Resource::Topic, names, &keys).await
+    describe(admin, Target::Any, Resource::Topic, names, &keys).await
 }
 
 /// Those of the topics that take no writes, with the reason. Unlike a report, this needs no right on the cluster.
