@@ -377,11 +377,7 @@ impl Components {
         let caught_up = recovery::catch_up(&self.lifecycle, &self.metadata, &self.storage, &mut updates).await;
         caught_up.map_err(|error| BrokerError::Controller { step: "register", error })?;
         self.tiering = Tiering::open(&self.metadata, &self.storage, &self.replicas, &self.channel, &self.producer_ids)?;
-        if let Some(tiering) = &self.tiering {
-            self.fetchers.set_remote_tier(tiering.manager.reader().clone());
-            self.monitor.ages.set_remote_tier(tiering.manager.reader());
-            self.fetchers.set_relay_store(tiering.relay.clone());
-        }
+        self.connect_remote_tier();
         self.has_logs = true;
         self.monitor.set_state(BrokerState::Recovery);
         let opened = recovery::open_logs(&self.metadata, &self.storage, &self.replicas)?;
@@ -468,6 +464,13 @@ impl Components {
         self.tiering.iter().for_each(Tiering::on_listening);
         self.monitor.set_state(BrokerState::Running);
         Ok((server, opened))
+    }
+
+    fn connect_remote_tier(&self) {
+        let Some(tiering) = &self.tiering else { return };
+        self.fetchers.set_remote_tier(tiering.manager.reader().clone());
+        self.monitor.ages.set_remote_tier(tiering.manager.reader());
+        self.fetchers.set_relay_store(tiering.relay.clone());
     }
 
     fn dispatch(
