@@ -226,6 +226,16 @@ impl Producer {
         Ok(self.0.client.topic(topic, self.0.config.create_topics).await?.partitions.len())
     }
 
+    /// For Milena's REST proxy: partitions a topic's next records by the client's latest metadata. Otherwise the producer
+    /// notices only when it sends them that its own is old.
+    #[doc(hidden)]
+    pub fn follow_metadata(&self, topic: &str) {
+        let known = self.0.client.known();
+        if let Some(topic) = known.topic(topic).filter(|topic| !self.0.accumulator.has_topic(topic)) {
+            self.0.accumulator.put_topic(Arc::clone(topic), &known);
+        }
+    }
+
     /// Sends the buffered records without lingering, and waits until every record sent so far has succeeded or failed.
     /// Each record's [`Delivery`] reports its result.
     pub async fn flush(&self) {

@@ -262,6 +262,12 @@ impl Accumulator {
         known.topic = topic;
     }
 
+    /// Whether this very metadata is in use.
+    pub(super) fn has_topic(&self, topic: &Arc<Topic>) -> bool {
+        let state = self.state.lock();
+        state.names.get(&topic.name).is_some_and(|index| Arc::ptr_eq(&state.topics[*index].topic, topic))
+    }
+
     /// The largest partition count that a topic has had.
     pub(super) fn partition_queues(&self, topic_index: usize) -> usize {
         self.state.lock().topics[topic_index].queues.len()

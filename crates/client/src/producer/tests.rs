@@ -254,7 +254,11 @@ impl FakeBroker {
                 index: partition.index,
                 error_code,
                 base_offset: appended.unwrap_or(-1),
-                record_errors: if appended == Err(ErrorCode::INVALID_RECORD) { record_errors } else { Vec::new() },
+                record_errors: if appended == Err(ErrorCode::INVALID_RECORD) && state.random.u32(..4) > 0 {
+                    record_errors
+                } else {
+                    Vec::new()
+                },
                 ..Default::default()
             }
         });

@@ -106,6 +106,12 @@ impl Sender {
             {
                 self.split(batch)
             }
+            // A broker names only so many invalid records in one response.
+            ErrorCode::INVALID_RECORD | ErrorCode::INVALID_TIMESTAMP
+                if result.records.is_empty() && self.may_separate(&batch) =>
+            {
+                self.split(batch);
+            }
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID if self.config.idempotence => {
                 let transactional = self.transactional.is_some();
                 let partition = self.partitions.entry(batch.key).or_default();
@@ -151,19 +157,25 @@ impl Sender {
         }
     }
 
+    /// Whether the records of a rejected batch may be sent apart. The broker may have an earlier attempt at one in doubt.
+    fn may_separate(&self, batch: &SealedBatch) -> bool {
+        self.config.has_independent_records && batch.records > 1 && !batch.in_doubt && !batch.completion.is_done()
+    }
+
     /// Queues the records of a rejected batch that the broker has not named, if records are independent. Returns whether it has.
     fn resend_valid_records(&mut self, batch: &SealedBatch, result: &PartitionResult) -> bool {
-        // The broker may have an earlier attempt at a batch that is in doubt.
-        let is_unwritten = !batch.in_doubt && !batch.completion.is_done();
-        if !self.config.has_independent_records || result.records.is_empty() || !is_unwritten {
+        if result.records.is_empty() || !self.may_separate(batch) {
             return false;
         }
         let rest = batch.sift(&record_errors(result), &self.accumulator, &self.template, &mut self.compressor);
-        let Some(rest) = rest else { return false };
+        let Some(mut rest) = rest else { return false };
 
-        // It has no sequence yet. The renumbering gives it one, before those of the later batches.
         self.accumulator.metrics.record_error_total.increment((batch.records - rest.records).unsigned_abs().into());
         let partition = self.partitions.entry(batch.key).or_default();
+        // The renumbering that closes the gap waits for a batch in doubt, so this one may be sent before it.
+        if let Some(identity) = partition.sequences.identity().filter(|_| self.config.idempotence) {
+            rest.set_producer_state(identity, batch.sequence);
+        }
         partition.sequences.rejected();
         partition.enqueue_retry(rest);
         self.retry_queue.insert(batch.key);
@@ -237,10 +249,10 @@ impl Sender {
         }
     }
 
-    /// Splits a batch that the broker rejected as too large, and queues the parts.
+    /// Splits a batch that the broker rejected as a whole, and queues the parts.
     fn split(&mut self, batch: SealedBatch) {
         self.accumulator.metrics.batch_split_total.increment(1);
-        tracing::debug!(bytes = batch.bytes.len(), "a batch is too large for the broker and is split");
+        tracing::debug!(bytes = batch.bytes.len(), "a rejected batch is split");
         let size = self.accumulator.rejected(batch.key.0, batch.bytes.len());
         let (key, mut sequence) = (batch.key, batch.sequence);
         let parts = batch.split(&self.accumulator, &self.template, size, &mut self.compressor);
