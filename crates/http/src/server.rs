@@ -271,6 +271,10 @@ async fn read_body(mut body: Incoming, shared: &Shared) -> Result<(Bytes, Semaph
     let mut bytes = Vec::new();
     let mut reserved = reserve(0)?;
     while body.size_hint().lower().saturating_add(bytes.len() as u64) <= shared.options.max_body_bytes as u64 {
+        // The rest of a body that cannot fit is not waited for.
+        if body.size_hint().lower() > (shared.body_budget.available_permits() + FREE_BODY_BYTES) as u64 {
+            return Err(StatusCode::SERVICE_UNAVAILABLE);
+        }
         let Some(frame) = body.frame().await else { return Ok((bytes.into(), reserved)) };
         bytes.extend_from_slice(&frame.map_err(|_| StatusCode::BAD_REQUEST)?.into_data().unwrap_or_default());
         reserved.merge(reserve(bytes.len().saturating_sub(FREE_BODY_BYTES) - reserved.num_permits())?);

@@ -16,6 +16,15 @@ pub fn https_source(config: &BrokerConfig) -> Result<TlsSource, SecurityError> {
     Https::new(&config.effective().iter().collect()).map(Https::into_source)
 }
 
+/// The TLS of the REST proxy. Its callers have passwords or tokens, so it does not inherit `ssl.client.auth`.
+///
+/// # Errors
+/// The first setting that cannot be used.
+pub fn https_source_for_logins(config: &BrokerConfig) -> Result<TlsSource, SecurityError> {
+    let inherited = config.effective().iter().filter(|(key, _)| *key != "ssl.client.auth");
+    Https::new(&inherited.collect()).map(Https::into_source)
+}
+
 #[derive(Clone)]
 pub(crate) struct Https(Arc<NodeSecurity>);
 

@@ -20,7 +20,7 @@ pub use controller::ControllerTaskError;
 pub use endpoints::{controller_listener, standalone_voter};
 pub use error::NodeError;
 pub use http_client::http_client_address;
-pub use https::https_source;
+pub use https::{https_source, https_source_for_logins};
 pub use monitor::Monitor;
 pub use node::{Node, StartReport};
 pub use quorum::FormerCluster;

@@ -17,16 +17,18 @@ const LOOKUP_INTERVAL: Duration = Duration::from_millis(50);
 /// Looks up a topic. With `create`, it waits for a missing one, because a broker calls a topic unknown while it creates it.
 pub(crate) async fn find(client: &Client, name: &str, create: bool) -> Result<Arc<Topic>> {
     let deadline = Instant::now() + LOOKUP_TIMEOUT;
-    let mut is_missing = false;
+    let mut is_being_created = false;
     while let Ok(found) = timeout_at(deadline, client.topic(name, create)).await {
         match found.as_ref().map_err(Error::code) {
-            Err(Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) if create => is_missing = true,
+            Err(Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) if create => is_being_created = true,
             Err(Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::INVALID_TOPIC_EXCEPTION)) => {
-                is_missing = true;
-                break;
+                return Err(Code::NO_TOPIC.because(format!("The topic {name} does not exist.")));
             }
             Err(Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)) => {
-                return Err(Code::DENIED.because(format!("This user is not authorized for the topic {name}.")));
+                let message = format!(
+                    "This user has no right on the topic {name}, or it does not exist and the user may not create it."
+                );
+                return Err(Code::DENIED.because(message));
             }
             Err(_) if found.as_ref().is_err_and(Error::is_retriable) => {}
             _ => return Ok(found?),
@@ -37,8 +39,8 @@ pub(crate) async fn find(client: &Client, name: &str, create: bool) -> Result<Ar
         sleep(LOOKUP_INTERVAL).await;
     }
 
-    if is_missing {
-        return Err(Code::NO_TOPIC.because(format!("The topic {name} does not exist.")));
+    if is_being_created {
+        return Err(Code::UNAVAILABLE.because(format!("The topic {name} does not exist, and was not created in time.")));
     }
     // The broker that was asked may be the only one that is silent.
     client

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use milena_client::Error;
 use milena_http::header::{self, HeaderValue};
 use milena_http::{Body, Response, StatusCode};
+use milena_operations::logins::is_rejection;
 use milena_protocol::ErrorCode;
 use serde_json::json;
 
@@ -47,6 +48,7 @@ impl Code {
     pub(crate) fn of(error: &Error) -> Self {
         match error.code() {
             Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => Self::DENIED,
+            _ if is_rejection(error) => Self::UNAUTHORIZED,
             // Neither is the request's fault, and the next one gets a new client.
             _ if matches!(error, Error::Closed | Error::Authentication { .. }) => Self::UNAVAILABLE,
             Some(ErrorCode::INVALID_PRODUCER_EPOCH) => Self::UNAVAILABLE,
@@ -75,7 +77,14 @@ impl RestError {
 
 impl From<Error> for RestError {
     fn from(error: Error) -> Self {
-        Code::of(&error).because(error)
+        let advice = match error.code() {
+            Some(ErrorCode::MESSAGE_TOO_LARGE) => " The topic's max.message.bytes is the limit.",
+            Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+                " The user needs Write on the topic."
+            }
+            _ => "",
+        };
+        Code::of(&error).because(format!("{}.{advice}", error.to_string().trim_end_matches('.')))
     }
 }
 

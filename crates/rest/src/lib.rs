@@ -3,13 +3,13 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `proxy` | the checks of every request, and the end of the last ones |
+//! | `proxy` | the checks of every request |
 //! | `route` | the paths and their query |
 //! | `logins` | a client for each set of credentials |
 //! | `format`, `body`, `records` | the media types, the parser, and the records that it makes |
 //! | `schemas` | encodes those records with a schema |
 //! | `produce`, `read`, `describe` | the routes |
-//! | `resources` | the memory and the threads that all requests share |
+//! | `shared`, `resources` | the memory and the threads that all requests share, and the end of the last requests |
 
 mod body;
 mod describe;
@@ -24,6 +24,7 @@ mod records;
 mod resources;
 mod route;
 mod schemas;
+mod shared;
 
 use std::sync::Arc;
 

@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Code, RestError, Result};
-use crate::resources::BUDGET_BYTES;
+use crate::resources::WRITE_BYTES;
 use crate::schemas::MAX_ENCODED_BYTES;
 use crate::{Metrics, Options};
 
@@ -32,7 +32,6 @@ const REJECTION_TIME: Duration = Duration::from_secs(2);
 const MAX_CONCURRENT_FETCHES: usize = 4;
 /// A deleted topic is noticed within this time.
 const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
-/// No record is still retried when its caller has a response, and repeats it.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(25);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const NOT_ACCEPTED: &str = "The cluster has not accepted these credentials.";
@@ -66,17 +65,18 @@ impl Login {
     }
 
     /// All requests of a login share it, and so share batches. It has acks=all and idempotence.
-    pub(crate) fn producer(&self, creates_topics: bool) -> Result<Producer> {
+    pub(crate) fn producer(&self) -> Result<Producer> {
         let mut slot = self.producer.lock();
         if let Some(producer) = &*slot {
             return Ok(producer.clone());
         }
 
-        // The proxy's budget limits the memory, and the topic the size of a record.
-        let builder = self.client.producer().buffer_memory(2 * BUDGET_BYTES).max_block(Duration::from_secs(1));
+        // The proxy's budget limits the memory, and the topic the size of a record. Only a request creates a topic,
+        // because a producer would also bring back the deleted ones that it has once written to.
+        let builder = self.client.producer().buffer_memory(2 * WRITE_BYTES).max_block(Duration::from_secs(1));
         let builder = builder.set("max.request.size", &(2 * MAX_ENCODED_BYTES).to_string())?;
         let builder = builder.linger(Duration::from_millis(1)).delivery_timeout(DELIVERY_TIMEOUT);
-        Ok(slot.insert(builder.auto_create_topics(creates_topics).independent_records().build()?).clone())
+        Ok(slot.insert(builder.auto_create_topics(false).independent_records().build()?).clone())
     }
 
     /// Has the next request start another producer. This one still sends the records that it has.
@@ -162,6 +162,11 @@ impl Logins {
         let credentials = Credentials::parse(header).ok_or_else(missing)?;
         let attempt = timeout(ATTEMPT_TIMEOUT, Box::pin(self.attempt(request, header, &credentials, options))).await;
         attempt.unwrap_or_else(|_| Err(Code::UNAVAILABLE.because("No broker has checked the credentials in time.")))
+    }
+
+    /// Has the next request with its credentials log in anew.
+    pub(crate) fn remove(&self, login: &Arc<Login>) {
+        remove(&self.open, &Arc::downgrade(login), &self.metrics);
     }
 
     fn find(&self, header: &HeaderValue) -> Result<Option<Arc<Login>>> {
@@ -283,6 +288,10 @@ async fn watch(checker: Client, login: Weak<Login>, open: Arc<Open>, metrics: Ar
         }
     }
 
+    remove(&open, &login, &metrics);
+}
+
+fn remove(open: &Open, login: &Weak<Login>, metrics: &Metrics) {
     let mut open = open.lock();
     open.retain(|_, other| !std::ptr::eq(Arc::as_ptr(other), login.as_ptr()));
     metrics.logins.store(open.len(), Ordering::Relaxed);

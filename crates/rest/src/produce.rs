@@ -3,6 +3,7 @@
 
 use std::io::Write;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_client::{Delivery, Error, Producer, RecordMetadata};
 use milena_http::header::{self, HeaderName};
@@ -13,17 +14,18 @@ use tokio::time::Instant;
 
 use crate::body::{self, Parsed};
 use crate::describe::{find, find_partition};
-use crate::error::{Code, Result, respond};
+use crate::error::{Code, RestError, Result, respond};
 use crate::format::Format;
-use crate::logins::Login;
-use crate::proxy::Proxy;
 use crate::records::{Entry, Records};
 use crate::resources::Reserved;
 use crate::route::Query;
 use crate::schemas;
+use crate::shared::Call;
 
 /// A larger body is parsed on another thread, so that it holds up no other connection.
 const MAX_INLINE_BYTES: usize = 128 << 10;
+/// With the delivery timeout, it is below the time of a request. So no record is still retried when its caller repeats it.
+const MAX_PREPARATION: Duration = Duration::from_secs(4);
 /// Further failures get only their error's name, so that the response stays within the request's memory.
 const MAX_EXPLAINED_FAILURES: usize = 100;
 const FINAL_FAILURE: u32 = 50002;
@@ -39,12 +41,8 @@ struct Outgoing {
 }
 
 /// `POST /topics/T`, and `POST /topics/T/partitions/P`.
-pub(crate) async fn records(
-    proxy: &Arc<Proxy>,
-    login: Arc<Login>,
-    request: &Request,
-    (topic, partition): (&str, Option<i32>),
-) -> Result<Response> {
+pub(crate) async fn records(call: &Call<'_>, topic: &str, partition: Option<i32>) -> Result<Response> {
+    let Call { shared, request, .. } = call;
     check_encoding(request)?;
     let media_type = request.headers().get(header::CONTENT_TYPE).and_then(|it| it.to_str().ok()).unwrap_or_default();
     let format = Format::of(media_type).ok_or_else(|| {
@@ -58,30 +56,37 @@ pub(crate) async fn records(
         body::parse(request.body(), media_type, format)?
     } else {
         let (body, media_type) = (request.body().clone(), media_type.to_owned());
-        proxy.parsers.run(move || body::parse(&body, &media_type, format)).await?
+        shared.parsers.run(move || body::parse(&body, &media_type, format)).await?
     };
     for entry in &mut parsed.records.entries {
         entry.partition = entry.partition.or(partition);
     }
 
-    let memory = proxy.metrics.budget.reserve(parsed.records.size())?;
-    let topic = check_target(proxy, &login, topic, &parsed.records).await?;
+    let memory = shared.metrics.writes.reserve(parsed.records.size())?;
+    let topic = check_target(call, topic, &parsed.records).await?;
     let outgoing = match format {
-        Format::Schema(format) => Box::pin(encode(proxy, &login, topic, parsed, format)).await?,
+        Format::Schema(format) => Box::pin(encode(call, topic, parsed, format)).await?,
         _ => Outgoing { topic, records: parsed.records, schema_ids: [None; 2], memory },
     };
-    send(proxy, login, outgoing).await
+    send(call, outgoing).await
 }
 
 /// `POST /topics/T/raw`.
-pub(crate) async fn raw(proxy: &Arc<Proxy>, login: Arc<Login>, request: &Request, topic: &str) -> Result<Response> {
+pub(crate) async fn raw(call: &Call<'_>, topic: &str) -> Result<Response> {
+    let Call { shared, request, .. } = call;
     check_encoding(request)?;
     let query = Query::of(request);
     let mut records = Records::default();
     let mut entry = Entry { key: query.all("key").last().map(|key| records.add(key.as_bytes())), ..Entry::default() };
 
     let mut copied = Vec::new();
-    for name in query.all("header").flat_map(|list| list.split(',')).map(str::trim).filter(|name| !name.is_empty()) {
+    for name in query
+        .all("header")
+        .chain(query.all("headers"))
+        .flat_map(|list| list.split(','))
+        .map(str::trim)
+        .filter(|name| !name.is_empty())
+    {
         let known = HeaderName::try_from(name)
             .map_err(|_| Code::MALFORMED.because(format!("`{name}` is no header's name.")))?;
         if SECRET_HEADERS.contains(&known) {
@@ -97,9 +102,9 @@ pub(crate) async fn raw(proxy: &Arc<Proxy>, login: Arc<Login>, request: &Request
     entry.value = Some(records.add(request.body()));
     records.entries.push(entry);
 
-    let memory = proxy.metrics.budget.reserve(records.size())?;
-    let topic = check_target(proxy, &login, topic, &records).await?;
-    send(proxy, login, Outgoing { topic, records, schema_ids: [None; 2], memory }).await
+    let memory = shared.metrics.writes.reserve(records.size())?;
+    let topic = check_target(call, topic, &records).await?;
+    send(call, Outgoing { topic, records, schema_ids: [None; 2], memory }).await
 }
 
 fn check_encoding(request: &Request) -> Result<()> {
@@ -109,33 +114,34 @@ fn check_encoding(request: &Request) -> Result<()> {
     Ok(())
 }
 
-async fn check_target(proxy: &Proxy, login: &Login, topic: &str, records: &Records) -> Result<Arc<str>> {
-    let topic = find(&login.client, topic, proxy.options.creates_topics).await?;
+async fn check_target(call: &Call<'_>, topic: &str, records: &Records) -> Result<Arc<str>> {
+    let topic = find(&call.login.client, topic, call.shared.options.creates_topics).await?;
     for partition in records.entries.iter().filter_map(|entry| entry.partition) {
         find_partition(&topic, partition)?;
     }
     Ok(Arc::clone(&topic.name))
 }
 
-async fn encode(
-    proxy: &Proxy,
-    login: &Login,
-    topic: Arc<str>,
-    parsed: Parsed,
-    format: milena_schema::Format,
-) -> Result<Outgoing> {
+async fn encode(call: &Call<'_>, topic: Arc<str>, parsed: Parsed, format: milena_schema::Format) -> Result<Outgoing> {
+    let Call { shared, login, .. } = call;
     let absent = || Code::INVALID_SCHEMA.because("This node has no schema registry. Set milena.registry.listener.");
     let (registry, name) = (login.registry.clone().ok_or_else(absent)?, Arc::clone(&topic));
-    let (records, schema_ids) = proxy.encoders.run(move || schemas::encode(parsed, format, &name, &registry)).await?;
-    Ok(Outgoing { topic, memory: proxy.metrics.budget.reserve(records.size())?, records, schema_ids })
+    let (records, schema_ids) = shared.encoders.run(move || schemas::encode(parsed, format, &name, &registry)).await?;
+    Ok(Outgoing { topic, memory: shared.metrics.writes.reserve(records.size())?, records, schema_ids })
 }
 
 /// Sends in a task of its own. If the caller disconnects, its records still go out together, and keep their memory until
 /// they are delivered.
-async fn send(proxy: &Arc<Proxy>, login: Arc<Login>, outgoing: Outgoing) -> Result<Response> {
-    let producer = login.producer(proxy.options.creates_topics)?;
-    let in_progress = proxy.begin();
-    let metrics = Arc::clone(&proxy.metrics);
+async fn send(&Call { shared, login, received, .. }: &Call<'_>, outgoing: Outgoing) -> Result<Response> {
+    if received.elapsed() > MAX_PREPARATION {
+        return Err(Code::UNAVAILABLE.because("The request has waited too long to be sent. Nothing was written."));
+    }
+
+    let producer = login.producer()?;
+    producer.follow_metadata(&outgoing.topic);
+    let login = Arc::clone(login);
+    let in_progress = shared.begin();
+    let metrics = Arc::clone(&shared.metrics);
     let task = tokio::task::spawn_local(async move {
         let _in_progress = in_progress;
         let Outgoing { topic, records, schema_ids, memory } = outgoing;
@@ -218,9 +224,11 @@ impl Outcomes {
             || matches!(error, Error::Authentication { .. } | Error::Closed);
 
         let code = Code::of(error);
-        let rank = |code| [Code::INVALID, Code::UNAVAILABLE, Code::DENIED].iter().position(|it| *it == code);
+        let rank = |code| {
+            [Code::INVALID, Code::UNAVAILABLE, Code::DENIED, Code::UNAUTHORIZED].iter().position(|it| *it == code)
+        };
         if self.worst.as_ref().is_none_or(|(worst, _)| rank(code) > rank(*worst)) {
-            self.worst = Some((code, code.because(error).message));
+            self.worst = Some((code, RestError::from(error.clone()).message));
         }
 
         let message = match error.root().code() {

@@ -17,14 +17,15 @@ use tokio::time::{Instant, sleep_until};
 use crate::describe::{find, find_partition};
 use crate::error::{Code, RestError, Result, respond};
 use crate::format::Format;
-use crate::logins::Login;
-use crate::proxy::Proxy;
 use crate::route::Query;
+use crate::shared::Call;
 
 /// Transaction markers and compaction leave gaps, so the last record does not tell.
 const NEXT_OFFSET: &str = "milena-next-offset";
 const DEFAULT_BYTES: usize = 1 << 20;
 const MAX_BYTES: usize = 4 << 20;
+/// As JSON. The largest record that the proxy writes fits as base64.
+const MAX_RECORD_BYTES: usize = 8 << 20;
 /// It leaves time for the last fetch.
 const MAX_WAIT: Duration = Duration::from_secs(25);
 /// A fetch that waited on the broker would hold up the login's other reads, so a read polls.
@@ -55,14 +56,10 @@ struct HeaderJson {
 }
 
 /// `GET /topics/T/partitions/P/records`.
-pub(crate) async fn records(
-    proxy: &Proxy,
-    login: &Login,
-    request: &Request,
-    topic: &str,
-    index: i32,
-) -> Result<Response> {
+pub(crate) async fn records(call: &Call<'_>, topic: &str, index: i32) -> Result<Response> {
+    let Call { shared, login, request, .. } = call;
     let query = Query::of(request);
+    query.check_names(&["offset", "timeout", "max_bytes", "format"])?;
     let format = format(request, &query)?;
     let max_bytes = query.number("max_bytes")?.unwrap_or(DEFAULT_BYTES).clamp(1, MAX_BYTES);
     let deadline = Instant::now() + Duration::from_millis(query.number("timeout")?.unwrap_or(0)).min(MAX_WAIT);
@@ -76,22 +73,22 @@ pub(crate) async fn records(
 
     loop {
         let turn = login.fetches.acquire().await;
-        let memory = proxy.metrics.budget.reserve(MAX_BYTES)?;
+        let memory = shared.metrics.reads.reserve(MAX_BYTES)?;
         let fetched = fetch(&login.reader, &partition, offset, max_bytes).await?;
         let page = if fetched.bytes.is_empty() {
             Page { text: b"[]\n".to_vec(), is_empty: true, next: offset }
         } else {
             let partition = partition.clone();
-            proxy.parsers.run(move || page(fetched, &partition, offset, max_bytes, format)).await?
+            shared.parsers.run(move || page(fetched, &partition, offset, max_bytes, format)).await?
         };
         drop((turn, memory));
 
         // A page of only aborted records or markers is followed by the next at once.
         let has_advanced = std::mem::replace(&mut offset, page.next) < page.next;
         let now = Instant::now();
-        let is_over = proxy.is_stopping() || now >= if has_advanced { deadline + POLL_INTERVAL } else { deadline };
+        let is_over = shared.is_stopping() || now >= if has_advanced { deadline + POLL_INTERVAL } else { deadline };
         if !page.is_empty || is_over {
-            let mut response = respond(StatusCode::OK, proxy.metrics.budget.reserve(page.text.len())?.hold(page.text));
+            let mut response = respond(StatusCode::OK, shared.metrics.reads.reserve(page.text.len())?.hold(page.text));
             response.headers_mut().insert(NEXT_OFFSET, offset.into());
             return Ok(response);
         }
@@ -118,6 +115,9 @@ async fn fetch(client: &Client, partition: &TopicPartition, offset: i64, max_byt
             let end = bound(client, partition, OffsetSpec::Latest).await?;
             Err(Code::MALFORMED
                 .because(format!("The offset {offset} is not in the partition's range, {start} to {end}.")))
+        }
+        Err(error) if Code::of(&error) == Code::DENIED => {
+            Err(Code::DENIED.because(format!("This user lacks Read on the topic {}.", partition.topic)))
         }
         fetched => Ok(fetched?),
     }
@@ -169,14 +169,14 @@ fn record(stored: &StoredRecord<'_>, partition: &TopicPartition, format: Format)
     // An empty header takes two bytes, and many more as JSON.
     let header_bytes = record.headers.iter().map(|header| header.key.len() + header.value.map_or(0, <[u8]>::len) + 64);
     let bytes = [record.key, record.value].into_iter().flatten().map(<[u8]>::len).chain(header_bytes).sum::<usize>();
-    if bytes > 2 * MAX_BYTES {
-        return Err(refusal("is too large for HTTP. Read it with a Kafka client"));
+    let too_large = || refusal("is too large for HTTP. Read it with a Kafka client");
+    if bytes > MAX_RECORD_BYTES {
+        return Err(too_large());
     }
 
     let [key, value] = [("key", record.key), ("value", record.value)].map(|(name, bytes)| {
-        let unfit = || {
-            refusal(&format!("has a {name} that does not fit this format. Read it with format=text or format=binary"))
-        };
+        let unfit =
+            || refusal(&format!("has a {name} that does not fit this format. format=binary takes every record"));
         bytes.map(|bytes| field(bytes, format).ok_or_else(unfit)).transpose()
     });
     let headers = record.headers.iter().map(|header| HeaderJson {
@@ -192,7 +192,7 @@ fn record(stored: &StoredRecord<'_>, partition: &TopicPartition, format: Format)
         timestamp: *timestamp,
         headers: headers.collect(),
     };
-    serde_json::to_vec(&json).map_err(|error| Code::INTERNAL.because(error))
+    serde_json::to_vec(&json).ok().filter(|text| text.len() <= MAX_RECORD_BYTES).ok_or_else(too_large)
 }
 
 fn field(bytes: &[u8], format: Format) -> Option<Box<RawValue>> {

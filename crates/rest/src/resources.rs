@@ -7,21 +7,23 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::{Code, Result};
 
-pub(crate) const BUDGET_BYTES: usize = 128 << 20;
+pub(crate) const WRITE_BYTES: usize = 128 << 20;
+/// Apart from the other, so that slow downloads cannot fail a write.
+pub(crate) const READ_BYTES: usize = 64 << 20;
 
-/// The memory for records on their way, and for the responses with them.
-pub(crate) struct Budget(Arc<Semaphore>);
+/// The memory for records on their way, and for the responses about them.
+pub(crate) struct Budget<const BYTES: usize>(Arc<Semaphore>);
 
 /// A part of the budget, which returns when this is dropped.
 pub(crate) struct Reserved(OwnedSemaphorePermit);
 
-impl Default for Budget {
+impl<const BYTES: usize> Default for Budget<BYTES> {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(BUDGET_BYTES)))
+        Self(Arc::new(Semaphore::new(BYTES)))
     }
 }
 
-impl Budget {
+impl<const BYTES: usize> Budget<BYTES> {
     /// Refuses rather than waits, because a request that waits holds its body.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<Reserved> {
         let permit = u32::try_from(bytes).ok().and_then(|bytes| Arc::clone(&self.0).try_acquire_many_owned(bytes).ok());
@@ -29,7 +31,7 @@ impl Budget {
     }
 
     pub(crate) fn used(&self) -> usize {
-        BUDGET_BYTES - self.0.available_permits()
+        BYTES - self.0.available_permits()
     }
 }
 

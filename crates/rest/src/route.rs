@@ -73,6 +73,11 @@ impl Query {
         self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
+    pub(crate) fn check_names(&self, known: &[&str]) -> Result<()> {
+        let Some((name, _)) = self.0.iter().find(|(name, _)| !known.contains(&name.as_str())) else { return Ok(()) };
+        Err(Code::MALFORMED.because(format!("The parameters are {}, and not {name}.", known.join(", "))))
+    }
+
     /// An empty value counts as absent.
     pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         let text = self.all(name).last().filter(|text| !text.is_empty());

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use milena_security::{ClientSecurity, Protocol};
 use milena_testkit::cluster::Cluster;
 use milena_testkit::ports;
 
@@ -46,7 +47,10 @@ impl Rest {
 
     /// `rest` is the further headers and the body.
     fn exchange(&self, line: &str, rest: &str) -> anyhow::Result<Reply> {
-        let mut stream = TcpStream::connect(&self.0)?;
+        self.exchange_over(TcpStream::connect(&self.0)?, line, rest)
+    }
+
+    fn exchange_over(&self, mut stream: impl Read + Write, line: &str, rest: &str) -> anyhow::Result<Reply> {
         stream.write_all(format!("{line} HTTP/1.1\r\nconnection: close\r\n{}{rest}", self.1).as_bytes())?;
         let text = std::io::read_to_string(stream)?;
         let (head, body) =
@@ -125,6 +129,7 @@ fn records_arrive_as_they_were_meant_and_can_be_read_back() {
     assert!(json.body[0]["value"]["n"] == 1.5 && json.head.contains("milena-next-offset: 2"), "{json:?}");
     rest.get("/topics/t/partitions/1/records?format=json&offset=2").assert_error(406, "offset 2");
     rest.get("/topics/t/partitions/1/records?offset=9").assert_error(400, "0 to 4");
+    rest.get("/topics/t/partitions/1/records?ofset=9").assert_error(400, "not ofset");
 
     // The topic is created.
     let raw = rest.post("/topics/hooks/raw?key=a%20b&header=X-Event&header=absent", "x-event: push\r\n", "a=1&b= 2");
@@ -271,7 +276,7 @@ fn a_caller_has_the_rights_of_its_credentials_and_is_audited() {
     assert_eq!(alice.get("/topics").body, json!(["t"]));
     alice.post("/topics/private/raw", "", "a").assert_error(40301, "private");
     alice.post("/topics/t/raw", "", "a").assert_error(40301, "AUTHORIZATION_FAILED");
-    alice.get("/topics/t/partitions/0/records").assert_error(40301, "AUTHORIZATION_FAILED");
+    alice.get("/topics/t/partitions/0/records").assert_error(40301, "lacks Read");
     run(&server, "acl add User:alice write --topic t");
     await_output(&server, "acl list -o json", 0, "rite");
     assert_eq!(alice.post("/topics/t/raw", "", "a").column("offset"), json!([0]));
@@ -279,6 +284,40 @@ fn a_caller_has_the_rights_of_its_credentials_and_is_audited() {
     server.stop().unwrap();
     log.assert(|line| line["action"] == "login", "via resource outcome", "rest alice failure\nrest  failure");
     log.assert(|line| line["resource"] == "private" && line["outcome"] == "denied", "principal", "User:alice");
+}
+
+#[test]
+fn a_key_goes_to_its_partition_after_the_topic_has_grown() {
+    let (server, rest) = start(milena());
+    run(&server, "topic create t");
+    assert_eq!(rest.post("/topics/t/raw?key=a", "", "").column("partition"), json!([0]));
+
+    run(&server, "topic alter t -p 7");
+    wait_until("the new partitions", || rest.get("/topics/t/partitions/6").status == 200);
+    let partition = milena_client::partition_of_key(b"a", 7);
+    assert!(partition != 0 && rest.post("/topics/t/raw?key=a", "", "").column("partition") == json!([partition]));
+}
+
+#[test]
+fn a_secured_node_takes_a_body_with_a_password_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let (port, rest) = (port_range(3), ports::free());
+    let listener = format!("--override milena.rest.listener=https://localhost:{rest}");
+    let node = Process::spawn(dir.path(), &format!("--secure --listen localhost:{port} {listener}")).ready();
+    let files = dir.path().join("milena-secure");
+    let settings = std::fs::read_to_string(files.join("admin.properties")).unwrap();
+    let password = settings.split("password=\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap();
+    let authority = files.join("ca.crt").display().to_string();
+    let trust = [("ssl.truststore.type", "PEM"), ("ssl.truststore.location", &authority)];
+    let tls =
+        ClientSecurity::new(Protocol { tls: true, sasl: false }, &trust.into_iter().collect()).unwrap().tls.unwrap();
+
+    let admin = Rest(format!("127.0.0.1:{rest}"), String::new()).as_user(&format!("admin:{password}"));
+    let connection = rustls::ClientConnection::new(tls, "localhost".try_into().unwrap()).unwrap();
+    let stream = rustls::StreamOwned::new(connection, TcpStream::connect(&admin.0).unwrap());
+    let reply = admin.exchange_over(stream, "POST /topics/t/raw", "content-length: 2\r\n\r\nhi").unwrap();
+    assert_eq!(reply.column("offset"), json!([0]));
+    node.stop();
 }
 
 #[test]

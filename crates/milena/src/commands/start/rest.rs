@@ -11,7 +11,7 @@ use milena_config::value::parse_list;
 use milena_config::{BrokerConfig, Settings};
 use milena_http::{Server, StatusCode};
 use milena_metadata::Endpoint;
-use milena_node::{Monitor, Node, https_source};
+use milena_node::{Monitor, Node, https_source_for_logins};
 use milena_operations::logins::password_mechanisms;
 use milena_rest::{Metrics, Options, Proxy};
 
@@ -58,7 +58,7 @@ impl RestService {
         let metrics = monitor.register(Arc::<Metrics>::default());
         let tls_audit = TlsAudit::default();
         let limits = milena_http::Options {
-            tls: address.is_tls.then(|| https_source(nodes[0])).transpose()?,
+            tls: address.is_tls.then(|| https_source_for_logins(nodes[0])).transpose()?,
             on_tls_failure: Some(tls_audit.hook(Via::Rest)),
             // The logs, Kafka's clients and the probes need the other descriptors.
             max_connections: MAX_CONNECTIONS.min(milena_io::open_files_limit() / 8),
