@@ -178,16 +178,16 @@ fn string<'j>(json: &'j str, name: &str) -> Result<Cow<'j, str>> {
 }
 
 /// Appends valid JSON without the whitespace between its tokens.
-fn compact(mut json: &[u8], out: &mut Vec<u8>) {
-    while let Some(&byte) = json.first() {
-        let length = if byte == b'"' { string_length(json) } else { 1 };
-        match length {
-            1 if byte.is_ascii_whitespace() => {}
-            1 => out.push(byte),
-            _ => out.extend_from_slice(&json[..length]),
+fn compact(json: &[u8], out: &mut Vec<u8>) {
+    let (mut copied, mut at) = (0, 0);
+    while let Some(&byte) = json.get(at) {
+        if byte.is_ascii_whitespace() {
+            out.extend_from_slice(&json[copied..at]);
+            copied = at + 1;
         }
-        json = &json[length..];
+        at += if byte == b'"' { string_length(&json[at..]) } else { 1 };
     }
+    out.extend_from_slice(&json[copied..]);
 }
 
 /// The length of the valid string that `json` begins with, with both quotes.

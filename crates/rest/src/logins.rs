@@ -34,6 +34,8 @@ const MAX_CONCURRENT_FETCHES: usize = 4;
 const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(25);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Each batch wakes two threads, so a usual request should fit into one.
+const BATCH_BYTES: usize = 256 << 10;
 const NOT_ACCEPTED: &str = "The cluster has not accepted these credentials.";
 
 /// What one caller uses.
@@ -75,7 +77,8 @@ impl Login {
         // because a producer would also bring back the deleted ones that it has once written to.
         let builder = self.client.producer().buffer_memory(2 * WRITE_BYTES).max_block(Duration::from_secs(1));
         let builder = builder.set("max.request.size", &(2 * MAX_ENCODED_BYTES).to_string())?;
-        let builder = builder.linger(Duration::from_millis(1)).delivery_timeout(DELIVERY_TIMEOUT);
+        let builder =
+            builder.batch_size(BATCH_BYTES).linger(Duration::from_millis(1)).delivery_timeout(DELIVERY_TIMEOUT);
         Ok(slot.insert(builder.auto_create_topics(false).independent_records().build()?).clone())
     }
 

@@ -125,28 +125,29 @@ impl Node {
         })
     }
 
+    /// The two take turns, because the cost of new pages in the cache varies.
     fn compare_cpu_times(&self) -> Result<f64> {
         let input = self.server.dir().join("events.txt");
         fs::write(&input, format!("{}\n", event()).repeat(RECORDS))?;
-        let native_us = median(&mut || {
-            let before = cpu_ns(&self.server)? + children_ns()?;
-            system::run(self.command("produce large").stdin(File::open(&input)?))?;
-            Ok((cpu_ns(&self.server)? + children_ns()? - before) / 1e3 / RECORDS as f64)
-        })?;
-
         let (mut stream, request) = (self.connect()?, request("large", &event(), RECORDS_PER_REQUEST));
-        let http_us = median(&mut || {
-            let before = cpu_ns(&self.server)?;
+        let used_us = || anyhow::Ok((cpu_ns(&self.server)? + children_ns()?) / 1e3 / RECORDS as f64);
+
+        let ratio = median(&mut || {
+            let start = used_us()?;
+            system::run(self.command("produce large").stdin(File::open(&input)?))?;
+            let middle = used_us()?;
             for _ in 0..RECORDS / RECORDS_PER_REQUEST {
                 ensure!(post(&mut stream, &request)?, "a request has failed");
             }
-            Ok((cpu_ns(&self.server)? - before) / 1e3 / RECORDS as f64)
-        })?;
 
-        println!(
-            "CPU time for a record of 1 KiB: {http_us:.2} µs over HTTP, {native_us:.2} µs with `milena produce` and its broker"
-        );
-        Ok(http_us / native_us)
+            let (native_us, http_us) = (middle - start, used_us()? - middle);
+            println!(
+                "CPU time for a record of 1 KiB: {http_us:.2} µs over HTTP, {native_us:.2} µs with `milena produce`"
+            );
+            Ok(http_us / native_us)
+        })?;
+        println!("the median ratio is {ratio:.2}");
+        Ok(ratio)
     }
 
     /// The native producer gets the rate that the connections have reached.
