@@ -53,6 +53,7 @@ const ACCEPTED: &[(&str, &str)] = &[
         "external.enabled=true,external.type=NodePort,external.domain=a,external.bootstrap.enabled=true",
         "nodePort: 30093",
     ),
+    ("rest.enabled=true", "milena.rest.listener=https://:8082"),
     ("console.oidc.listener=sso,console.oidc.clientId=web -f ci/outside-values.yaml", "--oidc-issuer=idp"),
     (
         "external.type=NodePort,external.domain=a,listeners.apps.firstNodePort=31000 -f ci/outside-values.yaml",

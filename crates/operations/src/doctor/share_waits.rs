@@ -31,7 +31,7 @@ pub(super) async fn check(
     let lacking = Vec::from_iter(reports.iter().filter(|(_, report)| report.is_empty()).map(|(id, _)| *id));
     if !lacking.is_empty() {
         let message = format!("the records of {} do not wait on {}", abbreviate(all.keys()), brokers(&lacking));
-        let advice = "Kafka and earlier releases of Milena deliver at once. Upgrade those brokers.";
+        let advice = "Kafka and earlier releases of Milena deliver at once. Run this release on those brokers.";
         findings.add(Level::Warning, "groups", message, advice);
     }
 
