@@ -24,6 +24,31 @@ fn await_row(server: &Server, client_id: &str, expected: &Value) {
 }
 
 #[test]
+fn pipelined_requests_count_in_their_own_rows() {
+    let mut server = server();
+    run(&server, "topic create a b -p 2");
+    await_output(&server, "offsets a b", 0, " 0");
+    let mut client = server.client().unwrap();
+
+    // The broker gets them together.
+    server.pause().unwrap();
+    let sent = [("a", -1), ("a", -1), ("a", -1), ("a", 1), ("b", 1), ("b", 1), ("absent", 1), ("a", -1)].map(
+        |(topic, acks)| {
+            let request = Produce::each(topic, [0, 1], &Batch::of(3, 0).build()).set("acks", acks);
+            client.send("Produce", 9, &request.body()).unwrap()
+        },
+    );
+    server.resume().unwrap();
+    for correlation in sent {
+        client.receive("Produce", 9, correlation).unwrap();
+    }
+
+    let counts = |row: &Value| json!([row["topic"], row["acks"], row["records"], row["errors"]]);
+    let expected = json!([[null, "1", 0, 2], ["a", "all", 24, 0], ["a", "1", 6, 0], ["b", "1", 12, 0]]);
+    assert_eq!(rows(&server, "").iter().map(counts).collect::<Value>(), expected);
+}
+
+#[test]
 fn finished_jobs_and_idle_consumers_are_listed_with_their_settings_and_counts() {
     let server = server();
     run(&server, "topic create t quiet");

@@ -178,8 +178,8 @@ fn serve(
         return checked;
     }
 
+    usage::record(&plan.requests, &plan, session);
     for request in &plan.requests {
-        usage::record(request, &plan, session);
         reply::respond(request, &plan, state.leaders(session), replies)?;
     }
     plan.put_back();

@@ -306,7 +306,7 @@ impl Responder {
     ) -> Result<(), String> {
         let Origin { session, state, .. } = self.origin();
         let mut plan = self.plan.borrow_mut();
-        super::usage::record(&plan.requests[request], &plan, session);
+        super::usage::record(&plan.requests[request..=request], &plan, session);
         let responded = respond(&plan.requests[request], &plan, state.leaders(session));
         // The plan lives until its last response is built, so release the log entry now.
         plan.requests[request].logged = None;
