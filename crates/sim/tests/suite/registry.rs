@@ -53,9 +53,14 @@ pub(crate) fn call(sim: &mut Simulation, node: Node, request: &str, body: &str) 
 }
 
 /// Returns the id, or the error code.
-pub(crate) fn register(sim: &mut Simulation, node: Node, name: &str) -> i64 {
+pub(crate) fn try_register(sim: &mut Simulation, node: Node, name: &str) -> Result<i64, i64> {
     let response = call(sim, node, &format!("POST /subjects/{name}/versions"), &body(name));
-    response["id"].as_i64().or(response["error_code"].as_i64()).unwrap()
+    response["id"].as_i64().ok_or_else(|| response["error_code"].as_i64().unwrap())
+}
+
+/// Returns the id.
+pub(crate) fn register(sim: &mut Simulation, node: Node, name: &str) -> i64 {
+    try_register(sim, node, name).unwrap_or_else(|code| panic!("the registration of {name} has failed with {code}"))
 }
 
 fn subjects(sim: &mut Simulation, node: Node) -> Value {
@@ -285,7 +290,7 @@ fn a_topic_with_several_partitions_is_not_written_and_can_be_replaced() {
         start(sim, 1);
         create_topic(sim, TOPIC, 2);
         write_as_confluent(sim, "old", 7);
-        assert_eq!(register(sim, FIRST, "a"), 50001);
+        assert_eq!(try_register(sim, FIRST, "a"), Err(50001));
         assert_eq!(subjects(sim, FIRST), json!(["old"]));
         assert_eq!(delete_topics(sim, &[TOPIC]), []);
         assert_eq!(register(sim, FIRST, "a"), 1);
@@ -303,7 +308,7 @@ fn the_topic_of_another_application_is_not_compacted_written_or_protected() {
             producer.send(&Record::to(TOPIC).key("own").value("x")).await.unwrap().await.unwrap();
         });
         assert_eq!(subjects(sim, FIRST), json!([]));
-        assert_eq!(register(sim, FIRST, "a"), 50001);
+        assert_eq!(try_register(sim, FIRST, "a"), Err(50001));
         assert_eq!(keys(sim), "own");
         delete_records(sim).unwrap();
         assert_eq!(delete_topics(sim, &[TOPIC]), []);

@@ -8,7 +8,7 @@ use super::link::Link;
 use super::operator::Command;
 use super::site::Site;
 use super::{A_WHILE, TOPIC, await_value, with_link, with_sites};
-use crate::registry::{call, register};
+use crate::registry::{call, register, try_register};
 
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
@@ -123,7 +123,7 @@ fn schemas_keep_their_ids_and_a_failover_gives_out_none_twice() {
             link.run(sim, Command::Create(&[]));
             link.await_copy(sim, SCHEMAS);
             assert_eq!(call(sim, new, "GET /subjects/a/versions/1", "")["id"], 1);
-            assert_eq!(register(sim, new, "early"), 42205);
+            assert_eq!(try_register(sim, new, "early"), Err(42205));
             if is_forced {
                 link.disturb(sim, LinkFault::Reject);
             }

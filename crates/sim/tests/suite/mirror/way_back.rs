@@ -68,7 +68,6 @@ struct Schemas(BTreeMap<i64, String>);
 impl Schemas {
     fn register(&mut self, sim: &mut Simulation, site: &Site, subject: &str) {
         let id = register(sim, site.nodes[0], subject);
-        assert!(id < 40_000, "the registration of {subject} has failed with {id}");
         assert_eq!(self.0.insert(id, subject.to_owned()), None, "id {id} also names {subject}");
     }
 

@@ -69,7 +69,6 @@ impl State {
     pub(super) fn register_schema(&mut self, sim: &mut Simulation, site: Site) -> i64 {
         let subject = format!("s{}", self.subjects.len());
         let id = register(sim, site.topology.brokers[0], &subject);
-        assert!(id < 40_000, "the registration of {subject} has failed with {id}");
 
         let earlier = self.subjects.insert(id, subject.clone());
         assert_eq!(earlier, None, "id {id} also names {subject}");
