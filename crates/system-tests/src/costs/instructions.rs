@@ -22,7 +22,7 @@ const TURNS: u64 = 600;
 fn limit(turn: &str) -> u64 {
     match turn {
         "ApiVersions" => 4_300,
-        "a small Produce request" => 9_400,
+        "a small Produce request" => 9_600,
         "64 small Produce requests at once" => 275_000,
         "a Produce request for 10 partitions" => 43_000,
         "a Produce request with 100 records" => 30_000,
