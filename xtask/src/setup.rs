@@ -46,7 +46,7 @@ pub(crate) fn install(tools: &[Tool]) -> Result<()> {
     let mut missing = BTreeSet::from_iter(tools.iter().chain(tools.iter().flat_map(|tool| runtime(*tool))).copied());
     missing.retain(|tool| match tool.source() {
         // Only Go and Maven know whether their own caches still have the files.
-        Source::Cache(_, Installer::GoModules(_) | Installer::MavenTests(_)) => true,
+        Source::Cache(_, Installer::GoModules(_) | Installer::MavenBuild(_) | Installer::MavenTests(_)) => true,
         _ => !tool.is_present(),
     });
     if let Some(tool) = missing.iter().find(|tool| matches!(tool.source(), Source::Cache(_, Installer::Conda(_)))) {
@@ -67,7 +67,9 @@ pub(crate) fn install(tools: &[Tool]) -> Result<()> {
 /// The system's tools that install and run a tool of the cache.
 fn runtime(tool: Tool) -> &'static [Tool] {
     match tool.source() {
-        Source::Cache(_, Installer::Jars(_) | Installer::MavenTests(_)) => &[Tool::Java, Tool::Maven],
+        Source::Cache(_, Installer::Jars(_) | Installer::MavenBuild(_) | Installer::MavenTests(_)) => {
+            &[Tool::Java, Tool::Maven]
+        }
         Source::Cache(_, Installer::NpmPackage(_) | Installer::NpmProject(_)) => &[Tool::Node],
         Source::Cache(_, Installer::GoModules(_)) => &[Tool::Go],
         Source::Cache(_, Installer::Debootstrap(_)) => &[Tool::Debootstrap, Tool::Iproute2],
@@ -139,6 +141,7 @@ fn fill(dir: &Path, installer: Installer) -> Result<()> {
             let output = format!("-DoutputDirectory={}", dir.display());
             system::run(maven(project).args(["dependency:copy-dependencies", "-DincludeScope=runtime", &output]))
         }
+        Installer::MavenBuild(project) => system::run(maven(project).arg("compile")),
         // Surefire fetches its JUnit provider only when it runs. No test has this tag.
         Installer::MavenTests(project) => system::run(maven(project).args(["test", "-Dgroups=setup"])),
         Installer::NpmPackage(package) => {

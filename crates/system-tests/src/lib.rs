@@ -9,6 +9,7 @@ pub mod compat;
 mod costs;
 mod deploy;
 mod files;
+mod first_application;
 pub mod harness;
 mod helm;
 mod kerberos;
@@ -57,6 +58,7 @@ pub fn tests() -> Vec<Test> {
         helm::tests,
         deploy::tests,
         test_frameworks::tests,
+        first_application::tests,
         costs::tests,
         packages::tests,
         lints::tests,

@@ -24,7 +24,7 @@ pub(crate) fn tests() -> Vec<Test> {
     ]
 }
 
-fn source(path: &str) -> PathBuf {
+pub(crate) fn source(path: &str) -> PathBuf {
     cache::repository().join(path)
 }
 
@@ -48,9 +48,14 @@ fn junit(binary: &Path) -> Result<()> {
 
 fn go(binary: &Path) -> Result<()> {
     let dir = source("examples/go");
-    let unformatted = system::output(Command::new("gofmt").arg("-d").arg(&dir))?;
-    ensure!(unformatted.is_empty(), "{unformatted}");
+    check_go_format(&dir)?;
     run_example(binary, &dir, "GOPROXY=off go test -vet=all -count=1")
+}
+
+pub(crate) fn check_go_format(dir: &Path) -> Result<()> {
+    let unformatted = system::output(Command::new("gofmt").arg("-d").arg(dir))?;
+    ensure!(unformatted.is_empty(), "{unformatted}");
+    Ok(())
 }
 
 fn nodejs(binary: &Path) -> Result<()> {

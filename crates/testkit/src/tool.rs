@@ -31,12 +31,14 @@ pub enum Tool {
     GlibcArm,
     GlibcX86,
     Go,
+    GoApplication,
     GoClient,
     GoExample,
     GssapiForKcat,
     Helm,
     Iproute2,
     Java,
+    JavaApplication,
     Junit,
     Kafka,
     Kafka2,
@@ -102,6 +104,8 @@ pub enum Installer {
     GoModules(&'static str),
     /// The jars that a Maven project depends on.
     Jars(&'static str),
+    /// All that `mvn compile` needs in a project. It goes to Maven's own cache.
+    MavenBuild(&'static str),
     /// All that `mvn test` needs in a project. It goes to Maven's own cache.
     MavenTests(&'static str),
     /// One npm package.
@@ -122,7 +126,7 @@ const KUBERNETES_PACKAGES: &str =
 impl Tool {
     /// The name and the source.
     fn describe(self) -> (&'static str, Source) {
-        use Installer::{Conda, Debootstrap, GoModules, Jars, MavenTests, NpmPackage, NpmProject, Pip};
+        use Installer::{Conda, Debootstrap, GoModules, Jars, MavenBuild, MavenTests, NpmPackage, NpmProject, Pip};
         use Source::{Cache, Component, Right, System, Target};
 
         match self {
@@ -143,6 +147,9 @@ impl Tool {
             Self::Git => ("git", System("git", "command -v git")),
             Self::GlibcArm => ("glibc 2.28 for Arm", Cache("glibc-arm", Conda("sysroot_linux-aarch64=2.28"))),
             Self::GlibcX86 => ("glibc 2.28 for x86-64", Cache("glibc-x86", Conda("sysroot_linux-64=2.28"))),
+            Self::GoApplication => {
+                ("the Go application's modules", Cache("go-application", GoModules("examples/first-application/go")))
+            }
             Self::GoClient => ("the Go clients", Cache("go", GoModules("compat/go"))),
             Self::GoExample => ("the Go example's modules", Cache("go-example", GoModules("examples/go"))),
             Self::Go => ("Go", System("golang-go", "command -v go")),
@@ -152,6 +159,10 @@ impl Tool {
             Self::Helm => ("Helm", Cache("helm", Conda("kubernetes-helm=4.2.0"))),
             Self::Iproute2 => ("iproute2", System("iproute2", "command -v ip")),
             Self::Java => ("Java", System("openjdk-17-jdk-headless", "command -v javac")),
+            Self::JavaApplication => (
+                "the Java application's jars",
+                Cache("java-application", MavenBuild("examples/first-application/java")),
+            ),
             Self::Junit => ("JUnit", Cache("junit", MavenTests("examples/junit"))),
             Self::Kafka => ("Apache Kafka", Cache("kafka-4.4.0/libs", Jars("compat/oracle"))),
             Self::Kafka2 => ("Apache Kafka 2.8", Cache("kafka-2.8.2/libs", Jars("compat/oracle-2.8"))),
@@ -263,7 +274,9 @@ impl Tool {
     fn recipe(self) -> String {
         let file = match self.source() {
             Source::Cache(_, Installer::GoModules(dir)) => Path::new(dir).join("go.sum"),
-            Source::Cache(_, Installer::Jars(dir) | Installer::MavenTests(dir)) => Path::new(dir).join("pom.xml"),
+            Source::Cache(_, Installer::Jars(dir) | Installer::MavenBuild(dir) | Installer::MavenTests(dir)) => {
+                Path::new(dir).join("pom.xml")
+            }
             Source::Cache(_, Installer::NpmProject(dir)) => Path::new(dir).join("package-lock.json"),
             Source::Cache(_, Installer::Debootstrap(script)) => PathBuf::from(script),
             source => return format!("{source:?}"),
