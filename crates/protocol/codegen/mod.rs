@@ -4,6 +4,7 @@
 //! generic or `#[inline]`, so that a debug build compiles only those of the messages that it uses.
 
 mod decode;
+mod definition;
 mod encode;
 mod json;
 mod names;
@@ -29,7 +30,8 @@ pub(super) fn run() {
     for dir in ["schema", "extensions", "data", "codegen"] {
         println!("cargo::rerun-if-changed={dir}");
     }
-    let messages: Vec<_> = list(&root.join("schema")).map(|path| Message::parse(read_json(&path))).collect();
+    let messages: Vec<_> =
+        list(&root.join("schema")).filter_map(|path| read_definition(&path)).map(Message::parse).collect();
     let extended: Vec<_> = list(&root.join("extensions")).map(|path| extend(&root.join("schema"), &path)).collect();
     let write = |name: &str, text: String| fs::write(out.join(name), text).expect("OUT_DIR is writable");
     for (name, messages) in [("messages.rs", &messages), ("extended.rs", &extended)] {
@@ -48,13 +50,19 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
+/// `None` for a message without versions.
+fn read_definition(path: &Path) -> Option<Value> {
+    definition::parse(&read(path)).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
 fn read_json(path: &Path) -> Value {
     serde_json::from_str(&read(path)).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 /// The message in `schemas` that has the name of the file `extension`, with that file's fields added.
 fn extend(schemas: &Path, extension: &Path) -> Message {
-    let mut json = read_json(&schemas.join(extension.file_name().expect("it was listed")));
+    let path = schemas.join(extension.file_name().expect("it was listed"));
+    let mut json = read_definition(&path).expect("an extended message has versions");
     let fields = json["fields"].as_array_mut().expect("a message has fields");
     fields.append(read_json(extension).as_array_mut().expect("an extension is a list of fields"));
     Message::parse(json)

@@ -2,51 +2,20 @@
 
 use serde_json::Value;
 
+pub(super) use super::definition::Range;
+use super::definition::string;
+
 /// Struct arrays that may also be passed to the encoder pre-encoded, as `(struct, field)`.
 const GIVEN_ENCODED: [(&str, &str); 1] = [("MetadataResponseTopic", "Partitions")];
 
-/// An inclusive range of versions.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Range {
-    pub(super) lo: i16,
-    pub(super) hi: i16,
-}
-
 impl Range {
-    /// Parses `3`, `3-5`, or `3+`, which ends at `newest`. Returns `None` for `none`.
-    fn parse(text: &str, newest: i16) -> Option<Range> {
-        let number = |text: &str| text.parse::<i16>().unwrap_or_else(|_| panic!("version `{text}`"));
-        if text == "none" {
-            return None;
-        }
-        if let Some(lo) = text.strip_suffix('+') {
-            return Some(Range { lo: number(lo), hi: newest });
-        }
-        let (lo, hi) = text.split_once('-').unwrap_or((text, text));
-        Some(Range { lo: number(lo), hi: number(hi) })
-    }
-
     pub(super) fn contains(self, version: i16) -> bool {
         self.lo <= version && version <= self.hi
-    }
-
-    /// The intersection of both ranges.
-    pub(super) fn and(self, other: Range) -> Range {
-        Range { lo: self.lo.max(other.lo), hi: self.hi.min(other.hi) }
     }
 
     /// The smallest range that covers both.
     fn or(self, other: Range) -> Range {
         Range { lo: self.lo.min(other.lo), hi: self.hi.max(other.hi) }
-    }
-
-    /// As in the definitions: `3-5`, `3+` or `3`.
-    pub(super) fn text(self, newest: i16) -> String {
-        match self {
-            Range { lo, hi } if hi == newest => format!("{lo}+"),
-            Range { lo, hi } if lo == hi => lo.to_string(),
-            Range { lo, hi } => format!("{lo}-{hi}"),
-        }
     }
 }
 
@@ -126,14 +95,14 @@ pub(super) struct Message {
 
 impl Message {
     pub(super) fn parse(json: Value) -> Message {
-        let valid = Range::parse(text(&json, "validVersions"), i16::MAX).expect("a message has versions");
-        let flexible = Range::parse(text(&json, "flexibleVersions"), valid.hi);
-        let name = text(&json, "name").to_owned();
+        let valid = Range::parse(string(&json, "validVersions"), i16::MAX).expect("a message has versions");
+        let flexible = Range::parse(string(&json, "flexibleVersions"), valid.hi);
+        let name = string(&json, "name").to_owned();
         let mut structs = Vec::new();
         collect(&mut structs, &name, &json, valid, valid);
         mark_borrowing(&mut structs);
         Message {
-            kind: text(&json, "type").to_owned(),
+            kind: string(&json, "type").to_owned(),
             api_key: json["apiKey"].as_i64().map(|key| i16::try_from(key).expect("an int16")),
             flexible_from: flexible.map(|range| range.lo),
             listeners: json["listeners"].as_array().into_iter().flatten().map(|x| plain(x).to_owned()).collect(),
@@ -157,10 +126,6 @@ fn plain(value: &Value) -> &str {
     value.as_str().expect("a string")
 }
 
-fn text<'a>(json: &'a Value, key: &str) -> &'a str {
-    json[key].as_str().unwrap_or_else(|| panic!("no `{key}` in {json}"))
-}
-
 /// Adds the struct `name` with the fields of `json`, and those nested in it.
 fn collect(structs: &mut Vec<Struct>, name: &str, json: &Value, reach: Range, valid: Range) {
     let entries = json["fields"].as_array().expect("a struct has fields");
@@ -174,7 +139,7 @@ fn collect(structs: &mut Vec<Struct>, name: &str, json: &Value, reach: Range, va
         structs.push(Struct { name: name.to_owned(), fields, reach, borrows: false });
     }
     for entry in entries.iter().filter(|entry| entry.get("fields").is_some()) {
-        let name = text(entry, "type").trim_start_matches("[]");
+        let name = string(entry, "type").trim_start_matches("[]");
         let versions = field(entry, valid).versions;
         collect(structs, name, entry, versions.and(reach), valid);
     }
@@ -186,9 +151,9 @@ fn field(json: &Value, valid: Range) -> Field {
     let tag = json["tag"].as_u64().map(|tag| u32::try_from(tag).expect("a small number"));
     assert!(tag.is_none() || range("taggedVersions").is_some_and(|tagged| tagged.and(valid) == versions), "{json}");
     Field {
-        name: text(json, "name").to_owned(),
-        kind: Type::parse(text(json, "type")),
-        kind_text: text(json, "type").to_owned(),
+        name: string(json, "name").to_owned(),
+        kind: Type::parse(string(json, "type")),
+        kind_text: string(json, "type").to_owned(),
         versions,
         nullable: range("nullableVersions").map(|range| range.and(versions)),
         tag,

@@ -2,6 +2,7 @@
 
 mod api;
 mod coordinator_record;
+mod definitions;
 mod encoding;
 mod error_code;
 mod framing;
