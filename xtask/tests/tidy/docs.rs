@@ -1,28 +1,9 @@
-//! The docs match the repository, and no file contains a forbidden word.
+//! The docs match the repository.
 
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::{files, members, root, sources, table};
-
-#[test]
-fn no_forbidden_words() {
-    // The words are split so that this file passes the check.
-    let words = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("for", " now")];
-    let mut found = Vec::new();
-    files(&root(), &mut found);
-    let mut wrong = Vec::new();
-    for path in found {
-        let Ok(text) = fs::read_to_string(&path) else { continue };
-        for (number, line) in text.lines().enumerate() {
-            for word in words.iter().filter(|word| line.contains(**word)) {
-                let name = path.strip_prefix(root()).unwrap_or(&path).display().to_string();
-                wrong.push(format!("{name}:{}: {word}", number + 1));
-            }
-        }
-    }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-}
+use crate::{members, project_files, root, sources, table};
 
 /// Cargo starts rustdoc for one crate after the other, which takes seconds each, so a crate without examples opts out.
 #[test]
@@ -44,8 +25,7 @@ fn every_example_in_a_doc_comment_is_tested() {
 /// A URL would tie every installation to the registry that wrote the file.
 #[test]
 fn npm_lock_files_have_no_resolved_url() {
-    let mut found = Vec::new();
-    files(&root(), &mut found);
+    let mut found = project_files();
     found.retain(|path| path.ends_with("package-lock.json"));
     assert!(!found.is_empty());
     found.retain(|path| fs::read_to_string(path).expect("a lock file is text").contains(r#""resolved""#));

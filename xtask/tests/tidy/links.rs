@@ -5,12 +5,11 @@ use std::fs;
 
 use milena_system_tests::packages::CONTENTS;
 
-use crate::{files, root, sources};
+use crate::{files, project_files, root, sources};
 
 /// Each Markdown file by its path in the repository.
 fn pages() -> BTreeMap<String, String> {
-    let mut found = Vec::new();
-    files(&root(), &mut found);
+    let mut found = project_files();
     found.retain(|path| path.extension().is_some_and(|extension| extension == "md"));
     // Its links are those of the page that is generated from it.
     found.retain(|path| !path.ends_with("configuration_head.md"));

@@ -12,23 +12,36 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use milena_system_tests::packages::CONTENTS;
+
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the repository").to_owned()
+}
+
+/// The project's own files. A checkout may also have a virtual environment, vendored crates or a node's data.
+fn project_files() -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for name in CONTENTS.into_iter().chain(["bench", "compat", "crates", "fuzz", "python", "xtask"]) {
+        let path = root().join(name);
+        if path.is_dir() {
+            files(&path, &mut found);
+        } else {
+            found.push(path);
+        }
+    }
+    found
 }
 
 /// All files under a directory, except build output and installed packages.
 fn files(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).expect("a folder of the repository can be read") {
         let entry = entry.expect("an entry can be read");
-        let name = entry.file_name();
-        let skipped = ["target", ".git", "node_modules", "milena-data", ".cache", "__pycache__"];
-        if skipped.iter().any(|s| name == *s) {
-            continue;
-        }
-        if entry.file_type().expect("an entry has a type").is_dir() {
-            files(&entry.path(), found);
-        } else {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let is_installed = name.starts_with('.') || name == "node_modules" || entry.path().join("pyvenv.cfg").exists();
+        if !entry.file_type().expect("an entry has a type").is_dir() {
             found.push(entry.path());
+        } else if !is_installed && name != "target" && name != "__pycache__" {
+            files(&entry.path(), found);
         }
     }
 }
