@@ -4,7 +4,9 @@ mod bench;
 mod differential;
 mod dist;
 mod fuzz;
+mod import_protocol;
 mod oracle;
+mod regenerate;
 mod selection;
 mod setup;
 mod soak;
@@ -54,12 +56,16 @@ enum Command {
     Dist(dist::Args),
     /// Runs each fuzz target; needs cargo-fuzz and a nightly toolchain
     Fuzz(fuzz::Args),
+    /// Takes the message definitions from Apache Kafka's jars, and the golden bytes of those that have changed
+    ImportProtocol,
     /// Prints the licenses of the libraries in the binary
     Licenses,
     /// Fetches Apache Kafka and runs it on free loopback ports until Ctrl-C
     Oracle(oracle::Args),
     /// Prints new cases with a server's responses, or checks Apache Kafka against all its recordings
     Record(differential::RecordArgs),
+    /// Rewrites the generated files from the code, or the recordings from a live Apache Kafka
+    Regenerate(regenerate::Args),
     /// Sends a server requests in every version and compares its responses with Apache Kafka's recorded ones
     Requests(differential::RequestArgs),
     /// Runs the recorded cases of TLS, SASL, ACLs and quotas
@@ -96,9 +102,11 @@ fn run() -> Result<()> {
         Command::Differential(args) => differential::run(&args),
         Command::Dist(args) => dist::run(&args),
         Command::Fuzz(args) => fuzz::run(&args),
+        Command::ImportProtocol => import_protocol::run(),
         Command::Licenses => dist::licenses::collect(&cargo::host()?).map(|text| print!("{text}")),
         Command::Oracle(args) => oracle::run(&args),
         Command::Record(args) => differential::record(&args),
+        Command::Regenerate(args) => regenerate::run(&args),
         Command::Requests(args) => differential::requests(&args),
         Command::Security { only, binary } => security::run(binary.path()?, &only),
         Command::Setup(args) => setup::run(&args),

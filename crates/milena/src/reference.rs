@@ -8,7 +8,7 @@ use milena_testkit::generated::{assert_current, cell};
 const HEAD: &str = "\
 # Commands
 
-<!-- Generated from the help texts: UPDATE_REFERENCE=1 cargo xtask test -p milena reference -->
+<!-- Generated from the help texts: cargo xtask regenerate -->
 
 This page has the text of `--help` for each command. [The command line](../use/cli.md) has examples, and
 [Command behaviour](cli.md) the rules. The options of a command apply to its subcommands too.

@@ -1,5 +1,5 @@
 //! The terminal sessions of `docs/use/cli.md`, run from top to bottom against a broker: what the page shows is what a person
-//! sees. `UPDATE_SESSIONS=1 cargo test -p milena --test sessions` writes the page's output anew; look at the difference.
+//! sees. `cargo xtask regenerate` writes the page's output anew; look at the difference.
 
 use std::fs::File;
 use std::os::unix::process::CommandExt;
@@ -171,11 +171,8 @@ fn the_cli_page_shows_the_real_console_output() {
             differences += &format!("{line}\n{got}");
         }
     }
-    if std::env::var_os("UPDATE_SESSIONS").is_some() {
+    if milena_testkit::generated::is_regenerating() {
         std::fs::write(page(), &actual).expect("the page can be written");
     }
-    assert!(
-        actual == documented,
-        "docs/use/cli.md is out of date; regenerate it with UPDATE_SESSIONS=1:\n{differences}"
-    );
+    assert!(actual == documented, "docs/use/cli.md is out of date; run `cargo xtask regenerate`:\n{differences}");
 }

@@ -7,7 +7,7 @@ use std::fs;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::cache;
+use crate::{cache, generated};
 
 /// A case's id and its outcome. Cases are matched by position, so an id may repeat.
 pub type Entry = (String, String);
@@ -19,12 +19,6 @@ pub struct Recording {
     pub path: &'static str,
     /// The command that calls [`Recording::check`].
     pub command: &'static str,
-}
-
-/// Whether [`Recording::check`] rewrites the file.
-#[must_use]
-pub fn is_updating() -> bool {
-    std::env::var_os("UPDATE_TRANSCRIPTS").is_some()
 }
 
 impl Recording {
@@ -48,19 +42,19 @@ impl Recording {
         Ok(actual.len())
     }
 
-    /// Compares the live program's outcomes with the recorded ones. With `UPDATE_TRANSCRIPTS=1`, records them first.
+    /// Compares the live program's outcomes with the recorded ones. With [`generated::SWITCH`], records them first.
     ///
     /// # Errors
     /// As [`Recording::compare`], or when the file cannot be written.
     pub fn check(&self, live: &[Entry]) -> Result<usize> {
-        if is_updating() {
+        if generated::is_regenerating() {
             fs::write(cache::repository().join(self.path), print(live)).context(self.path)?;
         }
         self.compare(live)
     }
 
     fn remedy(&self) -> String {
-        format!("if {} is out of date, run `UPDATE_TRANSCRIPTS=1 {}`", self.path, self.command)
+        format!("if {} is out of date, run `{}=1 {}`", self.path, generated::SWITCH, self.command)
     }
 }
 

@@ -167,11 +167,5 @@ fn the_effective_keys_are_those_that_the_code_reads() {
     }
     let rows = [("kind", "name")].into_iter().chain(keys);
     let fresh: String = rows.map(|(kind, name)| format!("{kind}\t{name}\n")).collect();
-    let path = in_crates("config/data/effective.tsv");
-    if std::env::var_os("UPDATE_EFFECTIVE").is_some() {
-        fs::write(&path, &fresh).unwrap();
-    }
-    let committed = fs::read_to_string(path).unwrap();
-    let differing = &BTreeSet::from_iter(fresh.lines()) ^ &BTreeSet::from_iter(committed.lines());
-    assert!(differing.is_empty(), "{differing:?}; run: UPDATE_EFFECTIVE=1 cargo test -p milena-config reads::");
+    milena_testkit::generated::assert_current("crates/config/data/effective.tsv", &fresh);
 }

@@ -12,7 +12,7 @@ use milena_testkit::generated::{assert_current, cell};
 const PAGE: &str = "\
 # A cluster's state
 
-<!-- Generated from the table in the code: UPDATE_REFERENCE=1 cargo xtask test -p milena reference -->
+<!-- Generated from the table in the code: cargo xtask regenerate -->
 
 Applications depend on more than their records. A [mirror](mirroring.md#state-beside-the-records) and a [restore](restore.md#what-is-restored) carry each kind of
 state, or name it in their plan whenever the source has any.

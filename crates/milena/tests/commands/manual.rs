@@ -119,7 +119,7 @@ fn a_man_page_has_the_values_of_its_options_and_the_lines_of_its_examples() {
 const METRICS_HEAD: &str = "\
 # Metric names
 
-<!-- Generated from a scrape: UPDATE_REFERENCE=1 cargo xtask test -p milena reference -->
+<!-- Generated from a scrape: cargo xtask regenerate -->
 
 These are the metrics of a combined node with an object store, a schema registry, an audit log, a mirror, a quota and a
 group. [Metrics and probes](metrics.md) has their labels, and the names that clients' telemetry gets.

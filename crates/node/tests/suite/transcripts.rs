@@ -1,5 +1,5 @@
 //! The broker's responses, byte for byte: one file per API, with requests and responses of every version. With
-//! `UPDATE_TRANSCRIPTS=1` the files are rewritten instead of compared. Review the diff afterwards.
+//! `cargo xtask regenerate`, the files are rewritten instead of compared. Review the diff afterwards.
 //!
 //! Values that differ between runs (port, random ids, data directory, disk sizes) are replaced with fixed ones, and the
 //! recorded bytes encode the result. The original response is also re-encoded and must match the received bytes, so
@@ -36,7 +36,7 @@ fn dir_path() -> PathBuf {
 
 #[test]
 fn transcripts_are_current() {
-    let update = std::env::var_os("UPDATE_TRANSCRIPTS").is_some();
+    let update = milena_testkit::generated::is_regenerating();
     let mut names = BTreeSet::new();
     for (key, min, max) in advertised(&mut Node::start().client()) {
         let api = name_of(key);

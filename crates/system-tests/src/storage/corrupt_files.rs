@@ -1,6 +1,6 @@
 //! Compares how Milena and Apache Kafka handle each kind of corruption in each kind of file, after a clean shutdown and
 //! after a kill. The outcomes are rows of `data/damage.tsv`, which gives a reason for each difference.
-//! `UPDATE_DAMAGE=1` rewrites the table.
+//! `cargo xtask regenerate --kafka` rewrites the table.
 
 mod inspect;
 mod rows;
@@ -41,7 +41,7 @@ pub(crate) fn compare(options: &Options) -> Result<usize> {
     let path = cache::repository().join(TABLE);
     let mut known = rows::all(&fs::read_to_string(&path)?)?;
     let bases = Bases { full: Base::fill(options, &known)?, lean: Base::fill(options, &[])? };
-    let update = std::env::var_os("UPDATE_DAMAGE").is_some();
+    let update = milena_testkit::generated::is_regenerating();
     let all = update || super::rounds() > 1;
     let mut requested = 0;
     let mut wrong = Vec::new();

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use milena_testkit::oracle;
-use milena_testkit::recording::{self, Entry, Recording};
+use milena_testkit::recording::{Entry, Recording};
 use milena_testkit::server::{Options, Server};
 
 use super::java::{ToolOutput, Tools};
@@ -67,7 +67,8 @@ impl Table {
     ) -> Result<Vec<Entry>> {
         let runs = aliases::parse(self.runs.lines());
         let ids = runs.iter().map(Run::to_string);
-        let recorded = if recording::is_updating() { Vec::new() } else { self.recording.outcomes(ids)? };
+        let recorded =
+            if milena_testkit::generated::is_regenerating() { Vec::new() } else { self.recording.outcomes(ids)? };
         let dir = aliases::input_files()?;
         // The recording has the default log levels.
         let server = (self.configure)(options.clone().under(&["/usr/bin/env", "-u", "MILENA_LOG"])).start()?;

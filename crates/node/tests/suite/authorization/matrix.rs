@@ -1,5 +1,5 @@
 //! The permission matrix: the requests of `cases.txt` get the responses in `responses.txt`, which are Apache Kafka's.
-//! With `UPDATE_TRANSCRIPTS=1`, the test against Kafka rewrites that file.
+//! `cargo xtask regenerate --kafka` rewrites that file.
 
 use milena_protocol::ErrorCode;
 use milena_testkit::batch::Batch;
@@ -278,7 +278,7 @@ fn apache_kafka_has_the_same_permission_matrix() {
         false => line.to_owned(),
     };
     let actual: String = transcript(&server, &prepare(&server)).split_inclusive('\n').map(corrected).collect();
-    if std::env::var_os("UPDATE_TRANSCRIPTS").is_some() {
+    if milena_testkit::generated::is_regenerating() {
         std::fs::write(format!("{DIR}/responses.txt"), &actual).unwrap();
     }
     assert_recorded(&actual);

@@ -75,7 +75,7 @@ pub fn first_difference(api: &str, kept: &str, fresh: &str) -> String {
     let line = |of: &[&str]| of.get(at).map_or("(end)".to_owned(), |line| (*line).to_owned());
     format!(
         "{api} answers differently, line {} in {heading}\n  kept  {}\n  fresh {}\nIf that is right, write the \
-         transcripts with UPDATE_TRANSCRIPTS=1 cargo test -p milena-node --test suite",
+         transcripts with `cargo xtask regenerate`",
         at + 1,
         line(&kept),
         line(&fresh)
