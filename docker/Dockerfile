@@ -22,7 +22,7 @@ RUN useradd --create-home --uid 1000 --shell /bin/bash appuser \
     && for name in data cluster secure secure-cluster; do ln -s /var/lib/kafka/data /milena-$name; done
 # A later chown would put a second copy of each file into the image.
 COPY --from=build --chown=appuser:0 /out/milena /opt/kafka/bin/milena
-COPY --from=build /out/LICENSE /out/THIRD-PARTY-LICENSES /usr/share/doc/milena/
+COPY --from=build /out/LICENSE /out/NOTICE /out/THIRD-PARTY-LICENSES /usr/share/doc/milena/
 COPY --chown=appuser:0 docker/run docker/server.properties /etc/kafka/docker/
 ENV PATH=/opt/kafka/bin:$PATH
 # Kafka, the console with the metrics, and the schema registry.

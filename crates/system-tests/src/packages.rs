@@ -75,6 +75,7 @@ fn archive(arch: Arch, packages: &Path) -> Result<()> {
     let root = dir.path().join(arch.folder());
     for (file, text) in [
         ("LICENSE", "Apache License"),
+        ("NOTICE", "Apache Software Foundation"),
         ("THIRD-PARTY-LICENSES", "Zstandard"),
         ("README.md", "# Milena"),
         ("docs/start/install.md", VERSION),

@@ -7,8 +7,9 @@ use anyhow::Result;
 use milena_testkit::{cache, system};
 
 /// The files and directories, by their paths in the repository. Their pages may link only to each other.
-pub const CONTENTS: [&str; 10] = [
+pub const CONTENTS: [&str; 11] = [
     "LICENSE",
+    "NOTICE",
     "README.md",
     "ARCHITECTURE.md",
     "CHANGELOG.md",
