@@ -4,7 +4,8 @@ use std::process::Command;
 
 use anyhow::Result;
 use milena_testkit::tool::Tool::{
-    Avro, CargoDeny, ConsoleLinters, GoClient, Kafka, NodeSecure, PythonPackages, RustTarget, Rustfmt, ShellCheck,
+    Actionlint, Avro, CargoDeny, ConsoleLinters, GoClient, Kafka, NodeSecure, PythonPackages, RustTarget, Rustfmt,
+    ShellCheck,
 };
 use milena_testkit::{cache, oracle, system};
 
@@ -13,14 +14,15 @@ use crate::cargo::{cargo, in_repository, target_dir};
 use crate::{Test, languages};
 
 /// The other Java programs are linted when a test compiles them.
-const JAVA_PROGRAMS: [&str; 5] = [
+const JAVA_PROGRAMS: [&str; 6] = [
     "compat/avro/AvroVerdicts.java",
     "compat/mirror/Billing.java",
     "compat/mirror/Reader.java",
+    "compat/protocol/Vectors.java",
     "compat/relay/Clicks.java",
     "crates/security/tests/suite/certificates/Verdicts.java",
 ];
-const PYTHON_SOURCES: [&str; 8] = [
+const PYTHON_SOURCES: [&str; 9] = [
     "compat/cluster/share.py",
     "compat/cluster/workload.py",
     "compat/mirror/reader.py",
@@ -28,8 +30,11 @@ const PYTHON_SOURCES: [&str; 8] = [
     "compat/policies/refused.py",
     "compat/registry/serializers.py",
     "compat/security/secure_client.py",
+    "examples/first-application/python",
     "python/milena",
 ];
+/// These import a library that no test installs, so mypy cannot check them.
+const UNTYPED_PYTHON_SOURCES: [&str; 1] = ["examples/connect/read_table.py"];
 const SHELL_SCRIPTS: [&str; 13] = [
     ".ci/run",
     "crates/system-tests/sandbox/cloud",
@@ -55,6 +60,7 @@ pub(crate) fn tests() -> Vec<Test> {
         Test::new("lints/java", Default, &[Kafka, Avro], |_| java()),
         Test::new("lints/python", Default, &[PythonPackages], |_| python()),
         Test::new("lints/shell", Default, &[ShellCheck], |_| shell()),
+        Test::new("lints/workflow", Default, &[Actionlint], |_| workflow()),
         Test::new("lints/go", Compatibility, &[GoClient], |_| go()),
         Test::new("lints/node", Compatibility, &[NodeSecure], |_| node()),
         Test::new("lints/macos", Compatibility, &[RustTarget(MACOS)], |_| macos()),
@@ -93,7 +99,7 @@ fn python() -> Result<()> {
     for args in [["check", "--select=E,F,W,B,I"], ["format", "--diff"]] {
         let mut ruff = in_repository(Command::new(bin.join("ruff")), &args);
         ruff.args(["--no-cache", "--line-length=120"]);
-        system::run(ruff.args(PYTHON_SOURCES).args(crate::test_frameworks::PYTHON_TESTS))?;
+        system::run(ruff.args(PYTHON_SOURCES).args(UNTYPED_PYTHON_SOURCES).args(crate::test_frameworks::PYTHON_TESTS))?;
     }
 
     let mut mypy = in_repository(Command::new(bin.join("mypy")), &["--strict", "--cache-dir"]);
@@ -103,6 +109,11 @@ fn python() -> Result<()> {
 fn shell() -> Result<()> {
     let mut shellcheck = in_repository(Command::new(ShellCheck.find()?.join("bin/shellcheck")), &SHELL_SCRIPTS);
     system::run(shellcheck.arg("--source-path=SCRIPTDIR"))
+}
+
+fn workflow() -> Result<()> {
+    let actionlint = Command::new(Actionlint.find()?.join("bin/actionlint"));
+    system::run(&mut in_repository(actionlint, &[".github/workflows/ci.yml"]))
 }
 
 fn go() -> Result<()> {

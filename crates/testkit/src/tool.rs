@@ -16,6 +16,7 @@ const STAMP: &str = ".installed";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "the table in `describe` names each")]
 pub enum Tool {
+    Actionlint,
     Avro,
     Azurite,
     CargoDeny,
@@ -130,6 +131,7 @@ impl Tool {
         use Source::{Cache, Component, Right, System, Target};
 
         match self {
+            Self::Actionlint => ("actionlint", Cache("actionlint", Conda("actionlint=1.7.12"))),
             Self::Avro => ("Apache Avro", Cache("avro", Jars("compat/avro"))),
             Self::Azurite => ("Azurite", Cache("azurite", NpmPackage("azurite@3.35.0"))),
             Self::CargoDeny => ("cargo-deny", Cache("cargo-deny", Conda("cargo-deny=0.19.0"))),
