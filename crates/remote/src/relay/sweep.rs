@@ -1,8 +1,10 @@
 //! Deletes the relay's objects by their age, except for those that have the store's only copy of a tiered partition's records.
 
-use std::cell::RefCell;
+mod need;
+
 use std::collections::BTreeMap;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +12,10 @@ use futures_util::TryStreamExt;
 use milena_config::TopicConfig;
 use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
-use milena_types::{LeaderEpoch, Offset};
+use milena_types::LeaderEpoch;
 use tokio::time::{Instant, sleep};
 
+use self::need::{Copied, Facts, Need};
 use super::Relay;
 use super::object::Entry;
 use super::tail::read_index;
@@ -40,17 +43,20 @@ pub(super) async fn run(relay: &Relay) {
         while since.elapsed() < retention() / SWEEPS_PER_RETENTION {
             sleep(CHECK_INTERVAL.min(retention() / SWEEPS_PER_RETENTION)).await;
         }
+
         let Ok(all) = relay.directory() else { continue };
         let retention_ms = i64::try_from(retention().as_millis()).unwrap_or(i64::MAX);
         let turn = relay.env.now_ms() / (retention_ms / 2);
         let sweeps_all = has_turn(relay, turn) && last_turn.replace(turn) != Some(turn);
         let directory = if sweeps_all { all } else { format!("{all}{}/", relay.metadata.node.id) };
+
         let swept = sweep(relay, &directory, relay.env.now_ms().saturating_sub(retention_ms), &mut kept).await;
-        if !std::mem::replace(&mut is_failing, swept.is_err())
-            && let Err(error) = swept
+        if let Err(error) = &swept
+            && !is_failing
         {
             tracing::warn!(%error, "cannot delete the relay's old objects; this will be retried");
         }
+        is_failing = swept.is_err();
     }
 }
 
@@ -61,36 +67,94 @@ fn has_turn(relay: &Relay, turn: i64) -> bool {
     (turn as usize).checked_rem(active.len()).is_some_and(|at| active[at] == relay.metadata.node.id)
 }
 
+/// Deletes the objects of `directory` that are older than `before_ms` and not needed, and updates its part of `kept`.
 async fn sweep(relay: &Relay, directory: &str, before_ms: i64, kept: &mut Kept) -> io::Result<()> {
-    let objects = relay.store.objects();
-    let topics = copied_topics(relay);
-    let is_needed = |entry: &Entry| topics.get(&entry.partition.0).is_some_and(|name| is_uncopied(relay, name, entry));
-    let earlier: Kept = kept.extract_if(.., |key, _| key.starts_with(directory)).collect_map();
+    let earlier = kept.extract_if(.., |key, _| key.starts_with(directory)).collect_map();
+    let pass = Pass { relay, topics: copied_topics(relay), earlier };
 
-    let find_needed = async |key: &str| match earlier.get(key).filter(|entry| is_needed(entry)) {
-        Some(entry) => Ok(Some(entry.clone())),
-        None if topics.is_empty() => Ok(None),
-        None => match read_index(&relay.store, key).await {
+    let listing = relay.store.objects().list(directory);
+    let expired = listing.try_filter(|object| std::future::ready(object.modified_ms < before_ms));
+    let mut outcomes =
+        pin!(expired.map_ok(|object| pass.delete_unless_needed(object.key)).try_buffer_unordered(CONCURRENCY));
+
+    let mut unread = Ok(());
+    while let Some(outcome) = outcomes.try_next().await? {
+        match outcome {
+            Outcome::Kept { key, entry } if kept.len() < MAX_REMEMBERED => _ = kept.insert(key, entry),
+            Outcome::Kept { .. } | Outcome::Deleted => {}
+            // The object stays, and must not keep those after it.
+            Outcome::Unread(error) => unread = Err(error),
+        }
+    }
+    unread
+}
+
+/// One sweep of a directory.
+struct Pass<'a> {
+    relay: &'a Relay,
+    /// See [`copied_topics`].
+    topics: BTreeMap<Uuid, Arc<str>>,
+    /// What the last sweep has kept.
+    earlier: Kept,
+}
+
+/// What has become of an expired object.
+enum Outcome {
+    Deleted,
+    Kept {
+        key: String,
+        entry: Entry,
+    },
+    /// Its index cannot be read now.
+    Unread(io::Error),
+}
+
+impl Pass<'_> {
+    async fn delete_unless_needed(&self, key: String) -> io::Result<Outcome> {
+        match self.find_needed(&key).await {
+            Ok(Some(entry)) => Ok(Outcome::Kept { key, entry }),
+            Err(error) => Ok(Outcome::Unread(error)),
+            Ok(None) => {
+                self.relay.store.objects().delete(&key).await?;
+                Ok(Outcome::Deleted)
+            }
+        }
+    }
+
+    /// An entry for which the object must stay. The index is read only if the last sweep's entry is not needed any more.
+    async fn find_needed(&self, key: &str) -> io::Result<Option<Entry>> {
+        if let Some(entry) = self.earlier.get(key).filter(|entry| self.is_needed(entry)) {
+            return Ok(Some(entry.clone()));
+        }
+        if self.topics.is_empty() {
+            return Ok(None);
+        }
+
+        match read_index(&self.relay.store, key).await {
+            Ok(index) => Ok(index.into_iter().find(|entry| self.is_needed(entry))),
             // No restore could use it.
             Err(error) if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound) => Ok(None),
-            index => Ok::<_, io::Error>(index?.into_iter().find(is_needed)),
-        },
-    };
-
-    let kept = RefCell::new(kept);
-    let unread = RefCell::new(Ok(()));
-    let expired = objects.list(directory).try_filter(|object| std::future::ready(object.modified_ms < before_ms));
-    let swept = expired.try_for_each_concurrent(CONCURRENCY, async |object| {
-        match find_needed(&object.key).await {
-            Ok(None) => objects.delete(&object.key).await?,
-            Ok(Some(entry)) if kept.borrow().len() < MAX_REMEMBERED => _ = kept.borrow_mut().insert(object.key, entry),
-            Ok(Some(_)) => {}
-            // It stays, and must not keep the objects after it.
-            Err(error) => *unread.borrow_mut() = Err(error),
+            Err(error) => Err(error),
         }
-        Ok(())
-    });
-    swept.await.and(unread.into_inner())
+    }
+
+    fn is_needed(&self, entry: &Entry) -> bool {
+        let (topic_id, partition) = entry.partition;
+        let Some(name) = self.topics.get(&topic_id) else { return false };
+
+        let topics = self.relay.replicas.topics();
+        let replica = topics.by_id(topic_id).and_then(|topic| topic.partition(partition));
+        let segments = self.relay.catalog.segments(&TopicIdPartition { topic_id, partition, topic: Arc::clone(name) });
+        let facts = Facts {
+            leader_log_end: replica.filter(|replica| replica.is_leader()).map(|leader| leader.log_end_offset()),
+            log_start: replica.map(|replica| replica.log_start_offset()),
+            copied: segments.ok().map(|segments| Copied {
+                up_to_epoch: segments.highest_offset_up_to(entry.epoch),
+                overall: segments.highest_offset_up_to(LeaderEpoch(i32::MAX)),
+            }),
+        };
+        facts.need_of(&entry.offsets) == Need::Needed
+    }
 }
 
 /// The names of the topics whose segments are copied, by id.
@@ -102,27 +166,4 @@ fn copied_topics(relay: &Relay) -> BTreeMap<Uuid, Arc<str>> {
         config.is_some_and(|config| config.remote_storage_enable && !config.remote_log_copy_disable)
     });
     copied.map(|topic| (topic.id, Arc::from(&*topic.name))).collect_map()
-}
-
-/// Whether some of an entry's records may be retained, and in no segment. Only a replica knows the log start, so the turn
-/// of another broker may have to delete the object.
-fn is_uncopied(relay: &Relay, name: &Arc<str>, entry: &Entry) -> bool {
-    let (topic_id, partition) = entry.partition;
-    let topics = relay.replicas.topics();
-    let replica = topics.by_id(topic_id).and_then(|topic| topic.partition(partition));
-    // What the leader lacks was discarded. It must not outlast the objects that show this to a restore.
-    let log_end = replica.filter(|replica| replica.is_leader()).map_or(Offset::MAX, |leader| leader.log_end_offset());
-    let end = entry.offsets.end.min(log_end);
-    if end <= entry.offsets.start || replica.is_some_and(|replica| replica.log_start_offset() >= end) {
-        return false;
-    }
-
-    let Ok(segments) = relay.catalog.segments(&TopicIdPartition { topic_id, partition, topic: Arc::clone(name) })
-    else {
-        return true;
-    };
-    // After the copy of a later leader's records, this leader's are in a segment too, or were truncated.
-    let copied = segments.highest_offset_up_to(entry.epoch);
-    let is_superseded = segments.highest_offset_up_to(LeaderEpoch(i32::MAX)) != copied;
-    !is_superseded && copied < Some(end - 1)
 }

@@ -2,12 +2,15 @@
 //!
 //! Only a partition's own directory is listed. Its name has the topic id, so other clusters' objects are never seen.
 
+mod fate;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use futures_util::TryStreamExt;
 use milena_protocol::Uuid;
 
+use self::fate::{Contents, Facts, Fate};
 use super::{Context, Result};
 use crate::layout::ObjectKind;
 use crate::lifecycle::engine::Role;
@@ -15,6 +18,7 @@ use crate::lifecycle::survey::Survey;
 use crate::ownership::Claim;
 use crate::rebuild;
 use crate::rehearsal::is_rehearsed;
+use crate::segment::RemoteSegment;
 
 /// Limit on the orphans of one listing.
 const MAX_ORPHANS: usize = 1000;
@@ -33,10 +37,12 @@ impl Context<'_> {
         if is_rehearsed(self.id.topic_id) {
             return Ok(());
         }
+
         let _slot = self.resources.deletions.acquire().await;
         let is_tiered = matches!(self.role, Role::Replica(_));
         let age_ms = self.parts.config.load().milena_remote_sweep_age().as_millis() as i64;
         let before_ms = self.env().now_ms().saturating_sub(if is_tiered { age_ms } else { 0 });
+
         loop {
             let mut orphans = self.list_orphans(before_ms).await?;
             self.confirm_role().await?;
@@ -46,20 +52,29 @@ impl Context<'_> {
             if orphans.is_empty() {
                 break;
             }
+
             self.secure_log_start().await?;
             let survey = Survey::new(&self.log, &known);
             let mut deleted = 0;
             let claim = self.claim().await?;
             for (id, Orphan { objects, keys, .. }) in orphans {
-                if !is_tiered || !self.keep(id, objects, &survey, &claim).await? {
-                    self.delete_orphan(&keys).await?;
-                    deleted += 1;
+                // If the topic is deleted or no longer tiered, none of its objects is wanted.
+                let (fate, segment) =
+                    if is_tiered { self.examine(id, objects, &survey, &claim).await? } else { (Fate::Delete, None) };
+                match fate {
+                    Fate::Keep => {}
+                    Fate::Register => self.register(segment.as_slice()).await?,
+                    Fate::Delete => {
+                        self.delete_orphan(&keys).await?;
+                        deleted += 1;
+                    }
                 }
             }
             if deleted < MAX_ORPHANS {
                 break;
             }
         }
+
         let store = &self.parts.store;
         // Not every store can list uploads, which must not hold up the deletion of a topic.
         match store.objects().abort_uploads(&store.partition_directory(&self.id), before_ms).await {
@@ -89,23 +104,36 @@ impl Context<'_> {
         Ok(orphans)
     }
 
-    /// Whether an orphan may have the only copy of some records. If it is complete, it is then registered.
-    async fn keep(&self, id: Uuid, objects: rebuild::Objects, survey: &Survey<'_>, claim: &Claim) -> Result<bool> {
-        let was_unreadable = claim.unreadable.contains(&id);
-        let segment = match rebuild::describe(&self.parts.store, objects, &BTreeSet::new()).await {
-            Err(_) if claim.excuses(id) => return Ok(true),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
-            described => described?,
+    /// Reads an orphan, and changes nothing. Returns its fate, and its segment if that is whole.
+    async fn examine(
+        &self,
+        id: Uuid,
+        objects: rebuild::Objects,
+        survey: &Survey<'_>,
+        claim: &Claim,
+    ) -> Result<(Fate, Option<RemoteSegment>)> {
+        let (contents, segment) = match rebuild::describe(&self.parts.store, objects, &BTreeSet::new()).await {
+            Ok(Some(segment)) => (self.classify(&segment, survey, claim), Some(segment)),
+            Ok(None) => (Contents::Incomplete, None),
+            Err(_) if claim.excuses(id) => (Contents::Excused, None),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => (Contents::Incomplete, None),
+            Err(error) => return Err(error.into()),
         };
-        let Some(segment) = segment else { return Ok(was_unreadable || !survey.gaps.is_empty()) };
-        let is_duplicate = survey.lineage().contains(&segment) && survey.is_redundant(&segment);
+
+        let was_unreadable = claim.unreadable.contains(&id);
+        let facts = Facts { contents, was_unreadable, log_has_gaps: !survey.gaps.is_empty() };
+        Ok((facts.fate(), segment))
+    }
+
+    fn classify(&self, segment: &RemoteSegment, survey: &Survey<'_>, claim: &Claim) -> Contents {
+        let is_duplicate = survey.lineage().contains(segment) && survey.is_redundant(segment);
         if is_duplicate || segment.last_offset < self.log.log_start {
-            return Ok(was_unreadable);
+            Contents::Redundant
+        } else if self.is_foreign(segment, claim) {
+            Contents::Foreign
+        } else {
+            Contents::Needed
         }
-        if !self.is_foreign(&segment, claim) {
-            self.register(&[segment]).await?;
-        }
-        Ok(true)
     }
 
     async fn delete_orphan(&self, keys: &[String]) -> Result {
