@@ -4,13 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use milena_config::mirror::{Checkpoint, Mirror, Retention};
+use milena_config::mirror::{Checkpoint, Mirror, NoticeKind, Retention};
 use milena_metadata::PartitionId;
 use milena_metrics::Counter;
 use milena_protocol::Uuid;
-use milena_protocol::extended::describe_log_dirs_response::{
-    CopiedPartition, CopiedTopic, OpenTransaction, SyncStatus,
-};
 use milena_replica::partition::{CommitTicket, Partition};
 use milena_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
@@ -26,7 +23,42 @@ pub(crate) struct Status {
     pub totals: Mutex<BTreeMap<String, Arc<Totals>>>,
     /// Why the last Metadata request has failed.
     pub unreachable: Mutex<Option<String>>,
-    pub sync: Mutex<Option<SyncStatus<'static>>>,
+    pub sync: Mutex<Option<SyncState>>,
+}
+
+/// What the sync task has last published.
+#[derive(Default)]
+pub(crate) struct SyncState {
+    /// When the last committed reading began.
+    pub complete_as_of_ms: Option<i64>,
+    /// What the next reading waits for.
+    pub held_back_by: Option<String>,
+    pub groups: usize,
+    pub acls: usize,
+    pub notices: Vec<Notice>,
+    pub topics: Vec<TopicSync>,
+}
+
+/// One topic of a [`SyncState`].
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct TopicSync {
+    pub name: String,
+    pub complete_as_of_ms: Option<i64>,
+    pub quiet_since_ms: Option<i64>,
+    /// The partitions whose end offsets differ in the last two readings.
+    pub growing: Vec<i32>,
+    /// The partitions with an open transaction at the source.
+    pub in_transaction: Vec<i32>,
+    /// The offsets that the source has taken since the promotion, once they are counted.
+    pub stranded_offsets: Option<i64>,
+}
+
+/// Something that is not copied, and why.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Notice {
+    pub kind: NoticeKind,
+    pub resource: String,
+    pub detail: String,
 }
 
 #[derive(Default)]
@@ -137,17 +169,6 @@ impl Status {
         let unreachable = self.unreachable.lock().clone();
         unreachable.or_else(|| self.assigned().iter().find_map(of_leader))
     }
-
-    /// The report on the partitions. It takes the lock of each log with an open transaction.
-    pub(crate) fn copied_topics(&self) -> Vec<CopiedTopic<'static>> {
-        let mut assigned = self.assigned();
-        assigned.retain(|assignment| assignment.is_leading());
-        let topics = by_topic(&assigned).map(|(name, assignments)| CopiedTopic {
-            name: name.to_owned().into(),
-            partitions: assignments.iter().map(|assignment| assignment.report()).collect(),
-        });
-        topics.collect()
-    }
 }
 
 /// Groups the result of [`Status::assigned`].
@@ -215,30 +236,5 @@ impl Assignment {
         let progress = self.progress.lock();
         let source_end = progress.source_end.filter(|_| progress.is_current)?;
         Some((source_end - self.partition.high_watermark()).max(0))
-    }
-
-    fn report(&self) -> CopiedPartition<'static> {
-        let partition = &self.partition;
-        let last_stable = partition.last_stable_offset();
-        let open =
-            if last_stable < partition.log_end_offset() { partition.mirror().open_transactions() } else { Vec::new() };
-        let open = open.into_iter().map(|(producer_id, first)| OpenTransaction { producer_id, first_offset: first.0 });
-        let missing_offsets = self.missing_offsets().unwrap_or(-1);
-        let progress = self.progress.lock();
-        CopiedPartition {
-            partition: partition.index,
-            leader_epoch: self.epoch.0,
-            last_stable_offset: last_stable.0,
-            high_watermark: partition.high_watermark().0,
-            log_end_offset: partition.log_end_offset().0,
-            source_end_offset: Offset::to_wire(progress.source_end),
-            is_current: progress.is_current,
-            bytes: progress.bytes,
-            skipped_offsets: progress.skipped_offsets,
-            problem: progress.problem.as_ref().map_or("", Problem::text).to_owned().into(),
-            open_transactions: open.collect(),
-            missing_offsets,
-            is_sealed: progress.seal.is_some_and(|ticket| partition.commit_status(ticket) == Some(Ok(()))),
-        }
     }
 }

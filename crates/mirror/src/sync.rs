@@ -30,7 +30,6 @@ mod view;
 use std::time::Duration;
 
 use milena_config::mirror::{Mirror, State};
-use milena_protocol::extended::describe_log_dirs_response::{SyncStatus, SyncedTopic};
 use tokio::time::{Instant, sleep};
 
 use self::emptied::Undecided;
@@ -41,6 +40,7 @@ use self::progress::{Progress, Reading};
 use self::source::{Ends, GroupReading, Source};
 use self::view::ByTopic;
 use crate::context::Context;
+use crate::status::{SyncState, TopicSync};
 
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 /// For each partition, offset or ACL that a round has read: over a hundred times the CPU time that it takes.
@@ -185,16 +185,16 @@ impl Rounds<'_> {
         let Memory { progress, stranded, groups, acls, held_back_by, .. } = &self.memory;
         let is_over = !view.is_empty() && !view.values().any(|topic| topic.state.is_mirrored());
         let cause = self.target.denial(&view).or_else(|| (!is_over).then(|| notices::clipped(held_back_by)));
-        let topics = view.values().map(|topic| SyncedTopic {
-            name: topic.name.to_string().into(),
-            stranded_offsets: stranded.of(topic).unwrap_or(-1),
+        let topics = view.values().map(|topic| TopicSync {
+            name: topic.name.to_string(),
+            stranded_offsets: stranded.of(topic),
             ..progress.describe(topic)
         });
-        let status = SyncStatus {
-            complete_as_of_ms: progress.complete_as_of_ms().unwrap_or(-1),
-            held_back_by: cause.unwrap_or_default().into(),
-            groups: groups.known().len().try_into().unwrap_or(i32::MAX),
-            acls: acls.count().try_into().unwrap_or(i32::MAX),
+        let status = SyncState {
+            complete_as_of_ms: progress.complete_as_of_ms(),
+            held_back_by: cause,
+            groups: groups.known().len(),
+            acls: acls.count(),
             notices: self.notices.report(),
             topics: topics.collect(),
         };

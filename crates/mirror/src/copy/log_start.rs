@@ -48,22 +48,22 @@ pub(super) async fn follow(context: &Context, moved: &Notify) {
 #[derive(Clone, Copy)]
 struct Completeness {
     now_ms: i64,
-    as_of_ms: i64,
+    as_of_ms: Option<i64>,
 }
 
 async fn completeness(Context { host, name, status, .. }: &Context, client: &TopicClient) -> Option<Completeness> {
     let broker = host.sync_broker()?;
     if broker == host.metadata.node.id {
-        return Some(Completeness {
-            now_ms: host.env.now_ms(),
-            as_of_ms: status.sync.lock().as_ref()?.complete_as_of_ms,
-        });
+        let as_of_ms = status.sync.lock().as_ref()?.complete_as_of_ms;
+        return Some(Completeness { now_ms: host.env.now_ms(), as_of_ms });
     }
+
     let query = MirrorQuery { name: name.as_str().into(), ..Default::default() };
     let request = DescribeLogDirsRequest { mirrors: Some(query), ..Default::default() };
     let response = client.call(broker, &request, i16::MAX).await.ok()?;
     let report = response.decode().ok()?.mirrors?;
-    Some(Completeness { now_ms: report.now_ms, as_of_ms: report.mirrors.first()?.sync.as_ref()?.complete_as_of_ms })
+    let as_of_ms = report.mirrors.first()?.sync.as_ref()?.complete_as_of_ms;
+    Some(Completeness { now_ms: report.now_ms, as_of_ms: (as_of_ms >= 0).then_some(as_of_ms) })
 }
 
 #[derive(Default)]
@@ -79,7 +79,8 @@ impl Delay {
         if has_source {
             self.waited += INTERVAL;
         }
-        self.waited > MAX_DELAY || completeness.is_some_and(|it| it.as_of_ms > *self.began_ms.get_or_insert(it.now_ms))
+        self.waited > MAX_DELAY
+            || completeness.is_some_and(|it| it.as_of_ms > Some(*self.began_ms.get_or_insert(it.now_ms)))
     }
 }
 
@@ -91,7 +92,9 @@ mod tests {
     fn only_a_reading_that_began_after_the_deletion_ends_the_delay() {
         let mut delay = Delay::default();
         assert!(!delay.is_over(None, true));
-        for (now_ms, as_of_ms, is_over) in [(100, 99, false), (200, -1, false), (300, 100, false), (400, 101, true)] {
+        for (now_ms, as_of_ms, is_over) in
+            [(100, Some(99), false), (200, None, false), (300, Some(100), false), (400, Some(101), true)]
+        {
             assert_eq!(delay.is_over(Some(Completeness { now_ms, as_of_ms }), true), is_over, "{now_ms}");
         }
     }

@@ -83,11 +83,10 @@ impl Families {
         let Some(started_ms) = syncs_since else { return };
         let sync = status.sync.lock();
         if needs_source {
-            let complete_ms = sync.as_ref().map(|sync| sync.complete_as_of_ms).filter(|ms| *ms >= 0);
+            let complete_ms = sync.as_ref().and_then(|sync| sync.complete_as_of_ms);
             self.age.push((labels(), (now_ms - complete_ms.unwrap_or(started_ms)).max(0) / 1000));
         }
-        let counted =
-            sync.iter().flat_map(|sync| &sync.topics).map(|topic| topic.stranded_offsets).filter(|it| *it >= 0);
+        let counted = sync.iter().flat_map(|sync| &sync.topics).filter_map(|topic| topic.stranded_offsets);
         let stranded = counted.clone().sum();
         if stranded > 0 || counted.count() >= states.values().filter(|state| **state == State::Promoted).count() {
             self.stranded.push((labels(), stranded));
@@ -98,27 +97,27 @@ impl Families {
 #[cfg(test)]
 mod tests {
     use milena_config::mirror::Mirror;
-    use milena_protocol::extended::describe_log_dirs_response::{SyncStatus, SyncedTopic};
 
     use super::*;
+    use crate::status::{SyncState, TopicSync};
 
     #[test]
     fn a_promoted_mirror_reports_only_what_is_known_and_still_matters() {
         for (state, counted, stranded, age) in [
-            (State::Promoted, -1, None, None),
-            (State::Promoted, 0, Some(0), None),
-            (State::Promoted, 4, Some(4), None),
-            (State::Following, -1, Some(0), Some(9)),
+            (State::Promoted, None, None, None),
+            (State::Promoted, Some(0), Some(0), None),
+            (State::Promoted, Some(4), Some(4), None),
+            (State::Following, None, Some(0), Some(9)),
         ] {
             let status = Status::new(Mirror { is_promoted: true, ..Default::default() });
-            let topics = vec![SyncedTopic { stranded_offsets: counted, ..Default::default() }];
-            *status.sync.lock() = Some(SyncStatus { topics, ..Default::default() });
+            let topics = vec![TopicSync { stranded_offsets: counted, ..Default::default() }];
+            *status.sync.lock() = Some(SyncState { topics, ..Default::default() });
             let mut all = Families::default();
             all.add(&status, &[("t".into(), state)].into(), Some(1000), 10_000);
             assert_eq!(
                 [all.stranded, all.age].map(|it| it.first().map(|it| it.1)),
                 [stranded, age],
-                "{state:?} {counted}"
+                "{state:?} {counted:?}"
             );
         }
     }

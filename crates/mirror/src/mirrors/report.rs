@@ -1,4 +1,4 @@
-//! The report on mirrors in a DescribeLogDirs response.
+//! The report on mirrors in a DescribeLogDirs response. Only here does the state become its structs, with -1 for none.
 
 use std::sync::Arc;
 
@@ -6,13 +6,15 @@ use milena_config::mirror::{self, Checkpoint, Mirror, TopicMirror, key};
 use milena_metadata::{Image, Topic, nodes_without_mirroring};
 use milena_protocol::extended::describe_log_dirs_request::MirrorQuery;
 use milena_protocol::extended::describe_log_dirs_response::{
-    MirrorKey, MirrorReport, MirrorStatus, MirrorTopic, TopicKey,
+    CopiedPartition, CopiedTopic, MirrorKey, MirrorReport, MirrorStatus, MirrorTopic, OpenTransaction, SyncNotice,
+    SyncStatus, SyncedTopic, TopicKey,
 };
+use milena_types::Offset;
 
 use super::Mirrors;
 use crate::context::configured_properties;
 use crate::host::Host;
-use crate::status::Status;
+use crate::status::{Assignment, Problem, Status, SyncState, by_topic};
 
 /// A mirror's status, and since when this broker runs its sync task.
 pub(super) type Listed = (Arc<Status>, Option<i64>);
@@ -39,7 +41,7 @@ impl Mirrors {
             report.mirrors.push(MirrorStatus {
                 source_problem: status.source_problem().unwrap_or_default().into(),
                 topics: if query.include_partitions { status.copied_topics() } else { Vec::new() },
-                sync: syncs_since.and_then(|_| status.sync.lock().clone()),
+                sync: syncs_since.and_then(|_| status.sync.lock().as_ref().map(sync_status)),
                 ..configured(&host, &status.mirror().name).unwrap_or_else(|| named(&status.mirror().name))
             });
         }
@@ -53,6 +55,70 @@ impl Mirrors {
             report.unsupported_nodes = nodes_without_mirroring(&image).into_iter().map(|id| id.0).collect();
         }
         Some(report)
+    }
+}
+
+impl Status {
+    /// The report on the partitions. It takes the lock of each log with an open transaction.
+    pub(crate) fn copied_topics(&self) -> Vec<CopiedTopic<'static>> {
+        let mut assigned = self.assigned();
+        assigned.retain(|assignment| assignment.is_leading());
+        let topics = by_topic(&assigned).map(|(name, assignments)| CopiedTopic {
+            name: name.to_owned().into(),
+            partitions: assignments.iter().map(|assignment| assignment.report()).collect(),
+        });
+        topics.collect()
+    }
+}
+
+impl Assignment {
+    fn report(&self) -> CopiedPartition<'static> {
+        let partition = &self.partition;
+        let last_stable = partition.last_stable_offset();
+        let open =
+            if last_stable < partition.log_end_offset() { partition.mirror().open_transactions() } else { Vec::new() };
+        let open = open.into_iter().map(|(producer_id, first)| OpenTransaction { producer_id, first_offset: first.0 });
+        let missing_offsets = self.missing_offsets().unwrap_or(-1);
+        let progress = self.progress.lock();
+        CopiedPartition {
+            partition: partition.index,
+            leader_epoch: self.epoch.0,
+            last_stable_offset: last_stable.0,
+            high_watermark: partition.high_watermark().0,
+            log_end_offset: partition.log_end_offset().0,
+            source_end_offset: Offset::to_wire(progress.source_end),
+            is_current: progress.is_current,
+            bytes: progress.bytes,
+            skipped_offsets: progress.skipped_offsets,
+            problem: progress.problem.as_ref().map_or("", Problem::text).to_owned().into(),
+            open_transactions: open.collect(),
+            missing_offsets,
+            is_sealed: progress.seal.is_some_and(|ticket| partition.commit_status(ticket) == Some(Ok(()))),
+        }
+    }
+}
+
+fn sync_status(state: &SyncState) -> SyncStatus<'static> {
+    let notices = state.notices.iter().map(|notice| SyncNotice {
+        kind: notice.kind.name().into(),
+        resource: notice.resource.clone().into(),
+        detail: notice.detail.clone().into(),
+    });
+    let topics = state.topics.iter().map(|topic| SyncedTopic {
+        name: topic.name.clone().into(),
+        complete_as_of_ms: topic.complete_as_of_ms.unwrap_or(-1),
+        quiet_since_ms: topic.quiet_since_ms.unwrap_or(-1),
+        growing: topic.growing.clone().into(),
+        in_transaction: topic.in_transaction.clone().into(),
+        stranded_offsets: topic.stranded_offsets.unwrap_or(-1),
+    });
+    SyncStatus {
+        complete_as_of_ms: state.complete_as_of_ms.unwrap_or(-1),
+        held_back_by: state.held_back_by.clone().unwrap_or_default().into(),
+        groups: state.groups.try_into().unwrap_or(i32::MAX),
+        acls: state.acls.try_into().unwrap_or(i32::MAX),
+        notices: notices.collect(),
+        topics: topics.collect(),
     }
 }
 

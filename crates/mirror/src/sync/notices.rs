@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 pub(super) use milena_config::mirror::NoticeKind as Kind;
-use milena_protocol::extended::describe_log_dirs_response::SyncNotice;
+
+use crate::status::Notice;
 
 /// Further notices of a kind are only counted, unless commands decide by them.
 const MAX_PER_KIND: usize = 20;
@@ -16,7 +17,7 @@ const MAX_TEXT_BYTES: usize = 1024;
 
 /// The notices of each kind, with their number.
 #[derive(Default)]
-pub(super) struct Notices(RefCell<BTreeMap<Kind, (Vec<SyncNotice<'static>>, usize)>>);
+pub(super) struct Notices(RefCell<BTreeMap<Kind, (Vec<Notice>, usize)>>);
 
 impl Notices {
     pub(super) fn clear(&self, kinds: &[Kind]) {
@@ -33,7 +34,7 @@ impl Notices {
         }
     }
 
-    pub(super) fn report(&self) -> Vec<SyncNotice<'static>> {
+    pub(super) fn report(&self) -> Vec<Notice> {
         let mut all = Vec::new();
         for (kind, (listed, count)) in &*self.0.borrow() {
             all.extend_from_slice(listed);
@@ -45,8 +46,8 @@ impl Notices {
     }
 }
 
-fn notice(kind: Kind, resource: &str, detail: &str) -> SyncNotice<'static> {
-    SyncNotice { kind: kind.name().into(), resource: clipped(resource).into(), detail: clipped(detail).into() }
+fn notice(kind: Kind, resource: &str, detail: &str) -> Notice {
+    Notice { kind, resource: clipped(resource), detail: clipped(detail) }
 }
 
 pub(super) fn clipped(text: &str) -> String {

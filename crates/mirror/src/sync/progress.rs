@@ -4,6 +4,7 @@
 //! stable offsets have reached them. Otherwise a job's input offset could arrive before its output, and a failover would
 //! lose that output.
 
+mod rules;
 #[cfg(test)]
 mod tests;
 
@@ -13,15 +14,13 @@ use std::time::Duration;
 
 use milena_config::mirror::State;
 use milena_ordered::CollectOrdered;
-use milena_protocol::extended::describe_log_dirs_response::SyncedTopic;
 use milena_protocol::{ErrorCode, Uuid};
 
+use self::rules::{Advance, Committed, Copying, Goal, Step};
 use super::local::{Log, Logs};
 use super::source::{End, Ends};
 use super::view::{ByTopic, LocalTopic, View};
-
-/// Readings wait for a new topic only once it is this close to the source, so that it does not stop the others' offsets.
-const MAX_LAG: Duration = Duration::from_secs(60);
+use crate::status::TopicSync;
 
 /// The highest offset that may be committed, by partition. `None` leaves the partition out.
 pub(super) type Limits = ByTopic<Vec<Option<i64>>>;
@@ -161,27 +160,36 @@ impl Progress {
         if delays.of_all.is_some() {
             return delays.of_all.clone();
         }
+
         let mut cause = reading.missing.as_ref().map(|name| format!("{name} is not created yet"));
         for (name, read) in &reading.topics {
             let local = &view[name];
-            if let Err(obstacle) = has_records(local, &read.ends, &logs[name]) {
+            let obstacle = has_records(local, &read.ends, &logs[name]).err();
+            if let Some(obstacle) = &obstacle {
                 cause.get_or_insert_with(|| obstacle.to_string());
-                continue;
             }
-            let delay = delays.topics.get(name).copied();
-            let as_of_ms = delay.unwrap_or(Some(reading.started_ms));
-            let Some(topic) = self.topics.get_mut(name).filter(|_| local.halted.is_empty()) else { continue };
-            topic.complete_as_of_ms = as_of_ms.or(topic.complete_as_of_ms);
-            let is_quiet = delay.is_none() && topic.ends == read.ends && in_transaction(&read.ends).next().is_none();
-            topic.quiet_since_ms = topic.quiet_since_ms.or(as_of_ms).filter(|_| is_quiet);
+
+            let Some(topic) = self.topics.get_mut(name) else { continue };
+            let facts = Committed {
+                has_records: obstacle.is_none(),
+                has_halted: !local.halted.is_empty(),
+                delay: delays.topics.get(name).copied(),
+                has_moved: topic.ends != read.ends,
+                is_in_transaction: in_transaction(&read.ends).next().is_some(),
+            };
+            topic.advance(facts.advance(), reading.started_ms);
         }
+        if cause.is_some() {
+            return cause;
+        }
+
+        // All records are there, so the mirror is complete as of its oldest offsets. That time never goes back.
         match &delays.oldest {
-            _ if cause.is_some() => {}
-            Some((as_of_ms, delay)) if *as_of_ms <= self.complete_as_of_ms => cause = Some(delay.clone()),
+            Some((as_of_ms, delay)) if *as_of_ms <= self.complete_as_of_ms => return Some(delay.clone()),
             Some((as_of_ms, _)) => self.complete_as_of_ms = *as_of_ms,
             None => self.complete_as_of_ms = Some(reading.started_ms),
         }
-        cause
+        None
     }
 
     /// The `copying` topics that have the records of every reading that has not waited for them.
@@ -189,19 +197,24 @@ impl Progress {
         let mut names = Vec::new();
         for (name, local) in view.iter().filter(|(_, it)| it.state == State::Copying && it.halted.is_empty()) {
             let Some(topic) = self.topics.get_mut(name).filter(|it| it.describes(local)) else { continue };
-            let has_reached = |ends: &Ends| {
-                let has = |(end, log): (&Result<End, _>, &Option<Log>)| {
-                    end.ok().zip(*log).is_some_and(|(end, log)| log.is_current && log.high_watermark >= end.offset)
-                };
-                ends.len() <= logs[name].len() && ends.iter().zip(&logs[name]).all(has)
+            let goal = match &topic.goal {
+                None => Goal::Unset,
+                Some((ends, since)) if has_reached(ends, &logs[name]) => Goal::ReachedAfter(now - *since),
+                Some(_) => Goal::Ahead,
             };
-            let lag = topic.goal.as_ref().filter(|(ends, _)| has_reached(ends)).map(|(_, since)| now - *since);
-            if has_reached(&topic.ends) || topic.is_awaited && lag.is_some() {
-                topic.is_awaited = true;
-                names.push(Arc::clone(name));
-            } else if (topic.goal.is_none() || lag.is_some()) && topic.ends.iter().all(Result::is_ok) {
-                topic.is_awaited |= lag.is_some_and(|lag| lag <= MAX_LAG);
-                topic.goal = Some((Rc::clone(&topic.ends), now));
+            let facts = Copying {
+                has_reached_latest: has_reached(&topic.ends, &logs[name]),
+                goal,
+                is_awaited: topic.is_awaited,
+                are_ends_known: topic.ends.iter().all(Result::is_ok),
+            };
+
+            let step = facts.step();
+            topic.is_awaited |= matches!(step, Step::NextGoalAwaited | Step::CaughtUp);
+            match step {
+                Step::Wait => {}
+                Step::NextGoal | Step::NextGoalAwaited => topic.goal = Some((Rc::clone(&topic.ends), now)),
+                Step::CaughtUp => names.push(Arc::clone(name)),
             }
         }
         names
@@ -211,14 +224,14 @@ impl Progress {
         self.complete_as_of_ms
     }
 
-    pub(super) fn describe(&self, local: &LocalTopic) -> SyncedTopic<'static> {
+    pub(super) fn describe(&self, local: &LocalTopic) -> TopicSync {
         let Some(topic) = self.topics.get(&local.name).filter(|it| it.describes(local)) else {
-            return SyncedTopic::default();
+            return TopicSync::default();
         };
-        SyncedTopic {
-            complete_as_of_ms: topic.complete_as_of_ms.unwrap_or(-1),
-            quiet_since_ms: topic.quiet_since_ms.filter(|_| local.halted.is_empty()).unwrap_or(-1),
-            growing: topic.growing.clone().into(),
+        TopicSync {
+            complete_as_of_ms: topic.complete_as_of_ms,
+            quiet_since_ms: topic.quiet_since_ms.filter(|_| local.halted.is_empty()),
+            growing: topic.growing.clone(),
             in_transaction: in_transaction(&topic.ends).collect(),
             ..Default::default()
         }
@@ -230,6 +243,26 @@ impl TopicProgress {
     fn describes(&self, local: &LocalTopic) -> bool {
         self.id == local.id && (local.state != State::Copying || self.state == Some(State::Copying))
     }
+
+    fn advance(&mut self, advance: Advance, reading_ms: i64) {
+        let (complete_as_of_ms, quiet_since_ms) = match advance {
+            Advance::None => return,
+            Advance::Delayed(as_of_ms) => (as_of_ms.or(self.complete_as_of_ms), None),
+            Advance::Complete => (Some(reading_ms), None),
+            Advance::Quiet => (Some(reading_ms), self.quiet_since_ms.or(Some(reading_ms))),
+        };
+        self.complete_as_of_ms = complete_as_of_ms;
+        self.quiet_since_ms = quiet_since_ms;
+    }
+}
+
+/// Whether each partition has a leader that reads the source, and a high watermark of at least its end offset.
+fn has_reached(ends: &Ends, logs: &[Option<Log>]) -> bool {
+    ends.len() <= logs.len()
+        && ends.iter().zip(logs).all(|pair| match pair {
+            (Ok(End { offset, .. }), Some(log)) => log.is_current && log.high_watermark >= *offset,
+            _ => false,
+        })
 }
 
 /// Whether a `read_committed` consumer can read up to `ends` in all partitions that have not halted.

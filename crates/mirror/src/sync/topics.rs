@@ -252,7 +252,7 @@ mod tests {
         let notices = Notices::default();
         let names = new_topics(&mirror, &cluster, &view, |name| ["copied", "taken"].contains(&name), &notices);
         assert_eq!(names, ["new".into()]);
-        let report: Vec<_> = notices.report().iter().map(|it| format!("{} {}", it.kind, it.resource)).collect();
+        let report: Vec<_> = notices.report().iter().map(|it| format!("{} {}", it.kind.name(), it.resource)).collect();
         assert_eq!(report, ["topic-missing denied*", "topic-exists taken"]);
     }
 

@@ -40,7 +40,7 @@ impl Mirror {
     fn commit(&mut self, reading: &Reading, delays: &Delays) -> [i64; 3] {
         self.progress.committed(reading, &self.view, &logs(log(10, 10)), delays);
         let topic = self.describe();
-        [self.progress.complete_as_of_ms().unwrap_or(-1), topic.complete_as_of_ms, topic.quiet_since_ms]
+        [self.progress.complete_as_of_ms(), topic.complete_as_of_ms, topic.quiet_since_ms].map(|ms| ms.unwrap_or(-1))
     }
 
     fn round(&mut self, now_ms: i64, end: Result<End, ErrorCode>) -> [i64; 3] {
@@ -48,7 +48,7 @@ impl Mirror {
         self.commit(&reading, &Delays::default())
     }
 
-    fn describe(&self) -> SyncedTopic<'static> {
+    fn describe(&self) -> TopicSync {
         self.progress.describe(&self.view["t"])
     }
 
@@ -128,7 +128,7 @@ fn a_topic_is_quiet_while_its_ends_stay_and_no_transaction_is_open() {
     mirror.read(6, &[end(8)]);
     assert_eq!(mirror.commit(&overtaken, &Delays::default()), [5, 5, -1]);
     mirror.topic().state = State::Copying;
-    assert_eq!(mirror.describe(), SyncedTopic::default());
+    assert_eq!(mirror.describe(), TopicSync::default());
 }
 
 #[test]
