@@ -3,6 +3,7 @@
 
 mod applications;
 mod bucket;
+mod choice;
 mod configs;
 mod execute;
 mod extent;
@@ -36,6 +37,7 @@ use milena_runtime::Env;
 use serde_json::Value;
 
 use self::bucket::{Bucket, LastCommits};
+use self::choice::{Choice, Facts, OthersPlan};
 use self::plan::{Plan, Planner};
 use self::target::Target;
 
@@ -128,21 +130,23 @@ impl<'a> Restore<'a> {
         let source = source.as_ref();
         let plan = Planner { arguments, overrides: &self.overrides, bucket, source, target }.plan(last_commits).await;
 
-        // If no other cluster has anything to give, this one's own backup may. With stale offsets, its newest can be from
-        // a loss that is not recorded yet.
-        let is_lacking = bucket.own.latest_loss().is_some();
-        let has_nothing = plan
-            .as_ref()
-            .map_or_else(|error| source.is_none() && error.is::<NotFound>(), |it| is_lacking && it.is_idle());
-        if has_nothing
-            && arguments.source.is_none()
-            && (is_lacking || bucket.own.has_stale_offsets)
-            && let Ok(own) = own::plan(arguments, bucket, target).await
-            && (is_lacking || !own.is_idle())
-        {
-            return Ok(own);
-        }
-        plan
+        let others = match &plan {
+            Err(error) if source.is_none() && error.is::<NotFound>() => OthersPlan::NoBackup,
+            Ok(plan) if plan.is_idle() => OthersPlan::Idle,
+            _ => OthersPlan::Other,
+        };
+        let facts = Facts {
+            is_source_named: arguments.source.is_some(),
+            others,
+            has_recorded_loss: bucket.own.latest_loss().is_some(),
+            has_stale_offsets: bucket.own.has_stale_offsets,
+        };
+        let own = match facts.choice() {
+            Choice::Others => None,
+            Choice::Own => own::plan(arguments, bucket, target).await.ok(),
+            Choice::OwnUnlessIdle => own::plan(arguments, bucket, target).await.ok().filter(|own| !own.is_idle()),
+        };
+        own.map_or(plan, Ok)
     }
 }
 
