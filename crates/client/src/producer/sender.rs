@@ -3,6 +3,7 @@
 
 mod link;
 mod metadata;
+mod out_of_sequence;
 mod partition;
 mod request;
 mod settle;

@@ -60,24 +60,6 @@ impl Partition {
         self.retry_queue.iter().position(|batch| !batch.awaits_successor).unwrap_or(0)
     }
 
-    /// Handles OUT_OF_ORDER_SEQUENCE_NUMBER for the first batch. A restarted broker remembers only a producer's last
-    /// batch, and returns that error for the duplicate of an earlier one too. Returns whether to retry the batch.
-    pub(super) fn out_of_sequence(&mut self, batch: &mut SealedBatch) -> bool {
-        batch.awaits_successor =
-            batch.in_doubt && self.retry_queue.iter().any(|it| it.in_doubt && !it.awaits_successor);
-        if batch.awaits_successor {
-            return true;
-        }
-        // A deposed leader may lack this batch and an abandoned one, while the current leader has both. In a new epoch
-        // the batch would be written twice.
-        if batch.in_doubt && self.sequences.may_have_gap() {
-            self.retry_queue.iter_mut().for_each(|earlier| earlier.awaits_successor = false);
-            return false;
-        }
-        self.sequences.lost();
-        true
-    }
-
     /// Queues a batch for a retry, in its original order.
     pub(super) fn enqueue_retry(&mut self, batch: SealedBatch) {
         let index = self.retry_queue.partition_point(|other| other.order < batch.order);

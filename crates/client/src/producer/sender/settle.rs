@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::Sender;
 use super::link::InFlight;
+use super::out_of_sequence::{Facts, Remedy};
 use super::request::{self, PartitionResult};
 use crate::connection::decode;
 use crate::error::{Error, OTHER_RECORDS_INVALID};
@@ -75,7 +76,7 @@ impl Sender {
             self.refresh.request(batch.key.0, &topic);
             batch.in_doubt = true;
             self.request_completed(&batch);
-            self.retry_or_fail(batch, error.clone(), error.is_retriable());
+            self.retry_if_retriable(batch, error);
         }
     }
 
@@ -83,7 +84,7 @@ impl Sender {
     pub(super) fn not_sent(&mut self, batches: Vec<(Arc<Topic>, SealedBatch)>, error: &Error) {
         for (_, batch) in batches {
             self.request_completed(&batch);
-            self.retry_or_fail(batch, error.clone(), error.is_retriable());
+            self.retry_if_retriable(batch, error);
         }
     }
 
@@ -92,7 +93,7 @@ impl Sender {
     }
 
     /// Handles the broker's response for one batch.
-    fn settle(&mut self, topic: &Topic, mut batch: SealedBatch, result: PartitionResult) {
+    fn settle(&mut self, topic: &Topic, batch: SealedBatch, result: PartitionResult) {
         self.request_completed(&batch);
         let error = || Error::Broker { code: result.code, message: result.message.clone() };
         match result.code {
@@ -113,48 +114,74 @@ impl Sender {
                 self.split(batch);
             }
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID if self.config.idempotence => {
-                let transactional = self.transactional.is_some();
-                let partition = self.partitions.entry(batch.key).or_default();
-                let first = partition.is_first(&batch);
-                match result.code {
-                    _ if !first || transactional => {}
-                    ErrorCode::UNKNOWN_PRODUCER_ID => partition.sequences.lost(),
-                    _ if partition.out_of_sequence(&mut batch) => {}
-                    _ => {
-                        let after = self.config.delivery_timeout;
-                        let unknown = Error::timeout("the delivery of an earlier record", after, Some(error()));
-                        return self.retry_or_fail(batch, unknown, false);
-                    }
-                }
-                self.retry_or_fail(batch, error(), !first || !transactional);
+                self.settle_out_of_sequence(batch, error());
             }
             ErrorCode::INVALID_PRODUCER_EPOCH if self.config.idempotence && self.transactional.is_none() => {
                 // Another producer has this id, or its state was taken over. Request a new id.
                 self.identity = None;
-                self.retry_or_fail(batch, error(), false);
+                self.fail(batch, error());
             }
-            code => {
-                batch.in_doubt |= may_follow_append(code);
-                self.partitions.entry(batch.key).or_default().rejection =
-                    code.is_retriable().then(|| Box::new(error()));
-                if is_stale_metadata(code) {
-                    self.refresh.request(batch.key.0, topic);
+            _ => self.settle_error(topic, batch, &result),
+        }
+    }
+
+    fn settle_out_of_sequence(&mut self, mut batch: SealedBatch, error: Error) {
+        let partition = self.partitions.entry(batch.key).or_default();
+        let facts = Facts {
+            follows_retry: !partition.is_first(&batch),
+            is_transactional: self.transactional.is_some(),
+            is_producer_unknown: error.code() == Some(ErrorCode::UNKNOWN_PRODUCER_ID),
+            is_in_doubt: batch.in_doubt,
+            has_successor_in_doubt: partition.retry_queue.iter().any(|it| it.in_doubt && !it.awaits_successor),
+            follows_abandoned: partition.sequences.may_have_gap(),
+        };
+
+        match facts.remedy() {
+            Remedy::Retry => self.retry(batch, error),
+            Remedy::Fail => self.fail(batch, error),
+            Remedy::NewEpoch => {
+                batch.awaits_successor = false;
+                partition.sequences.lost();
+                self.retry(batch, error);
+            }
+            Remedy::AwaitSuccessor => {
+                batch.awaits_successor = true;
+                self.retry(batch, error);
+            }
+            Remedy::FailInDoubt => {
+                // The earlier batches have waited for this one, which can no longer confirm them.
+                for earlier in &mut partition.retry_queue {
+                    earlier.awaits_successor = false;
                 }
-                if self.resend_valid_records(&batch, &result) {
-                    return;
-                }
-                let failed = if result.records.is_empty() {
-                    Outcome::Failed { error: error(), records: None }
-                } else {
-                    let reason = result.records.iter().find_map(|(_, message)| message.as_deref());
-                    let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
-                    let message = Some(format!("{OTHER_RECORDS_INVALID}{reason}").into());
-                    let records = Some(Arc::new(record_errors(&result)));
-                    Outcome::Failed { error: Error::Broker { code, message }, records }
-                };
-                self.retry_or(batch, failed, code.is_retriable());
+                let after = self.config.delivery_timeout;
+                self.fail(batch, Error::timeout("the delivery of an earlier record", after, Some(error)));
             }
         }
+    }
+
+    /// Handles an error that needs no change of the batch or of the producer's id.
+    fn settle_error(&mut self, topic: &Topic, mut batch: SealedBatch, result: &PartitionResult) {
+        let code = result.code;
+        let error = Error::Broker { code, message: result.message.clone() };
+        batch.in_doubt |= may_follow_append(code);
+        self.partitions.entry(batch.key).or_default().rejection = code.is_retriable().then(|| Box::new(error.clone()));
+        if is_stale_metadata(code) {
+            self.refresh.request(batch.key.0, topic);
+        }
+        if self.resend_valid_records(&batch, result) {
+            return;
+        }
+
+        let failed = if result.records.is_empty() {
+            Outcome::Failed { error, records: None }
+        } else {
+            let reason = result.records.iter().find_map(|(_, message)| message.as_deref());
+            let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+            let message = Some(format!("{OTHER_RECORDS_INVALID}{reason}").into());
+            let records = Some(Arc::new(record_errors(result)));
+            Outcome::Failed { error: Error::Broker { code, message }, records }
+        };
+        if code.is_retriable() { self.retry_or(batch, failed) } else { self.give_up(batch, failed) }
     }
 
     /// Whether the records of a rejected batch may be sent apart. The broker may have an earlier attempt at one in doubt.
@@ -200,31 +227,46 @@ impl Sender {
         self.accumulator.finished(batch.number, batch.memory);
     }
 
-    fn retry_or_fail(&mut self, batch: SealedBatch, error: Error, retriable: bool) {
-        self.retry_or(batch, Outcome::Failed { error, records: None }, retriable);
+    fn retry_if_retriable(&mut self, batch: SealedBatch, error: &Error) {
+        if error.is_retriable() { self.retry(batch, error.clone()) } else { self.fail(batch, error.clone()) }
     }
 
-    /// Retries a batch if `retriable` and it has retries and time left. Otherwise fails it.
-    fn retry_or(&mut self, batch: SealedBatch, failed: Outcome, retriable: bool) {
-        let partition = self.partitions.entry(batch.key).or_default();
-        if retriable && batch.sent <= self.config.retries && !batch.completion.is_done() {
-            self.accumulator.metrics.record_retry_total.increment(batch.records.unsigned_abs().into());
-            // Short delays would use up a limited number of retries.
-            let is_prompt = self.config.retries == MAX_RETRIES
-                && matches!(&failed, Outcome::Failed { error, .. } if error.awaits_transaction());
-            let wait = self.client.retry_delay(if is_prompt { 1 } else { partition.failures + 1 });
-            // The batches that were in flight together count as one failure.
-            partition.failures += u32::from(partition.is_idle());
-            partition.not_before = Some(Instant::now() + wait);
-            self.retry_queue.insert(batch.key);
-            partition.enqueue_retry(batch);
-            return;
+    /// Retries a batch while it has retries and time left, and then fails it with `error`.
+    fn retry(&mut self, batch: SealedBatch, error: Error) {
+        self.retry_or(batch, Outcome::Failed { error, records: None });
+    }
+
+    fn fail(&mut self, batch: SealedBatch, error: Error) {
+        self.give_up(batch, Outcome::Failed { error, records: None });
+    }
+
+    fn retry_or(&mut self, batch: SealedBatch, failed: Outcome) {
+        if batch.sent > self.config.retries || batch.completion.is_done() {
+            return self.give_up(batch, failed);
         }
+        self.accumulator.metrics.record_retry_total.increment(batch.records.unsigned_abs().into());
+
+        // Short delays would use up a limited number of retries.
+        let is_prompt = self.config.retries == MAX_RETRIES
+            && matches!(&failed, Outcome::Failed { error, .. } if error.awaits_transaction());
+        let partition = self.partitions.entry(batch.key).or_default();
+        let wait = self.client.retry_delay(if is_prompt { 1 } else { partition.failures + 1 });
+
+        // The batches that were in flight together count as one failure.
+        partition.failures += u32::from(partition.is_idle());
+        partition.not_before = Some(Instant::now() + wait);
+        self.retry_queue.insert(batch.key);
+        partition.enqueue_retry(batch);
+    }
+
+    fn give_up(&mut self, batch: SealedBatch, failed: Outcome) {
+        let partition = self.partitions.entry(batch.key).or_default();
         if batch.in_doubt {
             partition.sequences.abandoned();
         } else if batch.sent > 0 {
             partition.sequences.rejected();
         }
+
         let failed = match failed {
             Outcome::Failed { error, .. }
                 if batch.in_doubt && self.config.has_independent_records && !error.is_retriable() =>
@@ -268,7 +310,7 @@ impl Sender {
                 }
                 self.retry_queue.insert(key);
             }
-            Err(failed) => self.retry_or_fail(failed.0, failed.1, false),
+            Err(failed) => self.fail(failed.0, failed.1),
         }
     }
 
@@ -288,7 +330,7 @@ impl Sender {
         }
         for batch in expired {
             let error = self.delivery_timeout(batch.key);
-            self.retry_or_fail(batch, error, false);
+            self.fail(batch, error);
         }
         // In-flight batches fail now, but stay tracked until their requests complete.
         let in_flight = self.links.values().flat_map(|link| &link.in_flight).flat_map(|request| &request.batches);
@@ -365,7 +407,7 @@ impl Sender {
         for key in keys {
             let Some(partition) = self.partitions.get_mut(&key) else { continue };
             for batch in std::mem::take(&mut partition.retry_queue) {
-                self.retry_or_fail(batch, error.clone(), false);
+                self.fail(batch, error.clone());
             }
         }
     }
