@@ -4,6 +4,7 @@
 mod ages;
 pub mod api_table;
 mod auto_topics;
+mod broker_core;
 mod cluster_view;
 mod coordinators;
 mod failover;

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use milena_metadata::PartitionSet;
-use milena_metrics::{Collector, Exposition, Labels};
+use milena_metrics::{Collector, Exposition, Labels, Slot};
 use milena_ordered::CollectOrdered;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_replica::metrics::{collect_purgatory, lock_deadline};
@@ -18,6 +18,7 @@ use milena_types::{Condition, Offset};
 use parking_lot::Mutex;
 
 use crate::ages::Ages;
+use crate::broker_core::BrokerCore;
 use crate::coordinators::Coordinators;
 use crate::failover::Failover;
 
@@ -37,6 +38,7 @@ pub struct BrokerMonitor {
     storage: Arc<Storage>,
     replicas: Arc<Replicas>,
     failover: Arc<Failover>,
+    coordinators: Slot<Coordinators>,
     pub(crate) ages: Arc<Ages>,
     state: Mutex<BrokerState>,
     /// Held while reading the free space, so that a hung file system blocks only one scrape.
@@ -44,21 +46,24 @@ pub struct BrokerMonitor {
 }
 
 impl BrokerMonitor {
-    pub(crate) fn new(
-        metadata: &Arc<MetadataCache>,
-        storage: &Arc<Storage>,
-        replicas: &Arc<Replicas>,
-        failover: &Arc<Failover>,
-    ) -> Arc<Self> {
-        storage.env().metrics().register(Arc::new(Self {
-            metadata: Arc::clone(metadata),
-            storage: Arc::clone(storage),
-            replicas: Arc::clone(replicas),
-            failover: Arc::clone(failover),
-            ages: Ages::new(storage.env()),
+    pub(crate) fn new(core: &BrokerCore) -> Arc<Self> {
+        let BrokerCore { env, metadata, storage, replicas, failover, .. } = core.clone();
+        env.metrics().register(Arc::new(Self {
+            metadata,
+            storage,
+            replicas,
+            failover,
+            coordinators: Slot::default(),
+            ages: Ages::new(&env),
             state: Mutex::new(BrokerState::Starting),
             statvfs: Mutex::default(),
         }))
+    }
+
+    /// Adds the coordinators' metrics, and the lag of their groups.
+    pub(crate) fn report_on(&self, coordinators: &Arc<Coordinators>) {
+        self.storage.env().metrics().register(Arc::clone(coordinators));
+        self.coordinators.set(Arc::downgrade(coordinators));
     }
 
     pub(crate) fn set_state(&self, state: BrokerState) {
@@ -112,7 +117,7 @@ impl BrokerMonitor {
     pub fn collect_lag<'a>(&'a self, out: &'a mut Exposition) -> Pin<Box<dyn Future<Output = ()> + 'a>> {
         // The box keeps the loop over all offsets in this crate, which is optimized, and out of the caller's.
         Box::pin(async move {
-            if let Some(coordinators) = self.storage.env().metrics().find::<Coordinators>() {
+            if let Some(coordinators) = self.coordinators.get() {
                 coordinators.collect_lag(&self.replicas, &self.ages, out).await;
             }
         })

@@ -2,8 +2,6 @@
 
 use std::sync::OnceLock;
 
-use milena_metrics::{Collector, Exposition};
-
 /// A path that the host deletes or protects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PathWarning {
@@ -16,8 +14,3 @@ pub struct PathWarning {
 /// The warnings of one node. They are unset in a broker for tests.
 #[derive(Default)]
 pub struct PathWarnings(pub OnceLock<Vec<PathWarning>>);
-
-/// It has no metrics. The registry is where a node finds what its program shares with it.
-impl Collector for PathWarnings {
-    fn collect(&self, _: &mut Exposition) {}
-}

@@ -7,10 +7,12 @@ mod counter;
 mod exposition;
 mod histogram;
 mod registry;
+mod slot;
 mod window;
 
 pub use counter::{Counter, Striped};
 pub use exposition::{CONTENT_TYPE, Exposition, Family, Labels};
 pub use histogram::{Distribution, Histogram};
 pub use registry::{Collector, Registry};
+pub use slot::Slot;
 pub use window::Window;

@@ -1,6 +1,5 @@
 //! The collectors of one node.
 
-use std::any::Any;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -8,7 +7,7 @@ use parking_lot::Mutex;
 use crate::Exposition;
 
 /// A component that has metrics.
-pub trait Collector: Any + Send + Sync {
+pub trait Collector: Send + Sync + 'static {
     /// Writes the current values. It may wait for locks.
     fn collect(&self, out: &mut Exposition);
 }
@@ -22,11 +21,6 @@ impl Registry {
     pub fn register<T: Collector>(&self, collector: Arc<T>) -> Arc<T> {
         self.0.lock().push(Arc::<T>::downgrade(&collector));
         collector
-    }
-
-    /// The collector of type `T`, if it exists yet.
-    pub fn find<T: Collector>(&self) -> Option<Arc<T>> {
-        self.alive().into_iter().find_map(|collector| (collector as Arc<dyn Any + Send + Sync>).downcast().ok())
     }
 
     /// Runs all collectors.

@@ -405,5 +405,5 @@ pub fn start_node<'a>(
     may_format: bool,
     interrupt: LocalBoxFuture<'a, ()>,
 ) -> LocalBoxFuture<'a, Result<Node, NodeError>> {
-    Node::start_unless(config, monitor.attach(Env::real()), may_format, interrupt)
+    Node::start_unless(config, Env::real(), monitor, may_format, interrupt)
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use milena_broker::{BrokerMonitor, PathWarning, PathWarnings};
 use milena_config::BrokerConfig;
-use milena_metrics::{Collector, Exposition, Registry};
+use milena_metrics::{Collector, Exposition, Registry, Slot};
 use milena_replica::metrics::LOCK_TIMEOUT;
 use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
@@ -21,15 +21,22 @@ pub struct Monitor {
     registry: Registry,
     id: BrokerId,
     is_broker: bool,
-    path_warnings: Arc<PathWarnings>,
+    pub(crate) broker: Slot<BrokerMonitor>,
+    pub(crate) quorum: Slot<QuorumMetrics>,
+    pub(crate) path_warnings: Arc<PathWarnings>,
 }
 
 impl Monitor {
-    /// A monitor for a node that will start with `config` and an [attached](Self::attach) environment.
+    /// A monitor for a node that will start with `config`.
     pub fn new(config: &BrokerConfig) -> Self {
-        let registry = Registry::default();
-        let path_warnings = registry.register(Arc::default());
-        Self { registry, id: config.node_id(), is_broker: config.is_broker(), path_warnings }
+        Self {
+            registry: Registry::default(),
+            id: config.node_id(),
+            is_broker: config.is_broker(),
+            broker: Slot::default(),
+            quorum: Slot::default(),
+            path_warnings: Arc::default(),
+        }
     }
 
     /// Has the broker report these to `milena doctor`. Only the first call counts.
@@ -37,8 +44,8 @@ impl Monitor {
         _ = self.path_warnings.0.set(warnings);
     }
 
-    /// Has the node that starts with `env` report to this monitor.
-    pub fn attach(&self, env: Env) -> Env {
+    /// Has the components that start with `env` register their metrics here.
+    pub(crate) fn attach(&self, env: Env) -> Env {
         env.with_metrics(self.registry.clone())
     }
 
@@ -55,7 +62,7 @@ impl Monitor {
     /// Why the node is not ready, if it is not. With `in_sync`, a broker's replicas must have caught up too. A running
     /// broker stays ready without a quorum, because it still serves its partitions.
     pub fn unready_reason(&self, in_sync: bool) -> Option<&'static str> {
-        match (self.registry.find::<BrokerMonitor>(), self.registry.find::<QuorumMetrics>()) {
+        match (self.broker.get(), self.quorum.get()) {
             (_, Some(quorum)) if in_sync && quorum.has_lost_vote() => {
                 Some("not a voter with this disk: set controller.quorum.auto.join.enable=true")
             }
@@ -75,14 +82,14 @@ impl Monitor {
     pub async fn collect(&self, out: &mut Exposition) {
         out.gauge("milena_ready", "1 while /readyz succeeds.").value(u8::from(self.unready_reason(false).is_none()));
         self.registry.collect(out);
-        if let Some(broker) = self.registry.find::<BrokerMonitor>() {
+        if let Some(broker) = self.broker.get() {
             broker.collect_lag(out).await;
         }
     }
 
     /// The base offset, the size and the largest timestamp of each segment of a local replica. May read the disk.
     pub fn segments(&self, topic: &str, partition: i32) -> Option<Vec<(Offset, u64, Option<i64>)>> {
-        let replica = self.registry.find::<BrokerMonitor>()?.replica(topic, partition)?;
+        let replica = self.broker.get()?.replica(topic, partition)?;
         // A hung write must not keep the console's threads.
         drop(replica.try_log_for(LOCK_TIMEOUT)?);
         Some(replica.read_view(|log| log.view_of_all(), |view| view.describe_segments()))

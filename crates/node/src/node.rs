@@ -27,6 +27,7 @@ use tokio::sync::mpsc;
 
 use crate::controller_apis::{ControllerListener, InProcess};
 use crate::error::NodeError;
+use crate::monitor::Monitor;
 use crate::quorum::{FormerCluster, metadata_options};
 use crate::quorum_member::QuorumMember;
 use crate::registry::{self, RegistryAccess, Validation};
@@ -64,32 +65,35 @@ impl Node {
     /// # Errors
     /// [`NodeError`]. Nothing was changed when the configuration, a listener or the directories are at fault.
     pub async fn start(config: BrokerConfig, env: Env, may_format: bool) -> Result<Self, NodeError> {
-        Self::start_unless(config, env, may_format, Box::pin(pending())).await
+        let monitor = Monitor::new(&config);
+        Self::start_unless(config, env, &monitor, may_format, Box::pin(pending())).await
     }
 
-    /// [`start`](Self::start), which `interrupt` ends while it waits for other nodes.
+    /// [`start`](Self::start) with a monitor. `interrupt` ends the start while it waits for other nodes.
     ///
     /// # Errors
     /// As `start`, and [`BrokerError::Interrupted`].
     pub fn start_unless<'a>(
         config: BrokerConfig,
         env: Env,
+        monitor: &Monitor,
         may_format: bool,
         interrupt: LocalBoxFuture<'a, ()>,
     ) -> LocalBoxFuture<'a, Result<Self, NodeError>> {
         // The futures are boxed, so that the startup is compiled once for all callers.
-        Box::pin(Self::start_parts(config, env, may_format, interrupt))
+        Box::pin(Self::start_parts(config, monitor.attach(env), monitor.clone(), may_format, interrupt))
     }
 
     async fn start_parts(
         config: BrokerConfig,
         env: Env,
+        monitor: Monitor,
         may_format: bool,
         interrupt: impl Future<Output = ()>,
     ) -> Result<Self, NodeError> {
         let env = env.with_security(supported::check_supported(&config)?);
         if !config.is_broker() {
-            return Self::start_controller(config, env, may_format).await;
+            return Self::start_controller(config, env, &monitor, may_format).await;
         }
         let node_id = config.node_id();
         let bound = BoundServer::bind(net_config(&config), &env)?;
@@ -112,6 +116,7 @@ impl Node {
 
         let cluster_id = directories.cluster_id;
         let (member, mut updates) = QuorumMember::start(&env, &config, log, &cluster_id, listener).await?;
+        monitor.quorum.set(member.quorum.metrics.clone());
         let confluent_group = config.milena_registry_confluent_group_id().unwrap_or_default();
         let registry = Store::new(&env, node_id, &cluster_id, confluent_group);
         let start_broker = async {
@@ -130,6 +135,8 @@ impl Node {
                 kraft_version,
                 updates,
                 progress: member.quorum.progress(),
+                monitor: monitor.broker.clone(),
+                path_warnings: Arc::clone(&monitor.path_warnings),
                 is_rolled_back,
                 config,
                 cluster_id,
@@ -168,7 +175,12 @@ impl Node {
         }
     }
 
-    async fn start_controller(config: BrokerConfig, env: Env, may_format: bool) -> Result<Self, NodeError> {
+    async fn start_controller(
+        config: BrokerConfig,
+        env: Env,
+        monitor: &Monitor,
+        may_format: bool,
+    ) -> Result<Self, NodeError> {
         let listener = ControllerListener::bind(&config, &env)?;
         let (directories, formatted) = directories::prepare(&env, &config, may_format)?;
         let env = env.with_cluster_id(&directories.cluster_id);
@@ -179,6 +191,7 @@ impl Node {
         let keeper = directories::keep_reserve(&env, reserve, config.milena_log_min_free_bytes())
             .map_err(BrokerError::Thread)?;
         let (member, _) = QuorumMember::start(&env, &config, log, &directories.cluster_id, Some(listener)).await?;
+        monitor.quorum.set(member.quorum.metrics.clone());
         let report = StartReport { formatted, found: OpenReport::default(), clean: true };
         Ok(Self {
             broker: None,

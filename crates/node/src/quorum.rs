@@ -15,8 +15,8 @@ mod traffic;
 mod unreachable;
 
 use std::future::pending;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use milena_api::Policies;
@@ -58,6 +58,8 @@ pub(crate) struct Quorum {
     policies: Arc<Policies>,
     leader: LeaderHandle,
     pub(crate) former_cluster: Arc<FormerCluster>,
+    /// They end with the task.
+    pub(crate) metrics: Weak<QuorumMetrics>,
     is_killed: Arc<AtomicBool>,
 }
 
@@ -119,7 +121,7 @@ impl Quorum {
             is_killed: Arc::clone(&is_killed),
             driver,
             queues,
-            metrics,
+            metrics: Arc::clone(&metrics),
             traffic,
             network,
             publisher,
@@ -128,7 +130,8 @@ impl Quorum {
         let run = move |shutdown| task.run(shutdown);
         let task = if is_alone { env.spawn(name, run) } else { env.spawn_networked(name, run) };
         let task = task.map_err(ControllerTaskError::Thread)?;
-        Ok((Self { task, controller, progress, policies, leader, former_cluster, is_killed }, updates))
+        let metrics = Arc::downgrade(&metrics);
+        Ok((Self { task, controller, progress, policies, leader, former_cluster, metrics, is_killed }, updates))
     }
 
     /// A handle for sending requests to the controller in this process.
@@ -250,6 +253,14 @@ impl QuorumTask {
         }
     }
 
+    /// Leaves those that arrive meanwhile to the next round, so that this one ends.
+    fn handle_queued_raft_requests(&mut self) {
+        for _ in 0..self.queues.raft.len() {
+            let Ok((request, responder)) = self.queues.raft.try_recv() else { break };
+            self.on_raft_request(&request, responder);
+        }
+    }
+
     /// Waits for an input or a deadline, and then handles all queued inputs.
     async fn run_round(&mut self) {
         let input = self.next_input().await;
@@ -267,10 +278,10 @@ impl QuorumTask {
             Input::ControllerRequest(request, responder) => first = Some((request, responder)),
             Input::None => {}
         }
+
         // A request that was taken must be handled before another input can make the driver stop accepting them.
-        for _ in 0..if first.is_some() { 0 } else { self.queues.raft.len() } {
-            let Ok((request, responder)) = self.queues.raft.try_recv() else { break };
-            self.on_raft_request(&request, responder);
+        if first.is_none() {
+            self.handle_queued_raft_requests();
         }
         await_simulated_fsyncs(&self.env).await;
         self.driver.log_mut().on_blocked(began, self.env.monotonic());

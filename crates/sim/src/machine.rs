@@ -143,8 +143,9 @@ impl Machine {
         self.pools.replace(env.simulated_pools().expect("the environment is simulated").clone());
         let env = env.with_network(self.interface.clone()).with_connector(self.interface.clone());
         let env = env.with_object_store(Arc::new(self.store.clone()));
-        let env = self.monitor.borrow_mut().insert(Monitor::new(&self.config)).attach(env);
-        let node = Node::start(self.config.clone(), env, true).await?;
+        let monitor = self.monitor.borrow_mut().insert(Monitor::new(&self.config)).clone();
+        let node =
+            Node::start_unless(self.config.clone(), env, &monitor, true, Box::pin(std::future::pending())).await?;
         self.state.set(NodeState::Running);
         let stop = Rc::clone(&self.stop.borrow());
         tokio::select! {

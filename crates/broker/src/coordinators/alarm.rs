@@ -59,7 +59,7 @@ mod tests {
         let alarm = Alarm::default();
         alarm.begin(0);
         alarm.ring(5);
-        alarm.sleep(None, 0).await;
+        assert!(pin!(alarm.sleep(None, 0)).poll(&mut Context::from_waker(Waker::noop())).is_ready());
     }
 
     #[tokio::test]

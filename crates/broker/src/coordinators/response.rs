@@ -51,7 +51,7 @@ impl<R> CoordinatorResponse<R> {
     /// Sends the response as soon as it is available. Later requests on the connection wait until then.
     ///
     /// # Errors
-    /// Those of `write`.
+    /// The errors of `write`.
     pub(crate) fn send(
         self,
         call: &Call<'_>,

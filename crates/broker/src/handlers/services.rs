@@ -22,6 +22,7 @@ use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedRe
 use crate::history::History;
 use crate::isr_changes::IsrChanges;
 use crate::log_progress::LogProgress;
+use crate::path_warnings::PathWarnings;
 use crate::publisher::PublisherHandle;
 use crate::request_threads::{DirectoryReaders, Workers};
 use crate::schema_lookup::SchemaLookup;
@@ -82,10 +83,10 @@ pub(crate) struct Checkpoints(pub Maintenance);
 
 impl Guarded for Checkpoints {}
 
-/// It needs a `Partition`, which only a guard gives out.
+/// A lookup of an age needs a `Partition`, which only a guard gives out.
 impl Guarded for Ages {}
 
-/// It gives out nothing of a topic.
+/// The state of fast failover has no data of any topic.
 impl Guarded for Failover {}
 
 /// The components that DescribeLogDirs reports on. The struct is not `Guarded`, so an API that authorizes per
@@ -99,6 +100,7 @@ pub(crate) struct Reporters {
     pub failover: Arc<Failover>,
     pub mirrors: Arc<Mirrors>,
     pub history: Arc<History>,
+    pub path_warnings: Arc<PathWarnings>,
     /// `None` if the broker has no store.
     pub remote: Option<Arc<RemoteLogManager>>,
     /// `None` if the broker has no store.
@@ -115,6 +117,7 @@ impl FromServices<Services> for Reporters {
             failover: Arc::clone(&services.failover),
             mirrors: Arc::clone(&services.mirrors),
             history: Arc::clone(&services.history),
+            path_warnings: Arc::clone(&services.path_warnings),
             remote: services.remote.clone(),
             relay: services.relay.clone(),
         }
@@ -158,6 +161,7 @@ services! {
     mirrors: Arc<Mirrors>,
     ages: Arc<Ages>,
     history: Arc<History>,
+    path_warnings: Arc<PathWarnings>,
     directory_readers: DirectoryReaders,
     workers: Workers,
     telemetry: ClientMetrics,

@@ -24,7 +24,7 @@ pub(super) fn report(reporters: &Reporters) -> DescribeLogDirsResponse<'static> 
         sick_brokers: sick_brokers(failover, metadata),
         exemption: failover.exemption().unwrap_or_default().into(),
         spaces: spaces(storage),
-        path_warnings: Some(path_warnings(storage)),
+        path_warnings: Some(path_warnings(&reporters.path_warnings)),
         stray_bytes: storage.stray_bytes().try_into().unwrap_or(i64::MAX),
         traffic: Some(traffic(storage)),
         software_version: env!("CARGO_PKG_VERSION").into(),
@@ -81,9 +81,8 @@ fn spaces(storage: &Storage) -> Vec<DirectorySpace<'static>> {
     spaces.collect()
 }
 
-fn path_warnings(storage: &Storage) -> Vec<PathWarning<'static>> {
-    let found = storage.env().metrics().find::<PathWarnings>();
-    let warnings = found.iter().filter_map(|it| it.0.get()).flatten();
+fn path_warnings(warnings: &PathWarnings) -> Vec<PathWarning<'static>> {
+    let warnings = warnings.0.get().into_iter().flatten();
     warnings.map(|it| PathWarning { problem: it.problem.clone().into(), advice: it.advice.clone().into() }).collect()
 }
 

@@ -193,7 +193,7 @@ fn has_transactional_flag(bytes: &[u8]) -> bool {
 /// Checks the records of one partition; returns its batch if there is exactly one.
 ///
 /// # Errors
-/// Those of [`check_first_header`].
+/// The errors of [`check_first_header`].
 fn check_part<'f>(
     part: &mut ProducePart,
     frame: &'f [u8],
