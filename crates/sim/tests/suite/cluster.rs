@@ -216,6 +216,12 @@ fn run_with_relay(sim: &mut Simulation, seed: u64, faults: usize) {
     relay::check_used(sim);
 }
 
+/// One short run of the next test, so that `cargo test` has a cluster under faults too.
+#[test]
+fn a_cluster_loses_nothing_under_a_few_faults() {
+    run(0, |sim| drop(run_with_faults(sim, 0, 3, &[])));
+}
+
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
 fn a_cluster_loses_nothing_under_faults_and_its_replicas_are_identical() {

@@ -61,7 +61,6 @@ fn run_all_seeds(
 }
 
 #[test]
-#[ignore = "long; `cargo xtask test` runs it"]
 fn the_same_seed_gives_the_same_trace_and_another_seed_a_different_one() {
     let trace = |seed| run_traced(seed, |sim| Scenario { fsync: true, crash: Crash::PowerLoss, faults: 3 }.run(sim));
     let mut hashes = Vec::new();
