@@ -87,7 +87,11 @@ pub fn with_advice(mut error: clap::Error, mut root: Command, line: &[String], t
     let place = Place::find(&root, line, &unknown);
     // The most similar of clap's own suggestions is the last.
     let similar_name = text(similar).and_then(|names| names.rsplit(", ").next().map(str::to_owned));
-    let tip = if unknown.starts_with('-') {
+    let tip = if let Some(command) = place.owner_of_early_flag(&unknown, line) {
+        Some(format!("put `{unknown}` after `{command}`"))
+    } else if std::ptr::eq(place.command, place.root) && tools.contains(&&*unknown) {
+        Some(format!("`{unknown}` takes Kafka's flags, such as `--bootstrap-server`, after its name"))
+    } else if unknown.starts_with('-') {
         place.flag(unknown.trim_start_matches('-'), line).or_else(|| similar_name.map(|flag| question(&flag)))
     } else {
         let found =
@@ -131,6 +135,23 @@ impl<'c> Place<'c> {
             }
         }
         place
+    }
+
+    /// The subcommand on the line that has `flag`, which has come too early.
+    fn owner_of_early_flag(&self, flag: &str, line: &[String]) -> Option<String> {
+        let mut later = line.iter().skip_while(|word| *word != flag);
+        let mut command = self.command;
+        let mut path = self.path.clone();
+        while let Some(inner) = later.find_map(|word| command.find_subcommand(word)) {
+            command = inner;
+            path += &format!(" {}", inner.get_name());
+        }
+
+        let is_named = |argument: &Arg| match flag.strip_prefix("--") {
+            Some(long) => argument.get_long() == Some(long),
+            None => argument.get_short().is_some_and(|short| flag == format!("-{short}")),
+        };
+        (path != self.path && command.get_arguments().any(is_named)).then_some(path)
     }
 
     /// The whole command that `word` may mean.

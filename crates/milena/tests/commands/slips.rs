@@ -133,6 +133,14 @@ fn a_mistyped_or_foreign_word_gets_the_command_or_flag_that_does_its_job() {
         let (_, text) = outputs(isolated(binary()).args(line.split(' ')), 2);
         assert!(text.contains(&format!("did you mean `{meant}`?")), "{line}: {text}");
     }
+    for (line, tip) in [
+        ("-b host:1 log verify --topic t", "put `-b` after `milena log verify`"),
+        ("topic --partitions 1 create t", "put `--partitions` after `milena topic create`"),
+        ("-b host:1 kafka-topics", "`kafka-topics` takes Kafka's flags, such as `--bootstrap-server`, after its name"),
+    ] {
+        let (_, text) = outputs(isolated(binary()).args(line.split(' ')), 2);
+        assert!(text.contains(tip), "{line}: {text}");
+    }
     let (_, text) = outputs(isolated(binary()).args(["topic", "delete", "t", "--dry-run"]), 2);
     assert!(text.contains("--execute") && !text.contains("-- --dry-run"), "{text}");
 }
