@@ -94,7 +94,7 @@ fn run_boxed(threads: ThreadPool, request: OwnedRequest, respond: BoundRespond) 
 /// Builds a deferred response.
 ///
 /// # Errors
-/// Those of `write`.
+/// The errors of `write`.
 pub fn frame(write: impl FnOnce(&mut Outgoing) -> Result<(), RequestError>) -> Result<Outgoing, RequestError> {
     let mut out = Outgoing::new();
     write(&mut out).map(|()| out)

@@ -58,7 +58,7 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Its `topics` and its `exclude`.
+    /// The policy's `topics` and `exclude`.
     pub fn topics(&self) -> &NameFilter {
         &self.topics
     }
@@ -73,7 +73,7 @@ impl Policy {
         self.protects && self.lowerable.iter().any(|pattern| crate::name_filter::matches(pattern, topic))
     }
 
-    /// Its `allow.lower.retention`.
+    /// The policy's `allow.lower.retention`.
     pub fn lowerable(&self) -> &[String] {
         &self.lowerable
     }

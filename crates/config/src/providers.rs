@@ -33,7 +33,7 @@ pub fn is_provider_setting(name: &str) -> bool {
 /// last entry is kept.
 ///
 /// # Errors
-/// Those of [`Providers::new`] and [`Providers::resolve`].
+/// The errors of [`Providers::new`] and [`Providers::resolve`].
 pub fn resolve_all(settings: &mut Vec<(String, String)>) -> Result<(), ConfigError> {
     let mut providers = Providers::new(&settings.iter().cloned().collect_map())?;
     let mut seen = HashSet::new();

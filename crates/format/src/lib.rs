@@ -1,4 +1,7 @@
 //! `storage format` and `storage recover-quorum`, and the checks of formatted log directories at startup.
+//!
+//! [`format()`] prepares a node's directories and the first metadata, [`Directories`] reads and checks them when the node
+//! starts, and [`QuorumRecovery`] builds a new quorum from a surviving copy of the metadata.
 
 mod directories;
 mod format;

@@ -19,7 +19,7 @@ pub struct RealClock {
 }
 
 impl RealClock {
-    /// Its monotonic time counts from now.
+    /// A clock whose monotonic time counts from now.
     pub fn new() -> Self {
         Self { start: Instant::now() }
     }

@@ -93,7 +93,7 @@ impl<'a> Replies<'a> {
     /// Like [`Self::ready`]. After an error nothing is queued, and the frame still needs a reply.
     ///
     /// # Errors
-    /// Those of `write`.
+    /// The errors of `write`.
     pub fn try_ready<R, E>(&mut self, write: impl FnOnce(&mut Outgoing) -> Result<R, E>) -> Result<R, E> {
         let (result, sealed) = self.queue.append(|out| {
             let mark = out.begin();

@@ -223,7 +223,7 @@ pub const TABLE: &[Row] = &[
 ];
 
 impl Kind {
-    /// Its row of [`TABLE`].
+    /// This state's row of [`TABLE`].
     pub const fn row(self) -> &'static Row {
         &TABLE[self as usize]
     }

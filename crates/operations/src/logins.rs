@@ -12,7 +12,7 @@ pub const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// A login is suspended this long after its last successful check began. Work in progress then ends within the minute.
 pub const MAX_UNCHECKED: Duration = Duration::from_secs(45);
 
-/// Those of a listener's mechanisms that take a password. SCRAM is first, because it does not send the password.
+/// A listener's mechanisms that take a password. SCRAM is first, because it does not send the password.
 pub fn password_mechanisms(enabled: &[String]) -> Vec<&'static str> {
     let known = [ScramMechanism::Sha512.name(), ScramMechanism::Sha256.name(), "PLAIN"];
     known.into_iter().filter(|name| enabled.iter().any(|it| it.eq_ignore_ascii_case(name))).collect()

@@ -189,7 +189,7 @@ impl BrokerKeys {
         Ok(keys)
     }
 
-    /// Those of the first broker that runs.
+    /// The policies of the first broker that runs.
     pub async fn read_any(admin: &Admin) -> Result<Self, Error> {
         let mut outcome = Err(ErrorCode::BROKER_NOT_AVAILABLE.into());
         for broker in admin.describe_cluster().await?.brokers {

@@ -21,7 +21,7 @@ pub struct Waits {
 }
 
 impl Waits {
-    /// Those of the groups that have any. Kafka and earlier releases, whose leaders do not wait, report none.
+    /// The waits of the groups that have any. Kafka and earlier releases, whose leaders do not wait, report none.
     ///
     /// # Errors
     /// The broker does not respond.
@@ -34,7 +34,7 @@ impl Waits {
         Ok(all)
     }
 
-    /// Those of one group, if it has any and the login may read its configs.
+    /// The waits of one group, if it has any and the login may read its configs.
     pub async fn of_group(admin: &Admin, group: &str) -> Option<Self> {
         Self::read(admin, Target::Any, &[group.to_owned()]).await.ok()?.remove(group)
     }

@@ -181,7 +181,7 @@ impl ControllerChannel {
     /// Like [`call`](Self::call) without retries. `request` builds the request for the chosen version.
     ///
     /// # Errors
-    /// Those of the transport.
+    /// The errors of the transport.
     pub async fn call_once<'r, M>(&self, max_version: i16, request: impl Fn(i16) -> M) -> Result<Response, ErrorCode>
     where
         M: Message<'r> + Request,
@@ -211,7 +211,7 @@ impl ControllerChannel {
     /// Sends a client's request in an Envelope (KIP-590), with the client's principal and address.
     ///
     /// # Errors
-    /// Those of [`call`](Self::call), or the Envelope's error code.
+    /// The errors of [`call`](Self::call), or the Envelope's error code.
     pub fn forward<'a>(&'a self, call: &'a Call<'_>) -> LocalBoxFuture<'a, Result<Response, ErrorCode>> {
         Box::pin(self.send_envelope(call))
     }

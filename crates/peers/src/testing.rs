@@ -38,12 +38,12 @@ pub struct ReceivedRequest {
 }
 
 impl ReceivedRequest {
-    /// Its API version.
+    /// The request's API version.
     pub fn version(&self) -> i16 {
         decode_request_header(&self.frame).unwrap().0.request_api_version
     }
 
-    /// Its body.
+    /// The request's body.
     pub fn decode<'r, M: Message<'r>>(&'r self) -> M {
         let (header, mut body) = decode_request_header(&self.frame).unwrap();
         assert_eq!(Some(header.request_api_key), M::API_KEY);

@@ -185,7 +185,7 @@ impl Catalog {
     /// Records the unknown ones among a partition's complete segments in the store as finished.
     ///
     /// # Errors
-    /// Those of [`write`](Self::write).
+    /// The errors of [`write`](Self::write).
     pub async fn register(&self, found: &[RemoteSegment]) -> Result<(), CatalogError> {
         // Both records of a segment are in one batch, so that a crash leaves no unfinished copy to be deleted.
         for batch in found.chunks(MAX_BATCH_RECORDS / 2) {

@@ -419,7 +419,7 @@ impl Partition {
     /// Rolls the segment with this base offset, if it is still the active one of a leader.
     ///
     /// # Errors
-    /// Those of the log.
+    /// The errors of the log.
     pub fn roll_segment(self: &Arc<Self>, base: Offset) -> Result<(), LogError> {
         let mut log = self.log.lock();
         if self.is_retired() || !self.is_leader() {

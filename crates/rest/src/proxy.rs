@@ -45,7 +45,7 @@ pub fn server_options(metrics: &Arc<Metrics>) -> milena_http::Options {
 }
 
 impl Proxy {
-    /// It connects to the cluster at its first request.
+    /// A proxy that connects to the cluster at its first request.
     pub fn new(options: Options, metrics: Arc<Metrics>) -> Arc<Self> {
         Arc::new(Self { logins: Logins::new(Arc::clone(&metrics)), shared: Shared::new(options, metrics) })
     }

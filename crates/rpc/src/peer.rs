@@ -100,7 +100,7 @@ impl Peer {
     /// Connects unless the connection to this address is open, and returns the node's API versions.
     ///
     /// # Errors
-    /// Those of [`Connection::open`](crate::Connection::open).
+    /// The errors of [`Connection::open`](crate::Connection::open).
     pub async fn connect(&mut self, host: &str, port: u16) -> Result<Arc<NodeApiVersions>, RpcError> {
         let open = self.take_or_open(host, port).await?;
         Ok(Arc::clone(self.open.insert(open).connection.versions()))

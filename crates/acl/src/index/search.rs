@@ -127,7 +127,7 @@ impl<'a> AclSearch<'a> {
 pub struct Matches<'s, 'a>(Vec<&'s [Found<'a>]>);
 
 impl<'a> Matches<'_, 'a> {
-    /// Their number, without a visit to each.
+    /// The number of matches, without a visit to each.
     pub fn count(&self) -> usize {
         self.0.iter().map(|group| group.len()).sum()
     }

@@ -39,7 +39,7 @@ pub struct LocalAllows {
 }
 
 impl LocalAllows {
-    /// It has ACLs only if both clusters have an authorizer.
+    /// The result has ACLs only if both clusters have an authorizer.
     pub async fn read(target: &Admin, source: &Admin, mirror: &Mirror) -> Result<Self, MirrorError> {
         let compared = async {
             let here = acls(target).await?;

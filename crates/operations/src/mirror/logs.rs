@@ -155,7 +155,7 @@ pub(super) async fn configs(admin: &Admin, names: &[String]) -> Result<BTreeMap<
     describe(admin, Target::Any, Resource::Topic, names, &keys).await
 }
 
-/// Those of the topics that take no writes, with the reason. Unlike a report, this needs no right on the cluster.
+/// The topics among `names` that take no writes, with the reason. Unlike a report, this needs no right on the cluster.
 pub async fn read_only(admin: &Admin, names: &[String]) -> Result<BTreeMap<String, String>, Error> {
     let reason = |TopicMirror { state, origin }| match (state, origin) {
         (State::Promoted, _) => None,

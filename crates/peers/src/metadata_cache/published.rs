@@ -43,7 +43,7 @@ impl Published {
     /// The encoded partitions of a topic in this image, for one listener and version. Calls `encode` on a cache miss.
     ///
     /// # Errors
-    /// Those of `encode`.
+    /// The errors of `encode`.
     pub fn encoded_partitions(
         &self,
         topic: &Topic,
@@ -71,7 +71,7 @@ impl Published {
     /// The ApiVersions response body for a supported version. Calls `encode` on a cache miss.
     ///
     /// # Errors
-    /// Those of `encode`.
+    /// The errors of `encode`.
     pub fn encoded_api_versions(
         &self,
         version: i16,

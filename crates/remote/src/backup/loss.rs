@@ -46,7 +46,7 @@ impl Backup {
         }
     }
 
-    /// Those that no restore has followed, oldest first.
+    /// The losses that no restore has followed, oldest first.
     pub fn pending_losses(&self) -> impl DoubleEndedIterator<Item = Loss> {
         self.losses.iter().copied().filter(|loss| !loss.is_restored)
     }

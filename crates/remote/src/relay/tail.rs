@@ -85,7 +85,7 @@ impl RelayedRecords {
         self.rejoins.iter().map(|(_, point)| point.epoch).max()
     }
 
-    /// Its offsets.
+    /// The offsets of the records.
     pub fn offsets(&self) -> std::ops::Range<Offset> {
         self.start..self.ranges.last().map_or(self.start, |last| last.entry.offsets.end)
     }

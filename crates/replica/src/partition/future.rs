@@ -84,7 +84,7 @@ impl FutureReplica {
     /// Fsyncs the records copied so far.
     ///
     /// # Errors
-    /// Those of its log, already reported to its directory.
+    /// The errors of its log, already reported to its directory.
     pub fn flush(&self) -> Result<(), LogError> {
         let begun = self.log_mut().begin_flush();
         let flushed = begun.and_then(|flush| {
@@ -209,7 +209,7 @@ impl MoveView<'_> {
     /// Copies the next chunk to the future replica. Returns the bytes read; 0 when it has caught up.
     ///
     /// # Errors
-    /// Those of both logs, already reported to the failed directory.
+    /// The errors of both logs, already reported to the failed directory.
     pub fn copy_chunk(self, future: &FutureReplica, now_ms: i64) -> Result<usize, LogError> {
         let partition = self.partition;
         let find = || {
@@ -277,7 +277,7 @@ impl MoveView<'_> {
     /// renames. `suffix` makes the old log's new name unique.
     ///
     /// # Errors
-    /// Those of both logs, already reported to their directories. The log is not replaced then.
+    /// The errors of both logs, already reported to their directories. The log is not replaced then.
     pub fn promote(
         self,
         future: &FutureReplica,

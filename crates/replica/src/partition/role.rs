@@ -212,7 +212,7 @@ impl Partition {
     /// Checks that this broker is the leader, in `current_epoch` if the client has named one.
     ///
     /// # Errors
-    /// Those of [`check_leader_epoch`](Self::check_leader_epoch), then NOT_LEADER_OR_FOLLOWER.
+    /// The errors of [`check_leader_epoch`](Self::check_leader_epoch), then NOT_LEADER_OR_FOLLOWER.
     #[inline]
     pub fn check_leader(&self, current_epoch: Option<LeaderEpoch>) -> Result<(), ErrorCode> {
         if let Some(epoch) = current_epoch {
