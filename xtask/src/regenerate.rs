@@ -8,8 +8,8 @@ use crate::test::show;
 
 /// The tests of the files that come from the code. The file of the first run is compiled into the binary of the second.
 const FROM_CODE: [&str; 2] = [
-    "test --workspace --tests --quiet -- the_effective_keys_are_those_that_the_code_reads",
-    "test --workspace --tests --quiet -- the_reference_has_ the_cli_page_shows_ the_compatibility_page_lists_ \
+    "test --workspace --tests --no-fail-fast --quiet -- the_effective_keys_are_those_that_the_code_reads",
+    "test --workspace --tests --no-fail-fast --quiet -- the_reference_has_ the_cli_page_shows_ the_compatibility_page_lists_ \
      transcripts_are_current",
 ];
 

@@ -173,6 +173,7 @@ fn the_cli_page_shows_the_real_console_output() {
     }
     if milena_testkit::generated::is_regenerating() {
         std::fs::write(page(), &actual).expect("the page can be written");
+        return;
     }
     assert!(actual == documented, "docs/use/cli.md is out of date; run `cargo xtask regenerate`:\n{differences}");
 }

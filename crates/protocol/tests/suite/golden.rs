@@ -48,7 +48,7 @@ fn every_body_decodes_to_its_json_and_encodes_to_the_same_bytes() {
         bodies += 1;
     }
     println!("{bodies} bodies of {names} messages in {versions} versions");
-    assert!(bodies > 4000);
+    assert_eq!(bodies, 4156, "after an import, update this count");
     assert_eq!(names, catalog::ENTRIES.len());
     assert_eq!(versions, catalog::ENTRIES.iter().map(|entry| entry.max - entry.min + 1).sum::<i16>());
 }
