@@ -35,7 +35,7 @@ const RENEWAL_SECONDS: u32 = 60;
 pub struct Identity {
     /// The principal's name.
     pub user: Box<str>,
-    /// That of the connection's first request.
+    /// The client id of the connection's first request.
     pub client_id: Box<str>,
     /// The TCP peer.
     pub host: IpAddr,

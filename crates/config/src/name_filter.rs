@@ -5,7 +5,7 @@
 pub struct NameFilter {
     /// Without any, all names are included.
     pub included: Vec<String>,
-    /// These win.
+    /// A name that matches one of these is never selected.
     pub excluded: Vec<String>,
 }
 

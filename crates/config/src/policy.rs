@@ -41,7 +41,7 @@ pub fn is_retention_default(key: &str) -> bool {
 /// The rules for some topics.
 #[derive(Debug, Clone, Default)]
 pub struct Policy {
-    /// It has no dot.
+    /// The name, which has no dot.
     pub name: String,
     /// Its valid settings as they were written, without those that name topics.
     pub rules: Overrides,

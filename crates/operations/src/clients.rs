@@ -75,7 +75,7 @@ pub struct Client {
     pub activity: Activity,
     /// The principal's name.
     pub user: String,
-    /// That of the connection's first request.
+    /// The client id of the connection's first request.
     pub client_id: String,
     /// The TCP peer.
     pub host: String,

@@ -150,11 +150,11 @@ pub fn rules(policy: &Policy) -> Vec<String> {
 /// The keys of policies as one broker has them.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct BrokerKeys {
-    /// Those of its properties file.
+    /// The keys of its properties file.
     pub statics: Overrides,
     /// The cluster-wide ones.
     pub dynamic: Overrides,
-    /// Those that are stored for this broker alone, and have no effect.
+    /// The keys that are stored for this broker alone, and have no effect.
     pub misplaced: Overrides,
     /// The static keys that the active controller lacks, or has alone or with another value, each with its value.
     pub differing: BTreeMap<String, Option<String>>,

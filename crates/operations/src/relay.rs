@@ -96,7 +96,7 @@ impl BrokerReport {
 pub struct Reports {
     /// The rack of each unfenced broker.
     pub racks: BTreeMap<i32, Option<String>>,
-    /// Those that have reported in time.
+    /// The brokers that have reported in time.
     pub brokers: BTreeMap<i32, BrokerReport>,
 }
 

@@ -63,7 +63,7 @@ pub struct RemoteStatus {
     pub segments: i64,
     /// The size of the rolled segments that are not copied.
     pub lag_bytes: i64,
-    /// Their number.
+    /// The number of those segments.
     pub lag_segments: i64,
     /// Why copies or deletions fail. It can be any text.
     pub error: Option<String>,

@@ -14,7 +14,7 @@ pub struct Change {
     pub scope: String,
     /// The versions or the settings concerned.
     pub details: Value,
-    /// That of the response, if the write has failed.
+    /// The error code of the response, if the write has failed.
     pub error_code: Option<u64>,
     /// Whether a failed write may still be committed.
     pub may_take_effect: bool,

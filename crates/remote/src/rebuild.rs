@@ -61,11 +61,11 @@ pub struct Unreadable {
 /// The segments in the store, by start offset. They may overlap, diverge and leave gaps.
 #[derive(Default)]
 pub struct Found {
-    /// Those that were read.
+    /// The segments that were read.
     pub segments: Vec<RemoteSegment>,
     /// The others that have all their objects.
     pub unreadable: Vec<Unreadable>,
-    /// Those that have lost an object, or whose upload or deletion is unfinished.
+    /// The segments that have lost an object, or whose upload or deletion is unfinished.
     pub incomplete: Vec<Unreadable>,
 }
 

@@ -1,4 +1,6 @@
 //! The commands of `milena` that read log directories and buckets themselves, without a node. This is not a stable API.
+//!
+//! [`log`] and [`metadata_shell`] inspect the files of a node, and [`restore`] brings a cluster back from its bucket.
 
 pub mod holder;
 pub mod log;

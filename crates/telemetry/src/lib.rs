@@ -1,4 +1,6 @@
 //! Client telemetry (KIP-714). The broker keeps the last push of each client instance, and reports it with its own metrics.
+//!
+//! `subscriptions` decides which metrics a client is asked for, `otlp` decodes a push, and `instances` keeps what each has sent.
 
 mod attributes;
 mod instances;

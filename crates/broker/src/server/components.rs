@@ -76,7 +76,7 @@ impl Components {
         if is_enabled { self.lifecycle.shut_down().await } else { Ok(()) }
     }
 
-    /// Stops everything that reads or writes logs, each part before those that it hands work to.
+    /// Stops everything that reads or writes logs.
     pub(super) async fn stop_log_work(&mut self) {
         // Retention's task is awaited below. From now on it skips the rest of its pass, which could take long.
         self.core.storage.stop_retention();
@@ -85,7 +85,7 @@ impl Components {
         self.mirrors.stop().await;
         self.fetchers.stop().await;
 
-        // The remaining requests finish while their coordinators still run.
+        // Unfinished requests are dropped and their queued appends finish, so that none reaches a stopped coordinator.
         self.threads.stop().await;
         self.coordinators.stop();
 
@@ -94,7 +94,7 @@ impl Components {
             tiering.stop(self.coordinators.take_last_states()).await;
         }
 
-        // Nothing is left that gives these readers a job.
+        // No request waits for these readers any more. A share task or a scrape that asks later gets no result.
         self.readers.stop();
         self.monitor.ages.stop();
 

@@ -56,7 +56,7 @@ pub mod key {
 /// What a mirror copies, and from where.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Mirror {
-    /// It has no dot.
+    /// The name, which has no dot.
     pub name: String,
     /// The source's addresses.
     pub bootstrap_servers: String,
@@ -82,7 +82,7 @@ pub struct Mirror {
     pub is_paused: bool,
     /// Whether the whole mirror was promoted. It then creates no topics and copies no ACLs, until a topic rejoins.
     pub is_promoted: bool,
-    /// They are not created again after a deletion.
+    /// The promoted topics, which are not created again after a deletion.
     pub promoted_topics: BTreeSet<String>,
     /// Whether the source has lost all copied topics. Nothing that it lacks is then removed here, until a topic rejoins.
     pub is_source_emptied: bool,

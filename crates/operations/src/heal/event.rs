@@ -159,7 +159,7 @@ impl fmt::Display for Event {
 /// The running moves. The bytes include those of the moves that have completed beside or before them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Their number.
+    /// The number of moves.
     pub moves: usize,
     /// The bytes that their new replicas have.
     pub copied: i64,

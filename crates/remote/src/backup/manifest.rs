@@ -70,7 +70,7 @@ pub struct CommittedEnd {
     /// The topic id.
     #[serde(with = "document::uuid")]
     pub topic_id: Uuid,
-    /// That of the leader.
+    /// The epoch of the leader.
     pub leader_epoch: i32,
     /// The high watermark.
     pub offset: i64,
@@ -100,7 +100,7 @@ pub struct TopicBackup {
     pub id: Uuid,
     /// The value of `remote.storage.enable`. Other topics have no offsets in a backup.
     pub is_tiered: bool,
-    /// That of its first partition, after any reassignment.
+    /// The replication factor of its first partition, after any reassignment.
     pub replication_factor: usize,
     /// The highest of its partitions.
     pub leader_epoch: i32,
@@ -130,7 +130,7 @@ pub struct RecoveryPointBackup {
     pub offset: i64,
     /// The end of the committed records.
     pub high_watermark: i64,
-    /// That of the leader which has reported these.
+    /// The epoch of the leader which has reported these.
     pub leader_epoch: i32,
 }
 

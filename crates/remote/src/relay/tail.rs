@@ -54,7 +54,7 @@ pub struct RelayedRecords {
     state: Option<RemoteState>,
     ranges: Vec<Located>,
     beginnings: chain::Beginnings,
-    /// It takes only the records that this keeps.
+    /// Only the records that this history keeps are taken.
     pub history: History,
     /// The latest leader epoch of the partition in any object, unless that is before the newest segment's.
     pub latest_epoch: Option<LeaderEpoch>,

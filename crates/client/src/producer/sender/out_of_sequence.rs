@@ -1,8 +1,8 @@
 //! Decides what an idempotent producer does with a batch whose sequence the broker has rejected, with
 //! OUT_OF_ORDER_SEQUENCE_NUMBER or UNKNOWN_PRODUCER_ID.
 //!
-//! The broker detects a duplicate only by the same epoch and sequence, so a batch that it may have must not be sent in a new
-//! epoch. And a restarted broker remembers only a producer's last batch, so it rejects the duplicate of an earlier one too.
+//! The broker detects a duplicate only by the same epoch and sequence, so a batch keeps them while a retry can still show
+//! whether it was written. A restarted broker remembers only a producer's last batch, and rejects the duplicate of an earlier one too.
 //! The first rule that matches applies:
 //!
 //! | Case | [`Remedy`] |

@@ -140,6 +140,7 @@ impl Sender {
             Remedy::Retry => self.retry(batch, error),
             Remedy::Fail => self.fail(batch, error),
             Remedy::NewEpoch => {
+                // The broker has lost the sequence, so the success of a later batch says nothing of this one.
                 batch.awaits_successor = false;
                 partition.sequences.lost();
                 self.retry(batch, error);
