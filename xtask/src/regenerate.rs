@@ -6,11 +6,13 @@ use milena_testkit::generated;
 
 use crate::test::show;
 
-/// The tests of the files that come from the code. The file of the first run is compiled into the binary of the second.
-const FROM_CODE: [&str; 2] = [
-    "test --workspace --tests --no-fail-fast --quiet -- the_effective_keys_are_those_that_the_code_reads",
-    "test --workspace --tests --no-fail-fast --quiet -- the_reference_has_ the_cli_page_shows_ the_compatibility_page_lists_ \
-     transcripts_are_current",
+/// Filters for the tests of the files that come from the code. The first file is compiled into the binary that the others run.
+const FROM_CODE: [&str; 5] = [
+    "the_effective_keys_are_those_that_the_code_reads",
+    "the_reference_has_",
+    "the_cli_page_shows_",
+    "the_compatibility_page_lists_",
+    "transcripts_are_current",
 ];
 
 /// The tests that record Apache Kafka, and Avro's Java library.
@@ -30,9 +32,16 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let commands = if args.kafka { &FROM_KAFKA[..] } else { &FROM_CODE };
-    for command in commands {
-        show(cargo(&Vec::from_iter(command.split(' '))).env(generated::SWITCH, "1"))?;
+    let run = |arguments: &[&str]| show(cargo(arguments).env(generated::SWITCH, "1"));
+    if args.kafka {
+        for command in FROM_KAFKA {
+            run(&Vec::from_iter(command.split(' ')))?;
+        }
+    } else {
+        // The binary of the system tests takes only one filter.
+        for filter in FROM_CODE {
+            run(&["test", "--workspace", "--tests", "--quiet", "--", filter])?;
+        }
     }
     Ok(())
 }

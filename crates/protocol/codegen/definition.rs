@@ -68,15 +68,15 @@ pub(crate) fn parse(text: &str) -> serde_json::Result<Option<Value>> {
     message.insert("flexibleVersions".into(), flexible.into());
     copy_if_set(&json, &["latestVersionUnstable"], &mut message);
 
-    let scope = Scope { valid, common_structs: json["commonStructs"].as_array().map_or(&[], Vec::as_slice) };
+    let scope = Scope { message: &json, valid };
     message.insert("fields".into(), scope.fields(&json, valid));
     Ok(Some(message.into()))
 }
 
 /// What all fields of a message share.
 struct Scope<'a> {
+    message: &'a Value,
     valid: Range,
-    common_structs: &'a [Value],
 }
 
 impl Scope<'_> {
@@ -110,12 +110,14 @@ impl Scope<'_> {
         copy_if_set(json, &["mapKey", "ignorable", "entityType", "zeroCopy", "flexibleVersions"], &mut field);
 
         let struct_name = string(json, "type").trim_start_matches("[]");
-        if let Some(common) = self.common_structs.iter().find(|common| common["name"] == struct_name) {
-            // Each use must have the same fields, whatever its own versions are.
+        let mut common_structs = self.message["commonStructs"].as_array().into_iter().flatten();
+        // Each use of a shared struct must have the same fields, whatever the versions of that use are.
+        if let Some(common) = common_structs.find(|common| common["name"] == struct_name) {
             let reach = self.cut(string(common, "versions"), self.valid)?;
             field.insert("fields".into(), self.fields(common, reach));
         } else if json.get("fields").is_some() {
-            field.insert("fields".into(), self.fields(json, versions));
+            let is_shared = count_uses(self.message, struct_name) > 1;
+            field.insert("fields".into(), self.fields(json, if is_shared { self.valid } else { versions }));
         }
         Some(field.into())
     }
@@ -145,6 +147,13 @@ fn copy_if_set(from: &Value, keys: &[&str], to: &mut Map<String, Value>) {
             to.insert(key.into(), value.clone());
         }
     }
+}
+
+/// How many fields below `owner` have a struct of this name written out.
+fn count_uses(owner: &Value, struct_name: &str) -> usize {
+    let fields = owner["fields"].as_array().into_iter().flatten().filter(|field| field.get("fields").is_some());
+    let is_use = |field: &Value| string(field, "type").trim_start_matches("[]") == struct_name;
+    fields.map(|field| usize::from(is_use(field)) + count_uses(field, struct_name)).sum()
 }
 
 /// The value of a required key.

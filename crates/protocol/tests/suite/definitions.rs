@@ -41,3 +41,14 @@ fn a_definition_with_comments_and_short_forms_gets_the_normal_form() {
 fn a_message_without_versions_is_left_out() {
     assert_eq!(definition::parse(r#"{ "name": "Removed", "validVersions": "none" }"#).unwrap(), None);
 }
+
+#[test]
+fn the_stored_definitions_are_in_the_normal_form_and_stay_as_they_are() {
+    let mut count = 0;
+    for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/schema")).unwrap() {
+        let text = std::fs::read_to_string(entry.unwrap().path()).unwrap();
+        assert_eq!(definition::parse(&text).unwrap(), serde_json::from_str(&text).ok());
+        count += 1;
+    }
+    assert_eq!(count, milena_protocol::catalog::ENTRIES.len());
+}
