@@ -175,12 +175,14 @@ mod tests {
     #[ignore = "needs Apache Kafka"]
     fn an_import_from_nothing_gives_the_stored_definitions_and_vectors_that_fit_them() {
         let dir = tempfile::tempdir().unwrap();
-        let (schema_dir, vectors_file) = (dir.path().join("schema"), dir.path().join("vectors"));
+        let schema_dir = dir.path().join("schema");
+        let vectors_file = dir.path().join("vectors");
         fs::create_dir(&schema_dir).unwrap();
 
         import(&schema_dir, &vectors_file).unwrap();
 
-        let (imported, stored) = (files(&schema_dir), files(&cache::repository().join("crates/protocol/schema")));
+        let imported = files(&schema_dir);
+        let stored = files(&cache::repository().join("crates/protocol/schema"));
         assert!(imported.keys().eq(stored.keys()));
         for (name, text) in &imported {
             assert_eq!(*text, stored[name]);

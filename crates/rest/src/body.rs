@@ -179,7 +179,8 @@ fn string<'j>(json: &'j str, name: &str) -> Result<Cow<'j, str>> {
 
 /// Appends valid JSON without the whitespace between its tokens.
 fn compact(json: &[u8], out: &mut Vec<u8>) {
-    let (mut copied, mut at) = (0, 0);
+    let mut copied = 0;
+    let mut at = 0;
     while let Some(&byte) = json.get(at) {
         if byte.is_ascii_whitespace() {
             out.extend_from_slice(&json[copied..at]);

@@ -140,7 +140,8 @@ impl Node {
                 ensure!(post(&mut stream, &request)?, "a request has failed");
             }
 
-            let (native_us, http_us) = (middle - start, used_us()? - middle);
+            let native_us = middle - start;
+            let http_us = used_us()? - middle;
             println!(
                 "CPU time for a record of 1 KiB: {http_us:.2} µs over HTTP, {native_us:.2} µs with `milena produce`"
             );
