@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use milena_isr::{AlterPartitionOutcome, IsrProposal};
 use milena_metadata::LeaderRecoveryState;
-use milena_ordered::CollectOrdered;
 use milena_peers::controller_channel::{ControllerChannel, check};
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
@@ -130,7 +129,7 @@ impl IsrChanges {
     fn take_queued(&self) -> BTreeMap<PartitionId, Submitted> {
         let taken = std::iter::from_fn(|| self.queued.lock().pop_first()).filter(|(_, it)| !it.is_retired());
         let proposed = taken.filter_map(|(id, it)| it.isr_proposal().map(|(isr, proposal)| (id, (it, isr, proposal))));
-        proposed.take(MAX_PARTITIONS).collect_map()
+        proposed.take(MAX_PARTITIONS).collect()
     }
 }
 

@@ -6,7 +6,6 @@ use std::sync::LazyLock;
 
 use milena_acl::{Authorized, kind};
 use milena_config::logger::{self, LOGGERS, ROOT};
-use milena_ordered::CollectOrdered;
 use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 
@@ -52,7 +51,7 @@ pub fn alter<'a>(_: &Authorized<'_, kind::Cluster>, changes: impl IntoIterator<I
 /// The effective level of every logger.
 pub fn describe(_: &Authorized<'_, kind::Cluster>) -> BTreeMap<&'static str, String> {
     let (levels, _) = &*INSTALLED.lock();
-    logger::names().chain([ROOT]).map(|name| (name, levels.level_of(name).to_owned())).collect_map()
+    logger::names().chain([ROOT]).map(|name| (name, levels.level_of(name).to_owned())).collect()
 }
 
 /// Log levels, named as in Kafka (`INFO`, `FATAL`) or `OFF`.
@@ -114,7 +113,7 @@ impl LogLevels {
     /// loggers' names.
     pub fn directives(&self) -> String {
         let filter = |level| if level == "FATAL" { "OFF" } else { level };
-        let mut targets = self.modules.iter().map(|(path, level)| (&**path, &**level)).collect_map();
+        let mut targets = self.modules.iter().map(|(path, level)| (&**path, &**level)).collect::<BTreeMap<_, _>>();
         for (logger, own) in LOGGERS {
             targets.extend(own.iter().map(|target| (*target, self.effective(logger, target))));
         }

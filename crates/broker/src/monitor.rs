@@ -3,12 +3,12 @@
 mod cluster;
 mod partitions;
 
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use milena_metadata::PartitionSet;
 use milena_metrics::{Collector, Exposition, Labels, Slot};
-use milena_ordered::CollectOrdered;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_replica::metrics::{collect_purgatory, lock_deadline};
 use milena_replica::partition::{DelayedOperation, Partition};
@@ -150,7 +150,7 @@ impl BrokerMonitor {
         self.replicas.topics().partitions().for_each(|partition| partition.waiters().list(&mut waiters));
         for operation in [Produce, Fetch, ShareFetch, DeleteRecords] {
             let wakers = waiters.iter().filter(|(kind, _)| *kind == operation).map(|(_, waker)| waker);
-            let requests = wakers.clone().collect_set().len();
+            let requests = wakers.clone().collect::<BTreeSet<_>>().len();
             collect_purgatory(&format!("{operation:?}"), requests, wakers.count(), out);
         }
     }

@@ -17,7 +17,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use milena_metadata::{Image, PartitionId, PartitionSet, Topic, directory_lost, directory_unassigned};
-use milena_ordered::CollectOrdered;
 use milena_peers::controller_channel::ControllerChannel;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::{ErrorCode, Uuid};
@@ -131,7 +130,7 @@ impl Withdrawal {
         let listed = image.topics().partitions_in(set).map(|(topic, index, _)| (topic.id, index));
         let is_fault = |condition| condition == Condition::Unreachable || CAUSES.iter().any(|(it, _)| *it == condition);
         let known = state.histories.keys().chain(&state.watchdog.blocked).copied();
-        listed.chain(known).chain(self.storage.conditions().replicas_with(is_fault)).collect_set()
+        listed.chain(known).chain(self.storage.conditions().replicas_with(is_fault)).collect()
     }
 
     /// A broker that can't follow the metadata would never serve its new partitions. Fencing prevents their election.

@@ -10,7 +10,6 @@ use milena_cli::failure::{self, Multiple, usage};
 use milena_cli::input::text;
 use milena_cli::output::{Output, counted, warn};
 use milena_operations::abbreviate;
-use milena_ordered::SortIndirect;
 use serde_json::{Value, json};
 
 use super::cluster::execute::parse_rate;
@@ -154,7 +153,7 @@ impl Arguments {
         if plan.problems.is_empty() {
             return Ok(());
         }
-        plan.problems.sort_indirect();
+        plan.problems.sort();
         plan.problems.dedup();
         plan.problems.truncate(MAX_PROBLEMS);
         let name = abbreviate(self.files.iter().map(|path| text::name(path)));

@@ -12,7 +12,6 @@ use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ResourceTy
 use milena_config::dynamic::definition_of;
 use milena_config::policy;
 use milena_operations::policies;
-use milena_ordered::SortIndirect;
 use serde_json::{Value, json};
 
 use super::{ItemResults, relay};
@@ -152,7 +151,7 @@ async fn describe(admin: &Admin, output: Output, resource: &Resource, all: bool)
     for (_, entries) in admin.describe_configs(vec![resource.config_resource()?], true).await? {
         let mut entries = entries?;
         entries.retain(|entry| all || !entry.is_default());
-        entries.sort_indirect_by(|one, other| one.name.cmp(&other.name));
+        entries.sort_by(|one, other| one.name.cmp(&other.name));
         for entry in &entries {
             table.row(row(entry));
         }

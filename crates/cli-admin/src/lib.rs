@@ -31,7 +31,6 @@ use anyhow::{Result, anyhow};
 use milena_cli::output::{Output, Table, print_error};
 use milena_cli::{advertised, failure};
 use milena_client::Error;
-use milena_ordered::SortIndirect;
 use serde_json::json;
 
 /// The outcome for each item that a command operates on.
@@ -79,7 +78,7 @@ fn check_complete(mut incomplete: Vec<String>) -> Result<()> {
     if incomplete.is_empty() {
         return Ok(());
     }
-    incomplete.sort_indirect();
+    incomplete.sort();
     incomplete.dedup();
     let advice = advertised::diagnosis().unwrap_or_else(|| "`milena offsets TOPIC` shows the cause.".to_owned());
     let message = format!("some offsets are unavailable in {}", milena_operations::abbreviate(incomplete));

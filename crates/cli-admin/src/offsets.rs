@@ -11,7 +11,6 @@ use milena_cli::{connect, outage, patterns};
 use milena_client::Admin;
 use milena_client::admin::{ListedOffset, OffsetSpec, Outcomes, TopicPartition};
 use milena_operations::{is_internal, offsets, position, tiers, time};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use serde_json::json;
 
@@ -55,7 +54,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 
 async fn partitions(admin: &Admin, topics: &[String]) -> Result<Vec<TopicPartition>> {
     let mut partitions = BTreeSet::new();
-    let mut missing = topics.iter().collect_set();
+    let mut missing = topics.iter().collect::<BTreeSet<_>>();
     let named: Vec<(&String, TopicPartition)> =
         topics.iter().filter_map(|text| Some((text, commands::partition(text).ok()?))).collect();
     for (text, partition) in named {

@@ -1,5 +1,6 @@
 //! `milena policy`. `milena config set broker default` sets policies.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
@@ -9,7 +10,6 @@ use milena_client::Admin;
 use milena_config::policy::LOWERABLE;
 use milena_operations::enumerate;
 use milena_operations::policies::{self, BrokerKeys};
-use milena_ordered::CollectOrdered;
 use serde_json::{Value, json};
 
 /// Arguments of `milena policy`.
@@ -39,7 +39,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 async fn list(admin: &Admin, output: Output) -> Result<ExitCode> {
     let keys = BrokerKeys::read_any(admin).await?;
     let policies = keys.policies();
-    let names = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect_set();
+    let names = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect::<BTreeSet<_>>();
     // Only the topics' own descriptions tell what the controller enforces.
     let candidates = Vec::from_iter(names.iter().filter(|name| policies.check_deletion(name).is_err()).cloned());
     let enforced = policies::of_topics(admin, &candidates).await?;

@@ -25,7 +25,6 @@ use milena_cli::failure::Usage;
 use milena_cli::output::warn;
 use milena_client::Admin;
 use milena_client::admin::ResourceType;
-use milena_ordered::SortIndirect;
 use milena_schema::RegistryClient;
 use serde_json::{Value, json};
 
@@ -163,7 +162,7 @@ impl StateFile {
             Ok(registry) => schemas::compare(registry, &self.schemas, &spared, plan).context("reading schemas")?,
             Err(reason) => plan.problems.extend(self.schemas.first_line().map(|line| Problem::at(line, reason))),
         }
-        plan.changes.sort_indirect_by_key(plan::Change::step);
+        plan.changes.sort_by_key(plan::Change::step);
         Ok(())
     }
 }

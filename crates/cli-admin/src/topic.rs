@@ -19,7 +19,6 @@ use milena_operations::last_writes::{LastWrites, MAX_PARTITIONS};
 use milena_operations::mirror;
 use milena_operations::relay::Reports;
 use milena_operations::{abbreviate, is_internal, policies, throttle};
-use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
 
@@ -163,7 +162,7 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
             .filter(|topic| !is_internal(&topic.name, topic.internal))
             .map(|topic| topic.name)
             .collect();
-        names.sort_indirect();
+        names.sort();
     }
     let mut results = ItemResults::new("described");
     let mut topics = Vec::new();

@@ -10,7 +10,6 @@ use milena_cli::output::{Output, Table};
 use milena_client::Admin;
 use milena_client::admin::TransactionFilter;
 use milena_operations::time;
-use milena_ordered::SortIndirect;
 use serde_json::json;
 
 use super::ItemResults;
@@ -85,7 +84,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 
 async fn list(admin: &Admin, output: Output, filter: &TransactionFilter) -> Result<ExitCode> {
     let mut transactions = outage::list_transactions(admin, filter).await?;
-    transactions.sort_indirect_by(|one, other| one.id.cmp(&other.id));
+    transactions.sort_by(|one, other| one.id.cmp(&other.id));
     let mut table = Table::new(["transactional_id", "state", "producer_id", "coordinator"]);
     for listed in transactions {
         table.row([json!(listed.id), json!(listed.state), json!(listed.producer_id), json!(listed.coordinator)]);

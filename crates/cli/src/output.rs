@@ -15,7 +15,6 @@ use comfy_table::CellAlignment;
 use milena_config::secrets::redact;
 pub use milena_operations::escape::{escape, escape_except_layout, needs_escape};
 use milena_operations::time;
-use milena_ordered::SortIndirect;
 use serde_json::{Map, Value};
 
 pub use self::cell::{Cell, column_width};
@@ -98,7 +97,7 @@ impl Table {
     pub fn sorted_descending(mut self, column: &str) -> Self {
         let index = self.columns.iter().position(|name| *name == column).expect("the caller has defined the column");
         let key = |row: &[Value]| row[index].as_f64().unwrap_or(f64::MIN);
-        self.rows.sort_indirect_by(|one, other| key(other).total_cmp(&key(one)));
+        self.rows.sort_by(|one, other| key(other).total_cmp(&key(one)));
         self
     }
 

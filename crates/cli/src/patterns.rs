@@ -7,7 +7,6 @@ use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::TopicListing;
 use milena_operations::is_internal;
-use milena_ordered::SortIndirect;
 pub use regex_lite::Regex;
 
 use crate::failure::{NotFound, names, usage};
@@ -42,7 +41,7 @@ pub async fn list(admin: &Admin, texts: &[String], internal: bool) -> Result<Vec
         texts.contains(&it.name)
             || (internal || !is_internal(&it.name, it.internal)) && (texts.is_empty() || regex.is_match(&it.name))
     });
-    topics.sort_indirect_by(|one, other| one.name.cmp(&other.name));
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(topics)
 }
 

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use milena_config::properties;
-use milena_ordered::SortIndirect;
 
 use crate::client_settings::{escape_credentials, java_name};
 use crate::failure::{NotFound, usage};
@@ -44,7 +43,7 @@ pub fn names() -> Result<Vec<String>> {
     };
     let names = entries.filter_map(|it| Some(it.ok()?.file_name().to_str()?.strip_suffix(".properties")?.to_owned()));
     let mut names: Vec<_> = names.filter(|name| path(name).is_ok()).collect();
-    names.sort_indirect();
+    names.sort();
     Ok(names)
 }
 

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use milena_ordered::SortIndirect;
 use milena_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use milena_protocol::messages::{DescribeClusterResponse, MetadataResponse};
 use milena_protocol::{ErrorCode, Uuid};
@@ -255,7 +254,7 @@ fn topic(name: &str, reported: &MetadataResponseTopic<'_>, before: Option<&Topic
     let before =
         before.filter(|before| before.id == reported.topic_id && (before.id != Uuid::ZERO || !before.is_expired()));
     let mut partitions: Vec<_> = reported.partitions.iter().map(partition).collect();
-    partitions.sort_indirect_by_key(|partition| partition.index);
+    partitions.sort_by_key(|partition| partition.index);
     for partition in &mut partitions {
         // Stale metadata from a lagging broker must not replace a newer leader epoch.
         if let Some(newer) = before.and_then(|topic| topic.partition(partition.index))

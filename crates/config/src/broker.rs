@@ -13,8 +13,6 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-use milena_ordered::CollectOrdered;
-
 pub use listeners::{Listener, SecurityProtocol, Voter};
 pub use memory::MemoryBudget;
 
@@ -98,8 +96,9 @@ impl BrokerConfig {
         }
         settings.apply_listen_flag();
         settings.apply_remote_storage_url();
-        let statics =
-            with_node_id_synonyms(settings.iter().map(|(n, s)| (n.to_owned(), s.value.clone())).collect_map());
+        let statics = with_node_id_synonyms(
+            settings.iter().map(|(n, s)| (n.to_owned(), s.value.clone())).collect::<BTreeMap<_, _>>(),
+        );
         let located = |error: ConfigError| {
             let mut setting = settings.get(error.name());
             let mut advice = None;

@@ -4,8 +4,6 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use milena_ordered::SortIndirect;
-
 use crate::error::ConfigError;
 use crate::validator::Validator;
 pub use crate::value::ConfigType;
@@ -103,7 +101,7 @@ impl Catalog {
 
     fn new(kind: &str, tables: &[&'static str]) -> Self {
         let mut definitions: Vec<Definition> = tables.iter().flat_map(|table| read_table(table)).collect();
-        definitions.sort_indirect_by_key(|d| d.name);
+        definitions.sort_by_key(|d| d.name);
         for (_, name) in effective_keys().filter(|(k, _)| *k == kind) {
             let definition = definitions.iter_mut().find(|d| d.name == name);
             definition.unwrap_or_else(|| panic!("effective.tsv: no {kind} key {name}")).effective = true;

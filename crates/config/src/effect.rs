@@ -3,8 +3,6 @@
 
 use std::cell::LazyCell;
 
-use milena_ordered::CollectOrdered;
-
 use crate::Overrides;
 use crate::alter::Change;
 use crate::broker::{BrokerConfig, Listener, SecurityProtocol};
@@ -173,7 +171,7 @@ pub fn dynamic_without_effect(config: &BrokerConfig) -> Vec<&str> {
 /// INVALID_REQUEST with the names.
 pub fn check_changes(config: &BrokerConfig, existing: &Overrides, changes: &[Change]) -> Result<(), AlterError> {
     let set = changes.iter().filter_map(|change| Some((change.name.clone(), change.value.clone()?)));
-    let set: Overrides = set.collect_map();
+    let set: Overrides = set.collect();
     let is_ignored = |name: &str| {
         let Some(definition) = definition_of(name).filter(|_| !policy::is_key(name)) else { return false };
         // A stricter rule or a revoked password must not seem to be in force.

@@ -28,8 +28,6 @@ pub use topic::{
 pub use undo::Undo;
 pub use vendor::Adjustment;
 
-use milena_ordered::CollectOrdered;
-
 use crate::Overrides;
 use crate::error::AlterError;
 
@@ -58,7 +56,7 @@ pub fn reject_keys<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<(), A
 
 /// The configs of a topic or of the cluster without the keys of mirroring.
 pub fn without_keys(stored: &Overrides) -> Overrides {
-    plain(stored).map(|(name, value)| (name.clone(), value.clone())).collect_map()
+    plain(stored).map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
 /// Whether the configs of a resource differ in keys of mirroring, and in no others.

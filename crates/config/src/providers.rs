@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use milena_ordered::CollectOrdered;
 use regex_lite::Regex;
 
 use self::files::Files;
@@ -35,7 +34,7 @@ pub fn is_provider_setting(name: &str) -> bool {
 /// # Errors
 /// The errors of [`Providers::new`] and [`Providers::resolve`].
 pub fn resolve_all(settings: &mut Vec<(String, String)>) -> Result<(), ConfigError> {
-    let mut providers = Providers::new(&settings.iter().cloned().collect_map())?;
+    let mut providers = Providers::new(&settings.iter().cloned().collect::<BTreeMap<_, _>>())?;
     let mut seen = HashSet::new();
     settings.reverse();
     settings.retain(|(name, _)| seen.insert(name.clone()));

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_ordered::CollectOrdered;
 use milena_types::BrokerId;
 
 use crate::Overrides;
@@ -86,7 +85,7 @@ impl FromValue for ThrottledReplicas {
         };
         match value {
             Some(Value::List(entries)) if *entries == ["*"] => Self::All,
-            Some(Value::List(entries)) => Self::Listed(entries.iter().filter_map(pair).collect_set()),
+            Some(Value::List(entries)) => Self::Listed(entries.iter().filter_map(pair).collect::<BTreeSet<_>>()),
             _ => Self::Listed(BTreeSet::new()),
         }
     }
@@ -208,7 +207,7 @@ impl TopicConfig {
     /// has no effect.
     pub fn new(broker: &BrokerConfig, overrides: &Overrides) -> Self {
         let value = |d: &Definition| effective_value(broker, overrides, d);
-        Self::from_values(definition::topic().iter().map(|d| (d.name, value(d))).collect_map())
+        Self::from_values(definition::topic().iter().map(|d| (d.name, value(d))).collect::<BTreeMap<_, _>>())
     }
 
     /// `local.retention.ms`, or `retention.ms` in place of -2.

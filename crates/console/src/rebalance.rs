@@ -1,5 +1,6 @@
 //! A session's rebalance, which runs in the background and removes its throttle however it ends.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,6 @@ use milena_client::{Admin, Error, TopicPartition};
 use milena_operations::cluster_state::topics;
 use milena_operations::rebalance::{Event, Moves, Proposal, execute};
 use milena_operations::throttle::Throttled;
-use milena_ordered::CollectOrdered;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -118,7 +118,9 @@ impl Job {
             Throttled::read(admin, &topics(admin).await?).await?.clear(admin).await?;
         } else if !has_ended && is_cancelled {
             // A move that cannot be cancelled is listed again in the next round.
-            admin.alter_reassignments(&started.into_iter().map(|name| (name, None)).collect_map(), true).await?;
+            admin
+                .alter_reassignments(&started.into_iter().map(|name| (name, None)).collect::<BTreeMap<_, _>>(), true)
+                .await?;
         }
         Ok(has_ended)
     }

@@ -11,7 +11,6 @@ use milena_client::{Admin, Error, Partition, Target, Topic, TopicPartition};
 use milena_operations::cluster_state::{is_denied, lacks_majority, may_describe_cluster, with_fenced};
 use milena_operations::recovery::{Impact, ReplicaCondition, Reports, brokers};
 use milena_operations::tiers::RemoteStatus;
-use milena_ordered::CollectOrdered;
 
 /// A node that takes longer counts as unresponsive.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -31,7 +30,7 @@ pub(crate) struct Status {
 impl Status {
     fn new(quorum: Result<QuorumDescription, Error>, reports: Reports, fenced: &[i32], read_at: Instant) -> Self {
         // A dead broker comes first, because it is the usual cause of the others.
-        let down = fenced.iter().chain(&reports.unresponsive).copied().collect_set();
+        let down = fenced.iter().chain(&reports.unresponsive).copied().collect::<BTreeSet<_>>();
         let mut alerts = Vec::new();
         if !reports.unresponsive.is_empty() {
             alerts.push(format!(
@@ -166,7 +165,7 @@ impl Probe {
         let is_costly = quorum.is_err() || started.elapsed() >= PROBE_TIMEOUT;
         self.expires = Instant::now() + if is_costly { MAX_AGE } else { Duration::ZERO };
         let status = Arc::new(Status::new(quorum, reports, &fenced, started));
-        let brokers = admin.client().known().brokers().map(|broker| broker.id).collect_set();
+        let brokers = admin.client().known().brokers().map(|broker| broker.id).collect::<BTreeSet<_>>();
         let has_changed =
             self.brokers != brokers || self.last.as_ref().is_some_and(|last| last.alerts != status.alerts);
         self.brokers = brokers;
@@ -204,7 +203,7 @@ async fn reports(admin: &Admin, is_denied: bool) -> Reports {
     let mut reports = if is_denied {
         let responses = join_all(ids.iter().map(|id| may_describe_cluster(&admin, Target::Broker(*id)))).await;
         let failed = ids.iter().zip(responses).filter(|(_, response)| response.is_err()).map(|(id, _)| *id);
-        Reports { unresponsive: Vec::from_iter(failed.collect_set()), ..Reports::default() }
+        Reports { unresponsive: Vec::from_iter(failed.collect::<BTreeSet<_>>()), ..Reports::default() }
     } else {
         Reports::read(&admin, &ids).await
     };

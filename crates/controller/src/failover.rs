@@ -69,7 +69,6 @@ use std::time::Duration;
 
 use milena_config::BrokerConfig;
 use milena_metadata::{Broker, Cluster};
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::BrokerHeartbeatRequest;
 use milena_protocol::extended::broker_heartbeat_request::PeerReport;
 use milena_protocol::extended::broker_heartbeat_response::{FailoverState, ProbedBroker};
@@ -208,7 +207,7 @@ impl Failover {
         let Some(peers) = &heartbeat.peers else { return };
 
         let peers = peers.iter().map(|peer| (BrokerId(peer.broker_id), peer.clone()));
-        process.peers = Some(peers.filter(|(id, _)| cluster.broker(*id).is_some()).collect_map());
+        process.peers = Some(peers.filter(|(id, _)| cluster.broker(*id).is_some()).collect());
         process.reported_at = now;
         process.is_replaceable = heartbeat.is_replaceable;
         process.gives_up_leaderships = heartbeat.gives_up_leaderships && heartbeat.is_replaceable;

@@ -7,7 +7,6 @@ use std::time::Duration;
 use milena_config::Overrides;
 use milena_config::policy::is_retention_default;
 use milena_metadata::{Broker, Cluster, Image, PartitionId};
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::BrokerHeartbeatRequest;
 use milena_protocol::extended::broker_heartbeat_request::LogReport;
 use milena_types::{BrokerEpoch, BrokerId, Offset};
@@ -105,7 +104,7 @@ impl BrokerReports {
 
         let static_retention = heartbeat.static_retention.map(|settings| {
             let known = settings.iter().filter(|it| is_retention_default(&it.name));
-            known.map(|it| (it.name.to_string(), it.value.to_string())).collect_map()
+            known.map(|it| (it.name.to_string(), it.value.to_string())).collect::<BTreeMap<_, _>>()
         });
         let heard =
             Heard { epoch: broker.epoch, first_at, new_log_at, last_at: Some(self.now), logs, static_retention };

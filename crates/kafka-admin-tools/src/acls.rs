@@ -11,7 +11,6 @@ use milena_client::Admin;
 use milena_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{JavaException, ToolError, end, java, read_with, reject_combination};
-use milena_ordered::CollectOrdered;
 
 use super::with_admin;
 
@@ -162,7 +161,7 @@ fn patterns(options: &Options) -> Result<Vec<Pattern<'_>>, ToolError> {
 }
 
 fn principals<'o>(options: &'o Options, flag: &str) -> Result<BTreeSet<&'o str>, JavaException> {
-    let principals = options.values(flag).into_iter().map(str::trim).collect_set();
+    let principals = options.values(flag).into_iter().map(str::trim).collect::<BTreeSet<_>>();
     match principals.iter().find(|principal| !principal.contains(':')) {
         Some(text) => Err(JavaException::argument(format!(
             "expected a string in format principalType:principalName but got {text}"

@@ -7,7 +7,6 @@ use milena_client::Admin;
 use milena_client::admin::{ApiRange, BrokerDescription};
 use milena_kafka_tools::jopt_simple::Flag;
 use milena_kafka_tools::{ToolError, end, java, read, report_message, require};
-use milena_ordered::SortIndirect;
 use milena_protocol::{api_info, apis};
 
 use super::with_admin;
@@ -55,7 +54,7 @@ fn versions(served: &[ApiRange]) -> String {
     let mut lines: Vec<(i16, String)> =
         unserved.map(|info| (info.key.0, format!("{}({}): UNSUPPORTED", info.name, info.key.0))).collect();
     lines.extend(served.iter().map(|api| (api.key.0, line(api))));
-    lines.sort_indirect();
+    lines.sort();
     let lines: Vec<String> = lines.into_iter().map(|(_, line)| line).collect();
     format!("(\n\t{}\n)", lines.join(",\n\t"))
 }

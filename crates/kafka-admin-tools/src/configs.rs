@@ -12,7 +12,6 @@ use milena_client::{Admin, Error};
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{JavaException, ToolError, end, java, literal_properties, read, reject_combination};
 use milena_operations::cluster_state::running_brokers;
-use milena_ordered::{CollectOrdered, SortIndirect};
 
 use super::with_admin;
 
@@ -307,7 +306,7 @@ pub(crate) async fn entries(
         (ResourceType::Group, _) => Some(ConfigSource::Group),
     };
     entries.retain(|entry| all || dynamic_source.is_none_or(|dynamic_source| entry.source == dynamic_source));
-    entries.sort_indirect_by(|one, other| one.name.cmp(&other.name));
+    entries.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(entries)
 }
 
@@ -318,13 +317,14 @@ pub(crate) async fn names(admin: &Admin, kind: ResourceType) -> Result<BTreeSet<
         found.map(|found| found.into_iter().map(|resource| resource.name))
     };
     Ok(match kind {
-        ResourceType::Topic => admin.list_topics().await?.into_iter().map(|topic| topic.name).collect_set(),
+        ResourceType::Topic => admin.list_topics().await?.into_iter().map(|topic| topic.name).collect::<BTreeSet<_>>(),
         ResourceType::Broker | ResourceType::BrokerLogger => {
-            admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id.to_string()).collect_set()
+            admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id.to_string()).collect::<BTreeSet<_>>()
         }
-        ResourceType::ClientMetrics => resources(kind).await?.collect_set(),
+        ResourceType::ClientMetrics => resources(kind).await?.collect::<BTreeSet<_>>(),
         ResourceType::Group => {
-            let mut names = admin.list_groups(&[], &[]).await?.into_iter().map(|group| group.id).collect_set();
+            let mut names =
+                admin.list_groups(&[], &[]).await?.into_iter().map(|group| group.id).collect::<BTreeSet<_>>();
             match resources(kind).await {
                 Err(Error::UnsupportedVersion { .. }) => {}
                 found => names.extend(found?),
@@ -388,7 +388,7 @@ async fn alter(
 ) -> Result<(), ToolError> {
     let name = entity.names.first().cloned().unwrap_or_default();
     let deleted: Vec<&str> = options.values("delete-config").into_iter().map(str::trim).collect();
-    let existing = entries(admin, kind, &name, true).await?.into_iter().map(|e| e.name).collect_set();
+    let existing = entries(admin, kind, &name, true).await?.into_iter().map(|e| e.name).collect::<BTreeSet<_>>();
     let is_logger = kind == ResourceType::BrokerLogger;
     let mut invalid: Vec<&str> = deleted.iter().copied().filter(|name| !existing.contains(*name)).collect();
     if is_logger {

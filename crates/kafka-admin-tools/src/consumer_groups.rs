@@ -15,7 +15,6 @@ use milena_client::admin::{GroupListing, TopicPartition};
 use milena_client::{Admin, Error};
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{ToolError, java, read, reject_combination, require};
-use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 
 use super::group_tools::{self, check_rule, count, takes_one_of, words};
@@ -225,7 +224,7 @@ fn deleted_offsets(group: &str, failed: Option<ErrorCode>, results: &Deleted) ->
     };
     line("TOPIC", "PARTITION", "STATUS");
     let mut results: Vec<_> = results.iter().collect();
-    results.sort_indirect_by_key(|(partition, _)| format!("{}{}", partition.topic, partition.partition));
+    results.sort_by_key(|(partition, _)| format!("{}{}", partition.topic, partition.partition));
     for (partition, failed) in results {
         let number = if partition.partition < 0 { "-".to_owned() } else { partition.partition.to_string() };
         let status = failed.as_ref().map_or_else(|| "Successful".to_owned(), |reason| format!("Error: {reason}"));

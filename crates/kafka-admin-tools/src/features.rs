@@ -9,7 +9,6 @@ use milena_client::admin::{FeatureUpdate, UpgradeType};
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{JavaException, ToolError, java};
 use milena_metadata::{FeatureError, METADATA_VERSION, MetadataVersion, features};
-use milena_ordered::CollectOrdered;
 
 use super::feature_tables::{self, DependencyError};
 use super::subcommands::{self, Command};
@@ -156,7 +155,7 @@ fn levels(options: &Options, kind: UpgradeType) -> Result<BTreeMap<String, i16>,
         let others = others.map(|feature| (feature.name.to_owned(), feature.default_level(version)));
         // An upgrade skips features that are at level 0 in the release.
         let others = others.filter(|(_, level)| kind != UpgradeType::Upgrade || *level > 0);
-        return Ok(others.chain([metadata_version(version)]).collect_map());
+        return Ok(others.chain([metadata_version(version)]).collect::<BTreeMap<_, _>>());
     }
     let mut given = Vec::new();
     if let Some(metadata) = metadata {

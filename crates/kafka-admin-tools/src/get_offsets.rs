@@ -8,7 +8,6 @@ use milena_client::admin::{OffsetSpec, TopicPartition};
 use milena_client::{Admin, TopicPattern};
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{JavaException, ToolError, end, java, read, require};
-use milena_ordered::SortIndirect;
 
 use super::with_admin;
 
@@ -70,7 +69,7 @@ async fn offsets(admin: &Admin, spec: OffsetSpec, filters: &[Filter], exclude_in
         }
     }
     // Sorted as strings, so partition 10 comes before 2.
-    lines.sort_indirect();
+    lines.sort();
     let mut text = String::new();
     for (_, partition, offset) in lines {
         let _ = writeln!(text, "{}:{}:{offset}", partition.topic, partition.partition);

@@ -9,7 +9,6 @@ use milena_client::admin::{LogDir, ReplicaInfo, TopicPartition};
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{JavaException, ToolError, end, java, read, report_message, require};
 use milena_operations::cluster_state::running_brokers;
-use milena_ordered::CollectOrdered;
 use serde_json::{Value, json};
 
 use super::with_admin;
@@ -41,7 +40,7 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
 }
 
 fn parts<'o>(options: &'o Options, name: &str) -> Result<BTreeSet<&'o str>, ToolError> {
-    Ok(options.value(name)?.unwrap_or_default().split(',').filter(|part| !part.is_empty()).collect_set())
+    Ok(options.value(name)?.unwrap_or_default().split(',').filter(|part| !part.is_empty()).collect())
 }
 
 async fn describe(admin: &Admin, options: &Options) -> Result<(), ToolError> {
@@ -51,9 +50,9 @@ async fn describe(admin: &Admin, options: &Options) -> Result<(), ToolError> {
             .map_err(|_| JavaException::new(java::NUMBER_FORMAT, format!("For input string: \"{text}\"")))
     });
     let requested = requested.collect::<Result<BTreeSet<i32>, _>>()?;
-    let existing = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect_set();
+    let existing = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect::<BTreeSet<_>>();
     let list = |ids: &BTreeSet<i32>| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-    let missing = requested.difference(&existing).copied().collect_set();
+    let missing = requested.difference(&existing).copied().collect::<BTreeSet<_>>();
     if !missing.is_empty() {
         let message = format!(
             "ERROR: The given brokers do not exist from --broker-list: {}. Current existent brokers: {}",

@@ -1,5 +1,6 @@
 //! kafka-metadata-quorum.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::process::ExitCode;
@@ -10,7 +11,6 @@ use milena_client::{Admin, Error};
 use milena_config::{properties, providers};
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{JavaException, ToolError, java, now_ms};
-use milena_ordered::CollectOrdered;
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::subcommands::{self, Command};
@@ -228,7 +228,7 @@ impl Controller {
         })?;
         let mut pairs: Vec<_> = pairs.into_iter().map(|pair| (pair.name, pair.value)).collect();
         providers::resolve_all(&mut pairs).map_err(|error| format!("{}: {error}", file.display()))?;
-        let pairs = pairs.into_iter().collect_map();
+        let pairs = pairs.into_iter().collect::<BTreeMap<_, _>>();
         let get = |name: &str| pairs.get(name).map(|value| value.trim());
         const HINT: &str = "Is this a valid controller configuration file?";
         let id = get("node.id").ok_or_else(|| format!("node.id not found in configuration file. {HINT}"))?;
@@ -244,7 +244,7 @@ impl Controller {
         let dir = dir.ok_or_else(|| format!("Neither metadata.log.dir nor log.dirs were found. {HINT}"))?;
         let directory_id = directory_id(&dir)?;
         let listeners = ["listeners", "advertised.listeners"].into_iter().filter_map(get).flat_map(endpoints);
-        let listeners = listeners.map(|endpoint| (endpoint.listener.clone(), endpoint)).collect_map();
+        let listeners = listeners.map(|endpoint| (endpoint.listener.clone(), endpoint)).collect::<BTreeMap<_, _>>();
         let names = get("controller.listener.names");
         let names = names.ok_or_else(|| format!("controller.listener.names was not found. {HINT}"))?;
         let named = names.split(',').map(|name| {

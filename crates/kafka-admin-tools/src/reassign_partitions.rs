@@ -6,7 +6,7 @@ mod log_dirs;
 mod plan;
 mod throttle;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -16,7 +16,6 @@ use milena_client::admin::{Outcomes, Reassignment, TopicPartition};
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{JavaException, ToolError, end, java, read, require};
 use milena_operations::throttle::Assignment;
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::ErrorCode;
 
 use self::plan::Plan;
@@ -160,7 +159,7 @@ fn plural<T>(items: &[T]) -> &'static str {
 
 fn listed(reassignments: &[Reassignment]) -> String {
     let mut sorted: Vec<&Reassignment> = reassignments.iter().collect();
-    sorted.sort_indirect_by_key(|moving| (&moving.topic, moving.partition));
+    sorted.sort_by_key(|moving| (&moving.topic, moving.partition));
     let line = |moving: &&Reassignment| {
         let part = |label: &str, brokers: &[i32]| match brokers {
             [] => String::new(),
@@ -202,8 +201,8 @@ async fn start(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), Tool
     if !options.has("additional") && !in_progress.is_empty() {
         return Err(terse(EXISTING.to_owned()));
     }
-    let target: Assignment = plan.partitions.iter().cloned().collect_map();
-    let existing = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect_set();
+    let target: Assignment = plan.partitions.iter().cloned().collect();
+    let existing = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect::<BTreeSet<_>>();
     if let Some(unknown) = target.values().flatten().find(|broker| !existing.contains(broker)) {
         return Err(JavaException::new(java::TOOL_COMMAND_FAILED, format!("Unknown broker id {unknown}")).into());
     }
@@ -225,7 +224,10 @@ async fn start(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), Tool
         between_dirs: options.number("replica-alter-log-dirs-throttle")?.filter(|limit| *limit >= 0),
     };
     throttle::set(admin, limits, &in_progress, &target, &current, &plan.log_dirs).await?;
-    let moves = target.iter().map(|(partition, replicas)| (partition.clone(), Some(replicas.clone()))).collect_map();
+    let moves = target
+        .iter()
+        .map(|(partition, replicas)| (partition.clone(), Some(replicas.clone())))
+        .collect::<BTreeMap<_, _>>();
     let may_change_factor = !options.has("disallow-replication-factor-change");
     let failed = error_lines(admin.alter_reassignments(&moves, may_change_factor).await?);
     if !failed.is_empty() {
@@ -244,7 +246,7 @@ fn timeout(options: &Options) -> Result<Duration, ToolError> {
 /// One line for each partition that failed.
 fn error_lines(outcomes: Outcomes<TopicPartition, ()>) -> String {
     let mut outcomes = outcomes;
-    outcomes.sort_indirect_by(|(one, _), (other, _)| one.cmp(other));
+    outcomes.sort_by(|(one, _), (other, _)| one.cmp(other));
     let lines = outcomes.into_iter().filter_map(|(partition, outcome)| {
         outcome.err().map(|error| format!("{partition}: {}", java::exception(&error).message))
     });
@@ -265,7 +267,7 @@ async fn verify(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), Too
         }
     }
     let mut text = "Status of partition reassignment:\n".to_owned();
-    for (partition, target) in plan.partitions.iter().cloned().collect_map() {
+    for (partition, target) in plan.partitions.iter().cloned().collect::<BTreeMap<_, _>>() {
         if is_moving(&partition) {
             text += &format!("Reassignment of partition {partition} is still in progress.\n");
             continue;
@@ -292,7 +294,7 @@ async fn verify(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), Too
 }
 
 async fn cancel(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), ToolError> {
-    let target = plan.partitions.iter().map(|(partition, _)| partition).collect_set();
+    let target = plan.partitions.iter().map(|(partition, _)| partition).collect::<BTreeSet<_>>();
     let mut moving = BTreeMap::new();
     for found in admin.list_reassignments().await? {
         let partition = TopicPartition::new(found.topic, found.partition);

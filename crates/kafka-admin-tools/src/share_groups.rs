@@ -2,7 +2,7 @@
 
 mod describe;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use milena_cli::connect;
@@ -10,7 +10,6 @@ use milena_cli::output::{escape, print};
 use milena_client::Admin;
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{JavaException, ToolError, java, read, reject_combination, require};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
 use super::consumer_groups::offsets_csv::Plan;
@@ -143,13 +142,14 @@ async fn reset_offsets(admin: &Admin, options: &Options) -> Result<(), ToolError
             )
         })?;
     }
-    let plan: Plan = (!offsets.is_empty()).then_some((group, offsets)).into_iter().collect_map();
+    let plan: Plan = (!offsets.is_empty()).then_some((group, offsets)).into_iter().collect();
     reset::print_plan(options, &plan, reset::table);
     Ok(())
 }
 
 async fn delete_offsets(admin: &Admin, options: &Options) -> Result<(), ToolError> {
-    let topics: Vec<_> = options.values("topic").into_iter().collect_set().into_iter().map(str::to_owned).collect();
+    let topics: Vec<_> =
+        options.values("topic").into_iter().collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect();
     let group = options.value("group")?.unwrap_or_default();
     let outcomes = match admin.delete_share_offsets(group, &topics).await {
         Ok(outcomes) => outcomes,

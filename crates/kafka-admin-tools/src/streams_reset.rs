@@ -12,7 +12,6 @@ use milena_cli::output::{escape, print, print_error};
 use milena_client::Admin;
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{JavaException, ToolError, end, java, read_with, reject_combination};
-use milena_ordered::CollectOrdered;
 
 use crate::consumer_groups::offsets_csv::Plan;
 use crate::consumer_groups::reset;
@@ -79,7 +78,8 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
     connect::run(&connection, async |admin| {
         members::ensure_none(admin, &options, id).await?;
         let listed = admin.list_topics().await?;
-        let existing = listed.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect_set();
+        let existing =
+            listed.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect::<BTreeSet<_>>();
         let [input, intermediate] = ["input-topics", "intermediate-topics"].map(|name| names(&options, name));
         Application { admin, options: &options, id, input, intermediate, existing }.reset(&connection).await
     })
@@ -193,7 +193,7 @@ impl Application<'_> {
         let origin = if self.options.has("internal-topics") { "specified" } else { "inferred" };
         print_list(&format!("Deleting {origin} internal topics"), &topics);
         if !self.options.has("dry-run") && !topics.is_empty() {
-            let distinct: Vec<_> = topics.into_iter().collect_set().into_iter().map(str::to_owned).collect();
+            let distinct: Vec<_> = topics.into_iter().collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect();
             let failed = delete_topics(self.admin, &distinct).await?;
             for (topic, error) in &failed {
                 print_error(&format!("ERROR: deleting topic {topic}\n{}\n", java::exception(error).caught().1));

@@ -11,7 +11,6 @@ use milena_client::admin::{
 };
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{JavaException, ToolError, end, java, read, reject_combination, require};
-use milena_ordered::SortIndirect;
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::with_admin;
@@ -150,7 +149,7 @@ async fn topics(admin: &Admin, options: &Options) -> Result<Vec<String>, ToolErr
         .map(|topic| topic.name)
         .filter(|name| pattern.as_ref().is_none_or(|pattern| pattern.is_match(name)))
         .collect();
-    names.sort_indirect();
+    names.sort();
     Ok(names)
 }
 

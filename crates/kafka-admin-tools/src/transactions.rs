@@ -1,6 +1,6 @@
 //! kafka-transactions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use milena_cli::outage;
@@ -9,7 +9,6 @@ use milena_client::Admin;
 use milena_client::admin::{ProducerState, TopicPartition, TransactionFilter};
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{JavaException, ToolError, java, now_ms};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
 use super::subcommands::{self, Command};
@@ -320,7 +319,7 @@ async fn hanging(admin: &Admin, open: Vec<Open>) -> Result<Vec<Open>, ToolError>
     if open.is_empty() {
         return Ok(open);
     }
-    let producer_ids = open.iter().map(|(_, producer)| producer.id).collect_set();
+    let producer_ids = open.iter().map(|(_, producer)| producer.id).collect::<BTreeSet<_>>();
     let producers = producer_ids.len();
     let filter = TransactionFilter { producer_ids: producer_ids.into_iter().collect(), ..Default::default() };
     let context = format!("Failed to list transactions for {producers} producers");

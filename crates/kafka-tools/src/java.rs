@@ -7,7 +7,6 @@ use std::process::ExitCode;
 use milena_cli::output::print_error;
 use milena_client::{Error, TopicPattern};
 use milena_operations::{ParseError, time};
-use milena_ordered::SortIndirect;
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::{JavaException, ToolError};
@@ -104,7 +103,7 @@ pub fn hash_order<T>(items: &mut [T], name: impl Fn(&T) -> &str) {
         let hash = name(item).encode_utf16().fold(0u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
         (hash ^ (hash >> 16)) & (buckets - 1)
     };
-    items.sort_indirect_by_key(bucket);
+    items.sort_by_key(bucket);
 }
 
 /// Handles an uncaught exception or a signal like the JVM, and returns the exit code.

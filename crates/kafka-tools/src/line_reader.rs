@@ -1,8 +1,9 @@
 //! `LineMessageReader`: parses the input lines of kafka-console-producer into records.
 
+use std::collections::BTreeMap;
+
 use milena_cli::connect::Properties;
 use milena_cli::input::lines::{Layout, LineError};
-use milena_ordered::CollectOrdered;
 use regex_lite::Regex;
 
 use super::{JavaException, java};
@@ -12,7 +13,7 @@ pub(crate) const CLASS: &str = "org.apache.kafka.tools.LineMessageReader";
 
 /// Builds the line layout from the reader's properties.
 pub(crate) fn layout(properties: &Properties) -> Result<Layout, JavaException> {
-    let given = properties.iter().map(|(key, value)| (&**key, &**value)).collect_map();
+    let given = properties.iter().map(|(key, value)| (&**key, &**value)).collect::<BTreeMap<_, _>>();
     let text = |key: &str, default: &str| given.get(key).map_or(default, |text| text).to_owned();
     let is_set = |key: &str| given.get(key).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
     let key_separator = text("key.separator", "\t");

@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use milena_io::Disk;
-use milena_ordered::CollectOrdered;
 use milena_types::Offset;
 
 use crate::error::{IoContext, Result};
@@ -72,7 +71,7 @@ pub(crate) fn read_cleaned_segments(files: &PartitionFiles, end: ListEnd) -> Opt
     let path = files.dir.join(FILE);
     let text = read_text(&*files.disk, &path).ok()??;
     let lines = parse_checkpoint(&path, &text, |fields| fields.first()?.parse().ok().zip(fields.get(1)?.parse().ok()));
-    let mut sizes = lines.ok()?.into_iter().collect_map();
+    let mut sizes = lines.ok()?.into_iter().collect::<BTreeMap<_, _>>();
 
     (sizes.pop_last() == Some(end.line())).then_some(sizes)
 }

@@ -19,7 +19,6 @@ mod reconcile;
 use std::ops::Range;
 use std::path::Path;
 
-use milena_ordered::SortIndirect;
 use milena_types::{LeaderEpoch, Offset};
 
 use crate::error::Result;
@@ -133,7 +132,7 @@ impl EpochCache {
     /// Adds the epochs of restored batches. An epoch that both have starts at the lower offset.
     pub(crate) fn merge(&mut self, other: &Self) {
         let mut all = [&self.entries[..], &other.entries].concat();
-        all.sort_indirect_by_key(|entry| (entry.start_offset, entry.epoch));
+        all.sort_by_key(|entry| (entry.start_offset, entry.epoch));
 
         let mut merged = Self::default();
         for entry in &all {

@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use milena_io::{Disk, Entry};
-use milena_ordered::CollectOrdered;
 use milena_types::Offset;
 
 use crate::cleaned_segments::{ListEnd, read_cleaned_segments};
@@ -75,7 +74,7 @@ impl Survey {
         }
 
         let offsets_of = |suffix| entries.iter().filter_map(move |entry| segment_offset(&entry.name, suffix));
-        let logs = offsets_of(LOG).collect_set();
+        let logs = offsets_of(LOG).collect::<BTreeSet<_>>();
         let mut orphans = BTreeSet::new();
         // A crash can leave the indexes of a deleted segment behind, and a late reader can create empty ones.
         for base in offsets_of(TIME_INDEX).filter(|base| !logs.contains(base)) {

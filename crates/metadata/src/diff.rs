@@ -1,8 +1,7 @@
 //! Compares two images, for when the records between them are not available or were not applied one by one.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-use milena_ordered::CollectOrdered;
 
 use crate::delta::{Delta, TopicsDelta};
 use crate::image::Image;
@@ -13,19 +12,17 @@ impl Delta {
     pub fn between(old: &Image, new: &Image) -> Self {
         let images = [old, new];
         Self {
-            features: changed(images.map(|image| image.features.iter().collect_map().into_iter()))
+            features: changed(images.map(|image| image.features.iter().collect::<BTreeMap<_, _>>().into_iter()))
                 .map(str::to_owned)
-                .collect_set(),
-            brokers: changed(images.map(|image| image.cluster.brokers.iter())).copied().collect_set(),
-            controllers: changed(images.map(|image| image.cluster.controllers.iter())).copied().collect_set(),
+                .collect(),
+            brokers: changed(images.map(|image| image.cluster.brokers.iter())).copied().collect(),
+            controllers: changed(images.map(|image| image.cluster.controllers.iter())).copied().collect(),
             topics: topics(&old.topics, &new.topics),
-            configs: changed(images.map(|image| image.configs.iter())).cloned().collect_set(),
-            client_quotas: changed(images.map(|image| image.client_quotas.iter())).cloned().collect_set(),
-            acls: changed(images.map(|image| image.acls.iter())).collect_set(),
-            scram: changed(images.map(|image| image.scram.entries.iter())).cloned().collect_set(),
-            delegation_tokens: changed(images.map(|image| image.delegation_tokens.entries.iter()))
-                .cloned()
-                .collect_set(),
+            configs: changed(images.map(|image| image.configs.iter())).cloned().collect(),
+            client_quotas: changed(images.map(|image| image.client_quotas.iter())).cloned().collect(),
+            acls: changed(images.map(|image| image.acls.iter())).collect(),
+            scram: changed(images.map(|image| image.scram.entries.iter())).cloned().collect(),
+            delegation_tokens: changed(images.map(|image| image.delegation_tokens.entries.iter())).cloned().collect(),
             producer_ids: old.next_producer_id != new.next_producer_id,
         }
     }
@@ -50,7 +47,7 @@ fn changed<K: Ord, V: PartialEq>([old, new]: [impl Iterator<Item = (K, V)>; 2]) 
 fn topics(old: &Topics, new: &Topics) -> TopicsDelta {
     let deleted = old.iter().filter(|topic| new.get_by_id(topic.id).is_none());
     let mut delta =
-        TopicsDelta { deleted: deleted.map(|topic| (topic.id, topic.clone())).collect_map(), ..Default::default() };
+        TopicsDelta { deleted: deleted.map(|topic| (topic.id, topic.clone())).collect(), ..Default::default() };
     for topic in new.iter() {
         let before = old.get_by_id(topic.id);
         if before.is_some_and(|before| Arc::ptr_eq(before, topic)) {
@@ -60,7 +57,7 @@ fn topics(old: &Topics, new: &Topics) -> TopicsDelta {
             delta.created.insert(topic.id);
         }
         let differs = |index: &i32| before.and_then(|before| before.partition(*index)) != topic.partition(*index);
-        let partitions = (0..).take(topic.partitions.len()).filter(differs).collect_set();
+        let partitions = (0..).take(topic.partitions.len()).filter(differs).collect::<BTreeSet<_>>();
         if !partitions.is_empty() {
             delta.changed.insert(topic.id, partitions);
         }

@@ -1,7 +1,8 @@
 //! The response to a request that fails as a whole: it is denied on the cluster, the controller is not active, or a
 //! broker cannot forward it.
 
-use milena_ordered::CollectOrdered;
+use std::collections::BTreeSet;
+
 use milena_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
@@ -195,7 +196,7 @@ fn alter_user_scram_credentials(
 ) -> AlterUserScramCredentialsResponse<'_> {
     use alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
     let deleted = request.deletions.into_iter().map(|deletion| deletion.name);
-    let users = deleted.chain(request.upsertions.into_iter().map(|upsertion| upsertion.name)).collect_set();
+    let users = deleted.chain(request.upsertions.into_iter().map(|upsertion| upsertion.name)).collect::<BTreeSet<_>>();
     let results =
         users.into_iter().map(|user| AlterUserScramCredentialsResult { user, error_code, error_message: None });
     AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }

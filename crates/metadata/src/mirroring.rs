@@ -1,8 +1,7 @@
 //! Which nodes support mirrors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use milena_ordered::CollectOrdered;
 use milena_types::BrokerId;
 
 use crate::cluster::VersionRange;
@@ -15,7 +14,7 @@ pub fn nodes_without_mirroring(image: &Image) -> Vec<BrokerId> {
     let brokers = image.cluster().brokers().map(|broker| (broker.id, &broker.features));
     let controllers = image.cluster().controllers().map(|controller| (controller.id, &controller.features));
     let lacking = brokers.chain(controllers).filter(|(_, features)| mirror_level(features) == 0);
-    let ids = lacking.map(|(id, _)| id).collect_set();
+    let ids = lacking.map(|(id, _)| id).collect::<BTreeSet<_>>();
     ids.into_iter().collect()
 }
 

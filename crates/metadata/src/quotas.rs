@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use rpds::RedBlackTreeMapSync;
 
 /// A quota entity: maps entity type (`user`, `client-id`, `ip`) to name. `None` is the default entity of that type.
@@ -74,7 +73,7 @@ impl ClientQuotas {
             parts("user", user).into_iter().flat_map(|user| parts("client-id", client_id).map(|id| [user, id]));
         entities.find_map(|parts| {
             let entity = parts.into_iter().flatten().map(|(kind, name)| (String::from(kind), name.map(String::from)));
-            let limit = *self.get(&entity.collect_map())?.get(key)?;
+            let limit = *self.get(&entity.collect::<BTreeMap<_, _>>())?.get(key)?;
             let owner = [parts[0].and(Some(user)), parts[1].and(Some(client_id))];
             Some((Quota::new(limit, (key, owner)), owner))
         })

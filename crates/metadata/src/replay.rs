@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_acl::Acl;
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::{
     AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord, ConfigRecord,
     DelegationTokenRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, RegisterControllerRecord,
@@ -151,7 +150,7 @@ impl ImageBuilder {
             epoch: BrokerEpoch(r.broker_epoch),
             incarnation_id: r.incarnation_id,
             listeners: listeners.collect(),
-            features: features.collect_map(),
+            features: features.collect(),
             rack: r.rack.as_deref().map(str::to_owned),
             fenced: r.fenced,
             in_controlled_shutdown: r.in_controlled_shutdown,
@@ -221,7 +220,7 @@ impl ImageBuilder {
             incarnation_id: r.incarnation_id,
             zk_migration_ready: r.zk_migration_ready,
             listeners: r.end_points.iter().map(|e| endpoint(&e.name, &e.host, e.port, e.security_protocol)).collect(),
-            features: features.collect_map(),
+            features: features.collect(),
         };
         Arc::make_mut(&mut self.image.cluster).controllers.insert(controller.id, Arc::new(controller));
         self.delta.controllers.insert(BrokerId(r.controller_id));
@@ -353,7 +352,8 @@ impl ImageBuilder {
 
     fn set_quota(&mut self, r: &ClientQuotaRecord<'_>) {
         let name = |n: &Option<std::borrow::Cow<'_, str>>| n.as_deref().map(str::to_owned);
-        let entity = r.entity.iter().map(|e| (e.entity_type.to_string(), name(&e.entity_name))).collect_map();
+        let entity =
+            r.entity.iter().map(|e| (e.entity_type.to_string(), name(&e.entity_name))).collect::<BTreeMap<_, _>>();
         let value = (!r.remove).then_some(r.value);
         self.image.client_quotas.set(&entity, &r.key, value);
         self.delta.client_quotas.insert(entity);

@@ -1,10 +1,9 @@
 //! Who writes and reads which topic, from the reports of Milena's brokers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use milena_client::{Admin, Error, Target, check};
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::extended::DescribeLogDirsRequest;
 use milena_protocol::extended::describe_log_dirs_request::ClientQuery;
 use milena_protocol::extended::describe_log_dirs_response::{ClientReport, ClientRow};
@@ -233,7 +232,7 @@ impl Report {
             }
         }
         let mut times = Vec::from_iter(by_time);
-        times.sort_indirect_by_key(|(_, (ms, _))| *ms);
+        times.sort_by_key(|(_, (ms, _))| *ms);
 
         let times = Vec::from_iter(times.iter().map(|(age, (_, ids))| format!("{age} on {}", brokers(ids))));
         (!times.is_empty()).then(|| {
@@ -272,7 +271,7 @@ impl Report {
 
 /// The number of clients in these rows. One has a row for each topic and activity.
 pub fn count<'a>(rows: impl IntoIterator<Item = &'a (Client, Usage)>) -> usize {
-    rows.into_iter().map(|(client, _)| (&client.user, &client.client_id, &client.host)).collect_set().len()
+    rows.into_iter().map(|(client, _)| (&client.user, &client.client_id, &client.host)).collect::<BTreeSet<_>>().len()
 }
 
 fn add(rows: &mut BTreeMap<Client, Usage>, report: &ClientReport<'_>) -> Coverage {

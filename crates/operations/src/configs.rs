@@ -7,7 +7,6 @@ use milena_client::{Admin, Error, Target, check};
 use milena_config::alter::Resource;
 use milena_config::policy::{self, Policies, QUERY_KEY};
 use milena_config::{Overrides, definition, documentation, mirror};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use milena_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -42,7 +41,7 @@ impl Cleanup {
         let readable = Vec::from_iter(readable(admin, names).await?);
         let keys = [CLEANUP_POLICY, RETENTION_MS, RETENTION_BYTES, QUERY_KEY];
         let described = describe(admin, Target::Any, Resource::Topic, &readable, &keys).await?;
-        Ok(described.into_iter().map(|(name, configs)| (name.clone(), Self::of(&name, &configs))).collect_map())
+        Ok(described.into_iter().map(|(name, configs)| (name.clone(), Self::of(&name, &configs))).collect())
     }
 
     fn of(name: &str, configs: &Overrides) -> Self {
@@ -91,7 +90,7 @@ pub(crate) async fn describe(
                 check(result.error_code, result.error_message.as_deref())?;
                 let values =
                     result.configs.iter().filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())));
-                resources.push((result.resource_name.to_string(), values.collect_map()));
+                resources.push((result.resource_name.to_string(), values.collect::<BTreeMap<_, _>>()));
             }
             Ok(resources)
         });

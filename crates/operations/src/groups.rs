@@ -3,12 +3,11 @@
 mod behind;
 mod lag;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use milena_client::admin::{CommittedOffset, GroupDescription, GroupListing, OffsetSpec, Outcomes, TopicPartition};
 use milena_client::{Admin, Error};
-use milena_ordered::CollectOrdered;
 
 pub use self::behind::{LATE_MS, add_ages, max_behind_ms};
 pub use self::lag::{OffsetProblem, PartitionLag, offset_problems, total_lag};
@@ -44,14 +43,14 @@ async fn progress(admin: &Admin, id: &str, kind: &str) -> Result<Vec<PartitionLa
 pub async fn committed(admin: &Admin, id: &str, kind: &str) -> Result<BTreeMap<TopicPartition, i64>, Error> {
     if kind == SHARE {
         let offsets = admin.share_offsets(id).await?.into_iter();
-        return Ok(offsets.filter_map(|(name, it)| Some((name, it.start_offset?))).collect_map());
+        return Ok(offsets.filter_map(|(name, it)| Some((name, it.start_offset?))).collect::<BTreeMap<_, _>>());
     }
     available_offsets(admin, id, kind).await
 }
 
 /// As [`committed`], without the offsets of a share group in offline partitions, which brokers do not report.
 pub async fn available_offsets(admin: &Admin, id: &str, kind: &str) -> Result<BTreeMap<TopicPartition, i64>, Error> {
-    Ok(progress(admin, id, kind).await?.into_iter().filter_map(|it| Some((it.partition, it.committed?))).collect_map())
+    Ok(progress(admin, id, kind).await?.into_iter().filter_map(|it| Some((it.partition, it.committed?))).collect())
 }
 
 /// Sets the offsets of a group of the type `kind`, which must have no members.
@@ -135,8 +134,8 @@ fn is_stopped_subscriber(protocol_type: &str, state: &str) -> bool {
 
 /// Adds the partitions without a committed offset in the topics that have one.
 async fn add_other_partitions(admin: &Admin, lags: &mut Vec<PartitionLag>) {
-    let names = lags.iter().map(|it| it.partition.topic.clone()).collect_set();
-    let mut sorted = lags.drain(..).map(|it| (it.partition.clone(), it)).collect_map();
+    let names = lags.iter().map(|it| it.partition.topic.clone()).collect::<BTreeSet<_>>();
+    let mut sorted = lags.drain(..).map(|it| (it.partition.clone(), it)).collect::<BTreeMap<_, _>>();
 
     for name in names {
         // The lookup of the end offsets reports a topic that is unavailable.
@@ -149,7 +148,7 @@ async fn add_other_partitions(admin: &Admin, lags: &mut Vec<PartitionLag>) {
 }
 
 fn add_assignment(group: &GroupDescription, lags: &mut Vec<PartitionLag>) {
-    let mut sorted = lags.drain(..).map(|it| (it.partition.clone(), it)).collect_map();
+    let mut sorted = lags.drain(..).map(|it| (it.partition.clone(), it)).collect::<BTreeMap<_, _>>();
     for member in &group.members {
         for partition in &member.assignment {
             let lag = sorted.entry(partition.clone()).or_insert_with(|| PartitionLag::new(partition.clone(), None));

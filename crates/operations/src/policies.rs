@@ -8,7 +8,6 @@ use milena_config::Overrides;
 use milena_config::alter::Resource;
 use milena_config::mirror::NameFilter;
 use milena_config::policy::{self, DIFFERING_KEYS_KEY, Policies, Policy, QUERY_KEY, Violation};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
 use crate::configs::{Cleanup, describe};
@@ -21,7 +20,7 @@ const MAX_SELECTED_SHOWN: usize = 50;
 pub async fn of_topics(admin: &Admin, names: &[String]) -> Result<BTreeMap<String, Policies>, Error> {
     let described = describe(admin, Target::Any, Resource::Topic, names, &[QUERY_KEY]).await?;
     let parsed = described.into_iter().map(|(name, rules)| (name, Policies::parse(&[&rules])));
-    Ok(parsed.filter(|(_, policies)| !policies.all().is_empty()).collect_map())
+    Ok(parsed.filter(|(_, policies)| !policies.all().is_empty()).collect())
 }
 
 /// The policies of one topic, as far as they can be read.
@@ -41,7 +40,7 @@ pub async fn explain_kept_records(admin: &Admin, topic: &str, error: &Error) -> 
 /// does not log a denial for each.
 pub async fn protected(admin: &Admin, names: &[String]) -> Result<BTreeSet<String>, Error> {
     let all = Cleanup::read(admin, names).await?.into_iter();
-    Ok(all.filter(|(_, cleanup)| cleanup.is_protected).map(|(name, _)| name).collect_set())
+    Ok(all.filter(|(_, cleanup)| cleanup.is_protected).map(|(name, _)| name).collect())
 }
 
 /// What a change of the cluster's defaults does to the topics' policies.
@@ -74,14 +73,14 @@ pub async fn effects_of(admin: &Admin, changes: &[ConfigChange]) -> Result<Effec
     let after = keys.policies();
 
     let listed = admin.list_topics().await?;
-    let names = Vec::from_iter(listed.iter().map(|topic| topic.name.as_str()).collect_set());
+    let names = Vec::from_iter(listed.iter().map(|topic| topic.name.as_str()).collect::<BTreeSet<_>>());
     let unprotected = names.iter().filter(|it| before.check_deletion(it).is_err() && after.check_deletion(it).is_ok());
     let unprotected = abbreviate(unprotected);
     if !unprotected.is_empty() {
         effects.warnings.push(format!("these topics lose their protection: {unprotected}"));
     }
 
-    let changed = edits.iter().filter_map(|(name, _)| Some(policy::split_key(name).ok()?.0)).collect_set();
+    let changed = edits.iter().filter_map(|(name, _)| Some(policy::split_key(name).ok()?.0)).collect::<BTreeSet<_>>();
     for policy in after.all().iter().filter(|policy| changed.contains(&*policy.name)) {
         effects.selections.push(selection(policy, &names));
         effects.warnings.extend(near_misses(policy, &names));

@@ -8,7 +8,6 @@ use std::fmt;
 use futures_util::future::join_all;
 use milena_client::admin::{PartitionDescription, TopicDescription};
 use milena_client::{Admin, Error, Target, TopicPartition, check};
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use milena_types::Condition;
@@ -159,8 +158,8 @@ impl Reports {
                 Err(_) => reports.unresponsive.push(broker),
             }
         }
-        reports.conditions.sort_indirect_by(|one, other| (one.impact(), one).cmp(&(other.impact(), other)));
-        reports.spaces.sort_indirect_by_key(|space| space.broker);
+        reports.conditions.sort_by(|one, other| (one.impact(), one).cmp(&(other.impact(), other)));
+        reports.spaces.sort_by_key(|space| space.broker);
         reports.unresponsive.sort_unstable();
         reports
     }
@@ -249,7 +248,7 @@ impl Reports {
             .iter()
             .filter(|it| it.condition() == Some(Condition::Damaged))
             .map(|it| &it.partition)
-            .collect_set();
+            .collect::<BTreeSet<_>>();
         let list =
             abbreviate(partitions(topics).filter(|(name, _)| damaged.contains(name)).filter_map(|(name, it)| {
                 let absent: Vec<_> =
@@ -266,7 +265,7 @@ impl Reports {
             .conditions
             .iter()
             .filter(|it| matches!(it.condition(), Some(Condition::Damaged | Condition::Incomplete)));
-        let lacking = lacking.map(|it| (it.partition.clone(), it.broker)).collect_set();
+        let lacking = lacking.map(|it| (it.partition.clone(), it.broker)).collect::<BTreeSet<_>>();
         move |name, partition, leaving| {
             let may_lack = |id: &i32| self.unresponsive.contains(id) || lacking.contains(&(name.clone(), *id));
             let stays = |id: &&i32| !leaving.contains(id);
@@ -279,13 +278,13 @@ impl Reports {
     /// The brokers with a hung disk. A request that locks their logs would hang too.
     pub fn stalled(&self) -> Vec<i32> {
         let stalled = self.conditions.iter().filter(|it| it.condition() == Some(Condition::Stalled));
-        Vec::from_iter(stalled.map(|it| it.broker).collect_set())
+        Vec::from_iter(stalled.map(|it| it.broker).collect::<BTreeSet<_>>())
     }
 
     /// A test of whether a replica's broker responds, and reports no unhealthy condition for it.
     pub fn soundness(&self) -> impl Fn(&TopicPartition, i32) -> bool {
         let unhealthy = self.conditions.iter().filter(|it| it.impact() == Impact::Unhealthy);
-        let unhealthy = unhealthy.map(|it| (it.partition.clone(), it.broker)).collect_set();
+        let unhealthy = unhealthy.map(|it| (it.partition.clone(), it.broker)).collect::<BTreeSet<_>>();
         move |partition, broker| {
             !self.unresponsive.contains(&broker) && !unhealthy.contains(&(partition.clone(), broker))
         }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use indicatif::HumanBytes;
 use milena_client::{Admin, Target};
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::DescribeLogDirsRequest;
 use milena_protocol::extended::describe_log_dirs_request::RelayQuery;
 use milena_protocol::extended::describe_log_dirs_response::RelayReport;
@@ -86,7 +85,7 @@ impl BrokerReport {
             has_selector: report.has_selector,
             problems: [&report.upload_problem, &report.download_problem].map(|text| unless_empty(text)),
             elapsed: Duration::from_millis(report.elapsed_ms.unsigned_abs().max(1)),
-            topics: topics.collect_map(),
+            topics: topics.collect(),
         }
     }
 }
@@ -105,7 +104,7 @@ impl Reports {
     pub async fn read(admin: &Admin, topic: Option<&str>, is_wanted: bool) -> Self {
         let admin = admin.within(TIMEOUT);
         let brokers = admin.describe_cluster().await.into_iter().flat_map(|cluster| cluster.brokers);
-        let racks = brokers.map(|it| (it.id, it.rack.filter(|rack| !rack.is_empty()))).collect_map();
+        let racks = brokers.map(|it| (it.id, it.rack.filter(|rack| !rack.is_empty()))).collect::<BTreeMap<_, _>>();
         let asks = is_wanted || racks.values().any(Option::is_some);
         let relay = Some(RelayQuery { topic: topic.unwrap_or_default().into() });
         let request = DescribeLogDirsRequest { topics: Some(Vec::new()), relay, ..Default::default() };
@@ -115,7 +114,7 @@ impl Reports {
         let replies = join_all(calls).await.into_iter().zip(ids);
         let brokers =
             replies.filter_map(|(reply, id)| Some((id, BrokerReport::new(reply.ok()?.decode().ok()?.relay?))));
-        Self { racks, brokers: brokers.collect_map() }
+        Self { racks, brokers: brokers.collect() }
     }
 
     /// The sum over all brokers; `None` for a topic that has neither the relay nor traffic between racks.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use milena_client::admin::{OffsetSpec, TopicPartition};
 use milena_client::{Admin, Error};
-use milena_ordered::CollectOrdered;
 
 use crate::position::{self, Clamped, Position};
 
@@ -87,7 +86,7 @@ pub async fn plan(
             outcome.empty = empty;
         }
         ResetTarget::Offset(offset) => {
-            let targets = partitions.into_iter().map(|partition| (partition, *offset)).collect_map();
+            let targets = partitions.into_iter().map(|partition| (partition, *offset)).collect::<BTreeMap<_, _>>();
             outcome = clamp(admin, targets).await?;
         }
         ResetTarget::Shift(by) => {

@@ -6,7 +6,6 @@ use milena_client::admin::{
     ConfigChange, ConfigResource, ConfigSource, Reassignment, ResourceType, TopicDescription, TopicPartition,
 };
 use milena_client::{Admin, Error};
-use milena_ordered::CollectOrdered;
 
 use crate::cluster_state::{topic_configs, unless_deleted, unless_fenced};
 
@@ -154,7 +153,7 @@ pub fn settings(moves: &BTreeMap<TopicPartition, Move>, rate: i64) -> Changes {
     let topics = throttled(moves).into_iter();
     let topics =
         topics.map(|(topic, lists)| (ConfigResource::topic(topic), REPLICAS.into_iter().zip(lists).map(set).collect()));
-    let brokers = moves.values().flat_map(|it| it.from.union(&it.to)).copied().collect_set();
+    let brokers = moves.values().flat_map(|it| it.from.union(&it.to)).copied().collect::<BTreeSet<_>>();
     let rates = RATES.map(|name| set((name, rate.to_string())));
     topics.chain(brokers.into_iter().map(|id| (broker(id), rates.to_vec()))).collect()
 }
@@ -182,16 +181,16 @@ pub fn moves(
 ) -> BTreeMap<TopicPartition, Move> {
     let mut moves = BTreeMap::<TopicPartition, Move>::new();
     for moving in in_progress {
-        let to = moving.adding.iter().copied().collect_set();
-        let from = moving.replicas.iter().filter(|broker| !to.contains(broker)).copied().collect_set();
+        let to = moving.adding.iter().copied().collect::<BTreeSet<_>>();
+        let from = moving.replicas.iter().filter(|broker| !to.contains(broker)).copied().collect::<BTreeSet<_>>();
         moves.insert(TopicPartition::new(moving.topic.as_str(), moving.partition), Move { from, to });
     }
     for (partition, replicas) in target {
         let moving = moves.entry(partition.clone()).or_insert_with(|| Move {
-            from: current.get(partition).into_iter().flatten().copied().collect_set(),
+            from: current.get(partition).into_iter().flatten().copied().collect(),
             to: BTreeSet::new(),
         });
-        moving.to = replicas.iter().filter(|broker| !moving.from.contains(broker)).copied().collect_set();
+        moving.to = replicas.iter().filter(|broker| !moving.from.contains(broker)).copied().collect();
     }
     moves
 }
@@ -205,7 +204,10 @@ fn throttled(moves: &BTreeMap<TopicPartition, Move>) -> BTreeMap<&str, [String; 
         leaders.extend(from.iter().map(name));
         followers.extend(to.iter().map(name));
     }
-    topics.into_iter().map(|(topic, sets)| (topic, sets.map(|set| Vec::from_iter(set).join(",")))).collect_map()
+    topics
+        .into_iter()
+        .map(|(topic, sets)| (topic, sets.map(|set| Vec::from_iter(set).join(","))))
+        .collect::<BTreeMap<_, _>>()
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, Error, Target, TopicPartition, check};
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::DescribeLogDirsRequest;
 use milena_protocol::extended::describe_log_dirs_request::RemoteQuery;
 use milena_protocol::extended::describe_log_dirs_response::{BackupReport, RemoteReport};
@@ -51,7 +50,7 @@ pub async fn bounds(admin: &Admin, partitions: &[TopicPartition]) -> BTreeMap<To
         let bounds = Bounds::new(*starts.get(&partition)?, local_start, tiered.get(&partition).copied());
         Some((partition, bounds))
     });
-    all.collect_map()
+    all.collect()
 }
 
 /// A tiered partition, according to its leader.

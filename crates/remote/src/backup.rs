@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 use futures_util::TryStreamExt;
 use milena_io::objects::{Body, ObjectInfo, ObjectStore};
-use milena_ordered::CollectOrdered;
 pub use milena_peers::producer_ids::PRODUCER_ID_STEP;
 use milena_protocol::Uuid;
 use milena_types::BrokerId;
@@ -130,7 +129,8 @@ impl Backups {
         self.objects.put(&self.schemas_key(cluster, &name), Body::Bytes(document::encode(&records)?)).await?;
 
         let number = |key: &str| key.rsplit_once('/')?.1.split_once('-')?.0.parse().ok();
-        let named = retention::named_schemas(&keys.iter().filter_map(|key| number(key)).collect_set(), listed);
+        let named =
+            retention::named_schemas(&keys.iter().filter_map(|key| number(key)).collect::<BTreeSet<_>>(), listed);
         // A later copy may belong to the backup that another broker is writing.
         let is_unused = |number| number < next_number(listed) && !named.contains(&number);
         for old in keys.iter().filter(|key| number(key).is_some_and(is_unused)) {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_metrics::{Collector, Counter, Distribution, Exposition, Histogram, Labels, Window};
-use milena_ordered::CollectOrdered;
 use milena_replica::metrics::collect_purgatory;
 use parking_lot::Mutex;
 use rpds::RedBlackTreeMapSync;
@@ -296,7 +295,7 @@ impl RemoteMetrics {
     fn collect_statuses(&self, out: &mut Exposition) {
         // A deleted topic and its successor must not give two samples with the same labels.
         let by_name = |(id, status): (TopicIdPartition, _)| ((id.topic, id.partition), status);
-        let statuses = self.statuses().into_iter().map(by_name).collect_map();
+        let statuses = self.statuses().into_iter().map(by_name).collect::<BTreeMap<_, _>>();
         for (name, help, gauge) in GAUGES {
             let mut sums = BTreeMap::<&str, u64>::new();
             statuses.iter().for_each(|((topic, _), status)| *sums.entry(topic).or_default() += gauge(status));

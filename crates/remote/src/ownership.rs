@@ -13,7 +13,6 @@ use std::sync::Arc;
 use futures_util::TryStreamExt;
 use milena_io::objects::{Body, ObjectStore};
 use milena_metadata::Image;
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
@@ -189,7 +188,7 @@ impl Ownership {
         numbers.retain(|topic_id, number| is_new(*topic_id, *number));
         let damaged =
             numbers.into_iter().map(|(topic_id, number)| (topic_id, Arc::new(Claim { number, ..Claim::default() })));
-        Ok(self.known.lock().clone().into_iter().chain(damaged).collect_map())
+        Ok(self.known.lock().clone().into_iter().chain(damaged).collect())
     }
 
     /// Writes `last` in the place of each claim up to it that is missing or damaged. Returns whether there was one.

@@ -9,7 +9,6 @@ use std::io;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use milena_io::objects::ObjectInfo;
 use milena_log::{EpochEntry, RemoteState};
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_records::any_batches;
 use milena_types::{BrokerId, Offset};
@@ -102,7 +101,7 @@ impl Search {
         is_wanted: impl Fn(Uuid) -> bool,
     ) -> io::Result<Found> {
         let mut listed = list(store, partition).await?;
-        let starts = listed.keys().map(|(start, _)| *start).collect_set();
+        let starts = listed.keys().map(|(start, _)| *start).collect::<BTreeSet<_>>();
         listed.retain(|(_, id), _| is_wanted(*id));
         let mut found = Found::default();
         listed.retain(|&(start_offset, id), objects| {

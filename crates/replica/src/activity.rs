@@ -10,7 +10,6 @@ use std::sync::{Arc, OnceLock};
 
 use milena_log::Log;
 use milena_metadata::PartitionId;
-use milena_ordered::SortIndirect;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::journal::Journal;
@@ -86,7 +85,7 @@ impl Activity {
         let mut ids = self.active();
         ids.extend(self.0.lock().rested.since(rests)?);
 
-        ids.sort_indirect();
+        ids.sort();
         ids.dedup();
         Some(ids)
     }

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_log::{Checkpoint, CleanError, CleanTask, Cleaned, Cleaner, CleanerConfig, CleanerHost};
-use milena_ordered::CollectOrdered;
 use milena_runtime::{Shutdown, Task};
 use milena_types::Offset;
 use parking_lot::{Condvar, Mutex};
@@ -346,7 +345,7 @@ fn record_segments(partition: &Partition, cleaned_to: Offset) -> Result<(), Clea
     let log = partition.log();
     let disk = Arc::clone(log.disk());
     let dir = log.dir().to_owned();
-    let sizes = log.segment_bytes().collect_map();
+    let sizes = log.segment_bytes().collect::<BTreeMap<_, _>>();
     drop(log);
 
     match milena_log::write_cleaned_segments(disk, &dir, sizes, cleaned_to) {

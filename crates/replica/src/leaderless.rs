@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_metadata::PartitionId;
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::extended::broker_heartbeat_request::LogReport;
 use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
 use milena_types::{BrokerId, Offset};
@@ -100,8 +99,8 @@ impl LeaderlessLogs {
 
         let mut next = Vec::from_iter(unsent.iter().copied());
         // Incomplete replicas go first: without ELR, one that is not reported is elected.
-        next.sort_indirect_by_key(|id| !logs[id].report.is_incomplete);
-        *unsent = next.split_off(next.len().min(MAX_REPORTS)).into_iter().collect_set();
+        next.sort_by_key(|id| !logs[id].report.is_incomplete);
+        *unsent = next.split_off(next.len().min(MAX_REPORTS)).into_iter().collect();
         next.iter().map(|id| logs[id].report.clone()).collect()
     }
 
@@ -120,7 +119,7 @@ impl LeaderlessLogs {
             }
         }
 
-        let awaited = state.logs.values().flat_map(|log| &log.awaited).copied().collect_set();
+        let awaited = state.logs.values().flat_map(|log| &log.awaited).copied().collect::<BTreeSet<_>>();
         if !awaited.is_empty() && awaited != state.awaited {
             tracing::warn!(
                 partitions = elections.len(), brokers = ?awaited,

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use arc_swap::{ArcSwap, Guard};
 use milena_metadata::MAX_NAME_LENGTH;
 use milena_metadata::PartitionId;
-use milena_ordered::SortIndirect;
 use milena_protocol::{ErrorCode, Uuid};
 use parking_lot::Mutex;
 use rpds::HashTrieMapSync;
@@ -264,7 +263,7 @@ impl Replicas {
         }
 
         // Grouping by topic copies each topic's list of partitions only once.
-        added.sort_indirect_by_key(|change| change.topic.id);
+        added.sort_by_key(|change| change.topic.id);
         let mut topics = Topics::clone(&self.topics.load());
         let replaced = added.iter().filter_map(|change| topics.by_id(change.topic.id)?.partition(change.index));
         let replaced = Vec::from_iter(replaced.cloned());

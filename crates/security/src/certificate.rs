@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use milena_ordered::CollectOrdered;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
 use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate, X509Version};
 use yasna::ASN1Result;
@@ -47,7 +46,7 @@ impl Certificate {
         let names = x509.subject_alternative_name().ok().flatten();
         Ok(Self {
             subject: name::rfc_2253(&x509.subject).ok_or_else(invalid)?,
-            alternative_names: names.iter().flat_map(|it| &it.value.general_names).map(alternative_name).collect_set(),
+            alternative_names: names.iter().flat_map(|it| &it.value.general_names).map(alternative_name).collect(),
             validity: x509.validity.not_before.timestamp()..=x509.validity.not_after.timestamp(),
             issuer: name::rfc_2253(&x509.issuer).ok_or_else(invalid)?,
             der: der.to_vec().into(),

@@ -2,8 +2,6 @@
 
 use std::net::IpAddr;
 
-use milena_ordered::SortIndirect;
-
 /// The canonical name of each address of `host`, IPv4 first: its reverse name if that resolves back to the address,
 /// otherwise the address as text. The call and each step block on the system's resolver.
 pub fn canonical_names(host: &str) -> impl Iterator<Item = String> {
@@ -25,7 +23,7 @@ impl Resolver {
     pub(crate) fn canonical_names(self, host: &str) -> impl Iterator<Item = String> {
         let Self { forward, reverse } = self;
         let mut addresses = forward(host);
-        addresses.sort_indirect_by_key(IpAddr::is_ipv6);
+        addresses.sort_by_key(IpAddr::is_ipv6);
         let name = move |ip| reverse(ip).filter(|name| forward(name).contains(&ip)).unwrap_or_else(|| ip.to_string());
         addresses.into_iter().map(name)
     }

@@ -3,10 +3,10 @@
 
 mod roles;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use aws_lc_rs::digest;
-use milena_ordered::CollectOrdered;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 
@@ -206,7 +206,7 @@ impl SecuredListener {
             return Ok(new);
         }
         let [before, after] = [old, &new].map(|tls| {
-            let subjects = tls.certificates.iter().map(|it| it.subject.as_str()).collect_set();
+            let subjects = tls.certificates.iter().map(|it| it.subject.as_str()).collect::<BTreeSet<_>>();
             Vec::from_iter(subjects).join("; ")
         });
         let mut names = old.certificates.iter().flat_map(|it| &it.alternative_names);

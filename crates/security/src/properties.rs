@@ -6,8 +6,6 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::str::FromStr;
 
-use milena_ordered::CollectOrdered;
-
 /// Maximum size of a store or a JAAS file.
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
@@ -88,7 +86,7 @@ impl Properties {
     pub(crate) fn with_keys_of(&self, other: &Self, keys: &[&str]) -> Self {
         let kept = self.0.iter().filter(|(key, _)| !keys.contains(&key.as_str()));
         let taken = keys.iter().filter_map(|key| other.0.get_key_value(*key));
-        Self(kept.chain(taken).map(|(key, it)| (key.clone(), it.clone())).collect_map())
+        Self(kept.chain(taken).map(|(key, it)| (key.clone(), it.clone())).collect::<BTreeMap<_, _>>())
     }
 
     /// The value, which may be empty.

@@ -10,7 +10,6 @@ mod pbe;
 mod pem;
 mod pkcs12;
 
-use milena_ordered::SortIndirect;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
 use yasna::ASN1Error;
@@ -233,7 +232,7 @@ impl Store {
     /// The order decides a client's principal. Java's key manager keeps the aliases in a HashMap.
     fn sort_keys(&mut self) {
         let buckets = (self.keys.len() * 4).div_ceil(3).next_power_of_two().max(16);
-        self.keys.sort_indirect_by_key(|entry| {
+        self.keys.sort_by_key(|entry| {
             let alias = entry.alias.to_lowercase();
             let hash = alias.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
             (hash ^ (hash >> 16)) as usize % buckets

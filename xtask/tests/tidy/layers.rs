@@ -33,7 +33,7 @@ fn crates_depend_only_on_the_layers_below_them() {
         for section in ["dependencies", "build-dependencies", "dev-dependencies"] {
             for dependency in named(&manifest, section) {
                 let for_tests = section == "dev-dependencies" && is_allowed_in_tests(&name, &dependency);
-                if !for_tests && dependency != "ordered" && !allowed.contains(&dependency.as_str()) {
+                if !for_tests && !allowed.contains(&dependency.as_str()) {
                     wrong.push(format!("{name} must not depend on {dependency} ({section})"));
                 }
             }

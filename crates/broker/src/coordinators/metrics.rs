@@ -3,7 +3,7 @@
 
 mod seconds;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,6 @@ use milena_coordinator::group::{Groups, Progress};
 use milena_coordinator::share::ShareKey;
 use milena_coordinator::transaction::Transactions;
 use milena_metrics::{Collector, Exposition, Labels};
-use milena_ordered::CollectOrdered;
 use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, Route, TopicClient};
 use milena_protocol::Uuid;
 use milena_replica::metrics::lock_deadline;
@@ -83,7 +82,8 @@ impl Coordinators {
     fn collect_groups(&self, out: &mut Exposition) {
         const PREFIX: &str = "kafka_server_group_coordinator_metrics";
         const LEGACY: &str = "kafka_coordinator_group_groupmetadatamanager";
-        let zeros = STATES.map(|(protocol, states)| (protocol, states.iter().map(|state| (*state, 0)).collect_map()));
+        let zeros = STATES
+            .map(|(protocol, states)| (protocol, states.iter().map(|state| (*state, 0)).collect::<BTreeMap<_, _>>()));
         let mut counts = BTreeMap::<_, BTreeMap<_, usize>>::from(zeros);
         let deadline = lock_deadline(out);
         self.groups.inspect(
@@ -225,7 +225,7 @@ async fn high_watermarks(client: &TopicClient, committed: &[Committed]) -> Ends 
     let image = client.metadata().image().clone();
     let mut ends = Ends::new();
     let mut by_leader = BTreeMap::<BrokerId, Vec<_>>::new();
-    for name in committed.iter().map(|it| it.topic.as_str()).collect_set() {
+    for name in committed.iter().map(|it| it.topic.as_str()).collect::<BTreeSet<_>>() {
         let Some(topic) = image.topics().get(name) else { continue };
         for index in (0..).take(topic.partitions.len()) {
             let partition = PartitionRef::of(topic, index, None);

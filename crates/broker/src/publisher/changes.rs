@@ -1,9 +1,10 @@
 //! The log lines about metadata changes that an operator looks for: topics and configs.
 
+use std::collections::BTreeSet;
+
 use milena_audit::is_sensitive;
 use milena_config::mirror::{self, TopicMirror};
 use milena_metadata::{ConfigResource, ConfigResourceType, Delta, Image};
-use milena_ordered::CollectOrdered;
 
 /// Logs at INFO what differs between two images.
 pub(super) fn log(old: &Image, new: &Image, delta: &Delta) {
@@ -46,7 +47,7 @@ fn describe_mirror_state(old: &Image, new: &Image, resource: &ConfigResource) ->
 
 fn describe_config(old: &Image, new: &Image, resource: &ConfigResource) -> Option<String> {
     let maps = [old, new].into_iter().filter_map(|image| image.configs().get(resource));
-    let names = maps.flat_map(|map| map.keys()).filter(|name| !mirror::is_key(name)).collect_set();
+    let names = maps.flat_map(|map| map.keys()).filter(|name| !mirror::is_key(name)).collect::<BTreeSet<_>>();
     let changes = names.into_iter().filter_map(|name| match new.configs().value(resource, name) {
         value if value == old.configs().value(resource, name) => None,
         None => Some(format!("{name} removed")),

@@ -1,11 +1,11 @@
 //! The fenced part of a broker's startup: catching up with the metadata, and then opening the logs that it names.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_config::BrokerConfig;
 use milena_log::LogError;
 use milena_metadata::{Image, Update};
-use milena_ordered::CollectOrdered;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::ErrorCode;
 use milena_replica::partition::{TopicIdentity, leadership};
@@ -65,7 +65,7 @@ pub(super) fn open_logs(
     let (assigned, remote) = partitions(&config, &image);
     let tiered =
         assigned.iter().filter(|replica| replica.settings.log.tiered && replica.settings.log.tiering.is_none());
-    for topic in tiered.map(|replica| &replica.topic.name).collect_set() {
+    for topic in tiered.map(|replica| &replica.topic.name).collect::<BTreeSet<_>>() {
         tracing::warn!(
             topic,
             "remote.storage.enable is set: only the local records are served, and retention deletes none of them, \

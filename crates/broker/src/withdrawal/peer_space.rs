@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use milena_ordered::CollectOrdered;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::extended::DescribeLogDirsRequest;
 use milena_rpc::{Peer, TcpConnector};
@@ -66,7 +65,7 @@ impl Poller {
         loop {
             let polled = self.polled.lock().clone();
             self.directories.lock().retain(|id, _| polled.contains(id));
-            peers = polled.into_iter().map(|id| (id, peers.remove(&id).unwrap_or_else(|| connect(id)))).collect_map();
+            peers = polled.into_iter().map(|id| (id, peers.remove(&id).unwrap_or_else(|| connect(id)))).collect();
             join_all(peers.iter_mut().map(|(id, peer)| self.poll(*id, peer))).await;
             tokio::time::sleep(INTERVAL).await;
         }

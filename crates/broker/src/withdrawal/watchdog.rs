@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_metadata::PartitionId;
-use milena_ordered::CollectOrdered;
 use milena_replica::partition::Partition;
 use milena_types::Condition;
 
@@ -42,7 +41,7 @@ impl Watchdog {
     pub(super) fn sample(&mut self, broker: &Withdrawal, interval: Duration) {
         self.now += interval;
         let first_seen = |activity| (activity, self.since.get(&activity).copied().unwrap_or(self.now));
-        self.since = activities(broker).into_iter().map(first_seen).collect_map();
+        self.since = activities(broker).into_iter().map(first_seen).collect();
         let timeout = broker.metadata.config().milena_log_stall_timeout();
         // The `metadata` thread may be busy for long. It counts as stuck only beside a stalled call.
         let is_publisher = |activity: &Activity| matches!(activity, Activity::Publisher(_));

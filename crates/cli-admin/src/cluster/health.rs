@@ -1,5 +1,6 @@
 //! `milena cluster health`.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,6 @@ use milena_operations::cluster_state::{
 use milena_operations::recovery::{Impact, Reports};
 use milena_operations::tiers::RemoteReports;
 use milena_operations::time;
-use milena_ordered::CollectOrdered;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -129,7 +129,10 @@ impl Health {
             reassigning: moving.len(),
             ..Self::default()
         };
-        let adding = moving.iter().map(|it| (TopicPartition::new(&*it.topic, it.partition), &it.adding)).collect_map();
+        let adding = moving
+            .iter()
+            .map(|it| (TopicPartition::new(&*it.topic, it.partition), &it.adding))
+            .collect::<BTreeMap<_, _>>();
         for (name, partition) in state.partitions() {
             health.partitions += 1;
             let is_adding = |id| adding.get(&name).is_some_and(|ids| ids.contains(id));

@@ -18,7 +18,6 @@ use milena_client::admin::{ElectionType, TopicDescription};
 use milena_client::{Admin, Target, TopicPartition};
 use milena_operations::cluster_state::{self, RESTORE_QUORUM};
 use milena_operations::recovery::{LogEnd, Reports};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use serde_json::json;
@@ -102,7 +101,7 @@ async fn plan(arguments: &Arguments, admin: &Admin, budget: Duration) -> Result<
         plan.check_candidate(&reports.unresponsive);
         (name, plan)
     });
-    Ok((plans.collect_map(), reports.unresponsive))
+    Ok((plans.collect::<BTreeMap<_, _>>(), reports.unresponsive))
 }
 
 async fn selected(arguments: &Arguments, admin: &Admin) -> Result<Vec<TopicDescription>> {

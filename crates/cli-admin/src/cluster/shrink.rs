@@ -1,6 +1,6 @@
 //! `milena cluster shrink`: takes several nodes out of a cluster, for an orchestrator that then stops them together.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -11,7 +11,6 @@ use milena_client::{Admin, Error};
 use milena_operations::abbreviate;
 use milena_operations::cluster_state::{ClusterState, UPGRADE_QUORUM, is_caught_up, is_static};
 use milena_operations::rebalance::{Goal, MoveError, Moves};
-use milena_ordered::{CollectOrdered, SortIndirect};
 use serde_json::json;
 
 use super::decommission::{remove_voter, setting, unregister_broker, unregister_controller};
@@ -76,12 +75,12 @@ async fn read_whole(admin: &Admin) -> Result<ClusterState, MoveError> {
 
 impl Arguments {
     fn registered(&self, state: &ClusterState) -> BTreeSet<i32> {
-        state.brokers.iter().map(|broker| broker.id).filter(|id| self.brokers.contains(id)).collect_set()
+        state.brokers.iter().map(|broker| broker.id).filter(|id| self.brokers.contains(id)).collect()
     }
 
     fn with_replicas(&self, state: &ClusterState) -> BTreeSet<i32> {
-        let all = state.partitions().flat_map(|(_, partition)| &partition.replicas).collect_set();
-        self.brokers.iter().copied().filter(|id| all.contains(id)).collect_set()
+        let all = state.partitions().flat_map(|(_, partition)| &partition.replicas).collect::<BTreeSet<_>>();
+        self.brokers.iter().copied().filter(|id| all.contains(id)).collect()
     }
 
     /// The voters go last, because one with auto-join adds itself again if it restarts. Each step starts from a new state:
@@ -165,7 +164,7 @@ fn check_factors(state: &ClusterState, moving: &[Reassignment], leaving: &[i32])
     let targets = moving
         .iter()
         .map(|it| ((&it.topic, it.partition), it.replicas.len().saturating_sub(it.removing.len())))
-        .collect_map();
+        .collect::<BTreeMap<_, _>>();
     for topic in &state.topics {
         let factors = topic
             .partitions
@@ -195,7 +194,7 @@ fn removal_order<'s>(state: &'s ClusterState, leaving: &[i32]) -> Result<Vec<&'s
     let healthy = state.healthy_voters();
     let down = abbreviate(staying.iter().map(|voter| voter.id).filter(|id| !healthy.contains(id)));
     ensure!(down.is_empty(), "the smaller quorum needs voters that are down or lagging: {down}; start them first");
-    order.sort_indirect_by_key(|voter| (healthy.contains(&voter.id), voter.id == quorum.leader));
+    order.sort_by_key(|voter| (healthy.contains(&voter.id), voter.id == quorum.leader));
     Ok(order)
 }
 

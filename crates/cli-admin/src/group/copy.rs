@@ -9,7 +9,6 @@ use milena_cli::output::{Output, Table, warn};
 use milena_client::Admin;
 use milena_client::admin::{CommittedOffset, TopicPartition};
 use milena_operations::groups::{self, SHARE};
-use milena_ordered::CollectOrdered;
 use serde_json::json;
 
 use super::{idle_kind, partitions};
@@ -80,14 +79,16 @@ impl CopyOffsets {
     async fn read(&self, admin: &Admin, kind: &str) -> Result<BTreeMap<TopicPartition, CommittedOffset>> {
         let mut offsets: BTreeMap<_, _> = if kind == SHARE {
             let starts = groups::committed(admin, &self.from, kind).await?;
-            starts.into_iter().map(|(partition, offset)| (partition, CommittedOffset::at(offset))).collect_map()
+            starts
+                .into_iter()
+                .map(|(partition, offset)| (partition, CommittedOffset::at(offset)))
+                .collect::<BTreeMap<_, _>>()
         } else {
-            admin.committed_offsets(&self.from).await?.into_iter().collect_map()
+            admin.committed_offsets(&self.from).await?.into_iter().collect::<BTreeMap<_, _>>()
         };
         ensure!(!offsets.is_empty(), "has no committed offsets");
         if !self.topic.is_empty() {
-            offsets =
-                partitions(admin, &self.topic).await?.iter().filter_map(|it| offsets.remove_entry(it)).collect_map();
+            offsets = partitions(admin, &self.topic).await?.iter().filter_map(|it| offsets.remove_entry(it)).collect();
             ensure!(!offsets.is_empty(), "has no committed offsets for {}", self.topic.join(", "));
         }
         Ok(offsets)

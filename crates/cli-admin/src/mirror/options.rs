@@ -9,7 +9,6 @@ use milena_cli::output::{Output, escape, print_error};
 use milena_cli::signal::Signal;
 use milena_operations::mirror::{MirrorError, Settings, Wait, key};
 use milena_operations::{throttle, time};
-use milena_ordered::CollectOrdered;
 use serde_json::{Value, json};
 
 /// The flags that select what a mirror copies.
@@ -59,9 +58,7 @@ impl Selection {
             .into_iter()
             .filter_map(|(key, value)| Some((key.to_owned(), Some(value?).filter(|it| !it.is_empty()))));
         let configs = connect::without_units(commands::assignments(&self.set)?)?.into_iter();
-        Ok(given
-            .chain(configs.map(|(name, value)| (format!("{}{name}", key::TOPIC_CONFIG), Some(value))))
-            .collect_map())
+        Ok(given.chain(configs.map(|(name, value)| (format!("{}{name}", key::TOPIC_CONFIG), Some(value)))).collect())
     }
 }
 

@@ -10,7 +10,6 @@ use milena_client::{Admin, Client, Error, Target};
 use milena_config::Overrides;
 use milena_config::mirror::{CLIENT_KEYS, check_client};
 use milena_operations::mirror::{MirrorError, Report, Settings, key};
-use milena_ordered::CollectOrdered;
 use milena_security::{Protocol, inline_stores};
 
 #[derive(clap::Args)]
@@ -39,8 +38,7 @@ impl SourceFlags {
         let mut read = path.as_deref().map(client_settings::read).transpose()?.unwrap_or_default();
         client_settings::convert_credentials(&mut read)?;
 
-        let mut properties: Overrides =
-            read.into_iter().map(|(key, value)| (key, value.trim().to_owned())).collect_map();
+        let mut properties: Overrides = read.into_iter().map(|(key, value)| (key, value.trim().to_owned())).collect();
         if properties.contains_key("sasl.username") && !properties.contains_key("sasl.jaas.config") {
             return Err(usage!("sasl.username needs a security.protocol with SASL, and a mechanism with passwords"));
         }
@@ -94,7 +92,7 @@ impl Source {
         // `alter` does not connect, so nothing else would parse the login.
         let client = Client::builder().bootstrap_servers("localhost").properties(&properties).and_then(|it| it.build());
         client.context("--from-config")?;
-        Ok(CLIENT_KEYS.iter().map(|name| (format!("{}{name}", key::CLIENT), properties.remove(*name))).collect_map())
+        Ok(CLIENT_KEYS.iter().map(|name| (format!("{}{name}", key::CLIENT), properties.remove(*name))).collect())
     }
 }
 

@@ -1,13 +1,12 @@
 //! `milena schema export`, and its file. The file is one JSON document, so that a truncated one cannot be imported.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use milena_cli::input::text;
 use milena_cli::output::{Output, Progress, escape_except_layout, print_data};
-use milena_ordered::CollectOrdered;
 use milena_schema::{RegistryClient, Setting, SubjectFilter, SubjectVersion, context_prefix, found};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
@@ -43,7 +42,7 @@ impl Subject {
             None if found(registry.versions(name, true))?.is_some() => registry.history(name)?,
             None => Vec::new(),
         };
-        Ok(Self { config, mode, versions: versions.into_iter().map(|it| (it.version, it)).collect_map() })
+        Ok(Self { config, mode, versions: versions.into_iter().map(|it| (it.version, it)).collect() })
     }
 
     fn from_json(name: &str, object: &Value) -> Result<Self> {
@@ -72,7 +71,7 @@ impl Archive {
     pub(crate) fn load(registry: &RegistryClient) -> Result<Self> {
         let names = registry.subjects(SubjectFilter::Configured)?;
         let mut archive = Self::default();
-        let mut scopes = names.iter().map(|name| context_prefix(name)).chain([""]).collect_set();
+        let mut scopes = names.iter().map(|name| context_prefix(name)).chain([""]).collect::<BTreeSet<_>>();
         // A registry without contexts would take the name for a subject.
         scopes.extend((scopes.len() > 1).then_some(GLOBAL_CONTEXT));
         for name in &scopes {

@@ -8,7 +8,6 @@ use milena_client::Admin;
 use milena_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
 use milena_operations::abbreviate;
 use milena_operations::acls::{for_authorizer, word};
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::DescribeClusterRequest;
 use serde_json::{Value, json};
@@ -32,7 +31,7 @@ pub(super) type Acls = BTreeMap<Acl, Line>;
 
 pub(super) fn parse(section: &Node, problems: &mut Vec<Problem>) -> Acls {
     let items: Vec<Vec<_>> = each(section.items(), problems, parse_item);
-    items.into_iter().flatten().collect_map()
+    items.into_iter().flatten().collect()
 }
 
 fn parse_item(node: &Node) -> Parsed<Vec<(Acl, Line)>> {
@@ -74,7 +73,7 @@ fn parse_item(node: &Node) -> Parsed<Vec<(Acl, Line)>> {
 async fn read(admin: &Admin) -> Result<Option<BTreeSet<Acl>>> {
     match admin.describe_acls(&AclFilter::default()).await {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Ok(None),
-        acls => Ok(Some(acls?.into_iter().collect_set())),
+        acls => Ok(Some(acls?.into_iter().collect::<BTreeSet<_>>())),
     }
 }
 
@@ -84,7 +83,7 @@ pub(super) async fn compare(admin: &Admin, wanted: &Acls, plan: &mut Plan) -> Re
         plan.problems.extend(wanted.values().min().map(|line| Problem::at(*line, cause)));
         return Ok(());
     };
-    let mut result = existing.iter().chain(wanted.keys()).collect_set();
+    let mut result = existing.iter().chain(wanted.keys()).collect::<BTreeSet<_>>();
     let mut mismatches = Vec::new();
     for (acl, line) in wanted.iter().filter(|(acl, _)| !existing.contains(acl)) {
         mismatches.extend(for_authorizer(acl).mismatch().map(|cause| (*line, cause)));
@@ -98,7 +97,7 @@ pub(super) async fn compare(admin: &Admin, wanted: &Acls, plan: &mut Plan) -> Re
     let mut unlisted =
         Vec::from_iter(existing.iter().filter(|acl| !wanted.contains_key(acl) && plan.prunes(Kind::Acls)));
     // An Allow must not outlive the Deny that limits it.
-    unlisted.sort_indirect_by_key(|acl| acl.permission == AclPermission::DENY);
+    unlisted.sort_by_key(|acl| acl.permission == AclPermission::DENY);
     for acl in unlisted {
         result.remove(acl);
         plan.changes.push(Change::new(Action::Delete, Target::Acl(acl.clone()), None));
@@ -120,7 +119,7 @@ fn administrators<'a>(acls: impl IntoIterator<Item = &'a Acl>) -> String {
     let name = |acl: &&Acl| {
         if acl.host == "*" { acl.principal.clone() } else { format!("{} from {}", acl.principal, acl.host) }
     };
-    let names = |permission| acls.iter().filter(|acl| acl.permission == permission).map(name).collect_set();
+    let names = |permission| acls.iter().filter(|acl| acl.permission == permission).map(name).collect::<BTreeSet<_>>();
     let allowed = String::from_iter(names(AclPermission::ALLOW).iter().map(|name| format!(", {name}")));
     match &*abbreviate(names(AclPermission::DENY)) {
         "" => format!("super.users{allowed} only"),

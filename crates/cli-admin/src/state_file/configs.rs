@@ -14,7 +14,6 @@ use milena_config::secrets::HIDDEN;
 use milena_operations::cluster_state::running_brokers;
 use milena_operations::throttle::{RATES, REPLICAS};
 use milena_operations::units::config_value;
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value};
 
@@ -109,7 +108,7 @@ fn overrides(resource: &ConfigResource, entries: Vec<ConfigEntry>) -> Values {
         let value = value.map_or(HIDDEN.to_owned(), |value| canonical(resource.kind, &entry.name, value));
         (entry.name, value)
     };
-    entries.into_iter().filter(|entry| entry.source == own).map(value).collect_map()
+    entries.into_iter().filter(|entry| entry.source == own).map(value).collect()
 }
 
 /// The overrides of each resource.
@@ -131,12 +130,14 @@ pub(super) async fn read(
 /// The resources that may have configs, or `None` if the cluster is too old to list them.
 async fn list(admin: &Admin, kind: ResourceType) -> Result<Option<BTreeSet<String>>> {
     if kind == ResourceType::Broker {
-        return Ok(Some(running_brokers(admin).await?.iter().map(i32::to_string).chain([String::new()]).collect_set()));
+        return Ok(Some(
+            running_brokers(admin).await?.iter().map(i32::to_string).chain([String::new()]).collect::<BTreeSet<_>>(),
+        ));
     }
     match admin.list_config_resources(kind).await {
         Err(Error::UnsupportedVersion { .. } | Error::Request(_)) => Ok(None),
         Err(error) if error.code() == Some(ErrorCode::UNSUPPORTED_VERSION) => Ok(None),
-        listed => Ok(Some(listed?.into_iter().map(|resource| resource.name).collect_set())),
+        listed => Ok(Some(listed?.into_iter().map(|resource| resource.name).collect::<BTreeSet<_>>())),
     }
 }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use milena_client::Admin;
 use milena_operations::mirror::{Report, State, read_only};
-use milena_ordered::CollectOrdered;
 
 use super::configs::DESCRIBED_AT_ONCE;
 use super::plan::{Action, Plan, Target};
@@ -22,7 +21,7 @@ impl Copies {
     pub(super) async fn read(admin: &Admin) -> Result<Self> {
         if let Ok(report) = Report::read_metadata(admin).await {
             let read_only = report.topics.values().filter(|topic| topic.state != State::Promoted);
-            let topics = read_only.map(|topic| topic.name.clone()).collect_set();
+            let topics = read_only.map(|topic| topic.name.clone()).collect::<BTreeSet<_>>();
             return Ok(Self { topics, report: Some(report) });
         }
 

@@ -7,7 +7,6 @@ use std::{fs, io};
 
 use anyhow::{Context, Result, bail, ensure};
 use milena_cli::input::text::{self, MAX_BYTES};
-use milena_ordered::SortIndirect;
 
 use super::schemas;
 use super::source::Source;
@@ -52,7 +51,7 @@ pub(super) fn read(arguments: &[PathBuf]) -> Result<Contents> {
     // Another argument or a link may lead to an entry that its folder has skipped.
     let mut seen: HashSet<_> = documents.iter().map(|(path, _)| path).chain(&schemas).cloned().collect();
     seen.extend(arguments.iter().map(|path| identity(path)));
-    skipped.sort_indirect();
+    skipped.sort();
     skipped.retain(|path| seen.insert(identity(path)));
 
     let documents = documents.into_iter().filter(|(path, _)| !is_schema(path)).map(|(_, root)| root).collect();
@@ -120,6 +119,6 @@ fn walk(root: &Path, entries: &mut usize, skipped: &mut Vec<PathBuf>) -> Result<
             }
         }
     }
-    files.sort_indirect();
+    files.sort();
     Ok(files)
 }

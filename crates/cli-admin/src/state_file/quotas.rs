@@ -7,7 +7,6 @@ use milena_client::Admin;
 use milena_client::admin::QuotaEntity;
 use milena_operations::quotas::{self, QUOTA_KEYS};
 use milena_operations::units::config_value;
-use milena_ordered::CollectOrdered;
 use serde_json::{Value, json};
 
 use super::plan::{Field, Kind, Plan, Target, Values};
@@ -59,7 +58,10 @@ fn parse_quota(node: &Node) -> Parsed<Field> {
 async fn read(admin: &Admin) -> Result<BTreeMap<QuotaEntity, Values>> {
     let all = admin.describe_client_quotas(&QuotaEntity::new()).await?;
     let text = |(key, value): (String, f64)| (key, value.to_string());
-    Ok(all.into_iter().map(|(entity, quotas)| (entity, quotas.into_iter().map(text).collect_map())).collect_map())
+    Ok(all
+        .into_iter()
+        .map(|(entity, quotas)| (entity, quotas.into_iter().map(text).collect::<BTreeMap<_, _>>()))
+        .collect())
 }
 
 pub(super) async fn compare(admin: &Admin, wanted: &Quotas, plan: &mut Plan) -> Result<()> {

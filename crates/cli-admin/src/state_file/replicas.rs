@@ -10,7 +10,6 @@ use milena_operations::abbreviate;
 use milena_operations::cluster_state::min_isrs;
 use milena_operations::rebalance::{MoveError, Moves};
 use milena_operations::throttle::REPLICAS;
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::ErrorCode;
 
 use super::plan::{Action, Change, Field, Plan, REPLICATION_FACTOR, Step, Target, Values};
@@ -32,7 +31,7 @@ pub(super) async fn read(admin: &Admin) -> Result<BTreeMap<String, Replicas>> {
     let moves = admin.list_reassignments().await.unwrap_or_default();
     let mut topics = BTreeMap::new();
     for topic in admin.client().all_topics().await?.topics() {
-        let brokers = topic.partitions.iter().map(|it| (it.index, it.replicas.clone())).collect_map();
+        let brokers = topic.partitions.iter().map(|it| (it.index, it.replicas.clone())).collect::<BTreeMap<_, _>>();
         topics.insert(topic.name.to_string(), Replicas { brokers, is_changing: false });
     }
     for mut moving in moves {
@@ -48,7 +47,7 @@ pub(super) async fn read(admin: &Admin) -> Result<BTreeMap<String, Replicas>> {
 impl Replicas {
     /// The replication factors of the partitions.
     pub(super) fn factors(&self) -> BTreeSet<usize> {
-        self.brokers.values().map(Vec::len).collect_set()
+        self.brokers.values().map(Vec::len).collect()
     }
 
     /// Whether the topic has the throttle of completed moves that only added replicas.
@@ -90,7 +89,11 @@ fn selected(changes: &[Change]) -> impl Iterator<Item = (&Change, &String, usize
 }
 
 async fn plan_moves(admin: &Admin, changes: &[Change]) -> Result<Moves, MoveError> {
-    Moves::to_factors(admin, selected(changes).map(|(_, topic, factor)| (topic.clone(), factor)).collect_map()).await
+    Moves::to_factors(
+        admin,
+        selected(changes).map(|(_, topic, factor)| (topic.clone(), factor)).collect::<BTreeMap<_, _>>(),
+    )
+    .await
 }
 
 /// Plans the moves, to report their obstacles and their cost.
@@ -116,18 +119,18 @@ pub(super) async fn validate(admin: &Admin, rate: i64, plan: &mut Plan) -> Resul
         plan.notes.push(format!("{copies} to copy ({bytes}), at up to {rate}/s for each broker; --throttle sets that"));
     }
     check_availability(admin, &moves, bytes / rate, plan).await;
-    plan.changes.sort_indirect_by_key(Change::step);
+    plan.changes.sort_by_key(Change::step);
     Ok(())
 }
 
 /// `min.insync.replicas` counts only up to the number of replicas, so a topic below it rejects writes until the copy ends.
 async fn check_availability(admin: &Admin, moves: &Moves, seconds: i64, plan: &mut Plan) {
     let (mut growing, shrinking): (Vec<_>, Vec<_>) = moves.partitions().into_iter().partition(|it| it.copies > 0);
-    for (topic, kept) in shrinking.iter().map(|it| (&it.name.topic, it.new.len())).collect_map() {
+    for (topic, kept) in shrinking.iter().map(|it| (&it.name.topic, it.new.len())).collect::<BTreeMap<_, _>>() {
         plan.warnings.push(format!("topic {topic} loses replicas: all but {kept} of each partition are deleted"));
     }
     growing.retain(|it| it.bytes > 0);
-    let mut factors = growing.iter().map(|it| (&*it.name.topic, it.old.len())).collect_map();
+    let mut factors = growing.iter().map(|it| (&*it.name.topic, it.old.len())).collect::<BTreeMap<_, _>>();
     for change in plan.changes.iter_mut().filter(|change| change.step() == Step::TopicConfigs) {
         if let Target::Configs(topic) = &change.target
             && let Some((min_isr, factor)) = change.number::<usize>(MIN_ISR).zip(factors.get(&*topic.name))

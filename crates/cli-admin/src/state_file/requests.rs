@@ -1,5 +1,6 @@
 //! Sends the changes of a plan in batches: first to validate all of them, and then to make them.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -10,7 +11,6 @@ use milena_cli::output::Progress;
 use milena_client::admin::{AclFilter, ConfigChange, ConfigResource, NewPartitions, NewTopic, Outcomes, ResourceType};
 use milena_client::{Admin, Error, check};
 use milena_config::alter::Resource;
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -227,7 +227,7 @@ async fn send_once(admin: &Admin, batch: &[&Change], validate_only: bool) -> Res
 
 /// A response has its topics in any order.
 fn in_order<T>(names: &[String], outcomes: Outcomes<String, T>) -> Vec<Outcome> {
-    let mut outcomes = outcomes.into_iter().collect_map();
+    let mut outcomes = outcomes.into_iter().collect::<BTreeMap<_, _>>();
     names.iter().map(|name| outcomes.remove(name).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?.map(drop)).collect()
 }
 

@@ -6,7 +6,6 @@ use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::{ConfigResource, ResourceType, TopicListing};
 use milena_operations::throttle::REPLICAS;
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use serde_json::{Value, json};
 
@@ -72,7 +71,7 @@ fn parse_topic(node: &Node) -> Parsed<Topic> {
 }
 
 async fn list(admin: &Admin) -> Result<BTreeMap<String, TopicListing>> {
-    Ok(admin.list_topics().await?.into_iter().map(|it| (it.name.clone(), it)).collect_map())
+    Ok(admin.list_topics().await?.into_iter().map(|it| (it.name.clone(), it)).collect())
 }
 
 pub(super) async fn compare(

@@ -13,7 +13,6 @@ use milena_client::{Admin, TopicPartition};
 use milena_operations::groups::{self, PartitionLag};
 use milena_operations::last_writes::LastWrites;
 use milena_operations::{offsets, time};
-use milena_ordered::CollectOrdered;
 use serde_json::{Value, json};
 
 const BYTE_COLUMNS: &[&str] = &["bytes_per_second", "size"];
@@ -48,7 +47,7 @@ impl Group {
             lag: groups::total_lag(lags),
             behind_ms: groups::max_behind_ms(lags),
             has_unknown_lag: has_no_offsets || lags.iter().any(PartitionLag::is_unknown),
-            consumed: lags.iter().filter_map(|it| Some((it.partition.clone(), it.committed?))).collect_map(),
+            consumed: lags.iter().filter_map(|it| Some((it.partition.clone(), it.committed?))).collect(),
         }
     }
 }
@@ -62,7 +61,8 @@ impl Sample {
         let taken = Instant::now();
         let ends = offsets::list(admin, partitions.clone(), OffsetSpec::Latest);
         let (ends, sizes, lags) = tokio::join!(ends, offsets::sizes(admin), groups::lags(admin, &listings));
-        let sizes = sizes.into_iter().flatten().map(|(partition, size)| (partition, size.bytes)).collect_map();
+        let sizes =
+            sizes.into_iter().flatten().map(|(partition, size)| (partition, size.bytes)).collect::<BTreeMap<_, _>>();
         let mut groups = BTreeMap::new();
         for (listing, mut lags) in listings.into_iter().zip(lags.into_iter().map(Result::unwrap_or_default)) {
             lags.retain(|it| filter.is_empty() || partitions.binary_search(&it.partition).is_ok());

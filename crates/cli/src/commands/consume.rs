@@ -9,6 +9,7 @@ mod share;
 mod sink;
 mod stop;
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -17,7 +18,6 @@ use milena_client::admin::{CommittedOffset, OffsetSpec, Outcomes};
 use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
 use milena_operations::position::{self, Clamped, Position};
 use milena_operations::{abbreviate, groups};
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::ErrorCode;
 
 use crate::client_settings::{self, AUTO_COMMIT, GROUP_ID};
@@ -396,7 +396,7 @@ fn answered(
     offsets: Outcomes<TopicPartition, i64>,
 ) -> Result<Vec<(TopicPartition, i64)>> {
     let has_leader = offsets.iter().any(|(_, offset)| offset.is_ok());
-    let mut waiting = partitions.iter().collect_set();
+    let mut waiting = partitions.iter().collect::<BTreeSet<_>>();
     let mut answered = Vec::new();
     for (partition, offset) in offsets {
         if !(has_leader && offset.as_ref().is_err_and(end_offsets::is_unanswered)) {
@@ -427,7 +427,7 @@ pub(super) async fn partitions(client: &Client, topics: &[String]) -> Result<Vec
             None => partitions.extend(topic.partitions.iter().map(|each| TopicPartition::new(name, each.index))),
         }
     }
-    partitions.sort_indirect();
+    partitions.sort();
     partitions.dedup();
     Ok(partitions)
 }

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::DescribeAclsRequest;
 use milena_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
@@ -160,7 +159,7 @@ impl Admin {
             for resource in &response.resources {
                 acls.extend(resource.acls.iter().map(|entry| decode_acl!(resource, entry)));
             }
-            acls.sort_indirect();
+            acls.sort();
             Ok(acls)
         });
         read.await
@@ -194,7 +193,7 @@ impl Admin {
                     check(acl.error_code, acl.error_message.as_deref())?;
                     deleted.push(decode_acl!(acl, acl));
                 }
-                deleted.sort_indirect();
+                deleted.sort();
                 Ok(deleted)
             });
             outcomes(&filters, results)

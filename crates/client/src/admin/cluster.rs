@@ -1,6 +1,5 @@
 //! Describing a cluster and its brokers' API versions, and unregistering nodes.
 
-use milena_ordered::SortIndirect;
 use milena_protocol::ApiKey;
 use milena_protocol::messages::{
     ApiVersionsRequest, DescribeClusterRequest, MetadataRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
@@ -143,7 +142,7 @@ impl Admin {
                 max: api.max_version,
             };
             let mut served: Vec<ApiRange> = response.api_keys.iter().map(range).collect();
-            served.sort_indirect_by_key(|api| api.key);
+            served.sort_by_key(|api| api.key);
             Ok(served)
         });
         read.await

@@ -1,6 +1,5 @@
 //! Describing and updating the cluster's feature levels.
 
-use milena_ordered::SortIndirect;
 use milena_protocol::messages::api_versions_response::SupportedFeatureKey;
 use milena_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 
@@ -84,7 +83,7 @@ impl Admin {
                 finalized: finalized(&feature.name),
             };
             let mut features: Vec<Feature> = response.supported_features.iter().map(feature).collect();
-            features.sort_indirect_by(|one, other| one.name.cmp(&other.name));
+            features.sort_by(|one, other| one.name.cmp(&other.name));
             let epoch = response.finalized_features_epoch;
             Ok(Features { epoch: (epoch >= 0).then_some(epoch), features })
         });

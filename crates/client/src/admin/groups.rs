@@ -1,6 +1,5 @@
 //! Listing, describing and deleting groups, and removing their members.
 
-use milena_ordered::SortIndirect;
 use milena_protocol::messages::consumer_group_describe_response as described;
 use milena_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use milena_protocol::messages::leave_group_request::MemberIdentity;
@@ -112,7 +111,7 @@ impl Admin {
         // A broker that reports no group types has ignored the type filter, and has only classic groups.
         let includes_classic = kinds.is_empty() || kinds.iter().any(|kind| kind.eq_ignore_ascii_case("classic"));
         groups.retain(|group| includes_classic || !group.kind.is_empty());
-        groups.sort_indirect_by(|one, other| one.id.cmp(&other.id));
+        groups.sort_by(|one, other| one.id.cmp(&other.id));
         groups.dedup_by(|one, other| one.id == other.id);
         Ok(groups)
     }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::ErrorCode;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -63,7 +62,7 @@ impl Admin {
         let pending = requested
             .into_iter()
             .map(|(partition, value)| (partition, PendingPartition { value, last: None }))
-            .collect_map();
+            .collect::<BTreeMap<_, _>>();
         let mut progress = Progress { pending, done: Vec::new() };
         for failures in 1.. {
             let Ok(by_leader) = timeout_at(deadline, self.by_leader(&mut progress)).await else { break };
@@ -86,7 +85,7 @@ impl Admin {
             Some(error @ (Error::Broker { .. } | Error::Timeout { .. })) => (partition, Err(error)),
             last => (partition, Err(Error::timeout(api, timeout, last))),
         }));
-        done.sort_indirect_by(|(one, _), (other, _)| one.cmp(other));
+        done.sort_by(|(one, _), (other, _)| one.cmp(other));
         done
     }
 
@@ -98,7 +97,9 @@ impl Admin {
     ) {
         let (mut results, missing) = match response {
             // A partition that is missing from the response counts as unknown.
-            Ok(results) => (results.into_iter().collect_map(), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into()),
+            Ok(results) => {
+                (results.into_iter().collect::<BTreeMap<_, _>>(), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into())
+            }
             Err(error) => (BTreeMap::new(), error),
         };
         for (partition, _) in requested {

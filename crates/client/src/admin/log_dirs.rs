@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use milena_ordered::SortIndirect;
 use milena_protocol::messages::DescribeLogDirsRequest;
 use milena_protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
@@ -121,7 +120,7 @@ fn log_dir(found: &milena_protocol::messages::describe_log_dirs_response::Descri
         })
     });
     let mut replicas: Vec<_> = replicas.collect();
-    replicas.sort_indirect_by(|(one, _), (other, _)| one.cmp(other));
+    replicas.sort_by(|(one, _), (other, _)| one.cmp(other));
     LogDir {
         path: found.log_dir.to_string(),
         error: (found.error_code != 0).then_some(milena_protocol::ErrorCode(found.error_code)),

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use milena_ordered::SortIndirect;
 use milena_protocol::messages::OffsetFetchResponse;
 use milena_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -57,7 +56,7 @@ impl Admin {
             for (partition, committed) in fetched_offsets(&response, |name, _| name.into())? {
                 offsets.extend(committed?.map(|committed| (partition, committed)));
             }
-            offsets.sort_indirect_by(|(one, _), (other, _)| one.cmp(other));
+            offsets.sort_by(|(one, _), (other, _)| one.cmp(other));
             Ok(offsets)
         });
         read.await

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::RemoveRaftVoterRequest;
 use milena_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
 use milena_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
@@ -89,7 +88,7 @@ impl Admin {
                 high_watermark: partition.high_watermark,
                 voters: partition.current_voters.iter().map(replica).collect(),
                 observers: partition.observers.iter().map(replica).collect(),
-                endpoints: endpoints.collect_map(),
+                endpoints: endpoints.collect(),
             })
         });
         read.await

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
 use milena_protocol::messages::describe_client_quotas_request::{ComponentData, DescribeClientQuotasRequest};
@@ -38,9 +37,12 @@ impl Admin {
             let entries = response.entries.iter().flatten().map(|entry| {
                 let parts = entry.entity.iter();
                 let entity = parts.map(|it| (it.entity_type.to_string(), it.entity_name.as_deref().map(str::to_owned)));
-                (entity.collect_map(), entry.values.iter().map(|it| (it.key.to_string(), it.value)).collect_map())
+                (
+                    entity.collect::<BTreeMap<_, _>>(),
+                    entry.values.iter().map(|it| (it.key.to_string(), it.value)).collect::<BTreeMap<_, _>>(),
+                )
             });
-            Ok(entries.collect_map())
+            Ok(entries.collect::<BTreeMap<_, _>>())
         });
         read.await
     }

@@ -1,8 +1,8 @@
 //! Listing, describing, creating and deleting topics, and adding partitions.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
 };
@@ -150,13 +150,13 @@ impl Admin {
     /// When no broker responds. An unknown topic is reported in its own result.
     pub async fn describe_topics(&self, names: &[String]) -> Result<Outcomes<String, TopicDescription>, Error> {
         let mut distinct = names.to_vec();
-        distinct.sort_indirect();
+        distinct.sort();
         distinct.dedup();
         let found = match self.describe_paginated(&distinct).await {
             Err(Error::UnsupportedVersion { .. }) => self.describe_by_metadata(&distinct).await?,
             other => other?,
         };
-        let found = found.into_iter().collect_map();
+        let found = found.into_iter().collect::<BTreeMap<_, _>>();
         let missing = || Err(Error::from(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
         Ok(names.iter().map(|name| (name.clone(), found.get(name).cloned().unwrap_or_else(missing))).collect())
     }
@@ -227,7 +227,7 @@ impl Admin {
                     internal: topic.is_internal,
                     partitions: {
                         let mut partitions: Vec<_> = topic.partitions.iter().map(from_metadata_response).collect();
-                        partitions.sort_indirect_by_key(|partition| partition.partition);
+                        partitions.sort_by_key(|partition| partition.partition);
                         partitions
                     },
                 });
@@ -280,7 +280,8 @@ impl Admin {
             topic.assignments.is_empty() && (topic.partitions.is_none() || topic.replication_factor.is_none())
         };
         let oldest = if topics.iter().any(uses_defaults) { CREATE_WITH_DEFAULTS } else { 0 };
-        let requested = topics.iter().map(|topic| (topic.name.clone(), requested_size(topic))).collect_map();
+        let requested =
+            topics.iter().map(|topic| (topic.name.clone(), requested_size(topic))).collect::<BTreeMap<_, _>>();
         let request = CreateTopicsRequest {
             topics: topics.into_iter().map(creatable).collect(),
             timeout_ms: CONTROLLER_TIMEOUT,

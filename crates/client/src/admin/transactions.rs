@@ -1,6 +1,5 @@
 //! Listing, describing and aborting transactions, and describing a partition's producers.
 
-use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use milena_protocol::messages::describe_producers_response;
@@ -137,7 +136,7 @@ impl Admin {
                 topic.partitions.iter().map(|partition| TopicPartition::new(topic.topic.as_ref(), *partition))
             });
             let mut partitions: Vec<TopicPartition> = partitions.collect();
-            partitions.sort_indirect();
+            partitions.sort();
             Ok(TransactionDescription {
                 id: found.transactional_id.to_string(),
                 coordinator: -1,

@@ -2,7 +2,6 @@
 
 use std::num::NonZeroU32;
 
-use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::DescribeUserScramCredentialsRequest;
 use milena_protocol::messages::alter_user_scram_credentials_request::{
@@ -43,7 +42,7 @@ impl Admin {
                     Some(ScramCredentialInfo { user: result.user.to_string(), mechanism, iterations: info.iterations })
                 }));
             }
-            all.sort_indirect_by(|a, b| (&a.user, a.mechanism.id()).cmp(&(&b.user, b.mechanism.id())));
+            all.sort_by(|a, b| (&a.user, a.mechanism.id()).cmp(&(&b.user, b.mechanism.id())));
             Ok(all)
         });
         read.await

@@ -5,7 +5,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_ordered::SortIndirect;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::questions::{LONG_INTERVAL, Question, SHORT_INTERVAL};
@@ -63,7 +62,7 @@ impl Role {
 
     fn topics(&self) -> Vec<Arc<str>> {
         let mut names: Vec<_> = self.partitions().iter().map(|partition| Arc::clone(&partition.topic)).collect();
-        names.sort_indirect();
+        names.sort();
         names.dedup();
         names
     }

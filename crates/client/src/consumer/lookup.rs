@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
@@ -122,7 +121,7 @@ async fn committed(client: &Client, group: &GroupMetadata, lookups: &[LookupRequ
         };
         (name, offset.map(|offset| Found::Committed(offset.map(position))))
     };
-    Ok(fetched.into_iter().map(found).collect_map())
+    Ok(fetched.into_iter().map(found).collect())
 }
 
 /// Groups lookups by topic.
@@ -173,7 +172,7 @@ async fn list_offsets(
             let found = check(partition.error_code, None).map(|()| Found::Offset(position));
             (TopicPartition::new(topic.as_ref(), partition.partition_index), found)
         });
-        Ok(found.collect_map())
+        Ok(found.collect::<BTreeMap<_, _>>())
     });
     call.await
 }
@@ -190,7 +189,7 @@ async fn epoch_ends(client: &Client, leader: i32, lookups: &[LookupRequest]) -> 
     };
     let topics = by_topic(lookups).into_iter().map(topic).collect();
     let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-    let epochs = lookups.iter().filter_map(|lookup| Some((&lookup.name, lookup.leader?.1))).collect_map();
+    let epochs = lookups.iter().filter_map(|lookup| Some((&lookup.name, lookup.leader?.1))).collect::<BTreeMap<_, _>>();
     let call = client
         .call(Target::Broker(leader), &request)
         .versions(FOR_CONSUMERS..)
@@ -206,7 +205,7 @@ async fn epoch_ends(client: &Client, leader: i32, lookups: &[LookupRequest]) -> 
             let found = check(partition.error_code, None).map(|()| Found::EpochEnd { leader_epoch, end });
             (name, found)
         });
-        Ok(found.collect_map())
+        Ok(found.collect::<BTreeMap<_, _>>())
     });
     call.await
 }

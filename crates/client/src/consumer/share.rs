@@ -15,13 +15,12 @@ pub use acknowledgements::AcknowledgeType;
 pub use acquired::ShareRecords;
 pub use config::{AcknowledgementMode, AcquireMode, ShareConsumerBuilder};
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::{ErrorCode, Uuid};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -119,7 +118,7 @@ impl ShareConsumer {
     /// # Errors
     /// [`Error::Config`] without topics, or for an empty name.
     pub fn subscribe(&mut self, topics: impl IntoIterator<Item = impl Into<String>>) -> Result<(), Error> {
-        let topics = topics.into_iter().map(Into::into).collect_set();
+        let topics = topics.into_iter().map(Into::into).collect::<BTreeSet<_>>();
         if topics.is_empty() || topics.iter().any(|topic| topic.trim().is_empty()) {
             return Err(Error::config("topics", "needs at least one name, and no empty one"));
         }

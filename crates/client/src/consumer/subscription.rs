@@ -1,11 +1,11 @@
 //! Applies the group's assignment changes to a subscribed consumer, which commits offsets before it revokes partitions.
 
+use std::collections::BTreeSet;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use milena_ordered::CollectOrdered;
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
 use super::group::{Change, Member, Polling, TopicSubscription};
@@ -89,7 +89,7 @@ impl Consumer {
     /// # Errors
     /// [`Error::Config`] without a `group.id` or a topic.
     pub fn subscribe<T: Into<String>>(&mut self, topics: impl IntoIterator<Item = T>) -> Result<(), Error> {
-        let topics = topics.into_iter().map(Into::into).collect_set();
+        let topics = topics.into_iter().map(Into::into).collect::<BTreeSet<_>>();
         if topics.is_empty() {
             return Err(Error::config("subscription", "must contain at least one topic"));
         }

@@ -1,7 +1,5 @@
 //! Puts the dynamic values on top of the static ones.
 
-use milena_ordered::CollectOrdered;
-
 use super::{BrokerConfig, DynamicConfig, Layers, parse_values};
 use crate::Overrides;
 use crate::broker_key;
@@ -34,7 +32,7 @@ impl BrokerConfig {
     /// The static [defaults of retention](policy::is_retention_default). A controller's file often lacks those of its brokers.
     pub fn static_retention(&self) -> Overrides {
         let settings = self.statics.iter().filter(|(key, _)| policy::is_retention_default(key));
-        settings.map(|(key, value)| (key.clone(), value.clone())).collect_map()
+        settings.map(|(key, value)| (key.clone(), value.clone())).collect()
     }
 
     /// The static keys of policies.

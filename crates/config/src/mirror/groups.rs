@@ -12,9 +12,7 @@
 //! | 2 | 1 | 3 | 3, and 2 after a rejoin |
 //! | none | none | 3 | 3, and removed after a rejoin if the source has the group |
 
-use std::collections::BTreeMap;
-
-use milena_ordered::CollectOrdered;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::key;
 use crate::Overrides;
@@ -58,7 +56,7 @@ impl CopiedGroup {
             return update;
         }
 
-        for name in source.keys().chain(local.keys()).chain(self.values.keys()).collect_set() {
+        for name in source.keys().chain(local.keys()).chain(self.values.keys()).collect::<BTreeSet<_>>() {
             let [wanted, current, copied] = [source, local, &self.values].map(|values| values.get(name));
             if current != wanted && current != copied && !self.has_rejoined {
                 update.kept.push(name.clone());

@@ -4,9 +4,8 @@
 //! retention that was raised by mistake, or the empty policy that `compact` and `delete` have in common. The controller
 //! therefore stores the value from before such a change, and lets the copy return to exactly that one.
 
+use std::collections::BTreeSet;
 use std::fmt;
-
-use milena_ordered::CollectOrdered;
 
 use crate::Overrides;
 
@@ -58,7 +57,7 @@ impl fmt::Display for Undo<'_> {
 
 /// The entries of a policy have no order.
 fn is_same(one: &str, other: &str) -> bool {
-    one.split(',').map(str::trim).collect_set() == other.split(',').map(str::trim).collect_set()
+    one.split(',').map(str::trim).collect::<BTreeSet<_>>() == other.split(',').map(str::trim).collect::<BTreeSet<_>>()
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The syntax of a policy's keys and values.
 
-use milena_ordered::CollectOrdered;
+use std::collections::BTreeSet;
 
 use super::bound::Bound;
 use super::{MAX_POLICIES, Policy, entries};
@@ -184,7 +184,7 @@ pub fn check_changes(
     let Some(added) = added else { return Ok(()) };
     let new = change::apply(existing, changes);
     let names = entries(statics).chain(entries(&new)).filter_map(|(key, _)| Some(split_key(key).ok()?.0));
-    if names.collect_set().len() > MAX_POLICIES { Err(too_many(added)) } else { Ok(()) }
+    if names.collect::<BTreeSet<_>>().len() > MAX_POLICIES { Err(too_many(added)) } else { Ok(()) }
 }
 
 pub(super) fn too_many(key: &str) -> ConfigError {

@@ -2,8 +2,6 @@
 
 use std::iter::successors;
 
-use milena_ordered::SortIndirect;
-
 use crate::name_filter::{NameFilter, matches};
 
 /// One bit for the position of each policy.
@@ -37,7 +35,7 @@ struct Anchors(Vec<Anchor>);
 
 impl Anchors {
     fn new(mut patterns: Vec<(Vec<u8>, Pattern)>) -> Self {
-        patterns.sort_indirect_by(|one, other| one.0.cmp(&other.0));
+        patterns.sort_by(|one, other| one.0.cmp(&other.0));
 
         let mut anchors = Self::default();
         for (bytes, pattern) in patterns {

@@ -1,11 +1,9 @@
 //! The files that the providers of one configuration read. A client can name them in a dynamic value, so the time and memory
 //! that they take are limited.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
-
-use milena_ordered::CollectOrdered;
 
 use crate::{Overrides, properties};
 
@@ -35,7 +33,10 @@ impl Files {
         let path = fs::canonicalize(path)?;
         if !self.parsed.contains_key(&path) {
             let entries = properties::parse(&self.text(&path)?).map_err(io::Error::other)?;
-            self.parsed.insert(path.clone(), entries.into_iter().map(|entry| (entry.name, entry.value)).collect_map());
+            self.parsed.insert(
+                path.clone(),
+                entries.into_iter().map(|entry| (entry.name, entry.value)).collect::<BTreeMap<_, _>>(),
+            );
         }
         Ok(&self.parsed[&path])
     }

@@ -1,10 +1,10 @@
 //! The static values that depend on the machine: references to config providers, and log directories that Kafka created under
 //! another name.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use encoding_rs::mem::decode_latin1;
-use milena_ordered::CollectOrdered;
 
 use super::{FLAG, Settings, StartError, Warning};
 use crate::Overrides;
@@ -43,7 +43,8 @@ impl Settings {
 
     /// Returns the original text of the values that changed.
     fn resolve_references(&mut self) -> Result<Overrides, ConfigError> {
-        let written = self.iter().map(|(name, setting)| (name.to_owned(), setting.value.clone())).collect_map();
+        let written =
+            self.iter().map(|(name, setting)| (name.to_owned(), setting.value.clone())).collect::<BTreeMap<_, _>>();
         let mut providers = Providers::new(&written)?;
         let warning = |error| Warning { message: format!("{error}. No value can refer to this provider") };
         self.notes.extend(providers.unavailable().map(warning));

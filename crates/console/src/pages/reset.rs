@@ -8,7 +8,6 @@ use milena_client::admin::GroupDescription;
 use milena_http::Response;
 use milena_operations::reset::{self, ResetTarget};
 use milena_operations::{abbreviate, groups};
-use milena_ordered::CollectOrdered;
 
 use super::groups::named_group;
 use crate::cluster::PerPartition;
@@ -57,7 +56,7 @@ impl OffsetChange {
 pub(crate) async fn preview(cx: &Context) -> Result<Response> {
     let group = named_group(cx).await?;
     let committed = groups::committed(cx.admin(), &group.id, group.kind).await?;
-    let topics = committed.keys().map(|it| &*it.topic).chain(cx.params.all("topic")).collect_set();
+    let topics = committed.keys().map(|it| &*it.topic).chain(cx.params.all("topic")).collect::<BTreeSet<_>>();
     let mut partitions = own_positions(cx)?;
     let is_by_partition = !partitions.is_empty();
     let is_submitted = is_by_partition || cx.params.has("to") || cx.params.has("topic");
@@ -91,7 +90,7 @@ async fn plan<'a>(
         }
     }
     if let Some(to) = cx.params.get("to") {
-        for name in cx.params.all("topic").collect_set() {
+        for name in cx.params.all("topic").collect::<BTreeSet<_>>() {
             for partition in &topic(name).await?.partitions {
                 positions.entry(TopicPartition::new(name, partition.index)).or_insert(to);
             }

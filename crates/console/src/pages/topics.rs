@@ -18,7 +18,6 @@ use milena_operations::relay::{Reports, Traffic};
 use milena_operations::time::{self, now_ms};
 use milena_operations::units;
 use milena_operations::{enumerate, is_internal};
-use milena_ordered::SortIndirect;
 
 use crate::chart::Line;
 use crate::cluster::{GroupOffsets, PerPartition, optional, topic_sum};
@@ -128,10 +127,10 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
         topics.sort_by_cached_key(|topic| Reverse(consumers.get(&*topic.name).and_then(|groups| groups[0].1)));
     } else if cx.params.is("sort", "last write") {
         let mut by_time = Vec::from_iter(view.last_writes(&topics).await.into_iter().zip(topics));
-        by_time.sort_indirect_by_key(|(last_write, _)| *last_write);
+        by_time.sort_by_key(|(last_write, _)| *last_write);
         topics = by_time.into_iter().map(|(_, topic)| topic).collect();
     } else if cx.params.has("sort") {
-        topics.sort_indirect_by_key(|topic| Reverse(topic.partitions.len()));
+        topics.sort_by_key(|topic| Reverse(topic.partitions.len()));
     }
     let (topics, pager) = cx.paginate(&topics);
     let sizes = match sizes {
@@ -151,7 +150,7 @@ fn largest_first(topics: Vec<Arc<Topic>>, sizes: &PerPartition) -> Vec<Arc<Topic
         let own = passed.filter(|(at, _)| at.topic == topic.name).map(|(_, bytes)| *bytes);
         sums.push((own.fold(0, i64::saturating_add), topic));
     }
-    sums.sort_indirect_by_key(|(bytes, _)| Reverse(*bytes));
+    sums.sort_by_key(|(bytes, _)| Reverse(*bytes));
     sums.into_iter().map(|(_, topic)| topic).collect()
 }
 
@@ -164,7 +163,7 @@ fn consumers(groups: &[GroupOffsets]) -> BTreeMap<&str, Vec<(String, Option<i64>
             topics.entry(&partitions[0].partition.topic).or_default().push(consumer);
         }
     }
-    topics.values_mut().for_each(|groups| groups.sort_indirect_by_key(|(_, lag)| Reverse(*lag)));
+    topics.values_mut().for_each(|groups| groups.sort_by_key(|(_, lag)| Reverse(*lag)));
     topics
 }
 

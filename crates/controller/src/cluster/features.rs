@@ -7,7 +7,6 @@ use milena_metadata::{
     ConfigResource, ConfigResourceType, ELR_VERSION, FeatureError, KRAFT_VERSION, METADATA_VERSION, MetadataVersion,
     VersionRange, feature,
 };
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::update_features_response::UpdatableFeatureResult;
 use milena_protocol::messages::{ConfigRecord, FeatureLevelRecord, UpdateFeaturesRequest, UpdateFeaturesResponse};
@@ -45,7 +44,7 @@ pub(crate) fn update_features<'a>(
         (&*update.feature, (update.max_version_level, kind))
     });
 
-    let records = match decide(view, &updates.collect_map()) {
+    let records = match decide(view, &updates.collect::<BTreeMap<_, _>>()) {
         Ok(_) if request.validate_only => Records::new(),
         Ok(records) => records,
         Err(error) => return (Records::new(), reject(error)),

@@ -1,10 +1,10 @@
 //! BrokerHeartbeat: unfencing, fencing, controlled shutdown, and the state of a broker's log directories. The records
 //! and their order match Kafka's controller. v1: offline directories. v2: cordoned directories.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_metadata::{Broker, Partition, PartitionSet};
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::broker_heartbeat_request::Handover;
 use milena_protocol::extended::broker_heartbeat_response::StaticPolicyKey;
 use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
@@ -179,7 +179,7 @@ pub(crate) fn fence(view: View<'_>, broker: &Broker) -> Records {
 fn hand_over(view: View<'_>, broker: &Broker) -> Records {
     let cluster = view.image.cluster();
     let well = cluster.brokers().filter(|it| it.is_active() && view.reports.failover.is_well(cluster, it, broker.id));
-    let well = well.map(|it| it.id).collect_set();
+    let well = well.map(|it| it.id).collect::<BTreeSet<_>>();
 
     let mut records = Records::new();
     for (topic, index, partition) in view.partitions_in(PartitionSet::OnBroker(broker.id)) {
@@ -210,7 +210,7 @@ fn hand_over(view: View<'_>, broker: &Broker) -> Records {
 
 /// Elects the successors that an interim leader names. The interim leader stays in the ISRs.
 fn return_leaderships(view: View<'_>, broker: &Broker, handovers: &[Handover]) -> Records {
-    let distinct = handovers.iter().map(|it| ((it.topic_id, it.partition), it)).collect_map();
+    let distinct = handovers.iter().map(|it| ((it.topic_id, it.partition), it)).collect::<BTreeMap<_, _>>();
     let changes = distinct.into_iter().filter_map(|((topic, index), handover)| {
         let topic = view.image.topics().get_by_id(topic)?;
         let partition = topic.partition(index)?;
@@ -259,7 +259,7 @@ fn waiting_elections(view: View<'_>, broker: &Broker, records: &Records) -> Opti
             MetadataRecord::Partition(state) if state.leader >= 0 => Some((state.topic_id, state.partition_id)),
             _ => None,
         })
-        .collect_set();
+        .collect::<BTreeSet<_>>();
 
     let waiting = reported.filter(|id| !elected.contains(id)).filter_map(|&(topic, index)| {
         let topic = view.image.topics().get_by_id(topic)?;

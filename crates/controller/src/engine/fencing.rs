@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use milena_metadata::{Broker, PartitionId, PartitionSet, is_internal};
-use milena_ordered::CollectOrdered;
 use milena_types::BrokerId;
 
 use super::Active;
@@ -157,7 +156,7 @@ impl Active {
 fn coordinators(view: View<'_>, id: BrokerId) -> BTreeSet<PartitionId> {
     let hosted = view.partitions_in(PartitionSet::OnBroker(id));
     let led = hosted.filter(|(topic, _, partition)| partition.leader == Some(id) && is_internal(&topic.name));
-    led.map(|(topic, index, _)| (topic.id, index)).collect_set()
+    led.map(|(topic, index, _)| (topic.id, index)).collect()
 }
 
 /// Whether a broker leads nothing, and an ISR would fall below its minimum without it. One that leads has probably ended,

@@ -1,9 +1,10 @@
 //! Keeps topics apart from the nodes that would ignore their keys of mirroring. A leader that runs Kafka would take writes,
 //! and a broker of Milena 0.1.1 would delete the old records of a topic that keeps its history.
 
+use std::collections::BTreeSet;
+
 use milena_config::mirror::{KEEPS_HISTORY_KEY, State, TopicMirror};
 use milena_metadata::{ConfigResourceType, Image, KEPT_HISTORY_LEVEL, MIRROR_VERSION, REMOTE_CUT_LEVEL, mirror_level};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::BrokerRegistrationRequest;
 use milena_types::BrokerId;
@@ -35,7 +36,8 @@ fn check_level(image: &Image, voters: &[BrokerId], level: i16, fault: &str) -> R
     let brokers = image.cluster().brokers().map(|broker| (broker.id, &broker.features));
     let controllers = image.cluster().controllers().map(|controller| (controller.id, &controller.features));
     let nodes = brokers.chain(controllers.filter(|(id, _)| voters.contains(id)));
-    let lacking = nodes.filter(|(_, features)| mirror_level(features) < level).map(|(id, _)| id).collect_set();
+    let lacking =
+        nodes.filter(|(_, features)| mirror_level(features) < level).map(|(id, _)| id).collect::<BTreeSet<_>>();
     if lacking.is_empty() {
         return Ok(());
     }

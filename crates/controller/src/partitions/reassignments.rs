@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use milena_metadata::{Image, Partition, PartitionSet, Topic};
-use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
 use milena_protocol::messages::alter_partition_reassignments_response::{
@@ -188,7 +187,7 @@ pub(crate) fn list_partition_reassignments<'a>(
 /// All ongoing reassignments, in the order of their topics' names.
 fn all_ongoing(view: View<'_>) -> Vec<OngoingTopicReassignment<'_>> {
     let mut all: Vec<_> = view.partitions_in(PartitionSet::Reassigning).collect();
-    all.sort_indirect_by_key(|(topic, ..)| &topic.name);
+    all.sort_by_key(|(topic, ..)| &topic.name);
 
     let by_topic = all.chunk_by(|(a, ..), (b, ..)| a.id == b.id);
     by_topic.filter_map(|of_topic| ongoing(of_topic[0].0, of_topic.iter().map(|(_, index, _)| *index))).collect()

@@ -1,8 +1,9 @@
 //! A registration shows that the metadata may have gone back, as after a restore of the controllers. The lost metadata has
 //! issued leader epochs and producer ids. Leaders and ISRs stay, because they may be newer than the rollback.
 
+use std::collections::BTreeMap;
+
 use milena_metadata::{Partition, PartitionId, PartitionSet, may_span_step, stepped_epoch};
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::BrokerRegistrationRequest;
 use milena_protocol::messages::{PartitionChangeRecord, ProducerIdsRecord};
 use milena_types::{BrokerId, LeaderEpoch};
@@ -18,7 +19,7 @@ const MAX_NEXT_PRODUCER_ID: i64 = 1 << 62;
 pub(crate) fn skip_epochs(view: View<'_>, request: &BrokerRegistrationRequest<'_>, is_first: bool) -> Records {
     let affects_all = request.is_rolled_back && is_first;
     let logs = request.logs_ahead.iter().map(|log| ((log.topic_id, log.partition), LeaderEpoch(log.leader_epoch)));
-    let logs = logs.collect_map();
+    let logs = logs.collect::<BTreeMap<_, _>>();
     if !affects_all && logs.is_empty() {
         return Records::new();
     }

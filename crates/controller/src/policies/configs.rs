@@ -15,7 +15,6 @@ use milena_config::topic::{effective_value, override_value};
 use milena_config::value::Value;
 use milena_config::{BrokerConfig, Overrides};
 use milena_metadata::{ConfigResource, ConfigResourceType, Image};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_types::BrokerId;
 
@@ -77,7 +76,7 @@ impl<'a> ConfigChecks<'a> {
 
     pub(crate) fn check_new_topic(&self, topic: &str, overrides: &Overrides) -> Result<(), Violation> {
         let policies = Vec::from_iter(self.config.policies().bounding(topic));
-        let bounded = policies.iter().flat_map(|policy| policy.bounded_configs()).collect_set();
+        let bounded = policies.iter().flat_map(|policy| policy.bounded_configs()).collect::<BTreeSet<_>>();
         for config in bounded.into_iter().filter_map(|name| definition::topic().get(name)) {
             for broker in self.brokers().values().filter(|it| config.name != RETENTION_MS || expires(it, overrides)) {
                 let value = effective_value(broker, overrides, config);
@@ -335,13 +334,16 @@ impl<'a> ConfigChecks<'a> {
     fn own_defaults(&self) -> BTreeSet<OwnDefaults> {
         let joining = OwnDefaults { dynamic: Overrides::new(), ..self.defaults_of(&ConfigResource::default_broker()) };
         let resources = self.image.cluster().brokers().map(|broker| ConfigResource::broker(broker.id));
-        resources.map(|resource| self.defaults_of(&resource)).chain([joining]).collect_set()
+        resources.map(|resource| self.defaults_of(&resource)).chain([joining]).collect()
     }
 
     fn brokers(&self) -> &BTreeMap<OwnDefaults, Cow<'a, BrokerConfig>> {
         self.brokers.get_or_init(|| {
             let cluster = self.cluster_defaults();
-            self.own_defaults().iter().map(|own| (own.clone(), self.broker_with(&cluster, own))).collect_map()
+            self.own_defaults()
+                .iter()
+                .map(|own| (own.clone(), self.broker_with(&cluster, own)))
+                .collect::<BTreeMap<_, _>>()
         })
     }
 
@@ -389,7 +391,7 @@ fn inherited(violation: &Violation, config: &Definition) -> ApiError {
 /// The topic config whose default is this broker key.
 fn inheritor_of(key: &str) -> Option<&'static Definition> {
     static BY_KEY: LazyLock<BTreeMap<&str, &Definition>> = LazyLock::new(|| {
-        definition::topic().iter().filter_map(|config| Some((config.broker_key?, config))).collect_map()
+        definition::topic().iter().filter_map(|config| Some((config.broker_key?, config))).collect::<BTreeMap<_, _>>()
     });
     BY_KEY.get(key).copied()
 }
@@ -397,5 +399,5 @@ fn inheritor_of(key: &str) -> Option<&'static Definition> {
 /// The dynamic broker settings on which the configs of topics depend.
 fn topic_defaults(settings: &Overrides) -> Overrides {
     let relevant = other_entries(settings).filter(|(key, _)| inheritor_of(key).is_some() || is_provider_setting(key));
-    relevant.map(|(key, value)| (key.clone(), value.clone())).collect_map()
+    relevant.map(|(key, value)| (key.clone(), value.clone())).collect()
 }

@@ -5,7 +5,6 @@ use std::collections::btree_map::Entry;
 use std::net::IpAddr;
 
 use milena_metadata::QuotaEntity;
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_client_quotas_request::OpData;
 use milena_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
@@ -34,7 +33,7 @@ pub(crate) fn alter_client_quotas(
     for entry in &request.entries {
         let parts =
             entry.entity.iter().map(|it| (it.entity_type.to_string(), it.entity_name.as_deref().map(Into::into)));
-        match outcomes.entry(parts.collect_map()) {
+        match outcomes.entry(parts.collect::<BTreeMap<_, _>>()) {
             Entry::Occupied(mut earlier) => *earlier.get_mut() = Err(invalid("Ignoring duplicate entity".into())),
             Entry::Vacant(vacant) => {
                 let outcome = alter(view, vacant.key(), &entry.ops);

@@ -8,7 +8,6 @@ use milena_acl::{Acl, ResourceType};
 use milena_config::mirror::Mirror;
 use milena_io::Rng;
 use milena_metadata::Image;
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::incremental_alter_configs_request::CopiedAcl;
 use milena_protocol::messages::RemoveAccessControlEntryRecord;
 use milena_protocol::{ErrorCode, Uuid};
@@ -86,7 +85,7 @@ pub(super) fn among<'a>(image: &Image, acls: &'a BTreeSet<Acl>) -> BTreeMap<Uuid
     let mirrors = image.configs().cluster().map(Mirror::all).unwrap_or_default();
     let prefixes: Vec<_> = mirrors.values().map(id_prefix).collect();
     let existing = acls.iter().flat_map(|acl| image.acls().ids_of(acl).map(move |id| (id, acl)));
-    existing.filter(|(id, _)| prefixes.iter().any(|it| id.as_bytes().starts_with(it))).collect_map()
+    existing.filter(|(id, _)| prefixes.iter().any(|it| id.as_bytes().starts_with(it))).collect()
 }
 
 /// A later mirror of the same name takes the ACLs over only if it has the same source.

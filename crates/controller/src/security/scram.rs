@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use milena_ordered::SortIndirect;
 use milena_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -64,7 +63,7 @@ pub(crate) fn alter_user_scram_credentials<'a>(
     }
 
     // Kafka lists the failures last.
-    results.sort_indirect_by_key(|result| result.error_code != ErrorCode::NONE.0);
+    results.sort_by_key(|result| result.error_code != ErrorCode::NONE.0);
     Ok((records, AlterUserScramCredentialsResponse { results, ..Default::default() }))
 }
 

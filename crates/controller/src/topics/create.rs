@@ -11,7 +11,6 @@ use milena_config::policy::Violation;
 use milena_config::{Overrides, topic};
 use milena_io::Rng;
 use milena_metadata::{is_internal, validate_topic_name};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::create_topics_request::{MirroredTopic, RestoredTopic};
 use milena_protocol::extended::create_topics_response::{
@@ -77,9 +76,9 @@ fn decide<'a>(
     }
 
     // A mirror's topics are authorized on the cluster, and all others by name.
-    let restored = restored.iter().map(|topic| (&*topic.name, topic)).collect_map();
+    let restored = restored.iter().map(|topic| (&*topic.name, topic)).collect::<BTreeMap<_, _>>();
     let mirrors = if mirrored.is_empty() { None } else { Some(view.mirrors()?) };
-    let mirrored = mirrored.iter().map(|topic| (&*topic.name, topic)).collect_map();
+    let mirrored = mirrored.iter().map(|topic| (&*topic.name, topic)).collect::<BTreeMap<_, _>>();
     let mut requested = Vec::new();
     let mut denied = Vec::new();
     for topic in request.topics.iter().filter(is_valid) {
@@ -251,7 +250,7 @@ fn check_configs(view: GuardedView<'_>, topic: &CreatableTopic<'_>) -> Result<Ov
     }
 
     let set = topic.configs.iter().filter_map(|c| Some((c.name.to_string(), c.value.as_deref()?.to_owned())));
-    let overrides: Overrides = set.collect_map();
+    let overrides: Overrides = set.collect();
     if overrides.values().any(|value| value.len() > MAX_VALUE_LENGTH) {
         return Err(value_too_long());
     }

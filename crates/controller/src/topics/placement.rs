@@ -3,7 +3,6 @@
 
 use milena_io::Rng;
 use milena_metadata::{Broker, Cluster};
-use milena_ordered::SortIndirect;
 use milena_types::BrokerId;
 
 /// Why placement failed, with Kafka's messages.
@@ -119,7 +118,7 @@ impl Racks {
             all.unfenced += usize::from(!broker.fenced);
         }
 
-        all.racks.sort_indirect_by(|a, b| a.name.cmp(&b.name));
+        all.racks.sort_by(|a, b| a.name.cmp(&b.name));
         for rack in &mut all.racks {
             rack.unfenced.start = random_index(rack.unfenced.brokers.len(), rng);
             rack.fenced.start = random_index(rack.fenced.brokers.len(), rng);

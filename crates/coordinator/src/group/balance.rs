@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use milena_ordered::CollectOrdered;
-
 /// The number of items of each member, by its index.
 pub(super) struct Loads {
     counts: Vec<usize>,
@@ -16,7 +14,7 @@ pub(super) struct Loads {
 
 impl Loads {
     pub(super) fn new(members: usize, total: usize) -> Self {
-        let by_count = (0..members).map(|member| (0, member)).collect_set();
+        let by_count = (0..members).map(|member| (0, member)).collect::<BTreeSet<_>>();
         let mut loads = Self { counts: vec![0; members], by_count, quota: 0, extra: 0 };
         loads.set_total(total);
         loads

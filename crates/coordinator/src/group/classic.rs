@@ -36,7 +36,6 @@ mod record;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::ConsumerProtocolSubscription;
 use milena_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use milena_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -461,7 +460,7 @@ impl ClassicGroup {
             .iter()
             .filter(|(_, count)| **count == self.members.len())
             .map(|(name, _)| &**name)
-            .collect_set();
+            .collect::<BTreeSet<_>>();
 
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
@@ -496,7 +495,7 @@ impl ClassicGroup {
                 previous = own;
             }
         }
-        Some(topics.into_iter().map(String::from).collect_set())
+        Some(topics.into_iter().map(String::from).collect())
     }
 
     /// The member list for the leader's JoinGroup response.

@@ -55,7 +55,6 @@ mod subscriptions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::OffsetCommitRequest;
 use milena_protocol::{ErrorCode, Uuid};
 
@@ -165,7 +164,7 @@ impl ConsumerGroup {
 
     /// Iterates over the members after a change, by id.
     fn members_after<'m>(&'m self, change: Change<'m>) -> impl Iterator<Item = &'m Member> {
-        let mut members = self.members.iter().collect_map();
+        let mut members = self.members.iter().collect::<BTreeMap<_, _>>();
         for removed in change.removed {
             members.remove(&removed.id);
         }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::{DecodeError, ErrorCode, Uuid};
 
 use super::GroupError;
@@ -211,7 +210,11 @@ impl GroupMap {
     }
 
     pub(super) fn assert_invariants(&self) {
-        assert_eq!(self.by_topic, self.iter().flat_map(index_entries).collect_set(), "the index of share groups");
+        assert_eq!(
+            self.by_topic,
+            self.iter().flat_map(index_entries).collect::<BTreeSet<_>>(),
+            "the index of share groups"
+        );
     }
 }
 

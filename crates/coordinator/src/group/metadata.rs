@@ -1,11 +1,10 @@
 //! The groups' view of the cluster metadata, and Kafka's hash of it. A changed hash triggers a new assignment.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use milena_config::group_key::GroupKey;
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
 use twox_hash::XxHash3_64;
 
@@ -46,7 +45,7 @@ pub trait Metadata: Debug + Send + Sync {
 
     /// The names of the topics that sort after `name`, ascending.
     fn names_after<'n>(&'n self, name: &'n str) -> Box<dyn Iterator<Item = Arc<str>> + 'n> {
-        let later = self.names().into_iter().filter(|later| **later > *name).collect_set();
+        let later = self.names().into_iter().filter(|later| **later > *name).collect::<BTreeSet<_>>();
         Box::new(later.into_iter().map(Arc::from))
     }
 
@@ -96,7 +95,7 @@ impl TopicInfo {
         for (partition, racks) in self.racks.iter().enumerate() {
             put_int(partition, &mut hashed);
             let mut racks = racks.clone();
-            racks.sort_indirect();
+            racks.sort();
             for rack in &racks {
                 put_int(rack.encode_utf16().count(), &mut hashed);
                 put_text(rack, &mut hashed);
@@ -117,7 +116,7 @@ pub(super) fn skip_unrelated_changes(version: &mut i64, metadata: &dyn Metadata,
 
 /// Kafka's hash of the named topics that exist: the hash of their hashes in name order, or 0 if none exists.
 pub(super) fn hash_of<'n>(names: impl IntoIterator<Item = &'n String>, metadata: &dyn Metadata) -> i64 {
-    combine(names.into_iter().collect_set().into_iter().filter_map(|name| topic_hash(name, metadata)))
+    combine(names.into_iter().collect::<BTreeSet<_>>().into_iter().filter_map(|name| topic_hash(name, metadata)))
 }
 
 fn topic_hash(name: &str, metadata: &dyn Metadata) -> Option<i64> {
@@ -252,7 +251,7 @@ impl SubscribedTopics {
 
         let untouched = self.topics.keys().filter(|name| !counts.contains_key(name));
         let touched = counts.iter().filter(|(_, count)| **count > 0).map(|(name, _)| *name);
-        let hashes = untouched.chain(touched).collect_set().into_iter().filter_map(|name| {
+        let hashes = untouched.chain(touched).collect::<BTreeSet<_>>().into_iter().filter_map(|name| {
             match self.topics.get(name).map(|topic| topic.hash) {
                 Some(TopicHash::Known(hash)) if is_current => hash,
                 _ => topic_hash(name, metadata),

@@ -25,7 +25,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_protocol::extended::OffsetCommitValue;
 use milena_types::Offset;
@@ -314,7 +313,7 @@ impl Offsets {
         let all = self.of_group(group).into_iter().chain(pending);
         all.flat_map(|topics| topics.iter())
             .flat_map(|(topic, partitions)| partitions.keys().map(move |partition| (&**topic, *partition)))
-            .collect_set()
+            .collect()
     }
 
     /// The groups that have committed or pending offsets of a topic, starting at `from`. Each comes with the log offset
@@ -347,7 +346,11 @@ impl Offsets {
 
     pub(super) fn assert_invariants(&self) {
         let pending = self.pending.iter().flat_map(|(producer, offsets)| offsets.holders(Some(*producer)));
-        assert_eq!(self.by_topic, self.committed.holders(None).chain(pending).collect_set(), "the index of offsets");
+        assert_eq!(
+            self.by_topic,
+            self.committed.holders(None).chain(pending).collect::<BTreeSet<_>>(),
+            "the index of offsets"
+        );
     }
 }
 

@@ -2,10 +2,9 @@
 //! the schemas of consumer groups encode all of them.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::consumer_group_target_assignment_member_value::TopicPartition;
 use milena_protocol::messages::{
     ConsumerGroupMemberMetadataKey as MemberKey, ConsumerGroupMetadataKey as GroupKey,
@@ -127,8 +126,10 @@ pub(super) fn value<'a, M: Message<'a>>(record: &Replayed<'a>) -> Result<Option<
 
 /// The value that [`GroupWriter::target`] has written.
 pub(super) fn target_value(record: &Replayed<'_>) -> Result<Option<Partitions>, DecodeError> {
-    let topic = |topic: &TopicPartition<'_>| (topic.topic_id, topic.partitions.iter().copied().collect_set());
-    Ok(value::<TargetValue<'_>>(record)?.map(|value| value.topic_partitions.iter().map(topic).collect_map()))
+    let topic =
+        |topic: &TopicPartition<'_>| (topic.topic_id, topic.partitions.iter().copied().collect::<BTreeSet<_>>());
+    Ok(value::<TargetValue<'_>>(record)?
+        .map(|value| value.topic_partitions.iter().map(topic).collect::<BTreeMap<_, _>>()))
 }
 
 /// Partitions as an array of the protocol.

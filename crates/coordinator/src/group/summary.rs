@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 
 use super::map::GroupType;
@@ -62,7 +61,9 @@ impl Groups {
                     let committed = self.offsets.get(group, topic, **index);
                     !it.is_orphan(metadata) && committed.is_none_or(|other| other.record_offset <= it.record_offset)
                 });
-                let offsets = current.map(|(index, it)| (*index, (it.offset, it.metadata.to_string()))).collect_map();
+                let offsets = current
+                    .map(|(index, it)| (*index, (it.offset, it.metadata.to_string())))
+                    .collect::<BTreeMap<_, _>>();
                 TopicOffsets { group, topic, producer_id, offsets }
             })
         })

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::SyncGroupRequest;
 
@@ -101,7 +100,9 @@ impl ClassicGroup {
     /// Writes the leader's assignment. The members get it in [`Groups::assigned`], once the record is committed.
     fn store_assignment(&self, request: &SyncGroupRequest<'_>, cx: &mut GroupCx<'_, '_>) {
         let assignment = request.assignments.iter();
-        let assignment = assignment.map(|given| (given.member_id.to_string(), given.assignment.to_vec())).collect_map();
+        let assignment = assignment
+            .map(|given| (given.member_id.to_string(), given.assignment.to_vec()))
+            .collect::<BTreeMap<_, _>>();
 
         let mut records = cx.records();
         self.put(|member| assignment.get(&*member.id).map(Vec::as_slice).unwrap_or_default(), &mut records);

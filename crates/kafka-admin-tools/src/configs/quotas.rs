@@ -6,7 +6,6 @@ use milena_cli::java_text;
 use milena_cli::output::{escape, print};
 use milena_client::Admin;
 use milena_client::admin::{QuotaEntity, ScramMechanism};
-use milena_ordered::CollectOrdered;
 
 use super::{Entity, JavaException, Options, ToolError, added, java, users, with_admin};
 
@@ -40,7 +39,7 @@ fn protocol_types(entity: &Entity) -> impl Iterator<Item = &'static str> {
 
 fn named_parts(entity: &Entity) -> QuotaEntity {
     let names = entity.names.iter().map(|name| (!name.is_empty()).then(|| name.clone()));
-    protocol_types(entity).map(str::to_owned).zip(names).collect_map()
+    protocol_types(entity).map(str::to_owned).zip(names).collect()
 }
 
 /// Validates the keys, and returns whether they are SCRAM mechanisms.

@@ -9,7 +9,6 @@ use milena_client::{Admin, CoordinatorKind};
 use milena_kafka_tools::jopt_simple::Options;
 use milena_kafka_tools::{JavaException, ToolError, java};
 use milena_operations::cluster_state::offline_partitions;
-use milena_ordered::{CollectOrdered, SortIndirect};
 
 /// Runs the action.
 pub(crate) async fn run(admin: &Admin, options: &Options) -> Result<(), ToolError> {
@@ -18,7 +17,7 @@ pub(crate) async fn run(admin: &Admin, options: &Options) -> Result<(), ToolErro
     for (_, group) in admin.describe_groups(&ids).await? {
         groups.push(group?);
     }
-    groups.sort_indirect_by(|one, other| one.id.cmp(&other.id));
+    groups.sort_by(|one, other| one.id.cmp(&other.id));
     let verbose = options.has("verbose");
     if options.has("members") {
         for group in &groups {
@@ -89,12 +88,12 @@ async fn offsets_of<'g>(
 ) -> Result<Vec<(&'g GroupDescription, Vec<Row>)>, ToolError> {
     let mut described = Vec::new();
     for group in groups {
-        let committed = admin.committed_offsets(&group.id).await?.into_iter().collect_map();
+        let committed = admin.committed_offsets(&group.id).await?.into_iter().collect::<BTreeMap<_, _>>();
         let mut rows = Vec::new();
         let mut assigned = BTreeSet::new();
         let mut members: Vec<&GroupMember> =
             group.members.iter().filter(|member| !member.assignment.is_empty()).collect();
-        members.sort_indirect_by_key(|member| std::cmp::Reverse(member.assignment.len()));
+        members.sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
         let row = |partition: &TopicPartition, consumer: &str, host: &str, client: &str| Row {
             partition: Some(partition.clone()),
             committed: committed.get(partition).cloned(),
@@ -104,7 +103,7 @@ async fn offsets_of<'g>(
             client: client.to_owned(),
         };
         for member in members {
-            let partitions = member.assignment.iter().collect_set();
+            let partitions = member.assignment.iter().collect::<BTreeSet<_>>();
             rows.extend(partitions.iter().map(|partition| row(partition, &member.id, &member.host, &member.client_id)));
             assigned.extend(partitions);
         }
@@ -112,8 +111,10 @@ async fn offsets_of<'g>(
         rows.extend(unassigned.map(|partition| row(partition, "-", "-", "-")));
         described.push((group, rows));
     }
-    let partitions =
-        described.iter().flat_map(|(_, rows)| rows.iter().filter_map(|row| row.partition.clone())).collect_set();
+    let partitions = described
+        .iter()
+        .flat_map(|(_, rows)| rows.iter().filter_map(|row| row.partition.clone()))
+        .collect::<BTreeSet<_>>();
     let offline = offline_partitions(admin).await?;
     let requested = partitions.difference(&offline).map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
     let mut ends = BTreeMap::new();
@@ -263,7 +264,7 @@ pub(crate) fn assignment(partitions: &[TopicPartition]) -> String {
         format!("{topic}:{}", numbers.join(","))
     });
     let mut texts: Vec<String> = texts.collect();
-    texts.sort_indirect();
+    texts.sort();
     texts.join(";")
 }
 

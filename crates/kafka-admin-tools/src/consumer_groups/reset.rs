@@ -13,7 +13,6 @@ use milena_kafka_tools::{JavaException, ToolError, java};
 use milena_operations::position::{Clamped, as_timestamp};
 use milena_operations::reset::{self, ResetTarget};
 use milena_operations::{ParseError, time};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
 use super::super::group_tools;
@@ -207,7 +206,7 @@ pub(crate) async fn partitions_of(admin: &Admin, text: &str) -> Result<Vec<Topic
 
 /// Fails if a partition does not exist or has no leader.
 pub(crate) async fn check_exist(admin: &Admin, partitions: &[TopicPartition]) -> Result<(), ToolError> {
-    let topics = partitions.iter().map(|partition| partition.topic.to_string()).collect_set();
+    let topics = partitions.iter().map(|partition| partition.topic.to_string()).collect::<BTreeSet<_>>();
     let topics: Vec<String> = topics.into_iter().collect();
     let mut known = BTreeMap::new();
     for (topic, described) in admin.describe_topics(&topics).await? {
@@ -263,10 +262,10 @@ async fn from_file(admin: &Admin, path: &Path, groups: &[String], single: bool) 
     let invalid = |cause: String| JavaException::new(java::IO_EXCEPTION, format!("{name}: {cause}"));
     let text = text::read(path).map_err(|error| invalid(error.to_string()))?;
     let mut rows = offsets_csv::read(&text, groups.first().filter(|_| single).map(String::as_str)).map_err(invalid)?;
-    let groups = groups.iter().collect_set();
+    let groups = groups.iter().collect::<BTreeSet<_>>();
     rows.retain(|row| groups.contains(&row.group));
-    let topics = rows.iter().map(|row| row.partition.topic.to_string()).collect_set();
-    let topics = admin.describe_topics(&Vec::from_iter(topics)).await?.into_iter().collect_map();
+    let topics = rows.iter().map(|row| row.partition.topic.to_string()).collect::<BTreeSet<_>>();
+    let topics = admin.describe_topics(&Vec::from_iter(topics)).await?.into_iter().collect::<BTreeMap<_, _>>();
     let mut plan = Plan::new();
     for Row { line, group, partition, offset } in rows {
         let location = || format!("{name}: line {line}");

@@ -1,11 +1,10 @@
 //! `--generate`: proposes an assignment that spreads replicas over brokers, and over racks if every broker has one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use milena_cli::output::print;
 use milena_client::Admin;
 use milena_client::admin::TopicPartition;
-use milena_ordered::CollectOrdered;
 
 use super::super::json::JsonFile;
 use super::plan::{self, duplicates};
@@ -21,7 +20,7 @@ pub(crate) async fn generate(admin: &Admin, file: &JsonFile, brokers: &str, rack
     let current = assignment_of(admin, &topics).await?;
     let cluster = admin.describe_cluster().await?;
     let chosen = cluster.brokers.into_iter().filter(|broker| target.contains(&broker.id));
-    let chosen: Brokers = chosen.map(|broker| (broker.id, broker.rack.filter(|_| racks))).collect_map();
+    let chosen: Brokers = chosen.map(|broker| (broker.id, broker.rack.filter(|_| racks))).collect();
     let without = chosen.values().filter(|rack| rack.is_none()).count();
     if racks && without != 0 && without != chosen.len() {
         let message = "Not all brokers have rack information. Add --disable-rack-aware in command line to make replica \
@@ -97,7 +96,7 @@ fn assign_replicas(
         };
         return Err(JavaException::new(class, message));
     }
-    let racks = brokers.values().collect_set();
+    let racks = brokers.values().collect::<BTreeSet<_>>();
     // Without racks, only the brokers have to differ.
     let racks = if racks.iter().any(|rack| rack.is_none()) { 1 } else { racks.len() };
     let start = random_below(count);
@@ -112,7 +111,7 @@ fn assign_replicas(
         let mut candidates = (0..).map(|step| ring[follower(first, shift * racks, step, count)]);
         while chosen.len() < replicas {
             let candidate = candidates.next().expect("the range is infinite");
-            let in_racks = chosen.iter().map(|broker| &brokers[broker]).collect_set();
+            let in_racks = chosen.iter().map(|broker| &brokers[broker]).collect::<BTreeSet<_>>();
             let fits_rack = racks == 1 || in_racks.len() == racks || !in_racks.contains(&brokers[&candidate]);
             if fits_rack && !chosen.contains(&candidate) {
                 chosen.push(candidate);

@@ -1,13 +1,12 @@
 //! Moves of replicas between log directories of their brokers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_cli::output::{escape, print};
 use milena_client::Admin;
 use milena_client::admin::{LogDir, ReplicaMove, TopicPartition};
 use milena_operations::cluster_state::unless_fenced;
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use tokio::time::{Instant, sleep};
 
@@ -41,7 +40,7 @@ pub(crate) async fn start(admin: &Admin, target: Moves, timeout: Duration) -> Re
             broker: *broker,
             to: to.clone(),
         });
-        let brokers = pending.keys().map(|(broker, _)| *broker).collect_set();
+        let brokers = pending.keys().map(|(broker, _)| *broker).collect::<BTreeSet<_>>();
         let mut waiting = Moves::new();
         for broker in brokers {
             let moves: Vec<ReplicaMove> = moves.clone().filter(|target| target.broker == broker).collect();
@@ -94,7 +93,7 @@ pub(crate) async fn verify(admin: &Admin, target: &Moves) -> Result<bool, ToolEr
 pub(crate) async fn cancel(admin: &Admin, target: &Moves, timeout: Duration) -> Result<Vec<i32>, ToolError> {
     let Locations { replicas, fenced } = locate(admin, target.keys().cloned().collect()).await?;
     let active = replicas.into_iter().filter(|(_, dirs)| dirs.future.is_some());
-    let back: Moves = active.filter_map(|(replica, dirs)| Some((replica, dirs.current?))).collect_map();
+    let back: Moves = active.filter_map(|(replica, dirs)| Some((replica, dirs.current?))).collect();
     if back.is_empty() && fenced.is_empty() {
         // No line feed, as in Kafka.
         print("None of the specified partition moves are active.");
@@ -115,7 +114,7 @@ pub(crate) fn check_none_fenced(action: &str, fenced: &[i32]) -> Result<(), Tool
 pub(crate) async fn current_dirs(admin: &Admin, assignment: &Assignment) -> Result<Moves, ToolError> {
     let all = assignment.iter().flat_map(|(partition, ids)| ids.iter().map(|broker| (*broker, partition.clone())));
     let replicas = locate(admin, all.collect()).await?.replicas;
-    Ok(replicas.into_iter().filter_map(|(replica, dirs)| Some((replica, dirs.current?))).collect_map())
+    Ok(replicas.into_iter().filter_map(|(replica, dirs)| Some((replica, dirs.current?))).collect())
 }
 
 #[derive(Default)]
@@ -126,7 +125,7 @@ struct Locations {
 }
 
 async fn locate(admin: &Admin, replicas: Vec<Replica>) -> Result<Locations, ToolError> {
-    let brokers = replicas.iter().map(|(broker, _)| *broker).collect_set();
+    let brokers = replicas.iter().map(|(broker, _)| *broker).collect::<BTreeSet<_>>();
     let mut locations = Locations::default();
     for (broker, dirs) in admin.describe_log_dirs(&Vec::from_iter(brokers)).await? {
         let Some(dirs) = unless_fenced(dirs)? else {

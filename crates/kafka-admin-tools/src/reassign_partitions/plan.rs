@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use milena_client::admin::TopicPartition;
-use milena_ordered::CollectOrdered;
 use serde_json::json;
 
 use super::super::json::{Json, JsonFile};
@@ -91,7 +90,7 @@ impl Plan {
 
     /// The distinct topics.
     pub(crate) fn topics(&self) -> Vec<String> {
-        let topics = self.partitions.iter().map(|(partition, _)| &*partition.topic).collect_set();
+        let topics = self.partitions.iter().map(|(partition, _)| &*partition.topic).collect::<BTreeSet<_>>();
         topics.into_iter().map(str::to_owned).collect()
     }
 }

@@ -1,11 +1,12 @@
 //! Sets and removes throttles, with the output of Kafka's tool.
 
+use std::collections::BTreeSet;
+
 use milena_cli::output::{print, warn};
 use milena_client::Admin;
 use milena_client::admin::{ConfigChange, ConfigResource, Reassignment};
 use milena_operations::cluster_state::unless_fenced;
 use milena_operations::throttle::{RATES, REPLICAS, broker, deletions, moves, settings};
-use milena_ordered::CollectOrdered;
 
 use super::plan::{Moves, Plan};
 use super::{Assignment, ToolError, commas};
@@ -42,7 +43,7 @@ pub(crate) async fn set(
         print(&format!("The inter-broker throttle limit was set to {limit} B/s\n"));
     }
     if let Some(limit) = limits.between_dirs {
-        let brokers = dirs.keys().map(|(broker, _)| *broker).collect_set();
+        let brokers = dirs.keys().map(|(broker, _)| *broker).collect::<BTreeSet<_>>();
         let rate = ConfigChange::Set(DIRS_RATE.to_owned(), limit.to_string());
         alter(admin, brokers.into_iter().map(|id| (broker(id), vec![rate.clone()])).collect()).await?;
         print(&format!("The replica-alter-dir throttle limit was set to {limit} B/s\n"));
@@ -52,7 +53,7 @@ pub(crate) async fn set(
 
 /// Removes the throttles from all brokers in the cluster or the plan, and from the plan's topics.
 pub(crate) async fn clear(admin: &Admin, plan: &Plan) -> Result<(), ToolError> {
-    let mut brokers = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect_set();
+    let mut brokers = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect::<BTreeSet<_>>();
     brokers.extend(plan.partitions.iter().flat_map(|(_, replicas)| replicas));
     let s = if brokers.len() == 1 { "" } else { "s" };
     print(&format!("Clearing broker-level throttles on broker{s} {}\n", commas(&brokers)));

@@ -6,7 +6,6 @@ use milena_client::admin::{GroupDescription, GroupMember};
 use milena_client::{Admin, CoordinatorKind, Error};
 use milena_kafka_tools::ToolError;
 use milena_kafka_tools::jopt_simple::Options;
-use milena_ordered::SortIndirect;
 
 use crate::consumer_groups::describe::{assignment, number};
 use crate::group_tools::{self, Column};
@@ -42,7 +41,7 @@ const STATE: &[Column] = &[
 /// Runs the action.
 pub(crate) async fn run(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let mut ids = group_tools::selected(admin, options, super::KIND).await?;
-    ids.sort_indirect();
+    ids.sort();
     let mut groups = Vec::new();
     for id in &ids {
         groups.push(admin.describe_share_group(id).await?);

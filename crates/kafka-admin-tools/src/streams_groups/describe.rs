@@ -8,7 +8,6 @@ use milena_client::admin::{OffsetSpec, StreamsGroupDescription, StreamsMember, T
 use milena_client::{Admin, CoordinatorKind, Error};
 use milena_kafka_tools::ToolError;
 use milena_kafka_tools::jopt_simple::Options;
-use milena_ordered::CollectOrdered;
 
 use crate::consumer_groups::describe::number;
 use crate::group_tools::{self, Column, print_failure, table};
@@ -103,9 +102,9 @@ fn tasks(assignment: &TaskAssignment, prefix: &str) -> String {
 
 async fn offsets(admin: &Admin, group: &StreamsGroupDescription, verbose: bool) -> Result<String, Error> {
     let partitions =
-        group.members.iter().flat_map(|member| group.partitions_of(&member.assignment.active)).collect_set();
+        group.members.iter().flat_map(|member| group.partitions_of(&member.assignment.active)).collect::<BTreeSet<_>>();
     let starts = list_offsets(admin, &partitions, OffsetSpec::Earliest).await?;
-    let committed = admin.committed_offsets(&group.id).await?.into_iter().collect_map();
+    let committed = admin.committed_offsets(&group.id).await?.into_iter().collect::<BTreeMap<_, _>>();
     let mut rows = Vec::new();
     for (partition, end) in list_offsets(admin, &partitions, OffsetSpec::Latest).await? {
         let committed = committed.get(&partition);

@@ -1,10 +1,11 @@
 //! `--describe --topology` (KIP-1331), in the layout of `Topology.describe()` in Kafka Streams.
 
+use std::collections::BTreeSet;
+
 use milena_cli::output::{escape, print};
 use milena_client::{Admin, CoordinatorKind, Target, check};
 use milena_kafka_tools::ToolError;
 use milena_kafka_tools::jopt_simple::Options;
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::StreamsGroupDescribeRequest;
 use milena_protocol::messages::streams_group_describe_response::{
     TopologyDescription, TopologyDescriptionNode as Node,
@@ -78,6 +79,6 @@ fn subtopology(title: &str, nodes: &[&Node<'_>]) -> String {
 }
 
 fn sorted(names: &[Str<'_>]) -> String {
-    let names = names.iter().map(|name| escape(name).into_owned()).collect_set();
+    let names = names.iter().map(|name| escape(name).into_owned()).collect::<BTreeSet<_>>();
     Vec::from_iter(names).join(", ")
 }

@@ -9,7 +9,6 @@ use milena_client::{Consumer, Error, SeekTo, TopicPartition};
 use milena_kafka_tools::jopt_simple::Options;
 use milena_kafka_tools::{JavaException, ToolError, java};
 use milena_operations::{ParseError, time};
-use milena_ordered::CollectOrdered;
 
 use crate::consumer_groups::offsets_csv;
 
@@ -59,10 +58,13 @@ async fn plan_input(
         return Ok(offsets);
     }
     let mut offsets: Offsets = if let Some(offset) = options.number::<i64>("to-offset")? {
-        partitions.iter().map(|partition| (partition.clone(), offset)).collect_map()
+        partitions.iter().map(|partition| (partition.clone(), offset)).collect::<BTreeMap<_, _>>()
     } else if let Some(shift) = options.number::<i64>("shift-by")? {
         let current = look_up(consumer, partitions, SeekTo::Committed).await?;
-        current.into_iter().map(|(partition, offset)| (partition, offset.saturating_add(shift))).collect_map()
+        current
+            .into_iter()
+            .map(|(partition, offset)| (partition, offset.saturating_add(shift)))
+            .collect::<BTreeMap<_, _>>()
     } else if let Some(path) = options.value("from-file")? {
         from_file(Path::new(path), group, partitions)?
     } else {

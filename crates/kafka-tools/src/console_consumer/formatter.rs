@@ -2,6 +2,7 @@
 //! for the coordinator topics, and `NoOpMessageFormatter`.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::Write as _;
 
@@ -10,7 +11,6 @@ use milena_cli::java_text;
 use milena_cli::output::print_error;
 use milena_client::{ConsumerRecord, ConsumerRecords, TimestampType};
 use milena_operations::coordinator_records::{Undecodable, decode};
-use milena_ordered::CollectOrdered;
 use milena_protocol::coordinator_record::Coordinator;
 use serde_json::{Value, json};
 
@@ -131,7 +131,7 @@ enum Type {
 
 impl Columns {
     fn new(properties: &Properties) -> Self {
-        let given = properties.iter().map(|(key, value)| (&**key, &**value)).collect_map();
+        let given = properties.iter().map(|(key, value)| (&**key, &**value)).collect::<BTreeMap<_, _>>();
         let is = |key: &str, default| given.get(key).map_or(default, |text| text.trim().eq_ignore_ascii_case("true"));
         let text = |key: &str, default: &str| given.get(key).map_or(default, |text| text).to_owned();
         let kind = |key: &str| given.get(key).map_or(Type::Bytes, |class| Type::of(class));

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use milena_client::{Client, Error, Target, TopicPartition, check};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use milena_protocol::messages::fetch_response::PartitionData;
@@ -40,7 +39,7 @@ impl Fetcher<'_> {
     }
 
     pub(super) async fn fetch(&self, partitions: &[Partition]) -> Round {
-        let brokers = partitions.iter().flat_map(|partition| &partition.replicas).copied().collect_set();
+        let brokers = partitions.iter().flat_map(|partition| &partition.replicas).copied().collect::<BTreeSet<_>>();
         let results = join_all(brokers.iter().map(|&broker| self.fetch_from(broker, partitions))).await;
         let mut round = Round::default();
         for (broker, result) in brokers.iter().zip(results) {

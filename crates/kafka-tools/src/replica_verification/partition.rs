@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::TopicPartition;
-use milena_ordered::CollectOrdered;
 
 /// The successful fetches of a round, by partition and broker.
 pub(super) type Fetches = BTreeMap<(TopicPartition, i32), Fetched>;
@@ -30,7 +29,7 @@ pub(super) struct Partition {
 
 impl Partition {
     pub(super) fn new(name: TopicPartition, replicas: &[i32]) -> Self {
-        Self { name, replicas: replicas.iter().copied().collect_set(), offset: 0, lag: None }
+        Self { name, replicas: replicas.iter().copied().collect(), offset: 0, lag: None }
     }
 
     /// Advances over the batches that every replica has returned, and reports each difference from the first replica.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use milena_cli::connect::{Connection, run_client};
 use milena_client::{CommittedOffset, Consumer, ConsumerBuilder, Error, RebalanceListener, SeekTo, TopicPartition};
-use milena_ordered::SortIndirect;
 use serde::Serialize;
 
 use super::consuming::{self, Offset, Outcome, Partition, Polled};
@@ -155,7 +154,7 @@ struct Rebalance<'e> {
 
 fn print_rebalance(name: &'static str, partitions: &[TopicPartition]) {
     let mut sorted = partitions.to_vec();
-    sorted.sort_indirect();
+    sorted.sort();
     print_event(name, Rebalance { partitions: sorted.iter().map(|partition| Partition::new(partition, ())).collect() });
 }
 

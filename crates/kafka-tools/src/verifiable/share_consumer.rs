@@ -8,7 +8,6 @@ use milena_cli::connect::run_client;
 use milena_client::AcknowledgeType::{self, Accept, Reject, Release, Renew};
 use milena_client::admin::{ConfigChange, ConfigResource, ResourceType};
 use milena_client::{Admin, ShareConsumer, ShareConsumerBuilder, ShareRecords, TopicPartition};
-use milena_ordered::CollectOrdered;
 use serde::Serialize;
 use serde_json::json;
 
@@ -141,7 +140,7 @@ impl Delivery {
 
     fn type_counts(&self) -> BTreeMap<&'static str, usize> {
         let counts = TYPES.map(|(name, kind)| (name, self.types.values().filter(|given| **given == kind).count()));
-        counts.into_iter().filter(|(_, count)| *count > 0).collect_map()
+        counts.into_iter().filter(|(_, count)| *count > 0).collect()
     }
 }
 

@@ -1,7 +1,8 @@
 //! Keeps a log's [record of compaction](crate::compacted) up to date.
 
+use std::collections::BTreeMap;
+
 use milena_io::OpenMode;
-use milena_ordered::CollectOrdered;
 use milena_types::Offset;
 use parking_lot::Mutex;
 
@@ -105,7 +106,7 @@ impl Log {
 
     /// Lists the segments between which the record allows gaps, so that it hides no later loss of one.
     pub(super) fn list_rewritten(&self) -> Result<()> {
-        let sizes = self.segments.iter().map(|segment| (segment.base_offset, segment.size)).collect_map();
+        let sizes = self.segments.iter().map(|segment| (segment.base_offset, segment.size)).collect::<BTreeMap<_, _>>();
         write_list(&self.files, sizes, ListEnd::Rewritten(self.compacted().rewritten_to))
     }
 

@@ -1,12 +1,11 @@
 //! Finds the read-only partitions of a mirror that this broker leads.
 
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use milena_config::mirror::{self, Checkpoint, State, TopicMirror};
-use milena_ordered::CollectOrdered;
 use parking_lot::Mutex;
 
 use crate::context::Context;
@@ -27,9 +26,10 @@ pub(super) fn update(Context { host, name, status, .. }: &Context) -> Vec<Arc<As
             continue;
         }
         let total = status.totals.lock().get(&*topic.name).cloned().unwrap_or_default();
-        let halted = mirror::halts(configs).map(|(index, _)| index).collect_set();
-        let last_cuts =
-            LazyCell::new(|| mirror::rejoin_points(configs).map(|(index, mut cuts)| (index, cuts.pop())).collect_map());
+        let halted = mirror::halts(configs).map(|(index, _)| index).collect::<BTreeSet<_>>();
+        let last_cuts = LazyCell::new(|| {
+            mirror::rejoin_points(configs).map(|(index, mut cuts)| (index, cuts.pop())).collect::<BTreeMap<_, _>>()
+        });
         for partition in hosted.partitions() {
             let led = topic.partition(partition.index).filter(|it| it.leader == Some(host.metadata.node.id));
             let Some(epoch) = led.map(|it| it.leader_epoch) else { continue };

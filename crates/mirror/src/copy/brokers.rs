@@ -1,9 +1,9 @@
 //! Remembers the source's brokers, so that its bootstrap address is needed only for the first contact.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_config::mirror::key;
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, MirrorSetting};
 use tokio::time::sleep;
 
@@ -31,7 +31,8 @@ async fn refresh(context: &Context) -> Result<(), SourceError> {
     context.check_cluster(cluster.cluster_id.as_deref())?;
 
     let host = &context.host;
-    let listed = cluster.brokers().map(|broker| (broker.id, address(&broker.host, broker.port))).collect_map();
+    let listed =
+        cluster.brokers().map(|broker| (broker.id, address(&broker.host, broker.port))).collect::<BTreeMap<_, _>>();
     let is_responsible = host.sync_broker() == Some(host.metadata.node.id) && *context.mirror() == *mirror;
     let Some(value) = replacement(&mirror.source_brokers, listed.into_values().collect()).filter(|_| is_responsible)
     else {

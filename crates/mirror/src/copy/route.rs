@@ -1,6 +1,6 @@
 //! Looks up the source's leaders, and gives each partition to the link of its leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +8,6 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use milena_client::{Client, Target};
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::{MetadataRequest, MetadataResponse};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_types::LeaderEpoch;
@@ -85,7 +84,7 @@ impl Router<'_> {
     async fn watch_leaders(&self) {
         for turn in 0.. {
             sleep(WATCH_INTERVAL).await;
-            let mut leaders = self.queues.inboxes.borrow().keys().cloned().collect_set();
+            let mut leaders = self.queues.inboxes.borrow().keys().cloned().collect::<BTreeSet<_>>();
             if !leaders.is_empty()
                 && let Ok(Some(view)) = timeout(GONE_AFTER, self.view_in_turn(turn)).await
             {
@@ -127,7 +126,7 @@ impl Router<'_> {
     /// Takes all copiers, unless it fails.
     async fn route(&self, due: &mut Vec<Copier>) -> Result<(), SourceError> {
         let client = self.context.client()?;
-        let names = due.iter().map(|copier| copier.assignment.partition.topic.name.clone()).collect_set();
+        let names = due.iter().map(|copier| copier.assignment.partition.topic.name.clone()).collect::<BTreeSet<_>>();
         let request = metadata_request(names.iter().map(String::as_str));
         let reply = client.call(Target::Any, &request).reply().await?;
         let first = self.view(&reply.decode()?, reply.version())?;
@@ -225,10 +224,10 @@ impl View {
             let id = Some(topic.topic_id).filter(|id| *id != Uuid::ZERO);
             Some((
                 topic.name.as_deref()?.to_owned(),
-                TopicView { error: ErrorCode(topic.error_code), id, leaders: leaders.collect_map() },
+                TopicView { error: ErrorCode(topic.error_code), id, leaders: leaders.collect() },
             ))
         });
-        Self { brokers: brokers.collect_map(), topics: topics.collect_map() }
+        Self { brokers: brokers.collect(), topics: topics.collect() }
     }
 
     fn lists(&self, leader: &Leader) -> bool {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use milena_config::mirror::{State, TopicMirror};
 use milena_metadata::Image;
 use milena_metrics::{Collector, Exposition, Labels};
-use milena_ordered::CollectOrdered;
 
 use super::Mirrors;
 use crate::status::{Duty, Status, by_topic};
@@ -58,7 +57,7 @@ fn states(image: &Image, mirror: &str) -> BTreeMap<Arc<str>, State> {
         let TopicMirror { state, origin } = TopicMirror::of(image.configs().topic(&topic.name)?)?;
         (origin?.mirror == mirror).then(|| (Arc::clone(&topic.name), state))
     });
-    states.collect_map()
+    states.collect()
 }
 
 impl Families {

@@ -1,10 +1,11 @@
 //! Copies the source's ACLs. The controller works out the difference.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use milena_client::{Error, check};
 use milena_config::Overrides;
 use milena_config::mirror::Mirror;
 use milena_metadata::Acls;
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedAcl, MirrorChange};
 use milena_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
@@ -114,7 +115,7 @@ fn steps(source: &[CopiedAcl<'static>], local: &Acls) -> impl Iterator<Item = Ve
                 it.permission_type,
             )
         })
-        .collect_set();
+        .collect::<BTreeSet<_>>();
     let is_new_allow = |it: &CopiedAcl<'_>| {
         let acl = (
             it.resource_type,
@@ -145,7 +146,7 @@ async fn mirror_settings(source: &Source<'_>) -> Result<Overrides, Error> {
     let request = DescribeLogDirsRequest { topics: Some(Vec::new()), mirrors: Some(query), ..Default::default() };
     let read = source.call(source.any(), &request).versions(FIRST_REPORT_VERSION..).read(|response| {
         let settings = response.mirrors.iter().flat_map(|report| &report.settings);
-        Ok(settings.map(|it| (it.name.to_string(), it.value.to_string())).collect_map())
+        Ok(settings.map(|it| (it.name.to_string(), it.value.to_string())).collect::<BTreeMap<_, _>>())
     });
     match read.await {
         Err(Error::UnsupportedVersion { .. }) => Ok(Overrides::new()),

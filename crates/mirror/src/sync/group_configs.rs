@@ -9,7 +9,6 @@ use milena_client::Error;
 use milena_config::mirror::{CopiedGroup, GroupUpdate, Mirror};
 use milena_config::{Overrides, group};
 use milena_metadata::{ConfigResource, ConfigResourceType};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, MirrorChange, MirrorSetting,
@@ -111,7 +110,7 @@ impl Copier {
         }
 
         let named = mirror.groups.included.iter().filter(|pattern| !pattern.contains('*'));
-        let mut ids = configured.unwrap_or_else(|| self.listed.iter().chain(named).cloned().collect_set());
+        let mut ids = configured.unwrap_or_else(|| self.listed.iter().chain(named).cloned().collect::<BTreeSet<_>>());
         ids.extend(mirror.copied_groups.keys().cloned());
 
         // A group that only this cluster has configured may need a notice.
@@ -130,7 +129,8 @@ impl Copier {
         if self.due.is_empty() {
             self.due = candidates.iter().cloned().collect();
         }
-        let turn = self.due.split_off(self.due.len().saturating_sub(MAX_DESCRIBED)).into_iter().collect_set();
+        let turn =
+            self.due.split_off(self.due.len().saturating_sub(MAX_DESCRIBED)).into_iter().collect::<BTreeSet<_>>();
 
         let has_rejoined = |id: &String| mirror.copied_groups.get(id).is_some_and(|it| it.has_rejoined);
         let is_next = |id: &&String| turn.contains(*id) || !self.compared.contains_key(*id) || has_rejoined(id);

@@ -3,7 +3,7 @@
 mod groups;
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use milena_config::mirror::{Mirror, State};
 use milena_metadata::{ApiError, Configs, Image, Topics};
-use milena_ordered::CollectOrdered;
 use milena_peers::topic_client::{Route, TopicClient};
 use milena_protocol::extended::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
 use milena_protocol::extended::describe_log_dirs_response::CopiedTopic;
@@ -101,7 +100,8 @@ impl<'a> Target<'a> {
         let topics = view.values().filter(|topic| has_state(topic.state));
         let mut leaders = BTreeSet::new();
         leaders.extend(topics.clone().flat_map(|topic| &topic.leaders).filter_map(|(leader, _)| *leader));
-        let mut logs = topics.map(|topic| (Arc::clone(&topic.name), vec![None; topic.leaders.len()])).collect_map();
+        let mut logs =
+            topics.map(|topic| (Arc::clone(&topic.name), vec![None; topic.leaders.len()])).collect::<BTreeMap<_, _>>();
         let has_local = leaders.remove(&self.context.host.metadata.node.id);
         let name = self.context.name.as_str();
         let query = MirrorQuery { name: name.into(), include_partitions: true, ..Default::default() };

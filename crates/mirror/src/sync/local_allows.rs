@@ -1,8 +1,9 @@
 //! Names the ALLOWs that this cluster has and the source lacks. The plan of a promotion cannot ask the source itself.
 
+use std::collections::BTreeSet;
+
 use milena_client::admin::{AclOperation, AclPatternType, AclResourceType};
 use milena_metadata::Acls;
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::incremental_alter_configs_request::CopiedAcl;
 
 use super::notices::{Kind, Notices};
@@ -16,12 +17,12 @@ pub(super) fn note(source: &[CopiedAcl<'_>], local: &Acls, notices: &Notices) {
         .iter()
         .filter(|it| it.permission_type == ALLOW)
         .map(|it| (&*it.principal, it.operation, it.resource_type, it.pattern_type, &*it.resource_name, &*it.host))
-        .collect_set();
+        .collect::<BTreeSet<_>>();
     let allows = local
         .iter()
         .filter(|(_, it)| it.permission_type == ALLOW && it.resource_type != CLUSTER)
         .map(|(_, it)| (&*it.principal, it.operation, it.resource_type, it.pattern_type, &*it.resource_name, &*it.host))
-        .collect_set();
+        .collect::<BTreeSet<_>>();
 
     notices.clear(&[Kind::AclLocal]);
     for &(principal, operation, kind, pattern, name, host) in allows.difference(&at_source) {

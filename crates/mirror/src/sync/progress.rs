@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::mirror::State;
-use milena_ordered::CollectOrdered;
 use milena_protocol::{ErrorCode, Uuid};
 
 use self::rules::{Advance, Committed, Copying, Goal, Step};
@@ -126,7 +125,7 @@ impl Progress {
             let was_following = it.state? == State::Following;
             Some((Arc::clone(name), ReadTopic { id: it.id, was_following, ends: Rc::clone(&it.ends) }))
         });
-        Reading { started_ms, topics: topics.collect_map(), missing }
+        Reading { started_ms, topics: topics.collect(), missing }
     }
 
     /// Whether a reading may be committed. `logs` has an entry for each copied topic of the view.
@@ -152,7 +151,7 @@ impl Progress {
             });
             limits.push((Arc::clone(name), of_topic.collect()));
         }
-        Ok(limits.into_iter().collect_map())
+        Ok(limits.into_iter().collect())
     }
 
     /// Notes the commit of a reading that was checked with these logs. Returns why the mirror is not complete.

@@ -7,13 +7,13 @@ mod group_configs;
 mod groups;
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use milena_client::{Call, Client, Error, Target, check};
 use milena_config::Overrides;
 use milena_metadata::ConfigResourceType;
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::DescribeConfigsRequest;
 use milena_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use milena_protocol::{ErrorCode, Request};
@@ -65,7 +65,8 @@ impl<'a> Source<'a> {
                 for topic in &response.results {
                     let values = topic.configs.iter();
                     let values = values.filter_map(|it| Some((it.name.to_string(), it.value.as_deref()?.to_owned())));
-                    let result = check(topic.error_code, topic.error_message.as_deref()).map(|()| values.collect_map());
+                    let result = check(topic.error_code, topic.error_message.as_deref())
+                        .map(|()| values.collect::<BTreeMap<_, _>>());
                     described.insert((*topic.resource_name).into(), result);
                 }
                 Ok(())
@@ -75,9 +76,6 @@ impl<'a> Source<'a> {
                 break;
             }
         }
-        names
-            .iter()
-            .map(|it| (Arc::clone(it), described.remove(it).unwrap_or_else(|| Err(failure.clone()))))
-            .collect_map()
+        names.iter().map(|it| (Arc::clone(it), described.remove(it).unwrap_or_else(|| Err(failure.clone())))).collect()
     }
 }

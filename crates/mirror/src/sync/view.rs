@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use milena_config::mirror::{Mirror, Origin, State, TOPIC_KEY, TopicMirror, halts, key};
 use milena_metadata::{ConfigMap, ConfigResource, ConfigResourceType, Image};
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_protocol::extended::incremental_alter_configs_request::TopicChange;
 use milena_types::{BrokerId, LeaderEpoch};
@@ -63,9 +62,9 @@ pub(super) fn of(image: &Image, mirror: &str) -> View {
             state,
             origin,
             configs: Arc::clone(configs),
-            halted: halts(configs).map(|(index, _)| index).collect_set(),
+            halted: halts(configs).map(|(index, _)| index).collect(),
             leaders: topic.partitions.iter().map(|it| (it.leader, it.leader_epoch)).collect(),
         })
     });
-    topics.map(|topic| (Arc::clone(&topic.name), topic)).collect_map()
+    topics.map(|topic| (Arc::clone(&topic.name), topic)).collect()
 }

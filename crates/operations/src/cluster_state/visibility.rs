@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use milena_client::admin::{AclFilter, AclResourceType, TopicDescription};
 use milena_client::{Admin, Error, Target, check};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::DescribeLogDirsRequest;
 
@@ -53,7 +52,7 @@ impl HostedTopics {
 
         // A request that a slow disk holds up would block the caller's connection.
         let admin = &admin.detached().within(timeout);
-        let mut hosted = Self { names: BTreeSet::new(), silent: absent.iter().copied().collect_set() };
+        let mut hosted = Self { names: BTreeSet::new(), silent: absent.iter().copied().collect() };
         for (&broker, names) in active.iter().zip(join_all(active.iter().map(|&id| topics_of(admin, id))).await) {
             match names {
                 Ok(names) => hosted.names.extend(names),
@@ -129,7 +128,7 @@ async fn topics_of(admin: &Admin, broker: i32) -> Result<BTreeSet<String>, Error
     let read = admin.client().call(Target::Broker(broker), &request).once().read(|response| {
         check(response.error_code, None)?;
         let topics = response.results.iter().flat_map(|dir| &dir.topics).filter(|topic| !topic.partitions.is_empty());
-        Ok(topics.map(|topic| topic.name.to_string()).collect_set())
+        Ok(topics.map(|topic| topic.name.to_string()).collect::<BTreeSet<_>>())
     });
     read.await
 }
@@ -142,5 +141,5 @@ async fn denied_among(admin: &Admin, unlisted: BTreeSet<String>) -> BTreeSet<Str
 
     let Ok(outcomes) = admin.describe_topics(&Vec::from_iter(unlisted.iter().cloned())).await else { return unlisted };
     let is_denied = |error: &Error| error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-    outcomes.into_iter().filter(|(_, it)| it.as_ref().is_err_and(is_denied)).map(|(name, _)| name).collect_set()
+    outcomes.into_iter().filter(|(_, it)| it.as_ref().is_err_and(is_denied)).map(|(name, _)| name).collect()
 }

@@ -1,5 +1,6 @@
 //! Checks a cluster through the client APIs: broker addresses, clocks, partitions, disks, groups and transactions.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -8,7 +9,6 @@ use milena_client::admin::{
     TopicDescription, TopicPartition,
 };
 use milena_client::{Admin, Error};
-use milena_ordered::CollectOrdered;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
@@ -405,7 +405,8 @@ async fn reassignments(admin: &Admin, topics: &[TopicDescription]) -> Vec<Reassi
 
 /// As in Kafka, a replica that a move is adding does not make its partition under-replicated.
 fn partitions(topics: &[TopicDescription], moves: &[Reassignment], findings: &mut Findings) {
-    let adding = moves.iter().map(|it| (TopicPartition::new(&*it.topic, it.partition), &it.adding)).collect_map();
+    let adding =
+        moves.iter().map(|it| (TopicPartition::new(&*it.topic, it.partition), &it.adding)).collect::<BTreeMap<_, _>>();
     let mut count = 0;
     let mut leaderless = Vec::new();
     let mut under_replicated = Vec::new();

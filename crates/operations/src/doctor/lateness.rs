@@ -1,10 +1,9 @@
 //! Judges groups by the age of their oldest unread record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::Admin;
 use milena_client::admin::GroupListing;
-use milena_ordered::CollectOrdered;
 
 use super::{Findings, Level};
 use crate::configs::Cleanup;
@@ -38,7 +37,7 @@ pub(super) async fn check(
     waits: &BTreeMap<String, Waits>,
     findings: &mut Findings,
 ) {
-    let names = Vec::from_iter(all.iter().map(|it| it.topic.clone()).collect_set());
+    let names = Vec::from_iter(all.iter().map(|it| it.topic.clone()).collect::<BTreeSet<_>>());
     let cleanups = Cleanup::read(admin, &names).await.unwrap_or_default();
 
     let mut at_risk = Vec::new();

@@ -1,8 +1,9 @@
 //! Checks where the replicas are. A cluster works with each of these findings, so they are notes.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use indicatif::HumanBytes;
 use milena_client::admin::{BrokerDescription, TopicDescription};
-use milena_ordered::CollectOrdered;
 
 use super::{Findings, Level};
 use crate::abbreviate;
@@ -23,7 +24,7 @@ pub(super) fn check(
 }
 
 fn empty_brokers(brokers: &[BrokerDescription], topics: &[TopicDescription], findings: &mut Findings) {
-    let mut counts = brokers.iter().map(|broker| (broker.id, 0_usize)).collect_map();
+    let mut counts = brokers.iter().map(|broker| (broker.id, 0_usize)).collect::<BTreeMap<_, _>>();
     for id in topics.iter().flat_map(|topic| &topic.partitions).flat_map(|it| &it.replicas) {
         counts.entry(*id).and_modify(|count| *count += 1);
     }
@@ -40,7 +41,7 @@ fn empty_brokers(brokers: &[BrokerDescription], topics: &[TopicDescription], fin
 
 /// A single run of healing leaves such a broker behind.
 fn followers(brokers: &[BrokerDescription], topics: &[TopicDescription], findings: &mut Findings) {
-    let mut followed = brokers.iter().map(|broker| (broker.id, 0_usize)).collect_map();
+    let mut followed = brokers.iter().map(|broker| (broker.id, 0_usize)).collect::<BTreeMap<_, _>>();
     for replicas in topics.iter().flat_map(|topic| &topic.partitions).map(|it| &it.replicas) {
         if let Some(leader) = replicas.first() {
             followed.remove(leader);
@@ -60,13 +61,14 @@ fn followers(brokers: &[BrokerDescription], topics: &[TopicDescription], finding
 }
 
 fn racks(brokers: &[BrokerDescription], topics: &[TopicDescription], findings: &mut Findings) {
-    let racks = brokers.iter().filter_map(|broker| Some((broker.id, broker.rack.as_deref()?))).collect_map();
-    let available = racks.values().collect_set().len();
+    let racks =
+        brokers.iter().filter_map(|broker| Some((broker.id, broker.rack.as_deref()?))).collect::<BTreeMap<_, _>>();
+    let available = racks.values().collect::<BTreeSet<_>>().len();
 
     // The span of a partition is unknown if one of its brokers is fenced or has no rack.
     let known = partitions(topics).filter(|(_, it)| it.replicas.iter().all(|id| racks.contains_key(id)));
     let narrow = known.filter(|(_, it)| {
-        let spanned = it.replicas.iter().map(|id| racks[id]).collect_set().len();
+        let spanned = it.replicas.iter().map(|id| racks[id]).collect::<BTreeSet<_>>().len();
         spanned < available.min(it.replicas.len())
     });
 

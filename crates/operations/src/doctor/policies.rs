@@ -11,7 +11,6 @@ use milena_config::policy::{
 };
 use milena_config::topic::override_value;
 use milena_config::{Overrides, definition};
-use milena_ordered::CollectOrdered;
 
 use super::{Findings, Level};
 use crate::configs::describe;
@@ -25,7 +24,7 @@ const MAX_VIOLATIONS_SHOWN: usize = 50;
 pub(super) async fn check(admin: &Admin, brokers: &[i32], topics: &[TopicDescription], findings: &mut Findings) {
     let requests = Vec::from_iter(brokers.iter().map(|&id| BrokerKeys::read(admin, id)));
     let responses = brokers.iter().zip(join_all(requests).await);
-    let by_broker = responses.filter_map(|(&id, keys)| Some((id, keys.ok()?))).collect_map();
+    let by_broker = responses.filter_map(|(&id, keys)| Some((id, keys.ok()?))).collect::<BTreeMap<_, _>>();
     if by_broker.values().all(|keys| *keys == BrokerKeys::default()) {
         return;
     }
@@ -41,7 +40,8 @@ async fn check_cluster(
     topics: &[TopicDescription],
     findings: &mut Findings,
 ) -> Result<(), Error> {
-    let mut unenforcing = by_broker.iter().filter(|(_, keys)| keys.are_unknown).map(|(id, _)| *id).collect_set();
+    let mut unenforcing =
+        by_broker.iter().filter(|(_, keys)| keys.are_unknown).map(|(id, _)| *id).collect::<BTreeSet<_>>();
     by_broker.retain(|_, keys| !keys.are_unknown);
     let fullest = by_broker.iter().max_by_key(|(_, keys)| keys.statics.len() + keys.dynamic.len());
     if let Some((&broker, _)) = fullest {
@@ -61,8 +61,9 @@ async fn check_cluster(
     check_static_keys(broker, &by_broker, findings);
     check_patterns(&policies, topics, findings);
 
-    let bounded =
-        Vec::from_iter(policies.all().iter().flat_map(Policy::bounded_configs).chain([CLEANUP_POLICY]).collect_set());
+    let bounded = Vec::from_iter(
+        policies.all().iter().flat_map(Policy::bounded_configs).chain([CLEANUP_POLICY]).collect::<BTreeSet<_>>(),
+    );
     let has_bounds = |name: &&String| policies.bounding(name).any(|policy| policy.bounded_configs().next().is_some());
     let names = Vec::from_iter(topics.iter().map(|topic| &topic.name).filter(has_bounds).cloned());
     let configs = describe(admin, Target::Broker(broker), Resource::Topic, &names, &bounded).await?;
@@ -75,7 +76,7 @@ async fn unenforcing_nodes(admin: &Admin, broker: i32) -> Result<BTreeSet<i32>, 
     let names = [broker.to_string()];
     let described = describe(admin, Target::Broker(broker), Resource::Broker, &names, &[UNENFORCING_NODES_KEY]).await?;
     let lists = described.values().filter_map(|values| values.get(UNENFORCING_NODES_KEY));
-    Ok(lists.flat_map(|ids| ids.split(',')).filter_map(|id| id.parse().ok()).collect_set())
+    Ok(lists.flat_map(|ids| ids.split(',')).filter_map(|id| id.parse().ok()).collect())
 }
 
 fn check_stored_keys(policies: &Policies, by_broker: &BTreeMap<i32, BrokerKeys>, findings: &mut Findings) {
@@ -103,7 +104,7 @@ fn check_static_keys(reference: i32, by_broker: &BTreeMap<i32, BrokerKeys>, find
         findings.add(Level::Note, CHECK, "static policies hold only if the controllers have them too", advice);
     }
 
-    let differing = enumerate(by_broker.values().flat_map(|keys| keys.differing.keys()).collect_set());
+    let differing = enumerate(by_broker.values().flat_map(|keys| keys.differing.keys()).collect::<BTreeSet<_>>());
     if !differing.is_empty() {
         let message = format!(
             "the active controller and the brokers differ in static keys, and only its values guard topics and configs: {differing}"

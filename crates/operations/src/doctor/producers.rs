@@ -1,8 +1,9 @@
 //! Names the producers whose acks turn off early failover.
 
+use std::collections::BTreeSet;
+
 use milena_client::Admin;
 use milena_client::admin::TopicDescription;
-use milena_ordered::CollectOrdered;
 
 use super::{Findings, Level};
 use crate::abbreviate;
@@ -18,7 +19,7 @@ pub(super) async fn check(admin: &Admin, topics: &[TopicDescription], reports: &
     let Ok(report) = Report::read_from(admin, &exempt, &Filter::default()).await else { return };
 
     let replicated = topics.iter().filter(|topic| topic.partitions.iter().any(|it| it.replicas.len() > 1));
-    let replicated = replicated.map(|topic| &topic.name).collect_set();
+    let replicated = replicated.map(|topic| &topic.name).collect::<BTreeSet<_>>();
     let producers = report.rows.iter().filter_map(|(client, usage)| {
         let topic = client.topic.as_ref().filter(|_| usage.batches > 0 && usage.seen_age_ms <= EXEMPTION_MS)?;
         let is_cause = client.activity == Activity::Writes(0)

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use indicatif::{HumanBytes, HumanDuration};
 use milena_config::effect::RACK_AWARE_SELECTOR;
-use milena_ordered::SortIndirect;
 
 use super::{Findings, Level};
 use crate::relay::{BrokerReport, Reports, Route, Traffic};
@@ -69,7 +68,7 @@ fn gains(reports: &Reports) -> Vec<(&str, u64)> {
         }
     }
     let mut gains = Vec::from_iter(gains.into_iter().map(|(topic, bytes)| (topic, bytes as u64)));
-    gains.sort_indirect_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+    gains.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
     gains
 }
 

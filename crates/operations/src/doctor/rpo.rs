@@ -2,8 +2,6 @@
 
 use std::cmp::Reverse;
 
-use milena_ordered::SortIndirect;
-
 use super::{Findings, Level};
 use crate::abbreviate;
 use crate::tiers::RemoteReports;
@@ -14,7 +12,7 @@ const CHECK: &str = "RPO";
 pub(super) fn check(reports: &RemoteReports, findings: &mut Findings) {
     let points = reports.partitions.iter().filter_map(|(name, status)| Some((name, status.recovery_point.as_ref()?)));
     let mut points = Vec::from_iter(points);
-    points.sort_indirect_by_key(|(_, point)| Reverse(point.age_ms));
+    points.sort_by_key(|(_, point)| Reverse(point.age_ms));
 
     // An earlier release reports no limit.
     let late = points.iter().filter(|(_, point)| point.max_age_ms > 0 && point.age_ms > point.max_age_ms);

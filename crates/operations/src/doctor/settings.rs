@@ -1,6 +1,6 @@
 //! Settings and ACLs that a cluster has accepted, but that have no effect. A user who may not read them gets no finding.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use milena_client::Admin;
@@ -8,7 +8,6 @@ use milena_client::admin::{AclFilter, ConfigEntry, ConfigSource};
 use milena_config::Overrides;
 use milena_config::broker::DynamicConfig;
 use milena_config::hidden::{self, HiddenSetting};
-use milena_ordered::CollectOrdered;
 
 use super::{Findings, Level};
 use crate::{acls, recovery, throttle};
@@ -21,7 +20,7 @@ pub(super) async fn check_acls(admin: &Admin, findings: &mut Findings) {
     for warning in warnings.by_ref().take(MAX_ACLS_SHOWN) {
         findings.add(Level::Warning, "ACLs", warning, "Add the intended ACL, and then delete this one.");
     }
-    for note in all.iter().filter_map(acls::wildcard_note).collect_set().into_iter().take(MAX_ACLS_SHOWN) {
+    for note in all.iter().filter_map(acls::wildcard_note).collect::<BTreeSet<_>>().into_iter().take(MAX_ACLS_SHOWN) {
         findings.add(Level::Note, "ACLs", note, "A resource can have a prefixed ACL instead; a principal cannot.");
     }
     let rest = warnings.count();

@@ -1,10 +1,9 @@
 //! Share groups whose waits outlast their records, or whose brokers do not wait.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use milena_client::{Admin, Target};
-use milena_ordered::CollectOrdered;
 
 use super::{Findings, Level};
 use crate::configs::Cleanup;
@@ -25,7 +24,8 @@ pub(super) async fn check(
     let groups = Vec::from_iter(topics.keys().cloned());
     let ids = Vec::from_iter(admin.client().known().brokers().map(|it| it.id).filter(|id| !admin.skips(*id)));
     let reports = join_all(Vec::from_iter(ids.iter().map(|id| Waits::read(admin, Target::Broker(*id), &groups)))).await;
-    let reports = ids.into_iter().zip(reports).filter_map(|(id, report)| Some((id, report.ok()?))).collect_map();
+    let reports =
+        ids.into_iter().zip(reports).filter_map(|(id, report)| Some((id, report.ok()?))).collect::<BTreeMap<_, _>>();
     let Some(all) = reports.values().find(|report| !report.is_empty()) else { return BTreeMap::new() };
 
     let lacking = Vec::from_iter(reports.iter().filter(|(_, report)| report.is_empty()).map(|(id, _)| *id));
@@ -35,7 +35,8 @@ pub(super) async fn check(
         findings.add(Level::Warning, "groups", message, advice);
     }
 
-    let names = Vec::from_iter(all.keys().filter_map(|group| topics.get(group)).flatten().cloned().collect_set());
+    let names =
+        Vec::from_iter(all.keys().filter_map(|group| topics.get(group)).flatten().cloned().collect::<BTreeSet<_>>());
     let cleanups = Cleanup::read(admin, &names).await.unwrap_or_default();
     let mut at_risk = Vec::new();
     for (group, waits) in all {

@@ -3,8 +3,6 @@
 
 use std::fmt::Write;
 
-use milena_ordered::SortIndirect;
-
 use crate::json_text::{Number, Tokens, is_structured, string, unescape};
 
 /// Stands between the tokens of the normal form, so that punctuation does not match inside a string.
@@ -36,7 +34,7 @@ impl Phrase {
         }
         let text = lowercase(typed);
         forms.retain(|form| *form != text);
-        forms.sort_indirect();
+        forms.sort();
         forms.dedup();
         Self { text, forms, numbers }
     }

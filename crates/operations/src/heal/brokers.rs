@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::time::Duration;
 
-use milena_ordered::CollectOrdered;
 use tokio::time::Instant;
 
 use super::event::Event;
@@ -39,10 +38,10 @@ impl Brokers {
     }
 
     pub(super) fn observe(&mut self, overview: &Overview, now: Instant, events: &mut Vec<Event>) {
-        let known = self.active.iter().chain(self.down.keys()).copied().collect_set();
-        let active = overview.brokers.iter().filter(|it| !it.fenced).map(|it| it.id).collect_set();
+        let known = self.active.iter().chain(self.down.keys()).copied().collect::<BTreeSet<_>>();
+        let active = overview.brokers.iter().filter(|it| !it.fenced).map(|it| it.id).collect::<BTreeSet<_>>();
         self.lists_fenced = overview.lists_fenced;
-        self.listed = overview.brokers.iter().map(|it| it.id).collect_set();
+        self.listed = overview.brokers.iter().map(|it| it.id).collect();
         self.racks.extend(overview.brokers.iter().map(|it| (it.id, it.rack.clone())));
         if self.has_survey {
             self.owed.extend(self.listed.difference(&known));

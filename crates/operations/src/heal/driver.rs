@@ -1,5 +1,6 @@
 //! Runs the engine's rounds against a cluster. It uses only tokio's clock and the client, so it also runs in the simulator.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::mem::discriminant;
 use std::time::Duration;
@@ -7,7 +8,6 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use milena_client::admin::{ElectionType, TopicDescription};
 use milena_client::{Admin, Error, Target, TopicPartition};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -262,7 +262,7 @@ impl<'a> Driver<'a> {
             return Ok(());
         }
 
-        let targets = names.into_iter().map(|name| (name, None)).collect_map();
+        let targets = names.into_iter().map(|name| (name, None)).collect::<BTreeMap<_, _>>();
         for (_, outcome) in self.admin().alter_reassignments(&targets, true).await? {
             if outcome.as_ref().err().and_then(Error::code) != Some(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS) {
                 unless_deleted(outcome)?;
@@ -283,7 +283,7 @@ impl<'a> Driver<'a> {
             return Ok(());
         }
 
-        let batch = moves.iter().map(|it| (it.name.clone(), it.new.clone())).collect_map();
+        let batch = moves.iter().map(|it| (it.name.clone(), it.new.clone())).collect::<BTreeMap<_, _>>();
         for planned in moves {
             self.engine.events.push(Event::Move(planned.clone()));
             self.engine.on_start(planned, Instant::now());

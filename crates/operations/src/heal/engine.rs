@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use milena_client::TopicPartition;
 use milena_client::admin::Reassignment;
-use milena_ordered::{CollectOrdered, SortIndirect};
 use tokio::time::Instant;
 
 use super::Options;
@@ -72,7 +71,7 @@ impl Running {
 
         let partition = &survey.partitions[name];
         let unfit = |id| planner.unfit(id, 0).or(partition.offline.contains(&id).then_some(Unfit::FailedDirectory));
-        let unfit = self.planned.adding().filter_map(|id| Some((id, unfit(id)?))).collect_map();
+        let unfit = self.planned.adding().filter_map(|id| Some((id, unfit(id)?))).collect::<BTreeMap<_, _>>();
         Some(match partition.leader {
             None => Obstacle::Offline,
             Some(_) if unfit.is_empty() => Obstacle::Stalled,
@@ -193,19 +192,14 @@ impl Engine {
     /// Takes the partitions of a survey. Returns whether [`decide`](Self::decide) also needs its disks.
     pub(super) fn on_partitions(&mut self, survey: &Survey, now: Instant) -> bool {
         let counts = survey.replica_counts();
-        let healed = self.moves().flat_map(Move::removing).collect_set();
+        let healed = self.moves().flat_map(Move::removing).collect::<BTreeSet<_>>();
         self.retire(survey, now);
         self.brokers.count(&counts, now, &mut self.events);
 
         // A decommission of small partitions may pass between two overviews.
         self.brokers.owed.retain(|id| counts.contains_key(id) || !self.loaded.contains(id));
-        self.loaded = self
-            .brokers
-            .active
-            .iter()
-            .copied()
-            .filter(|id| counts.contains_key(id) && !healed.contains(id))
-            .collect_set();
+        self.loaded =
+            self.brokers.active.iter().copied().filter(|id| counts.contains_key(id) && !healed.contains(id)).collect();
 
         let has_lost_replicas = self.brokers.lost.iter().any(|id| counts.contains_key(id));
         has_lost_replicas
@@ -384,12 +378,12 @@ impl Engine {
         let is_lost = |id: &i32| self.brokers.lost.contains(id);
         let mut short = Vec::from_iter(survey.partitions.iter().filter(|(_, it)| it.replicas.iter().any(is_lost)));
         short.retain(|(name, _)| !self.running.contains_key(name));
-        short.sort_indirect_by_key(|(_, it)| it.in_sync.len());
+        short.sort_by_key(|(_, it)| it.in_sync.len());
 
         // A sole replica can never move, and must not count against the limit for good.
         let replicated = survey.partitions.iter().filter(|(_, it)| it.replicas.len() > 1);
         let holders = replicated.flat_map(|(name, it)| survey.holders(name, it));
-        let down = holders.filter(|id| !self.brokers.active.contains(id)).collect_set();
+        let down = holders.filter(|id| !self.brokers.active.contains(id)).collect::<BTreeSet<_>>();
         let has_last_copy = survey.reports.last_copy();
 
         // A move without a leader copies nothing, and leaves its place in the batch to another.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use milena_client::TopicPartition;
-use milena_ordered::SortIndirect;
 
 use super::event::{Event, FillObstacle, Unfit};
 use super::observation::Survey;
@@ -61,7 +60,7 @@ impl Fill {
         limit: usize,
     ) -> Vec<Move> {
         // The topics take turns.
-        names.sort_indirect_by_key(|name| name.partition);
+        names.sort_by_key(|name| name.partition);
 
         let mut moves = planner.fill(&self.brokers, &names, limit);
         if moves.is_empty() {

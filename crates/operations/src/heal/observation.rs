@@ -8,7 +8,6 @@ use milena_client::admin::{
     BrokerDescription, Endpoints, LogDir, PartitionDescription, Reassignment, TopicDescription,
 };
 use milena_client::{Admin, Error, TopicPartition};
-use milena_ordered::CollectOrdered;
 
 use super::event::Unfit;
 use crate::cluster_state::{min_isr, partitions, readable_configs};
@@ -47,7 +46,7 @@ impl Overview {
 
 async fn reassignments(admin: &Admin) -> Result<Reassignments, Error> {
     let all = admin.list_reassignments().await?;
-    Ok(all.into_iter().map(|it| (TopicPartition::new(&*it.topic, it.partition), it)).collect_map())
+    Ok(all.into_iter().map(|it| (TopicPartition::new(&*it.topic, it.partition), it)).collect())
 }
 
 /// The partitions, and if any may move, the disks.
@@ -66,7 +65,7 @@ pub(super) struct Survey {
 
 impl Survey {
     pub(super) fn new(topics: &[TopicDescription], moving: Reassignments) -> Self {
-        let partitions = partitions(topics).map(|(name, it)| (name, it.clone())).collect_map();
+        let partitions = partitions(topics).map(|(name, it)| (name, it.clone())).collect::<BTreeMap<_, _>>();
         Self { partitions, moving, ..Self::default() }
     }
 
@@ -84,7 +83,7 @@ impl Survey {
         let limited = admin.within(LOG_DIRS_TIMEOUT);
         let responses = join_all(responsive.chunks(1).map(|broker| limited.describe_log_dirs(broker))).await;
         self.log_dirs =
-            responses.into_iter().flatten().flatten().filter_map(|(id, dirs)| Some((id, dirs.ok()?))).collect_map();
+            responses.into_iter().flatten().flatten().filter_map(|(id, dirs)| Some((id, dirs.ok()?))).collect();
 
         let short =
             topics.iter().filter(|topic| topic.partitions.iter().any(|it| it.in_sync.len() < it.replicas.len()));

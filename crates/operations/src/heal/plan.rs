@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::TopicPartition;
-use milena_ordered::CollectOrdered;
 use rustc_hash::FxHashMap;
 
 use super::brokers::{Brokers, Racks};
@@ -66,11 +65,11 @@ impl<'a> Planner<'a> {
             survey,
             racks: brokers.racks.clone(),
             has_racks: brokers.racks.values().any(Option::is_some),
-            spare_bytes: brokers.active.iter().map(|&id| (id, survey.spare_bytes(id))).collect_map(),
+            spare_bytes: brokers.active.iter().map(|&id| (id, survey.spare_bytes(id))).collect(),
             counts: FxHashMap::default(),
             topic_counts: FxHashMap::default(),
             leaders: FxHashMap::default(),
-            draining: survey.moving.values().flat_map(|moving| &moving.removing).copied().collect_set(),
+            draining: survey.moving.values().flat_map(|moving| &moving.removing).copied().collect(),
         };
 
         for (name, partition) in &survey.partitions {
@@ -194,7 +193,8 @@ impl<'a> Planner<'a> {
             return Err(Obstacle::Racks);
         }
 
-        let unfit = candidates.iter().filter_map(|&id| Some((id, self.unfit(id, planned.bytes)?))).collect_map();
+        let unfit =
+            candidates.iter().filter_map(|&id| Some((id, self.unfit(id, planned.bytes)?))).collect::<BTreeMap<_, _>>();
         let fit = candidates.into_iter().filter(|id| !unfit.contains_key(id));
         let best = fit.min_by_key(|&id| {
             (

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, TopicDescription};
 use milena_client::{Admin, Error, TopicPartition};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
 use super::event::Event;
@@ -54,7 +53,7 @@ impl Throttles {
             let Some([_, followers]) = self.topics.get(&*name.topic) else { return false };
             moving.adding.iter().all(|id| followers.contains(&entry(name, *id)))
         });
-        own.map(|(name, _)| name.clone()).collect_set()
+        own.map(|(name, _)| name.clone()).collect()
     }
 
     /// Finds the entries of earlier runs, once.
@@ -63,7 +62,7 @@ impl Throttles {
             let own =
                 |it: ConfigEntry| (REPLICAS.contains(&&*it.name) && it.value?.split(',').any(is_own)).then_some(());
             let (found, _) = readable_configs(admin, topics, own).await?;
-            self.topics = found.into_keys().map(|it| (it, Lists::default())).collect_map();
+            self.topics = found.into_keys().map(|it| (it, Lists::default())).collect();
 
             // The followers' entries show which of the running moves are those of an earlier run.
             let throttled = topics.iter().filter(|topic| self.topics.contains_key(&topic.name));
@@ -87,7 +86,7 @@ impl Throttles {
         survey: &Survey,
         active: &[i32],
     ) -> Result<BTreeMap<String, Error>, Error> {
-        let mut wanted = self.topics.keys().map(|topic| (topic.clone(), Lists::default())).collect_map();
+        let mut wanted = self.topics.keys().map(|topic| (topic.clone(), Lists::default())).collect::<BTreeMap<_, _>>();
         for planned in moves.iter().filter(|it| self.rate.is_some() && it.adding().next().is_some()) {
             let entry = |id| entry(&planned.name, id);
             let [leaders, followers] = wanted.entry(planned.name.topic.to_string()).or_default();
@@ -118,7 +117,7 @@ impl Throttles {
         }
 
         let entries = self.topics.values().flatten().flatten();
-        let throttled = entries.filter_map(|entry| Some(parse(entry)?.1)).collect_set();
+        let throttled = entries.filter_map(|entry| Some(parse(entry)?.1)).collect::<BTreeSet<_>>();
         self.has_skipped = !survey.reports.unresponsive.is_empty();
         let limited = if self.rate.is_none() { limited_by_others(admin, moves).await } else { BTreeSet::new() };
         for &id in active {
@@ -164,7 +163,7 @@ impl Throttles {
         let mut changes = Vec::new();
         for ((key, own), wanted) in REPLICAS.into_iter().zip(own).zip(&mut wanted) {
             let list = configs.iter().find(|it| it.name == key).and_then(|it| it.value.as_deref()).unwrap_or_default();
-            let found = list.split(',').filter(|entry| !entry.is_empty()).map(str::to_owned).collect_set();
+            let found = list.split(',').filter(|entry| !entry.is_empty()).map(str::to_owned).collect::<BTreeSet<_>>();
             own.extend(found.iter().filter(|entry| is_own(entry)).cloned());
 
             // The moves of an earlier run keep their throttle, also before their broker counts as lost again.
@@ -281,7 +280,7 @@ fn is_own(text: &str) -> bool {
 /// The brokers on which the throttled replicas of another client, such as `*`, cover one of the moves.
 async fn limited_by_others(admin: &Admin, moves: &[&Move]) -> BTreeSet<i32> {
     let copying = Vec::from_iter(moves.iter().filter(|planned| planned.adding().next().is_some()));
-    let topics = copying.iter().map(|planned| &*planned.name.topic).collect_set();
+    let topics = copying.iter().map(|planned| &*planned.name.topic).collect::<BTreeSet<_>>();
     let mut limited = BTreeSet::new();
     if topics.is_empty() {
         return limited;
@@ -327,7 +326,8 @@ mod tests {
             (["*", "", "00:4"], vec![]),
             (["*", "00:4", ""], vec![]),
         ] {
-            let [found, own, wanted] = lists.map(|list| list.split_whitespace().map(str::to_owned).collect_set());
+            let [found, own, wanted] =
+                lists.map(|list| list.split_whitespace().map(str::to_owned).collect::<BTreeSet<_>>());
             assert_eq!(list_changes("k", &found, &own, &wanted), expected, "{lists:?}");
         }
     }

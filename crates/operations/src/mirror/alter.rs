@@ -1,11 +1,11 @@
 //! Plans and makes a change of a mirror's settings.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use milena_client::Admin;
 use milena_config::Overrides;
 use milena_config::mirror::TOPIC_KEY;
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, MirrorChange, TopicChange};
 
 use super::change::{self, of_settings, send};
@@ -87,7 +87,7 @@ fn changed(old: &MirrorReport, settings: &Settings) -> Mirror {
 fn overrides(settings: &Settings) -> Overrides {
     let given =
         settings.iter().filter_map(|(key, value)| Some((key.strip_prefix(key::TOPIC_CONFIG)?, value.as_ref()?)));
-    given.map(|(name, value)| (name.to_owned(), value.clone())).collect_map()
+    given.map(|(name, value)| (name.to_owned(), value.clone())).collect()
 }
 
 /// A halted topic may be the last copy, so a value that was meant for the others must not shorten its retention.
@@ -141,7 +141,7 @@ impl Planner<'_> {
         let is_uncopied = |notice: &Notice| notice.known_kind().is_some_and(NoticeKind::is_uncopied_topic);
         let reported = self.old.notices().iter().filter(|it| is_uncopied(it) && !it.resource.is_empty());
         let copies = self.report.topics_of(self.old).map(|topic| &topic.name);
-        copies.chain(reported.map(|it| &it.resource)).collect_set().into_iter().cloned().collect()
+        copies.chain(reported.map(|it| &it.resource)).collect::<BTreeSet<_>>().into_iter().cloned().collect()
     }
 
     async fn add_groups(&self, plan: &mut Plan) -> Result<(), MirrorError> {
@@ -166,7 +166,7 @@ impl Planner<'_> {
     async fn known_groups(&self) -> Vec<String> {
         let listed = self.target.skipping(&self.report.unresponsive).list_groups(&[], &[]).await;
         let mut names = Vec::from_iter(listed.unwrap_or_default().into_iter().map(|group| group.id));
-        names.sort_indirect();
+        names.sort();
         names
     }
 

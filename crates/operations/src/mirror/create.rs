@@ -10,7 +10,6 @@ use milena_client::Admin;
 use milena_client::admin::TopicListing;
 use milena_config::Overrides;
 use milena_config::mirror::TopicMirror;
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::describe_log_dirs_request::MirrorQuery;
 use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
 
@@ -73,7 +72,7 @@ impl Plan {
     /// The mirror as a report will have it, without the client's settings.
     pub(super) fn report(&self) -> MirrorReport {
         let keys = self.settings.iter().filter(|(name, _)| !name.starts_with(key::CLIENT));
-        let keys = keys.filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect_map();
+        let keys = keys.filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect::<BTreeMap<_, _>>();
         let settings = Mirror { client: Overrides::default(), ..self.mirror.clone() };
         MirrorReport { settings, keys, ..MirrorReport::default() }
     }
@@ -165,7 +164,7 @@ pub async fn plan(
         return Err(MirrorError::refused(format!("mirror {name} exists with other settings; `alter` or `delete` it")));
     }
     send(target, plan.change(), true).await?;
-    let mut own_topics = target.list_topics().await?.into_iter().map(|topic| topic.name).collect_set();
+    let mut own_topics = target.list_topics().await?.into_iter().map(|topic| topic.name).collect::<BTreeSet<_>>();
     for topic in report.mirrors.get(name).into_iter().flat_map(|existing| report.topics_of(existing)) {
         if topic.state.is_mirrored() {
             own_topics.remove(&topic.name);

@@ -7,9 +7,10 @@
 //! | does not exist | fails: an earlier run may have ended, but a later failover leaves the same state |
 //! | was promoted by force | is refused: the clusters have diverged, and a resync needs the mirror |
 
+use std::collections::BTreeSet;
+
 use milena_client::Admin;
 use milena_config::mirror::rejoin_points;
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
 use super::local_allows::{Choice, LocalAllows};
@@ -124,7 +125,8 @@ async fn moving_topics(
     let topics = patterns::source_topics(source).await.map_err(MirrorError::Source)?;
 
     // A copy goes on after the selection has changed.
-    let copied = copies.iter().filter(|topic| topic.state.is_mirrored()).map(|topic| &topic.name).collect_set();
+    let copied =
+        copies.iter().filter(|topic| topic.state.is_mirrored()).map(|topic| &topic.name).collect::<BTreeSet<_>>();
     let names = topics.into_iter().map(|topic| topic.name);
     Ok(names.filter(|name| mirror.settings.selects_topic(name) || copied.contains(name)).collect())
 }

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use milena_client::admin::{Acl, AclFilter, AclPermission, AclResourceType};
 use milena_client::{Admin, Error};
 use milena_config::mirror::Mirror;
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
 use super::MirrorError;
@@ -115,13 +114,21 @@ impl LocalAllows {
 }
 
 async fn acls(admin: &Admin) -> Result<BTreeSet<Acl>, Error> {
-    Ok(admin.describe_acls(&AclFilter::default()).await?.into_iter().collect_set())
+    Ok(admin.describe_acls(&AclFilter::default()).await?.into_iter().collect())
 }
 
 /// Listing them needs the same right as listing the ACLs, so a denial is not reported again.
 async fn warning_of_users(target: &Admin, source: &Admin) -> Option<String> {
     let users = async |admin: &Admin| {
-        Some(admin.list_scram_credentials().await.ok()?.into_iter().map(|credential| credential.user).collect_set())
+        Some(
+            admin
+                .list_scram_credentials()
+                .await
+                .ok()?
+                .into_iter()
+                .map(|credential| credential.user)
+                .collect::<BTreeSet<_>>(),
+        )
     };
     let only_here = enumerate(&users(target).await? - &users(source).await?);
     (!only_here.is_empty())

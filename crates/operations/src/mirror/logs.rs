@@ -9,7 +9,6 @@ use milena_config::Overrides;
 use milena_config::alter::Resource;
 use milena_config::mirror::{Mirror, Origin, Retention, State, TOPIC_KEY, TopicMirror};
 use milena_config::policy::{Policies, QUERY_KEY};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -163,7 +162,7 @@ pub async fn read_only(admin: &Admin, names: &[String]) -> Result<BTreeMap<Strin
         (state, Some(origin)) => Some(format!("{} in mirror {}", state.name(), origin.mirror)),
     };
     let topics = configs(admin, names).await?.into_iter();
-    Ok(topics.filter_map(|(name, configs)| Some((name, reason(TopicMirror::of(&configs)?)?))).collect_map())
+    Ok(topics.filter_map(|(name, configs)| Some((name, reason(TopicMirror::of(&configs)?)?))).collect())
 }
 
 /// Fails if any partition does.

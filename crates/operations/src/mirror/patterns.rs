@@ -3,7 +3,6 @@
 use milena_client::admin::TopicListing;
 use milena_client::{Admin, Error};
 use milena_config::mirror::NameFilter;
-use milena_ordered::SortIndirect;
 
 use super::Mirror;
 use super::selection::filter;
@@ -110,7 +109,7 @@ fn syntax_advice(flag: &str, pattern: &str) -> String {
 pub(super) async fn source_topics(source: &Admin) -> Result<Vec<TopicListing>, Error> {
     let mut topics = source.list_topics().await?;
     topics.retain(|topic| !is_internal(&topic.name, topic.internal));
-    topics.sort_indirect_by(|one, other| one.name.cmp(&other.name));
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(topics)
 }
 
@@ -122,6 +121,6 @@ pub(super) async fn source_groups(source: &Admin, patterns: &NameFilter) -> Resu
             groups.push(name.clone());
         }
     }
-    groups.sort_indirect();
+    groups.sort();
     Ok(groups)
 }

@@ -6,7 +6,6 @@
 mod readiness;
 
 use milena_client::Admin;
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, TopicChange};
 use tokio::time::Instant;
 
@@ -56,7 +55,7 @@ impl Promotion {
         });
 
         let whole = self.topics.is_empty().then(|| (key::PROMOTED.to_owned(), Some(true.to_string())));
-        let settings: Settings = whole.into_iter().collect_map();
+        let settings: Settings = whole.into_iter().collect();
         send(target, MirrorChange { topics: topics.collect(), ..of_settings(&self.mirror, &settings) }, false).await
     }
 }

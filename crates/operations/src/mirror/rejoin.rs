@@ -15,7 +15,6 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
 use milena_config::mirror::{Checkpoint, NoticeKind};
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::incremental_alter_configs_request::{
     CopiedConfig, MirrorChange, MirrorSetting, TopicChange,
 };
@@ -108,7 +107,7 @@ impl Plan {
     /// The changelogs of Kafka Streams that lose records. Its state directories at this site still have those.
     pub fn cut_changelogs(&self) -> BTreeSet<&str> {
         let cut = self.partitions.iter().filter(|plan| plan.given_up() > 0).map(|plan| &*plan.partition.topic);
-        cut.filter(|name| is_changelog(name)).collect_set()
+        cut.filter(|name| is_changelog(name)).collect()
     }
 
     /// A sentence for each group that must go back, and has members.

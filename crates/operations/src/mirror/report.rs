@@ -7,7 +7,6 @@ use futures_util::future::join_all;
 use milena_client::{Admin, Error, Target, check};
 use milena_config::Overrides;
 use milena_config::mirror::{Mirror, Origin, State, TopicMirror, halts};
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
 use milena_protocol::extended::describe_log_dirs_response as wire;
 use milena_protocol::{ErrorCode, Uuid};
@@ -213,7 +212,8 @@ impl Report {
             mirror.keys.insert(setting.to_owned(), entry.value.to_string());
         }
         let topic = |topic: &wire::MirrorTopic<'_>| {
-            let keys = topic.keys.iter().map(|key| (key.name.to_string(), key.value.to_string())).collect_map();
+            let keys =
+                topic.keys.iter().map(|key| (key.name.to_string(), key.value.to_string())).collect::<BTreeMap<_, _>>();
             let partitions = usize::try_from(topic.partitions).ok()?;
             Some((topic.name.to_string(), TopicReport::new(&topic.name, topic.topic_id, partitions, keys)?))
         };
@@ -221,7 +221,7 @@ impl Report {
             is_supported: true,
             now_ms: report.now_ms,
             mirrors,
-            topics: report.topics.iter().filter_map(topic).collect_map(),
+            topics: report.topics.iter().filter_map(topic).collect(),
             unsupported_nodes: report.unsupported_nodes.to_vec(),
             ..Self::default()
         }
@@ -315,7 +315,7 @@ impl TopicReport {
     /// A topic that no leader has reported. `None` if `keys` has no state.
     pub fn new(name: &str, id: Uuid, partitions: usize, keys: Overrides) -> Option<Self> {
         let TopicMirror { state, origin } = TopicMirror::of(&keys)?;
-        let halts = halts(&keys).collect_map();
+        let halts = halts(&keys).collect::<BTreeMap<_, _>>();
         let partition = |index| PartitionReport { halt: halts.get(&index).map(|&it| it.into()), ..Default::default() };
         let partitions = (0..).take(partitions).map(partition).collect();
         Some(Self { name: name.to_owned(), id, state, origin, keys, partitions, sync: TopicSync::default() })

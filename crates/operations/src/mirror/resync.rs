@@ -8,8 +8,9 @@
 //! | unfreeze the topics that only this cluster has | they are writable |
 //! | wait until the copy is complete | |
 
+use std::collections::BTreeSet;
+
 use milena_client::Admin;
-use milena_ordered::CollectOrdered;
 
 use super::local_allows::{Choice, LocalAllows};
 use super::logs::check_source;
@@ -175,7 +176,7 @@ impl Plan {
         mirror: &MirrorReport,
     ) -> Result<(), MirrorError> {
         let at_source = patterns::source_topics(source).await.map_err(MirrorError::Source)?;
-        let at_source = at_source.into_iter().map(|topic| topic.name).collect_set();
+        let at_source = at_source.into_iter().map(|topic| topic.name).collect::<BTreeSet<_>>();
         for topic in local_topics(target, &[]).await? {
             if at_source.contains(&topic.name) && mirror.settings.topics.matches(&topic.name) {
                 self.shared.push(topic.name);

@@ -3,7 +3,6 @@
 use milena_client::Admin;
 use milena_client::admin::TopicListing;
 use milena_config::mirror::NameFilter;
-use milena_ordered::SortIndirect;
 
 use super::{MirrorError, MirrorReport, Report, TopicReport};
 use crate::is_internal;
@@ -37,7 +36,7 @@ impl Report {
 pub(super) async fn local_topics(target: &Admin, patterns: &[String]) -> Result<Vec<TopicListing>, MirrorError> {
     let mut topics = target.list_topics().await?;
     topics.retain(|topic| !is_internal(&topic.name, topic.internal));
-    topics.sort_indirect_by(|one, other| one.name.cmp(&other.name));
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
     matching(topics, patterns, |topic| &topic.name, "this cluster")
 }
 

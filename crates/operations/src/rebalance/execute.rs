@@ -1,11 +1,10 @@
 //! Carries out a plan. All progress is in the cluster's metadata, so a later run continues an interrupted one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use milena_client::admin::{ElectionType, Outcomes, Reassignment, TopicPartition};
 use milena_client::{Admin, Error};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_types::Condition;
 use tokio::time::sleep;
@@ -61,16 +60,16 @@ pub async fn execute(
     };
     limit(&moves.in_progress, &Assignment::new()).await?;
     let mut waiting_bytes = moves.total().1;
-    wait(admin, moves, moves.in_progress.iter().map(name).collect_set(), waiting_bytes, report).await?;
+    wait(admin, moves, moves.in_progress.iter().map(name).collect::<BTreeSet<_>>(), waiting_bytes, report).await?;
     for batch in Vec::from_iter(moves.target.clone()).chunks(MAX_MOVING) {
-        let batch: Assignment = batch.iter().cloned().collect_map();
+        let batch: Assignment = batch.iter().cloned().collect();
         limit(&[], &batch).await?;
         start(admin, &batch, &moves.current).await?;
         for (name, new) in &batch {
             let copies = new.iter().filter(|id| !moves.current[name].contains(id)).count();
             waiting_bytes -= moves.size(name).saturating_mul(copies as i64);
         }
-        wait(admin, moves, batch.into_keys().collect_set(), waiting_bytes, report).await?;
+        wait(admin, moves, batch.into_keys().collect::<BTreeSet<_>>(), waiting_bytes, report).await?;
     }
     if moves.scope.is_some() {
         throttled.keep_needed_rates(admin).await?;
@@ -99,7 +98,8 @@ pub(crate) async fn reassign(
     batch: &Assignment,
     changes_factor: bool,
 ) -> Result<Outcomes<TopicPartition, ()>, Error> {
-    let targets = batch.iter().map(|(name, replicas)| (name.clone(), Some(replicas.clone()))).collect_map();
+    let targets =
+        batch.iter().map(|(name, replicas)| (name.clone(), Some(replicas.clone()))).collect::<BTreeMap<_, _>>();
     match admin.alter_reassignments(&targets, changes_factor).await {
         // Version 0 of the request lacks this check.
         Err(Error::Request(_)) => admin.alter_reassignments(&targets, true).await,
@@ -122,7 +122,7 @@ async fn wait(
         let before = moving.len();
         let mut running = admin.list_reassignments().await?;
         running.retain(|it| moving.contains(&name(it)));
-        moving = running.iter().map(name).collect_set();
+        moving = running.iter().map(name).collect();
         report(Event::Moved(before - moving.len()));
         if !moving.is_empty() && checked.elapsed() >= CHECK_INTERVAL {
             if let Ok(state) = ClusterState::read_within(admin, CHECK_INTERVAL).await {
@@ -145,9 +145,10 @@ async fn wait(
 /// What the new replicas lack of their partitions' sizes in the plan. One whose broker does not respond lacks all.
 async fn missing_bytes(admin: &Admin, moves: &Moves, running: &[Reassignment]) -> i64 {
     let adding = running.iter().flat_map(|it| it.adding.iter().map(|id| (*id, name(it))));
-    let mut missing = adding.map(|(id, name)| ((id, name.clone()), moves.size(&name))).collect_map();
+    let mut missing = adding.map(|(id, name)| ((id, name.clone()), moves.size(&name))).collect::<BTreeMap<_, _>>();
 
-    let brokers = Vec::from_iter(missing.keys().map(|(id, _)| *id).filter(|id| !admin.skips(*id)).collect_set());
+    let brokers =
+        Vec::from_iter(missing.keys().map(|(id, _)| *id).filter(|id| !admin.skips(*id)).collect::<BTreeSet<_>>());
     for (broker, dirs) in admin.describe_log_dirs(&brokers).await.unwrap_or_default() {
         for (name, replica) in dirs.into_iter().flatten().flat_map(|dir| dir.replicas) {
             if let Some(bytes) = missing.get_mut(&(broker, name)) {
@@ -160,10 +161,10 @@ async fn missing_bytes(admin: &Admin, moves: &Moves, running: &[Reassignment]) -
 
 /// What these moves wait for, other than their records.
 fn obstacles(state: &ClusterState, reports: &Reports, running: &[Reassignment]) -> BTreeSet<String> {
-    let adding = running.iter().map(|it| (name(it), &it.adding)).collect_map();
+    let adding = running.iter().map(|it| (name(it), &it.adding)).collect::<BTreeMap<_, _>>();
     let active = state.active_brokers();
     let down = running.iter().flat_map(|it| &it.adding).filter(|id| !active.contains(id));
-    let mut lines = down.map(|id| format!("moves wait for broker {id}, which is down")).collect_set();
+    let mut lines = down.map(|id| format!("moves wait for broker {id}, which is down")).collect::<BTreeSet<_>>();
     let full = reports.conditions.iter().filter(|it| {
         matches!(it.condition(), Some(Condition::AwaitsSpace | Condition::DiskFull))
             && adding.get(&it.partition).is_some_and(|ids| ids.contains(&it.broker))
@@ -194,7 +195,7 @@ async fn elect(admin: &Admin, partitions: &[TopicPartition], report: &mut dyn Fn
 /// Waits until the metadata shows the planned replicas. A reassignment also ends when it is cancelled.
 async fn verify(admin: &Admin, moves: &Moves) -> Result<(), MoveError> {
     let resumed = moves.in_progress.iter().map(name).map(|name| (name.clone(), moves.current[&name].clone()));
-    let expected: Assignment = resumed.chain(moves.target.clone()).collect_map();
+    let expected: Assignment = resumed.chain(moves.target.clone()).collect();
     let started = Instant::now();
     loop {
         let topics = topics(admin).await?;

@@ -6,7 +6,6 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
 use super::error::MoveError;
@@ -121,7 +120,7 @@ impl Moves {
         }
         // A broker that was too slow for the first check has responded now.
         if goal.drained().is_some() && state.visibility != Visibility::Complete {
-            let hosted = HostedTopics::new(sizes.keys().map(|name| name.topic.to_string()).collect_set());
+            let hosted = HostedTopics::new(sizes.keys().map(|name| name.topic.to_string()).collect::<BTreeSet<_>>());
             hosted.compare(admin, &state.topics).await.check()?;
         }
         // The replicas that an offline partition has left may be far behind.

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use milena_config::mirror::{self, Mirror};
 use milena_config::{BrokerConfig, policy};
 use milena_metadata::{ConfigResourceType, Image};
-use milena_ordered::CollectOrdered;
 use serde::{Deserialize, Serialize};
 
 const TRANSACTIONS_TOPIC: &str = "__transaction_state";
@@ -40,11 +39,11 @@ impl LeftBehind {
 
         let subscriptions = configs.iter().filter(|(resource, _)| resource.kind == ConfigResourceType::CLIENT_METRICS);
         Self {
-            policies: config.policies().all().iter().map(|policy| policy.name.clone()).collect_set(),
-            token_owners: image.delegation_tokens().iter().map(|(_, token)| token.owner.clone()).collect_set(),
-            broker_configs: broker_keys.cloned().collect_set(),
-            client_metrics: subscriptions.map(|(resource, _)| resource.name.clone()).collect_set(),
-            mirrors: configs.cluster().into_iter().flat_map(|it| Mirror::all(it).into_keys()).collect_set(),
+            policies: config.policies().all().iter().map(|policy| policy.name.clone()).collect(),
+            token_owners: image.delegation_tokens().iter().map(|(_, token)| token.owner.clone()).collect(),
+            broker_configs: broker_keys.cloned().collect(),
+            client_metrics: subscriptions.map(|(resource, _)| resource.name.clone()).collect(),
+            mirrors: configs.cluster().into_iter().flat_map(|it| Mirror::all(it).into_keys()).collect(),
             has_transactions: image.topics().get(TRANSACTIONS_TOPIC).is_some(),
         }
     }

@@ -4,11 +4,10 @@
 //! Offsets also expire and are deleted, so a missing one counts only if a log of the coordinators has lost committed
 //! records. A deleted schema leaves a tombstone, so any missing one counts, unless a rejoin has cut it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use milena_config::mirror::rejoin_points;
 use milena_metadata::Image;
-use milena_ordered::CollectOrdered;
 use serde::{Deserialize, Serialize};
 
 use super::{Backup, RecoveryPointBackup, SchemaRecord};
@@ -70,7 +69,7 @@ pub(crate) fn lacks_offsets(later: &Backup, earlier: &Backup) -> bool {
 
 /// Whether `earlier` has a record that `later` has neither kept nor replaced nor deleted.
 pub(crate) fn lacks_schemas(later: &[SchemaRecord], earlier: &[SchemaRecord]) -> bool {
-    let keys = later.iter().map(|(key, ..)| key).collect_set();
+    let keys = later.iter().map(|(key, ..)| key).collect::<BTreeSet<_>>();
     earlier.iter().any(|(key, value, ..)| value.is_some() && !keys.contains(key))
 }
 
@@ -80,7 +79,7 @@ pub(crate) type SharedPoints = BTreeMap<String, BTreeMap<i32, RecoveryPointBacku
 impl Backup {
     pub(crate) fn shared_points(&self) -> SharedPoints {
         let shared = self.topics.iter().filter(|(_, topic)| topic.share_groups().next().is_some());
-        shared.map(|(name, topic)| (name.clone(), topic.recovery_points.clone())).collect_map()
+        shared.map(|(name, topic)| (name.clone(), topic.recovery_points.clone())).collect()
     }
 }
 

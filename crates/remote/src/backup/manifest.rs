@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_config::{BrokerConfig, TopicConfig, mirror};
 use milena_metadata::{ConfigMap, ConfigResourceType, Image, QuotaEntity, QuotaValues, Topic, is_internal};
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use serde::{Deserialize, Serialize};
 
@@ -181,11 +180,11 @@ impl Backup {
         Self {
             next_producer_id: image.next_producer_id(),
             topic_defaults: topic_defaults(config),
-            topics: topics.collect_map(),
-            group_configs: groups.map(|(group, configs)| (group.name.clone(), ConfigMap::clone(configs))).collect_map(),
+            topics: topics.collect(),
+            group_configs: groups.map(|(group, configs)| (group.name.clone(), ConfigMap::clone(configs))).collect(),
             acls: acls.collect(),
             quotas: image.client_quotas().iter().map(|(entity, it)| (entity.clone(), QuotaValues::clone(it))).collect(),
-            users: image.scram().iter().map(|(_, user, _)| user.to_owned()).collect_set(),
+            users: image.scram().iter().map(|(_, user, _)| user.to_owned()).collect(),
             left_behind: Some(LeftBehind::new(image, config)),
             untiered_inputs: previous.untiered_inputs,
             registry: previous.registry,
@@ -199,7 +198,7 @@ impl Backup {
     /// Notes which of the topics that a group has offsets in are not tiered.
     pub(crate) fn set_untiered_inputs<'t>(&mut self, group: &str, topics: impl Iterator<Item = &'t String>) {
         let untiered = topics.filter(|name| self.topics.get(*name).is_some_and(|topic| !topic.is_tiered));
-        let untiered = untiered.cloned().collect_set();
+        let untiered = untiered.cloned().collect::<BTreeSet<_>>();
         if untiered.is_empty() {
             self.untiered_inputs.remove(group);
         } else {
@@ -232,7 +231,7 @@ impl TopicBackup {
     /// Call it after the offsets of the groups in `fresh` were read.
     pub(crate) fn update_offset_epochs(&mut self, topic: &Topic, fresh: &BTreeSet<String>) {
         let stale = self.group_offsets().map(|(_, id, _)| id).filter(|id| !fresh.contains(*id));
-        self.stale_offset_epochs = stale.map(|id| (id.clone(), self.offset_epochs_of(id).to_vec())).collect_map();
+        self.stale_offset_epochs = stale.map(|id| (id.clone(), self.offset_epochs_of(id).to_vec())).collect();
         self.offset_epochs = topic.partitions.iter().map(|partition| partition.leader_epoch.0).collect();
     }
 

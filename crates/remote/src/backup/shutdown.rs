@@ -10,7 +10,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_metadata::PartitionId;
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
 use milena_types::Offset;
 use serde::{Deserialize, Serialize};
@@ -105,12 +104,12 @@ impl Backup {
     pub fn add_snapshots(&mut self, snapshots: &[Snapshot]) -> Decisions {
         let states = snapshots.iter().flat_map(|snapshot| snapshot.coordinators.iter().map(move |it| (snapshot, it)));
         let mut states = Vec::from_iter(states.filter(|(snapshot, state)| self.precedes(snapshot, state)));
-        states.sort_indirect_by_key(|(_, state)| state.end.position());
+        states.sort_by_key(|(_, state)| state.end.position());
 
         let epochs = snapshots.iter().flat_map(|snapshot| {
             snapshot.topics.iter().map(|topic| ((snapshot.broker, topic.id), &topic.leader_epochs))
         });
-        let epochs = epochs.collect_map();
+        let epochs = epochs.collect::<BTreeMap<_, _>>();
 
         // Only the last coordinator of a partition knows which transactions were open at the end.
         let stopped = self.whole_stop(snapshots);
@@ -120,10 +119,11 @@ impl Backup {
             last_states.insert((state.end.topic_id, state.partition), (state.end, commits));
         }
         let last_commits = last_states.values().filter_map(|(_, commits)| *commits);
-        let producer_ids = last_commits.flat_map(|commits| &commits.producer_ids).copied().collect_set();
+        let producer_ids = last_commits.flat_map(|commits| &commits.producer_ids).copied().collect::<BTreeSet<_>>();
         self.has_stale_offsets &= stopped.is_empty() || last_states.values().any(|(_, commits)| commits.is_none());
 
-        let mut topics = self.topics.values_mut().filter(|it| it.is_tiered).map(|it| (it.id, it)).collect_map();
+        let mut topics =
+            self.topics.values_mut().filter(|it| it.is_tiered).map(|it| (it.id, it)).collect::<BTreeMap<_, _>>();
         for (snapshot, state) in states {
             let (last_end, last_commits) = last_states[&(state.end.topic_id, state.partition)];
             let is_last = last_end == state.end && last_commits.is_some();
@@ -170,7 +170,7 @@ impl Backup {
     fn whole_stop<'s>(&self, snapshots: &'s [Snapshot]) -> BTreeMap<i32, &'s Snapshot> {
         let Some(last) = snapshots.iter().max_by_key(|it| it.metadata_offset) else { return BTreeMap::new() };
         let agreeing = snapshots.iter().filter(|it| it.broker_epochs == last.broker_epochs);
-        let stopped = agreeing.map(|it| (it.broker, it)).collect_map();
+        let stopped = agreeing.map(|it| (it.broker, it)).collect::<BTreeMap<_, _>>();
 
         let is_last_backup =
             self.coordinator_reads.is_some() && self.metadata_offset <= last.metadata_offset && !self.outdates(last);

@@ -10,7 +10,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use milena_coordinator::partition_for;
 use milena_metadata::{Image, OFFSETS_TOPIC};
-use milena_ordered::CollectOrdered;
 use milena_peers::controller_channel::check;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, Route, TopicClient};
@@ -86,7 +85,8 @@ pub(super) async fn update(
     });
     let mut reports = join_all(reports).await;
     let earlier = reports.iter().any(|report| report.may_have_lost).then(|| backup.clone());
-    let fresh = reports.iter().flat_map(|it| it.groups.values()).flat_map(BTreeMap::keys).cloned().collect_set();
+    let fresh =
+        reports.iter().flat_map(|it| it.groups.values()).flat_map(BTreeMap::keys).cloned().collect::<BTreeSet<_>>();
     let ends = Vec::from_iter(reports.iter_mut().flat_map(|report| std::mem::take(&mut report.coordinator_ends)));
 
     let points = backup.shared_points();

@@ -1,11 +1,11 @@
 //! Writes the [shutdown snapshot](crate::backup::shutdown) of a broker that has stopped serving.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use milena_metadata::{Image, Topic};
-use milena_ordered::CollectOrdered;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_replica::replicas::Topics;
 use milena_types::{BrokerId, Offset};
@@ -63,7 +63,7 @@ fn snapshot(
     let tiered = image.topics().iter().filter(|topic| is_tiered(image, &topic.name));
     let topics = Vec::from_iter(tiered.map(|topic| ends(topic, hosted)));
 
-    let ids = topics.iter().map(|topic| topic.id).collect_set();
+    let ids = topics.iter().map(|topic| topic.id).collect::<BTreeSet<_>>();
     for commits in coordinators.iter_mut().filter_map(|state| state.commits.as_mut()) {
         commits.offsets.retain_mut(|commit| {
             commit.offsets.retain(|_, (offset, _)| *offset >= 0);
@@ -74,13 +74,8 @@ fn snapshot(
     Snapshot {
         broker: broker.0,
         time_ms,
-        broker_epochs: image.cluster().brokers().map(|broker| (broker.id.0, broker.epoch.0)).collect_map(),
-        fenced_brokers: image
-            .cluster()
-            .brokers()
-            .filter(|broker| broker.fenced)
-            .map(|broker| broker.id.0)
-            .collect_set(),
+        broker_epochs: image.cluster().brokers().map(|broker| (broker.id.0, broker.epoch.0)).collect(),
+        fenced_brokers: image.cluster().brokers().filter(|broker| broker.fenced).map(|broker| broker.id.0).collect(),
         metadata_offset: Offset::to_wire(image.provenance().last_contained_offset),
         coordinators,
         topics,
@@ -92,6 +87,6 @@ fn ends(topic: &Topic, hosted: &Topics) -> TopicEnds {
     TopicEnds {
         id: topic.id,
         leader_epochs: topic.partitions.iter().map(|partition| partition.leader_epoch.0).collect(),
-        high_watermarks: replicas.map(|replica| (replica.index, replica.high_watermark().0)).collect_map(),
+        high_watermarks: replicas.map(|replica| (replica.index, replica.high_watermark().0)).collect(),
     }
 }

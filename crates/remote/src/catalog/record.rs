@@ -1,7 +1,8 @@
 //! The records of the metadata topic, and their partitions.
 
+use std::collections::BTreeMap;
+
 use milena_log::EpochEntry;
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::{
     remote_log_segment_metadata_record as full, remote_log_segment_metadata_update_record as update,
 };
@@ -131,7 +132,7 @@ fn segment(record: full::RemoteLogSegmentMetadataRecord<'_>) -> Result<RemoteSeg
     if record.start_offset < 0 || !(record.start_offset..i64::MAX).contains(&record.end_offset) {
         return Err(InvalidRecord::Field("offsets"));
     }
-    let epochs = record.segment_leader_epochs.iter().map(|it| (it.leader_epoch, it.offset)).collect_map();
+    let epochs = record.segment_leader_epochs.iter().map(|it| (it.leader_epoch, it.offset)).collect::<BTreeMap<_, _>>();
     if epochs.is_empty() || epochs.values().any(|offset| *offset < 0) {
         return Err(InvalidRecord::Field("leader epochs"));
     }

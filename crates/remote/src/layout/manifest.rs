@@ -4,7 +4,6 @@ use std::io;
 use std::ops::Range;
 
 use milena_log::EpochEntry;
-use milena_ordered::SortIndirect;
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 use serde_json::{Map, Value, json};
 
@@ -154,7 +153,7 @@ fn epochs(map: &Value) -> Option<Vec<EpochEntry>> {
         Some(EpochEntry { epoch: LeaderEpoch(epoch.parse().ok()?), start_offset: Offset(offset.as_i64()?) })
     });
     let mut entries: Vec<_> = entries.collect::<Option<_>>()?;
-    entries.sort_indirect_by_key(|entry| entry.epoch);
+    entries.sort_by_key(|entry| entry.epoch);
     let ascends = entries.is_sorted_by(|one, next| one.epoch < next.epoch && one.start_offset <= next.start_offset);
     (ascends && !entries.is_empty()).then_some(entries)
 }

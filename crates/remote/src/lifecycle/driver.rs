@@ -10,7 +10,6 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use milena_io::Rng;
 use milena_metadata::Image;
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_replica::partition::Partition;
 use milena_types::{Condition, LeaderEpoch};
@@ -103,10 +102,10 @@ impl<'a> Driver<'a> {
             partition: it.index,
             topic: it.topic.name.as_str().into(),
         });
-        let ids = tiered.chain(self.parts.catalog.partitions()).collect_set();
+        let ids = tiered.chain(self.parts.catalog.partitions()).collect::<BTreeSet<_>>();
         self.seen_topics.replace_with(|seen| {
             let is_seen = |id: &Uuid| seen.contains(id) || image.topics().get_by_id(*id).is_some();
-            ids.iter().map(|id| id.topic_id).filter(is_seen).collect_set()
+            ids.iter().map(|id| id.topic_id).filter(is_seen).collect::<BTreeSet<_>>()
         });
         let stamped = |id| {
             let replica = self.replica(&id);
@@ -119,7 +118,7 @@ impl<'a> Driver<'a> {
             };
             Some((id, stamp))
         };
-        ids.into_iter().filter_map(stamped).collect_map()
+        ids.into_iter().filter_map(stamped).collect()
     }
 
     fn replica(self, id: &TopicIdPartition) -> Option<Arc<Partition>> {

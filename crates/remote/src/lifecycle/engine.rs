@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_replica::partition::TieredLog;
 use milena_types::{LeaderEpoch, Offset};
@@ -340,7 +339,7 @@ impl Engine {
         }
 
         let stranded = facts.segments?.iter().filter(|segment| first_stranded(points, segment).is_some());
-        let stranded = stranded.map(|segment| segment.id).collect_set();
+        let stranded = stranded.map(|segment| segment.id).collect::<BTreeSet<_>>();
         self.cut.as_ref().is_none_or(|cut| !stranded.is_subset(cut)).then_some(Job::Cut(stranded))
     }
 

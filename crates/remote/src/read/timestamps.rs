@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use milena_log::TimestampOffset;
-use milena_ordered::SortIndirect;
 use milena_records::{AnyBatch, Decompressor, RecordError, any_batches};
 use milena_replica::partition::Partition;
 use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
@@ -89,7 +88,7 @@ impl Reader {
         let rank = |found: &TimestampOffset| (found.timestamp, Reverse(found.offset));
         let best_case = |span: &Span| (span.segment.max_timestamp_ms, Reverse(span.offsets.start));
         let mut spans = tiers.spans(tiers.log.log_start).collect::<Result<Vec<_>, _>>()?;
-        spans.sort_indirect_by_key(best_case);
+        spans.sort_by_key(best_case);
         while let Some(span) = spans.pop().filter(|span| best.is_none_or(|best| rank(&best) < best_case(span))) {
             let mut found = self.search_span(&span, span.segment.max_timestamp_ms, Goal::First).await?;
             if found.is_none() {

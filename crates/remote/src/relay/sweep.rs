@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use milena_config::TopicConfig;
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_types::LeaderEpoch;
 use tokio::time::{Instant, sleep};
@@ -69,7 +68,7 @@ fn has_turn(relay: &Relay, turn: i64) -> bool {
 
 /// Deletes the objects of `directory` that are older than `before_ms` and not needed, and updates its part of `kept`.
 async fn sweep(relay: &Relay, directory: &str, before_ms: i64, kept: &mut Kept) -> io::Result<()> {
-    let earlier = kept.extract_if(.., |key, _| key.starts_with(directory)).collect_map();
+    let earlier = kept.extract_if(.., |key, _| key.starts_with(directory)).collect::<BTreeMap<_, _>>();
     let pass = Pass { relay, topics: copied_topics(relay), earlier };
 
     let listing = relay.store.objects().list(directory);
@@ -165,5 +164,5 @@ fn copied_topics(relay: &Relay) -> BTreeMap<Uuid, Arc<str>> {
         let config = image.configs().topic(&topic.name).map(|overrides| TopicConfig::new(&broker, overrides));
         config.is_some_and(|config| config.remote_storage_enable && !config.remote_log_copy_disable)
     });
-    copied.map(|topic| (topic.id, Arc::from(&*topic.name))).collect_map()
+    copied.map(|topic| (topic.id, Arc::from(&*topic.name))).collect()
 }

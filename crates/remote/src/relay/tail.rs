@@ -4,6 +4,7 @@ mod chain;
 mod download;
 mod export;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,6 @@ use milena_config::mirror::RejoinPoint;
 use milena_io::objects::ObjectInfo;
 use milena_log::RemoteState;
 use milena_metadata::PartitionId;
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_types::{LeaderEpoch, Offset};
 
@@ -155,8 +155,10 @@ pub async fn find(
     patience: Duration,
     mut progress: impl FnMut(),
 ) -> io::Result<Vec<io::Error>> {
-    let mut tails =
-        tails.into_iter().map(|((topic, index), tail)| ((rehearsal::original(topic), index), tail)).collect_map();
+    let mut tails = tails
+        .into_iter()
+        .map(|((topic, index), tail)| ((rehearsal::original(topic), index), tail))
+        .collect::<BTreeMap<_, _>>();
     let read = async |(object, process): (ObjectInfo, usize)| {
         (retry(patience, async |_| read_index(store, &object.key).await).await, object, process)
     };
@@ -198,7 +200,7 @@ pub async fn find(
 fn with_processes(objects: Vec<ObjectInfo>) -> Vec<(ObjectInfo, usize)> {
     const MAX_DISTANCE: u64 = 1 << 32;
     let number = |object: &ObjectInfo| object.key.rsplit('/').next().and_then(|it| u64::from_str_radix(it, 16).ok());
-    let numbers = objects.iter().filter_map(number).collect_set();
+    let numbers = objects.iter().filter_map(number).collect::<BTreeSet<_>>();
 
     let is_first = |number: &u64| numbers.range(number.saturating_sub(MAX_DISTANCE)..*number).next().is_none();
     let firsts = Vec::from_iter(numbers.iter().copied().filter(is_first));

@@ -5,7 +5,6 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use milena_config::BrokerConfig;
-use milena_ordered::CollectOrdered;
 
 use super::SettingsError;
 
@@ -20,7 +19,7 @@ impl<'a> Plugin<'a> {
         let prefix = prefix.unwrap_or_default();
         let below =
             config.statics().iter().filter_map(|(name, value)| Some((name.strip_prefix(prefix)?, value.trim())));
-        Self { prefix, unread: below.filter(|(_, value)| !value.is_empty()).collect_map() }
+        Self { prefix, unread: below.filter(|(_, value)| !value.is_empty()).collect() }
     }
 
     pub(super) fn invalid(&self, key: &str, reason: impl ToString) -> SettingsError {

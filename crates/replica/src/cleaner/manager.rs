@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use milena_log::{Cleanable, Log, LogError};
-use milena_ordered::SortIndirect;
 use milena_protocol::Uuid;
 use milena_types::Offset;
 use parking_lot::Mutex;
@@ -92,7 +91,7 @@ impl CleanerManager {
 
         // A log that waits for space ranks below all others, whatever its dirty ratio.
         let is_waiting = |log: &LogToClean| waiting.contains_key(&id(&log.partition));
-        logs.sort_indirect_by(|one, other| {
+        logs.sort_by(|one, other| {
             is_waiting(one).cmp(&is_waiting(other)).then(other.cleanable.ratio().total_cmp(&one.cleanable.ratio()))
         });
 

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_metadata::Endpoint;
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::extended::{ListOffsetsRequest, ListOffsetsResponse};
@@ -145,7 +144,7 @@ impl LeaderOffsets<'_> {
             let partitions = topic.partitions.iter();
             partitions.map(|it| ((&*topic.topic, it.partition), checked(it.error_code, it.end_offset, it.leader_epoch)))
         });
-        Ok(in_order(partitions, &found.collect_map()))
+        Ok(in_order(partitions, &found.collect::<BTreeMap<_, _>>()))
     }
 }
 
@@ -165,7 +164,7 @@ fn listed_offsets(partitions: &Partitions, response: &ListOffsetsResponse<'_>) -
         let partitions = topic.partitions.iter();
         partitions.map(|it| ((&*topic.name, it.partition_index), checked(it.error_code, it.offset, it.leader_epoch)))
     });
-    in_order(partitions, &found.collect_map())
+    in_order(partitions, &found.collect::<BTreeMap<_, _>>())
 }
 
 fn tiered_start(

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use milena_io::Disk;
 use milena_log::{Damage, DamageKind, Log, LogError, counted, kept_bytes, kept_offsets, read_file, replace_file};
-use milena_ordered::SortIndirect;
 use milena_types::{Condition, Offset};
 
 use super::RepairView;
@@ -119,7 +118,7 @@ impl RepairView<'_> {
         let mut losses = self.repair.losses.lock();
         let result = change(&mut losses);
         losses.retain(|loss| loss.trace == Trace::Kept || loss.offsets.end > partition.log_start_offset());
-        losses.sort_indirect_by_key(|loss| (loss.trace, loss.offsets.start));
+        losses.sort_by_key(|loss| (loss.trace, loss.offsets.start));
 
         let mut parts = Vec::from_iter(losses.iter().take(MAX_DESCRIBED).map(Loss::describe));
         if losses.len() > MAX_DESCRIBED {

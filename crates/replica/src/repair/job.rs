@@ -9,7 +9,6 @@ use milena_log::{
     BatchCopy, Checkpoint, Damage, DamageKind, LogError, Patch, RepairHost, may_hold_marker, rebuild_segment_indexes,
     replay_restored,
 };
-use milena_ordered::SortIndirect;
 use milena_runtime::Shutdown;
 use milena_types::{Condition, Offset};
 
@@ -78,7 +77,7 @@ impl Job<'_> {
     async fn repair_all(&self, sources: &mut Sources<'_>, histories: &mut Histories) -> Result<bool, LogError> {
         // The kinds are declared in the order of repair.
         let mut all = Vec::from_iter(self.partition.log().damage().cloned());
-        all.sort_indirect_by_key(|damage| (damage.kind, damage.offsets.start));
+        all.sort_by_key(|damage| (damage.kind, damage.offsets.start));
         self.partition.log_mut().save_damage()?;
         histories.retain(|(damage, _)| all.contains(damage));
 

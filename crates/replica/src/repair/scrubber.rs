@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use milena_log::{ScrubCursor, read_file, replace_file};
 use milena_metadata::PartitionId;
-use milena_ordered::CollectOrdered;
 use milena_types::Offset;
 use tokio::time::{Instant, sleep};
 
@@ -98,7 +97,7 @@ impl<'s> Scrubber<'s> {
         let topics = self.context.replicas.topics();
         let without_peers = topics.partitions().filter(|it| !it.repair().has_peers() && has_records(it));
         self.none_due_in = None;
-        self.without_peers = without_peers.map(|it| it.id()).collect_set();
+        self.without_peers = without_peers.map(|it| it.id()).collect();
         Instant::now() + WITHOUT_PEERS_INTERVAL
     }
 

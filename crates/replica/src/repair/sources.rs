@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use milena_log::{Accepted, BatchCopy, Patch};
 use milena_metadata::Image;
-use milena_ordered::SortIndirect;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::FetchRequest;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -46,7 +45,7 @@ impl<'s> Sources<'s> {
         let is_source =
             |id: &BrokerId| *id != self.context.storage.node_id() && self.image.cluster().broker(*id).is_some();
         let mut sources = Vec::from_iter(metadata.replicas.iter().copied().filter(is_source));
-        sources.sort_indirect_by_key(|id| (metadata.leader != Some(*id), !metadata.isr.contains(id)));
+        sources.sort_by_key(|id| (metadata.leader != Some(*id), !metadata.isr.contains(id)));
         sources
     }
 

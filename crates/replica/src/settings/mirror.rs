@@ -6,7 +6,6 @@ use std::ops::Range;
 use milena_config::Overrides;
 use milena_config::mirror::{Promotion, RejoinPoint, Retention, State, TopicMirror, rejoin_points};
 use milena_metadata::Image;
-use milena_ordered::CollectOrdered;
 use milena_types::LeaderEpoch;
 
 /// The state of a topic that is frozen, or is or was a mirror.
@@ -30,7 +29,7 @@ impl MirrorSettings {
         let retention = mirrored.map_or(Retention::Own, |origin| Retention::of(&origin.mirror, topic, setting));
 
         let foreign_epochs = origin.map(|origin| origin.foreign_epochs).unwrap_or_default();
-        Some(Self { state, foreign_epochs, promotion, retention, rejoin_points: rejoin_points(topic).collect_map() })
+        Some(Self { state, foreign_epochs, promotion, retention, rejoin_points: rejoin_points(topic).collect() })
     }
 
     /// A partition's rejoin points, with the oldest first.

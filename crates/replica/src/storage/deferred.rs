@@ -7,7 +7,6 @@ use std::sync::Arc;
 use milena_io::{FileExt, OpenMode};
 use milena_log::LogError;
 use milena_metadata::{Image, PartitionId};
-use milena_ordered::CollectOrdered;
 use milena_types::Condition;
 use parking_lot::Mutex;
 
@@ -37,7 +36,7 @@ impl DeferredReplicas {
     pub(super) fn with_logs(&self) -> BTreeSet<(String, i32)> {
         let deferred = self.0.lock();
         let with_logs = deferred.iter().filter(|(_, it)| it.found_log.is_some());
-        with_logs.map(|((_, index), it)| (it.topic.name.clone(), *index)).collect_set()
+        with_logs.map(|((_, index), it)| (it.topic.name.clone(), *index)).collect()
     }
 }
 

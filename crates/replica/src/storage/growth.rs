@@ -5,8 +5,6 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use milena_ordered::SortIndirect;
-
 use super::log_sizes::{LogSizes, Sizes};
 use super::trend::{Trend, per_hour};
 use crate::directory::FreeSpace;
@@ -61,7 +59,7 @@ impl Growth {
             (&topic.name, per_hour(grown, now - older.at))
         }));
         rates.retain(|(_, rate)| *rate > 0);
-        rates.sort_indirect_by_key(|(_, rate)| Reverse(*rate));
+        rates.sort_by_key(|(_, rate)| Reverse(*rate));
         self.fastest = rates.into_iter().take(MAX_TOPICS).map(|(name, rate)| (name.clone(), rate)).collect();
 
         if now - newer.at >= PERIOD && !is_full {

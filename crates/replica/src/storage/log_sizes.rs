@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 
 use super::trend::Writes;
@@ -62,7 +61,7 @@ impl LogSizes {
             let bytes = logs.iter().flatten().map(|log| log.bytes).reduce(u64::saturating_add)?;
             Some((topic.id, (Arc::clone(topic), bytes)))
         });
-        totals.collect_map()
+        totals.collect()
     }
 
     fn read(&mut self, directory: usize, partition: &Partition) {

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use milena_log::{Checkpoint, DirKind, LogError, Recovery, TopicIdMatch, read_file, replace_file};
 use milena_metadata::{Delta, Image, Partition as Registration, PartitionId, PartitionSet, Topic};
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_protocol::extended::broker_heartbeat_request::{EpochStart, LogReport};
 use milena_types::{BrokerId, Condition, Offset};
@@ -104,7 +103,8 @@ impl Storage {
 
         let opened = open()?;
 
-        let cache_ids = self.online().filter_map(|it| Some((it.id, self.disk.cache_id(it.path())?))).collect_map();
+        let cache_ids =
+            self.online().filter_map(|it| Some((it.id, self.disk.cache_id(it.path())?))).collect::<BTreeMap<_, _>>();
         self.marks.state.lock().cache_ids = cache_ids;
         self.review_marks(replicas, image);
         self.retry_stale_checkpoints(replicas);
@@ -286,7 +286,7 @@ impl Storage {
             let is_same = state.previous_cache_ids.get(&directory.id) == Some(cache_id);
             (is_same || !self.has_deferred_log(directory)).then(|| (directory.id, cache_id.clone()))
         };
-        self.online().filter_map(trusted).collect_map()
+        self.online().filter_map(trusted).collect()
     }
 
     fn read_marks_file(&self) -> Option<MarksFile> {

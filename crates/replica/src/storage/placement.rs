@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 
 use milena_log::{DirKind, Log, LogError, OpenParams, PartitionDirName};
 use milena_metadata::{Image, PartitionId};
-use milena_ordered::SortIndirect;
 use milena_protocol::Uuid;
 use milena_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
@@ -129,7 +128,7 @@ impl Storage {
     /// has only cordoned ones.
     fn candidates(&self, named: Uuid) -> Vec<&Arc<Directory>> {
         let mut directories: Vec<&Arc<Directory>> = self.online().collect();
-        directories.sort_indirect_by_key(|directory| {
+        directories.sort_by_key(|directory| {
             let partitions = directory.partitions.load(Ordering::Relaxed);
             (directory.id != named, directory.is_cordoned(), directory.is_full(), partitions)
         });

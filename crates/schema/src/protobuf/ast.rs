@@ -1,7 +1,5 @@
 //! The syntax tree of one `.proto` file.
 
-use milena_ordered::SortIndirect;
-
 pub(super) const MAX_FIELD_NUMBER: i32 = (1 << 29) - 1;
 
 #[derive(Clone, Default)]
@@ -99,7 +97,7 @@ pub(super) struct Field {
 impl Field {
     /// The stored text has `default` and `json_name` after the other options.
     pub(super) fn order_options(&mut self) {
-        self.options.sort_indirect_by_key(|(name, _)| (name == "json_name", name == "default"));
+        self.options.sort_by_key(|(name, _)| (name == "json_name", name == "default"));
     }
 }
 

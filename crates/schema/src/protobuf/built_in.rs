@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use milena_ordered::CollectOrdered;
 use prost_reflect::{DescriptorPool, FileDescriptor};
 
 use super::ast::File;
@@ -14,7 +13,7 @@ static WELL_KNOWN: LazyLock<BTreeMap<String, File>> = LazyLock::new(|| {
         let tree = descriptor::read(&file.encode_to_vec(), None, &mut Budget::default());
         (file.name().to_owned(), tree.expect("Google's descriptors are valid"))
     };
-    DescriptorPool::global().files().map(read).collect_map()
+    DescriptorPool::global().files().map(read).collect::<BTreeMap<_, _>>()
 });
 
 static COMMON: LazyLock<BTreeMap<String, File>> = LazyLock::new(|| {
@@ -24,7 +23,7 @@ static COMMON: LazyLock<BTreeMap<String, File>> = LazyLock::new(|| {
         let tree = text::parse(&format!("syntax = 'proto3'; package {package}; {body}"), &mut Budget::default());
         (path.trim().to_owned(), tree.expect("the built-in files are valid"))
     };
-    include_str!("built_in.txt").split("\n== ").skip(1).map(parse).collect_map()
+    include_str!("built_in.txt").split("\n== ").skip(1).map(parse).collect::<BTreeMap<_, _>>()
 });
 
 /// A file in `google/protobuf`.

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use milena_ordered::SortIndirect;
-
 use super::Budget;
 use super::ast::{Block, Constant, Enum, Field, File, Message, Options, Ranges, Syntax, Types, camel_case};
 use super::model::{MessageId, Model, SymbolId};
@@ -83,7 +81,7 @@ impl Normalizer<'_> {
         }
         // The order decides between two fields with one number.
         if message.all_fields().all(|(field, _)| self.model[id].field_named(&field.name).is_some()) {
-            message.oneofs.sort_indirect_by_key(|oneof| oneof.fields.first().map(|field| field.number));
+            message.oneofs.sort_by_key(|oneof| oneof.fields.first().map(|field| field.number));
         }
         self.types(&mut message.types, &self.model[id].nested);
         self.depth -= 1;
@@ -91,7 +89,7 @@ impl Normalizer<'_> {
     }
 
     fn fields(&mut self, fields: &mut [Field]) {
-        fields.sort_indirect_by_key(|field| field.number);
+        fields.sort_by_key(|field| field.number);
         for field in fields {
             let kind = self.model.resolve(self.scope, &field.type_name).expect("the file is linked");
             if let Some(entry) = self.model.map_entry(kind) {
@@ -119,7 +117,7 @@ impl Normalizer<'_> {
         self.options(Target::Enum, &mut enumeration.options);
         // The first value is the default.
         if let [_, others @ ..] = enumeration.values.as_mut_slice() {
-            others.sort_indirect_by_key(|value| value.number);
+            others.sort_by_key(|value| value.number);
         }
         for value in &mut enumeration.values {
             self.options(Target::EnumValue, &mut value.options);
@@ -147,7 +145,7 @@ impl Normalizer<'_> {
 }
 
 fn sort_options(options: &mut Options) {
-    options.sort_indirect_by(|(a, _), (b, _)| a.trim_start_matches('(').cmp(b.trim_start_matches('(')));
+    options.sort_by(|(a, _), (b, _)| a.trim_start_matches('(').cmp(b.trim_start_matches('(')));
     options.iter_mut().for_each(|(_, value)| sort_members(value));
 }
 

@@ -5,7 +5,6 @@ mod syntax;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use milena_ordered::SortIndirect;
 use percent_encoding::percent_decode_str;
 
 use super::Mechanism;
@@ -81,7 +80,7 @@ pub(super) fn load_modules(
                 return Err(properties.error(&key, format!("it is not set, and KAFKA_OPTS has no -D{FILE}")));
             }
         };
-    context.modules.sort_indirect_by_key(|module| !module.is_for(mechanism));
+    context.modules.sort_by_key(|module| !module.is_for(mechanism));
     let is_known = |class: &str| class == KERBEROS || matches!(kafka_class(class), Some(PLAIN | SCRAM | OAUTH));
     match context.modules.iter().find(|module| !is_known(&module.class)) {
         Some(Module { class, .. }) if listener.is_none() && class.starts_with(MSK_PACKAGE) => {

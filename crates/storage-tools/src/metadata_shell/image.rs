@@ -11,7 +11,6 @@ use milena_metadata::{
     Acl, Broker, Controller, DelegationToken, Endpoint, Image, LeaderRecoveryState, METADATA_VERSION, Partition,
     QuotaEntity, Topic, VersionRange,
 };
-use milena_ordered::SortIndirect;
 use milena_types::{BrokerId, Offset};
 
 use super::tree::{Node, directory, file};
@@ -104,7 +103,7 @@ fn listeners_and_features(listeners: &[Endpoint], features: &BTreeMap<String, Ve
         let protocol = protocol.map_or("null", |it| it.name());
         format!("Endpoint(listenerName='{name}', securityProtocol={protocol}, host='{host}', port={port})")
     }));
-    listeners.sort_indirect();
+    listeners.sort();
     let features =
         features.iter().map(
             |(name, VersionRange { min, max })| {

@@ -1,7 +1,6 @@
 //! The shell's commands. As in Kafka, their errors go to standard output and do not change the exit code.
 
 use milena_cli::output::{escape, print};
-use milena_ordered::SortIndirect;
 
 use super::tree::{Location, Node};
 
@@ -117,7 +116,7 @@ impl<'t> Shell<'t> {
 
     fn ls(&self, paths: &[&str]) {
         let mut all = Vec::from_iter(paths.iter().flat_map(|path| self.resolve("ls", path)));
-        all.sort_indirect_by_key(|it| it.node().is_directory());
+        all.sort_by_key(|it| it.node().is_directory());
         for (index, found) in all.iter().enumerate() {
             if !found.node().is_directory() {
                 line(found.name());

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use milena_ordered::CollectOrdered;
 use regex_lite::Regex;
 
 /// Clones of a directory share its children.
@@ -18,7 +17,9 @@ pub(super) fn file(text: impl ToString) -> Node {
 }
 
 pub(super) fn directory(children: impl IntoIterator<Item = (impl ToString, Node)>) -> Node {
-    Node::Directory(Rc::new(children.into_iter().map(|(name, node)| (name.to_string(), node)).collect_map()))
+    Node::Directory(Rc::new(
+        children.into_iter().map(|(name, node)| (name.to_string(), node)).collect::<BTreeMap<_, _>>(),
+    ))
 }
 
 impl Node {

@@ -10,7 +10,6 @@ use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, CommittedOffset, TopicPartition};
 use milena_operations::enumerate;
 use milena_operations::streams::{belongs_to, is_changelog, is_repartition};
-use milena_ordered::CollectOrdered;
 use milena_remote::backup::{Backup, GroupKind};
 
 use super::bucket::Bucket;
@@ -226,7 +225,8 @@ async fn ranges(name: &str, plan: &Plan, target: &Target<'_>) -> Result<Option<V
 
 impl Replay {
     async fn commit(&self, plan: &Plan, bucket: &Bucket, admin: &Admin) -> Result<()> {
-        let failed = plan.topics.iter().filter(|topic| topic.error.is_some()).map(|topic| &topic.name).collect_set();
+        let failed =
+            plan.topics.iter().filter(|topic| topic.error.is_some()).map(|topic| &topic.name).collect::<BTreeSet<_>>();
         let needed = self.inputs.keys().chain(self.repartitions.keys());
         let failed = enumerate(needed.filter(|name| failed.contains(name)));
         ensure!(failed.is_empty(), "it needs these topics: {failed}");

@@ -1,6 +1,7 @@
 //! Applies a plan. A topic's claim comes first and is completed last, so a later run continues an interrupted one, and no
 //! cluster deletes a segment in between.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
@@ -9,7 +10,6 @@ use milena_cli::failure;
 use milena_cli::output::{Output, Progress};
 use milena_client::admin::{ConfigChange, ConfigResource, OffsetSpec};
 use milena_client::{Admin, TopicPartition};
-use milena_ordered::CollectOrdered;
 use milena_remote::ownership::Claim;
 use milena_remote::retry::retry;
 use tokio::sync::mpsc;
@@ -189,7 +189,7 @@ async fn await_leaders(
     let mut ends = (0..)
         .zip(&plan.extents)
         .map(|(index, it)| (TopicPartition::new(&*plan.name, index), it.offsets.end))
-        .collect_map();
+        .collect::<BTreeMap<_, _>>();
     loop {
         let latest = ends.keys().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
         for (partition, outcome) in admin.list_offsets(latest).await {

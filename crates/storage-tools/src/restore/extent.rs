@@ -8,7 +8,6 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use milena_log::{RemoteState, counted};
 use milena_operations::enumerate;
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
 use milena_remote::history::History;
 use milena_remote::layout::{SegmentStore, is_lasting, is_withheld};
@@ -69,7 +68,7 @@ impl Extent {
             let attempt = async {
                 let mut found = search.run(store, &partition, |_| true).await?;
                 let last_epoch = |it: &RemoteSegment| (it.id, it.epochs.last().map_or(0, |last| last.epoch.0));
-                let epochs = found.segments.iter().map(last_epoch).collect_map();
+                let epochs = found.segments.iter().map(last_epoch).collect::<BTreeMap<_, _>>();
                 found.segments.retain(|segment| !abandoned.contains(&segment.id) && epochs[&segment.id] <= max_epoch);
                 found.unreadable.retain(|segment| !abandoned.contains(&segment.id));
                 let cuts = Cuts::read(store, &partition).await?;
@@ -136,7 +135,7 @@ impl Extent {
         extent.unreadable.extend(
             incomplete.into_iter().filter(|it| it.start_offset.0 >= extent.log_start && is_lost(it.start_offset.0)),
         );
-        extent.unreadable.sort_indirect_by_key(|it| it.start_offset);
+        extent.unreadable.sort_by_key(|it| it.start_offset);
         Ok(extent)
     }
 

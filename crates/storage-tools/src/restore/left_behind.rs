@@ -1,8 +1,9 @@
 //! Names the state that the source had and that no backup carries, by the [table of a cluster's state](TABLE).
 
+use std::collections::BTreeSet;
+
 use milena_operations::enumerate;
 use milena_operations::inventory::{Kind, TABLE};
-use milena_ordered::CollectOrdered;
 use milena_remote::backup::Backup;
 
 use super::bucket::Bucket;
@@ -26,7 +27,7 @@ pub(crate) fn lines(source: Option<&Backup>, bucket: &Bucket) -> Vec<String> {
         match [source, newest].map(|backup| presence(row.kind, backup)) {
             [Presence::Unnamed, _] | [_, Presence::Unnamed] => lines.push(format!("{}; {remedy}", row.name)),
             [Presence::Names(older), Presence::Names(newer)] => {
-                let names = older.into_iter().chain(newer).collect_set();
+                let names = older.into_iter().chain(newer).collect::<BTreeSet<_>>();
                 if !names.is_empty() {
                     lines.push(format!("{}: {}; {remedy}", row.name, enumerate(names)));
                 }

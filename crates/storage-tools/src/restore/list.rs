@@ -8,7 +8,6 @@ use anyhow::{Context, Result};
 use jiff::Timestamp;
 use milena_cli::failure::NotFound;
 use milena_cli::output::{Output, Table, warn};
-use milena_ordered::CollectOrdered;
 use milena_remote::backup::{Backup, Backups, Newest};
 use milena_remote::layout::SegmentStore;
 use milena_remote::retry::retry;
@@ -44,7 +43,8 @@ pub(crate) async fn print(store: &SegmentStore, patience: Duration, output: Outp
 }
 
 fn row(backup: &Backup, is_before_loss: bool) -> [Value; 8] {
-    let groups = backup.topics.values().flat_map(|topic| topic.group_offsets()).map(|(_, id, _)| id).collect_set();
+    let groups =
+        backup.topics.values().flat_map(|topic| topic.group_offsets()).map(|(_, id, _)| id).collect::<BTreeSet<_>>();
     [
         json!(backup.cluster_id),
         json!(backup.incarnation.to_string()),

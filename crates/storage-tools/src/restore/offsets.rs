@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, CommittedOffset, Error, TopicPartition, check};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::OffsetForLeaderEpochRequest;
 use milena_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
@@ -51,10 +50,10 @@ async fn offsets_of(admin: &Admin, kind: GroupKind, group: &str) -> Result<BTree
             .await?
             .into_iter()
             .map(|(partition, it)| (partition, it.offset))
-            .collect_map(),
+            .collect::<BTreeMap<_, _>>(),
         GroupKind::Share => {
             let starts = admin.share_offsets(group).await?.into_iter();
-            starts.filter_map(|(partition, it)| Some((partition, it.start_offset?))).collect_map()
+            starts.filter_map(|(partition, it)| Some((partition, it.start_offset?))).collect::<BTreeMap<_, _>>()
         }
     })
 }

@@ -10,7 +10,6 @@ use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
 use milena_metadata::{SCHEMAS_TOPIC, may_span_step};
 use milena_operations::enumerate;
-use milena_ordered::CollectOrdered;
 use milena_remote::backup::{Backup, GroupKind, Loss};
 use milena_types::LeaderEpoch;
 
@@ -137,7 +136,7 @@ async fn may_have_lost_records(plan: &TopicPlan, admin: &Admin) -> Result<BTreeS
         let backed_up = plan.topic.offset_epochs.get(it.partition as usize).copied().unwrap_or_default();
         it.replicas.len() == 1 || may_span_step(LeaderEpoch(backed_up), LeaderEpoch(it.leader_epoch))
     });
-    Ok(damaged.map(|it| it.partition).collect_set())
+    Ok(damaged.map(|it| it.partition).collect())
 }
 
 /// A backup that follows a loss closely has the new leader's epoch, but still the old leader's recovery point. The start

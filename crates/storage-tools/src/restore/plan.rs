@@ -15,7 +15,6 @@ use milena_cli::output::{Progress, warn};
 use milena_log::counted;
 use milena_metadata::{ConfigMap, SCHEMAS_TOPIC};
 use milena_operations::enumerate;
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_remote::backup::shutdown::Decisions;
 use milena_remote::backup::{Backup, GroupOffsets, PRODUCER_ID_STEP, TopicBackup};
@@ -121,7 +120,7 @@ impl TopicPlan {
                 .zip(self.topic.offset_epochs_of(group).iter().copied())
                 .filter(|(index, _)| offsets.contains_key(index))
         });
-        epochs.collect_set()
+        epochs.collect()
     }
 
     /// Lowers each offset to the end of [its epoch](Self::offset_epochs), so that no group skips the records that have
@@ -372,7 +371,7 @@ impl Planner<'_> {
     /// Sets the claim, the leader epoch and the producer ids.
     fn continue_after_records(&self, plan: &mut TopicPlan) {
         plan.claim.offsets = plan.extents.iter().map(|it| it.offsets.clone()).collect();
-        plan.claim.unreadable = plan.extents.iter().flat_map(|it| &it.unreadable).map(|it| it.id).collect_set();
+        plan.claim.unreadable = plan.extents.iter().flat_map(|it| &it.unreadable).map(|it| it.id).collect();
         let last_epoch = plan
             .extents
             .iter()
@@ -434,7 +433,7 @@ fn rewind_to_elections(plan: &mut TopicPlan) {
         let (_, end) = plan.extents.get(index as usize)?.tail.epochs().find(|(later, _)| later.0 > epoch)?;
         Some(((index, epoch), end.0))
     });
-    plan.rewind_groups_to(&epoch_ends.collect_map());
+    plan.rewind_groups_to(&epoch_ends.collect::<BTreeMap<_, _>>());
 }
 
 fn warn_of_losses(TopicPlan { topic, extents, warnings, .. }: &mut TopicPlan) {

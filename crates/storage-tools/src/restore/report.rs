@@ -1,5 +1,6 @@
 //! The output of a restore.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -9,7 +10,6 @@ use milena_cli::output::{Format, Output, Table};
 use milena_log::counted;
 use milena_metadata::SCHEMAS_TOPIC;
 use milena_operations::{abbreviate, enumerate};
-use milena_ordered::CollectOrdered;
 use milena_remote::backup::Backup;
 use serde_json::{Value, json};
 
@@ -29,7 +29,8 @@ pub(crate) fn print_plan(plan: &Plan, output: Output) {
     }
     output.table(&topics(plan));
     if plan.is_own {
-        let groups = plan.topics.iter().flat_map(|it| it.topic.group_offsets()).map(|(_, id, _)| id).collect_set();
+        let groups =
+            plan.topics.iter().flat_map(|it| it.topic.group_offsets()).map(|(_, id, _)| id).collect::<BTreeSet<_>>();
         if !groups.is_empty() {
             output.note(&format!("to add: the missing offsets of {}", enumerate(groups)));
         } else if plan.topics.is_empty() {

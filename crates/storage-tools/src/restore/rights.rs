@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use milena_client::admin::{Acl, AclOperation, AclPatternType, AclPermission, AclResourceType};
 use milena_operations::acls::label;
 use milena_operations::enumerate;
-use milena_ordered::CollectOrdered;
 use milena_remote::backup::{AclBackup, Backup};
 
 /// The ACLs that decide about the rights after a restore.
@@ -30,9 +29,12 @@ impl Rights<'_> {
         let denials = denials.filter(|acl| !self.existing.contains(*acl) && !self.restored.contains(*acl));
 
         let lists = [
-            ("newer backups lack these ACLs, which the restore brings back", revoked.collect_set()),
-            ("this cluster keeps these ACLs, which the newest backup lacks", kept.filter(is_lacked).collect_set()),
-            ("the newest backup has these ACLs, which this cluster does not get", denials.collect_set()),
+            ("newer backups lack these ACLs, which the restore brings back", revoked.collect::<BTreeSet<_>>()),
+            (
+                "this cluster keeps these ACLs, which the newest backup lacks",
+                kept.filter(is_lacked).collect::<BTreeSet<_>>(),
+            ),
+            ("the newest backup has these ACLs, which this cluster does not get", denials.collect::<BTreeSet<_>>()),
         ];
         let lists =
             lists.map(|(title, acls)| (title, enumerate(acls.into_iter().filter(|it| relevant(it)).map(label))));
@@ -41,7 +43,7 @@ impl Rights<'_> {
 }
 
 pub(crate) fn acls_of(backup: &Backup) -> BTreeSet<Acl> {
-    backup.acls.iter().map(acl).collect_set()
+    backup.acls.iter().map(acl).collect()
 }
 
 /// The topic that an ACL names in full.

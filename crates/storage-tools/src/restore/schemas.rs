@@ -2,7 +2,7 @@
 
 mod ids;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -10,7 +10,6 @@ use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, OffsetReset, Record, TopicPartition};
 use milena_metadata::SCHEMAS_TOPIC;
 use milena_operations::enumerate;
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_remote::backup::{Backup, SchemaRecord};
 use milena_remote::layout::is_lasting;
@@ -149,7 +148,7 @@ impl Schemas {
             .records
             .iter()
             .filter_map(|(key, value, ..)| Some((key.as_bytes(), without_deletion(value.as_ref()?.as_bytes()))))
-            .collect_set();
+            .collect::<BTreeSet<_>>();
         read_topic(admin, |key, value| {
             ensure!(
                 value.is_none_or(|value| known.contains(&(key, without_deletion(value)))) || !is_version(key),
@@ -211,9 +210,9 @@ fn without_existing(
 ) -> (Vec<SchemaRecord>, Vec<String>) {
     let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
     let versions = existing.iter().filter(|(key, _)| is_version(key.as_bytes()));
-    let versions = versions.filter_map(|(key, value)| Some((key, parse(value.as_ref()?)))).collect_map();
-    let by_id = versions.values().map(|version| (ids::qualified(version), version)).collect_map();
-    let subjects = versions.values().filter_map(|version| version["subject"].as_str()).collect_set();
+    let versions = versions.filter_map(|(key, value)| Some((key, parse(value.as_ref()?)))).collect::<BTreeMap<_, _>>();
+    let by_id = versions.values().map(|version| (ids::qualified(version), version)).collect::<BTreeMap<_, _>>();
+    let subjects = versions.values().filter_map(|version| version["subject"].as_str()).collect::<BTreeSet<_>>();
 
     let mut missing = Vec::new();
     let mut clashes = Vec::new();

@@ -7,7 +7,6 @@ use milena_client::admin::{
     Acl, AclFilter, AclPermission, ConfigChange, ConfigResource, ConfigSource, QuotaEntity, Quotas, ResourceType,
 };
 use milena_client::{Admin, Error};
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_remote::backup::Backup;
 
@@ -49,7 +48,7 @@ impl Missing {
         if !missing.has_acls {
             // A run with `--topic` has added some, and the operator may have deleted them since.
             let mut acls = acls_of(source);
-            let named = acls.iter().filter_map(named_topic).map(str::to_owned).collect_set();
+            let named = acls.iter().filter_map(named_topic).map(str::to_owned).collect::<BTreeSet<_>>();
             let mut done = BTreeSet::new();
             for (name, topic) in source.topics.iter().filter(|(name, _)| named.contains(*name)) {
                 if target.topics.contains_key(name) && is_restored(&format!("{ACLS}-{}", topic.id)).await? {
@@ -132,7 +131,7 @@ impl Missing {
                 Ok(false)
             }
             existing => {
-                let existing = existing.context("describing ACLs")?.into_iter().collect_set();
+                let existing = existing.context("describing ACLs")?.into_iter().collect::<BTreeSet<_>>();
                 self.acls = acls.difference(&existing).cloned().collect();
                 self.warnings.extend(self.acls.iter().filter_map(milena_operations::acls::warning));
 
@@ -145,7 +144,7 @@ impl Missing {
                     .extend(Rights { existing: &existing, restored: acls, latest: &latest }.warnings(relevant));
 
                 // An interruption must not leave an allowance without its exception.
-                self.acls.sort_indirect_by_key(|acl| acl.permission != AclPermission::DENY);
+                self.acls.sort_by_key(|acl| acl.permission != AclPermission::DENY);
                 Ok(true)
             }
         }
@@ -158,7 +157,7 @@ impl Missing {
             let changes = unset.map(|(key, value)| (&**key, Some(*value))).collect();
             let validate = async |changes: &[_]| admin.alter_client_quotas(entity, changes, true).await;
             let accepted = self.accepted(changes, "a quota", validate).await;
-            let values: Quotas = accepted.into_iter().map(|(key, _)| (key.to_owned(), values[key])).collect_map();
+            let values: Quotas = accepted.into_iter().map(|(key, _)| (key.to_owned(), values[key])).collect();
             if !values.is_empty() {
                 self.quotas.push((entity.clone(), values));
             }

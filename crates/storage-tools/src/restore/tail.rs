@@ -1,13 +1,12 @@
 //! The newest records of relayed topics, which no segment has yet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use anyhow::{Context, Result, ensure};
 use milena_cli::output::Progress;
 use milena_log::counted;
 use milena_metadata::PartitionId;
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_remote::backup::shutdown::Decisions;
 use milena_remote::layout::is_withheld;
@@ -50,7 +49,7 @@ pub(crate) async fn find(plan: &mut Plan, bucket: &Bucket) -> Result<()> {
     if let Some(error) = faults.iter().find(|error| is_withheld(error) && !plan.skips_unreadable) {
         plan.refusals.insert(format!("{WITHHELD}: {error}"));
     } else if let Some(first) = faults.first() {
-        let count = faults.iter().map(ToString::to_string).collect_set().len();
+        let count = faults.iter().map(ToString::to_string).collect::<BTreeSet<_>>().len();
         let count = counted(count as u64, "unreadable object", "unreadable objects");
         plan.warnings.push(format!("the relay has {count}: {first}"));
     }

@@ -8,7 +8,6 @@ use milena_client::{Admin, check};
 use milena_metadata::ConfigMap;
 use milena_operations::cluster_state::running_brokers;
 use milena_operations::tiers::RemoteReports;
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::create_partitions_request::CreatePartitionsTopic;
 use milena_protocol::extended::create_topics_request::{CreatableTopic, CreatableTopicConfig, RestoredTopic};
 use milena_protocol::extended::{CreatePartitionsRequest, CreateTopicsRequest, DescribeLogDirsRequest};
@@ -40,10 +39,10 @@ impl<'a> Target<'a> {
         check_stores(admin, &brokers).await?;
         let groups = admin.list_groups(&[], &[]).await.context("listing the groups")?;
         let active = groups.into_iter().filter(|group| !matches!(&*group.state, "Empty" | "Dead"));
-        let active_groups = active.map(|group| group.id).collect_set();
+        let active_groups = active.map(|group| group.id).collect::<BTreeSet<_>>();
         let started = Instant::now();
         loop {
-            let topics = admin.list_topics().await?.into_iter().map(|it| (it.name, it.id)).collect_map();
+            let topics = admin.list_topics().await?.into_iter().map(|it| (it.name, it.id)).collect::<BTreeMap<_, _>>();
             if let Some(&incarnation) = topics.get(catalog::TOPIC) {
                 return Ok(Self { admin, incarnation, brokers: brokers.len(), topics, active_groups });
             }

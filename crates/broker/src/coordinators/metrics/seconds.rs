@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use milena_metrics::Exposition;
-use milena_ordered::CollectOrdered;
 use milena_peers::topic_client::TopicClient;
 use milena_replica::replicas::Replicas;
 use milena_types::{BrokerId, Offset};
@@ -41,7 +40,10 @@ pub(super) async fn collect(committed: &[Committed], ends: &Ends, leaders: Leade
     let mut behind = vec![Behind::default(); committed.len()];
     let mut by_leader = BTreeMap::<BrokerId, Lookups<'_>>::new();
     let mut budget = MAX_LOOKUPS;
-    let empty = ends.iter().map(|(name, ends)| (&**name, ends.values().filter(|end| **end == 0).count())).collect_map();
+    let empty = ends
+        .iter()
+        .map(|(name, ends)| (&**name, ends.values().filter(|end| **end == 0).count()))
+        .collect::<BTreeMap<_, _>>();
     for (owner, Committed { topic: name, offsets, .. }) in committed.iter().enumerate() {
         let ends = ends.get(name.as_str());
         let topic = image.topics().get(name);

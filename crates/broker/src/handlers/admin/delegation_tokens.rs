@@ -12,7 +12,6 @@ use milena_api::{
 use milena_config::BrokerConfig;
 use milena_metadata::DelegationToken;
 use milena_net::Outgoing;
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
 };
@@ -137,7 +136,7 @@ pub fn describe_tokens(
     let owners: Option<BTreeSet<_>> = request
         .owners
         .as_ref()
-        .map(|all| all.iter().map(|it| (&*it.principal_type, &*it.principal_name)).collect_set());
+        .map(|all| all.iter().map(|it| (&*it.principal_type, &*it.principal_name)).collect::<BTreeSet<_>>());
     match (allowed_principal(call), TokenSecret::new(config.delegation_token_secret_key())) {
         (None, _) => response.error_code = NOT_ALLOWED.0,
         (_, None) => response.error_code = ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED.0,

@@ -11,7 +11,6 @@ use milena_config::{BrokerConfig, Overrides};
 use milena_metadata::{ApiError, POLICY_VERSION, validate_topic_name};
 use milena_metadata::{ConfigResource, ConfigResourceType};
 use milena_net::Outgoing;
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use milena_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -123,7 +122,7 @@ impl Described<'_> {
         request: &DescribeConfigsRequest<'_>,
     ) -> Result<Vec<Entry>, ApiError> {
         let keys: Option<BTreeSet<&str>> =
-            resource.configuration_keys.as_ref().map(|keys| keys.iter().map(|key| &**key).collect_set());
+            resource.configuration_keys.as_ref().map(|keys| keys.iter().map(|key| &**key).collect::<BTreeSet<_>>());
         let options = Options {
             keys: keys.as_ref(),
             synonyms: request.include_synonyms,
@@ -186,7 +185,7 @@ impl Described<'_> {
         let controllers = cluster.controllers().map(|controller| (controller.id, &controller.features));
         let lacking = brokers.chain(controllers).filter(|(_, features)| !features.contains_key(POLICY_VERSION));
 
-        let ids = Vec::from_iter(lacking.map(|(id, _)| id).collect_set().iter().map(BrokerId::to_string));
+        let ids = Vec::from_iter(lacking.map(|(id, _)| id).collect::<BTreeSet<_>>().iter().map(BrokerId::to_string));
         Entry::report(UNENFORCING_NODES_KEY, &ids.join(","), Source::Default)
     }
 

@@ -20,7 +20,6 @@ use milena_io::Disk;
 use milena_log::Log;
 use milena_mirror::Mirrors;
 use milena_net::Outgoing;
-use milena_ordered::SortIndirect;
 use milena_protocol::extended::describe_log_dirs_request::{
     DescribableLogDirTopic, DescribeLogDirsRequest, MirrorQuery, RemoteQuery,
 };
@@ -211,7 +210,7 @@ fn describe<'r>(
     };
 
     let topics = hosted.into_iter().map(|(name, mut partitions)| {
-        partitions.sort_indirect_by_key(|partition| partition.partition_index);
+        partitions.sort_by_key(|partition| partition.partition_index);
         DescribeLogDirsTopic { name: Cow::Borrowed(name), partitions }
     });
     let total_bytes = i64::try_from(space.total).unwrap_or(i64::MAX);

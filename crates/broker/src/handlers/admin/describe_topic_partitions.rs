@@ -1,13 +1,13 @@
 //! DescribeTopicPartitions. v0: paginated, with a cursor that marks the start of the next page.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use milena_acl::{Caller, OPERATIONS_OMITTED, Operation, ResourceType};
 use milena_metadata::is_internal;
 use milena_metadata::{Partition, Topic};
 use milena_net::Outgoing;
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::describe_topic_partitions_request::{
     Cursor as RequestCursor, DescribeTopicPartitionsRequest, TopicRequest,
 };
@@ -65,7 +65,8 @@ fn response<'r>(
     if request.topics.is_empty() {
         let _ = image.visible_topics(from).try_for_each(|topic| page.add(&topic.name, Some(topic)));
     } else {
-        let names = request.topics.iter().map(|topic| &*topic.name).filter(|&name| name >= from).collect_set();
+        let names =
+            request.topics.iter().map(|topic| &*topic.name).filter(|&name| name >= from).collect::<BTreeSet<_>>();
         let found = names.into_iter().map(|name| (name, image.topic(Operation::Describe, name)));
         let denial = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
         let (denied, allowed): (Vec<_>, Vec<_>) = found.partition(|(_, topic)| topic.err() == Some(denial));

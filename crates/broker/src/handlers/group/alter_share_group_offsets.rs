@@ -6,7 +6,6 @@ use std::sync::Arc;
 use milena_acl::Operation;
 use milena_api::{Api, Call, Cost, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
 use milena_coordinator::group::{GroupError, PartitionChange, Reply, Request};
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition as PartitionResult, AlterShareGroupOffsetsResponseTopic as TopicResult,
 };
@@ -63,7 +62,7 @@ async fn alter<'r>(
     }
     let reply = send(coordinators, &group, Request::AlterShareOffsets(id, changes.into_values().collect())).await?;
     let Reply::ShareState(changes) = reply else { return Err(rejection(reply)) };
-    let errors = changes.iter().map(|it| ((it.topic, it.partition), it.error)).collect_map();
+    let errors = changes.iter().map(|it| ((it.topic, it.partition), it.error)).collect::<BTreeMap<_, _>>();
     let responses = request.topics.iter().zip(found).map(|(requested, topic)| {
         let partitions = requested.partitions.iter().map(|it| {
             let error = topic.map_or_else(Some, |topic| errors.get(&(topic, it.partition_index)).copied());

@@ -1,11 +1,11 @@
 //! DeleteShareGroupOffsets.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_acl::Operation;
 use milena_api::{Api, Call, Cost, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
 use milena_coordinator::group::{GroupError, Reply, Request};
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as TopicResult;
 use milena_protocol::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 use milena_protocol::{ApiKey, ErrorCode, Uuid};
@@ -47,11 +47,14 @@ async fn delete<'r>(
     let group = authorize(coordinators, GroupProtocol::Share, caller, Operation::Delete, id)?;
     let find = |name: &str| metadata.image(caller).topic(Operation::Read, name).map(|topic| topic.id);
     let found: Vec<_> = request.topics.iter().map(|topic| find(&topic.topic_name)).collect();
-    let reply =
-        send(coordinators, &group, Request::DeleteShareOffsets(id, found.iter().flatten().copied().collect_set()))
-            .await?;
+    let reply = send(
+        coordinators,
+        &group,
+        Request::DeleteShareOffsets(id, found.iter().flatten().copied().collect::<BTreeSet<_>>()),
+    )
+    .await?;
     let Reply::ShareState(changes) = reply else { return Err(rejection(reply)) };
-    let mut errors = changes.iter().map(|it| (it.topic, ErrorCode::NONE)).collect_map();
+    let mut errors = changes.iter().map(|it| (it.topic, ErrorCode::NONE)).collect::<BTreeMap<_, _>>();
     errors.extend(changes.iter().filter(|it| !it.error.is_none()).map(|it| (it.topic, it.error)));
     let responses = request.topics.iter().zip(found).map(|(requested, topic)| {
         let (topic_id, error, error_message) = match topic.map(|topic| errors.get_key_value(&topic)) {

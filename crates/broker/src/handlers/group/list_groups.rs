@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_coordinator::group::{ListFilter, Reply as GroupReply};
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use milena_protocol::{ApiKey, Str};
 
@@ -36,5 +35,5 @@ fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> Hand
 
 /// Normalizes filter names, which are case-insensitive.
 fn lower_case(names: &[Str<'_>]) -> BTreeSet<String> {
-    names.iter().map(|name| name.trim().to_ascii_lowercase()).collect_set()
+    names.iter().map(|name| name.trim().to_ascii_lowercase()).collect()
 }

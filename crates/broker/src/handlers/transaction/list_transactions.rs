@@ -1,10 +1,10 @@
 //! ListTransactions. v0: flexible. v1: by duration. v2: by a pattern of transactional ids.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_acl::Caller;
 use milena_coordinator::transaction::{ListFilter, Reply as TransactionReply, State};
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 use milena_re2::Expression;
@@ -26,7 +26,7 @@ fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> Hand
         let mut response = list(&requested, &call.session.caller, &coordinators).await;
         if response.error_code == 0 {
             let unknown = requested.state_filters.iter().filter(|name| !State::is_name(name)).cloned();
-            response.unknown_state_filters = unknown.collect_set().into_iter().collect();
+            response.unknown_state_filters = unknown.collect::<BTreeSet<_>>().into_iter().collect();
         }
         frame(|out| call.respond(out, &response))
     })
@@ -43,8 +43,8 @@ async fn list<'r>(
     };
 
     let filter = ListFilter {
-        states: requested.state_filters.iter().map(ToString::to_string).collect_set(),
-        producer_ids: requested.producer_id_filters.iter().copied().collect_set(),
+        states: requested.state_filters.iter().map(ToString::to_string).collect(),
+        producer_ids: requested.producer_id_filters.iter().copied().collect(),
         longer_than_ms: requested.duration_filter,
     };
     let matching = |reply| {

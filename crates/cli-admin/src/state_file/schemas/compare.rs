@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
-use milena_ordered::CollectOrdered;
 use milena_schema::{Definition, RegistryClient, SchemaReference, Setting, SubjectVersion, diff, found};
 use serde_json::Value;
 
@@ -37,7 +36,7 @@ pub(in crate::state_file) fn compare(
                 compare_config(&mut model, name, None, plan);
             }
         }
-        let numbers = subjects.keys().map(|name| (&**name, Vec::new())).collect_map();
+        let numbers = subjects.keys().map(|name| (&**name, Vec::new())).collect::<BTreeMap<_, _>>();
         let mut versions = Versions { model, subjects, numbers, plan };
         if versions.add_all() {
             versions.prune(spared);

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
-use milena_ordered::CollectOrdered;
 use milena_schema::limits::MAX_SCHEMA_BYTES;
 use milena_schema::{
     Definition, Format, Level, ParsedSchema, Policy, References, RegistryClient, SchemaError, SchemaReference, Setting,
@@ -55,13 +54,13 @@ impl Model {
 
     /// The subjects and the contexts.
     pub(super) fn names(&self) -> BTreeSet<String> {
-        self.configs.keys().chain(self.versions.keys()).filter(|name| !name.is_empty()).cloned().collect_set()
+        self.configs.keys().chain(self.versions.keys()).filter(|name| !name.is_empty()).cloned().collect()
     }
 
     /// The fields of a config that a file can have.
     pub(super) fn values(&self, name: &str) -> Values {
         let value = |key: &str| self.own(name, key).map(|value| (key.to_owned(), text(value)));
-        TEXT_CONFIGS.into_iter().chain(JSON_CONFIGS).filter_map(value).collect_map()
+        TEXT_CONFIGS.into_iter().chain(JSON_CONFIGS).filter_map(value).collect()
     }
 
     /// Changes a config, and returns all its fields.

@@ -8,7 +8,6 @@ use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, Consumer, ConsumerRecords, TopicPartition};
 use milena_operations::position::{self, Position};
 use milena_operations::time::now_ms;
-use milena_ordered::CollectOrdered;
 
 use super::{Arguments, EndOffsets};
 use crate::output::warn;
@@ -39,7 +38,7 @@ impl Stop {
         let mut stop = Self {
             admin,
             is_committed,
-            ends: latest.partitions().into_iter().map(|partition| (partition, i64::MAX)).collect_map(),
+            ends: latest.partitions().into_iter().map(|partition| (partition, i64::MAX)).collect(),
             time: None,
             unfinished: latest.partitions(),
             assignment_timeout: arguments.group.is_some().then_some(arguments.at.timeout()?),

@@ -2,7 +2,6 @@
 
 use milena_client::Error;
 use milena_operations::abbreviate;
-use milena_ordered::SortIndirect;
 
 /// More ranges of lines are summed up.
 const MAX_RANGES: usize = 100;
@@ -30,7 +29,7 @@ pub(super) enum Origin {
 impl Origin {
     /// Such as `lines 1-3, 7`.
     pub(super) fn name(&self, mut numbers: Vec<u64>) -> String {
-        numbers.sort_indirect();
+        numbers.sort();
         let plural = if numbers.len() == 1 { "" } else { "s" };
         match self {
             Self::Files(names) => {

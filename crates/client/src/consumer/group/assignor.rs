@@ -12,8 +12,6 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_ordered::{CollectOrdered, SortIndirect};
-
 use crate::admin::TopicPartition;
 use crate::error::Error;
 
@@ -94,10 +92,11 @@ pub(super) type Assignment = BTreeMap<String, Vec<TopicPartition>>;
 
 /// Assigns the partitions of all existing topics that have a subscriber.
 pub(super) fn assign(assignor: Assignor, topics: &Topics, members: &[Participant]) -> Assignment {
-    let subscribed = members.iter().flat_map(|member| &member.subscription.topics).map(String::as_str).collect_set();
+    let subscribed =
+        members.iter().flat_map(|member| &member.subscription.topics).map(String::as_str).collect::<BTreeSet<_>>();
     let existing = topics.iter().filter(|(name, racks)| subscribed.contains(name.as_str()) && !racks.is_empty());
     let topics: Vec<(&str, &[BTreeSet<String>])> = existing.map(|(name, racks)| (name.as_str(), &racks[..])).collect();
-    let mut assignment: Assignment = members.iter().map(|member| (member.id.clone(), Vec::new())).collect_map();
+    let mut assignment: Assignment = members.iter().map(|member| (member.id.clone(), Vec::new())).collect();
     let assigned = match assignor {
         Assignor::Range => range::assign(&topics, members),
         Assignor::RoundRobin => round_robin::assign(&topics, members),
@@ -124,7 +123,7 @@ fn partition_number(index: usize) -> i32 {
 /// Member indexes in Kafka's order: static members by instance id, then the others by member id.
 fn by_instance(members: &[Participant]) -> Vec<usize> {
     let mut order: Vec<usize> = (0..members.len()).collect();
-    order.sort_indirect_by_key(|index| {
+    order.sort_by_key(|index| {
         let member = &members[*index];
         (member.instance.is_none(), member.instance.as_deref().unwrap_or(&member.id))
     });
@@ -133,7 +132,10 @@ fn by_instance(members: &[Participant]) -> Vec<usize> {
 
 /// The subscribed topics of each member.
 fn topics_of(members: &[Participant]) -> Vec<BTreeSet<&str>> {
-    members.iter().map(|member| member.subscription.topics.iter().map(String::as_str).collect_set()).collect()
+    members
+        .iter()
+        .map(|member| member.subscription.topics.iter().map(String::as_str).collect::<BTreeSet<_>>())
+        .collect()
 }
 
 /// Whether assignment is rack-aware: members and replicas share a rack, and some partition is not in every rack.
@@ -141,7 +143,7 @@ fn is_rack_aware<'a>(
     of_members: &BTreeSet<&str>,
     of_partitions: impl Iterator<Item = &'a BTreeSet<String>> + Clone,
 ) -> bool {
-    let all = of_partitions.clone().flatten().map(String::as_str).collect_set();
+    let all = of_partitions.clone().flatten().map(String::as_str).collect::<BTreeSet<_>>();
     !of_members.is_disjoint(&all) && of_partitions.into_iter().any(|racks| racks.len() != all.len())
 }
 

@@ -11,7 +11,6 @@ mod tests;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use milena_protocol::messages::leave_group_request::MemberIdentity;
 use milena_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
@@ -291,7 +290,7 @@ impl Classic {
             return;
         }
         self.last = Some((assigned.clone(), self.generation));
-        let assigned = assigned.into_iter().collect_set();
+        let assigned = assigned.into_iter().collect::<BTreeSet<_>>();
         let revoked: Vec<_> = self.owned.difference(&assigned).cloned().collect();
         let added: Vec<_> = assigned.difference(&self.owned).cloned().collect();
         self.owned = assigned;
@@ -434,7 +433,7 @@ impl Membership for Classic {
     fn named(&mut self, _: Vec<(Uuid, String)>, _: Instant) {}
 
     fn watched(&self) -> BTreeSet<String> {
-        self.topics.union(self.leader_state.topics()).cloned().collect_set()
+        self.topics.union(self.leader_state.topics()).cloned().collect()
     }
 
     fn subscribe(&mut self, subscribed_to: TopicSubscription) {

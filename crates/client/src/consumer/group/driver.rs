@@ -7,7 +7,6 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::MetadataRequest;
 use milena_protocol::messages::metadata_request::MetadataRequestTopic;
 use milena_protocol::{ErrorCode, Uuid};
@@ -380,7 +379,9 @@ async fn unless_none<F: Future>(future: Option<F>) -> F::Output {
 async fn search(client: Client, pattern: TopicPattern, exclude_internal: bool) -> Result<MetadataLookup, Error> {
     let metadata = client.all_topics().await?;
     let matches = |topic: &&Arc<Topic>| pattern.is_match(&topic.name) && !(topic.is_internal && exclude_internal);
-    Ok(MetadataLookup::Matching(metadata.topics().filter(matches).map(|topic| topic.name.to_string()).collect_set()))
+    Ok(MetadataLookup::Matching(
+        metadata.topics().filter(matches).map(|topic| topic.name.to_string()).collect::<BTreeSet<_>>(),
+    ))
 }
 
 /// Returns topic metadata, refreshing stale entries. Topics that do not exist are omitted.
@@ -430,5 +431,9 @@ async fn names(client: Client, ids: Vec<Uuid>) -> Result<Vec<(Uuid, String)>, Er
 /// The racks of each partition's replicas.
 fn racks(metadata: &Metadata, topic: &Topic) -> Vec<BTreeSet<String>> {
     let rack = |broker: &i32| metadata.broker(*broker)?.rack.clone();
-    topic.partitions.iter().map(|partition| partition.replicas.iter().filter_map(rack).collect_set()).collect()
+    topic
+        .partitions
+        .iter()
+        .map(|partition| partition.replicas.iter().filter_map(rack).collect::<BTreeSet<_>>())
+        .collect()
 }

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use milena_protocol::{ErrorCode, Uuid};
@@ -139,7 +138,7 @@ impl Reconciling {
             return;
         }
         self.held.clone_from(&self.owned);
-        let named = self.target.iter().filter(|(id, _)| self.names.contains_key(id)).copied().collect_set();
+        let named = self.target.iter().filter(|(id, _)| self.names.contains_key(id)).copied().collect::<BTreeSet<_>>();
         if named == self.owned {
             return;
         }
@@ -155,7 +154,7 @@ impl Reconciling {
 
     /// Unresolved topic ids in the target assignment.
     fn unnamed(&self) -> Vec<Uuid> {
-        let ids = self.target.iter().map(|(id, _)| *id).collect_set();
+        let ids = self.target.iter().map(|(id, _)| *id).collect::<BTreeSet<_>>();
         ids.into_iter().filter(|id| !self.names.contains_key(id)).collect()
     }
 
@@ -218,7 +217,7 @@ impl Reconciling {
                 .topic_partitions
                 .iter()
                 .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, *partition)));
-            self.target = partitions.collect_set();
+            self.target = partitions.collect();
             // Acknowledge the assignment even if it is unchanged.
             self.report_owned = true;
         }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::ShareGroupHeartbeatRequest;
 use milena_protocol::{ErrorCode, Uuid};
 use parking_lot::Mutex;
@@ -173,8 +172,9 @@ impl Heartbeats {
             state.epoch = response.member_epoch.max(JOIN_EPOCH);
             if let Some(assignment) = &response.assignment {
                 let topics = assignment.topic_partitions.iter();
-                state.assignment =
-                    Arc::new(topics.map(|topic| (topic.topic_id, topic.partitions.to_vec())).collect_map());
+                state.assignment = Arc::new(
+                    topics.map(|topic| (topic.topic_id, topic.partitions.to_vec())).collect::<BTreeMap<_, _>>(),
+                );
             }
             Ok(Duration::from_millis(response.heartbeat_interval_ms.max(1).unsigned_abs().into()))
         });

@@ -6,7 +6,6 @@ use std::borrow::Cow;
 use milena_config::alter::{self, Change, Edit, Operation, Resource};
 use milena_config::{Overrides, client_metrics, group, mirror, policy, topic};
 use milena_metadata::{ConfigResource, ConfigResourceType, validate_topic_name};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_types::BrokerId;
 
@@ -87,7 +86,7 @@ fn check_node(view: GuardedView<'_>, name: &str) -> Result<(), ApiError> {
 }
 
 fn replacement(edits: &[Edit<'_>]) -> Overrides {
-    edits.iter().filter_map(|edit| Some((edit.name.to_owned(), edit.value?.to_owned()))).collect_map()
+    edits.iter().filter_map(|edit| Some((edit.name.to_owned(), edit.value?.to_owned()))).collect()
 }
 
 /// Checks the per-key rules that only the controller can enforce.

@@ -4,7 +4,6 @@ use milena_config::mirror::{Mirror, check_client, key};
 use milena_config::secrets::redact;
 use milena_config::{Overrides, topic};
 use milena_metadata::{Image, validate_topic_name};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, MirrorSetting};
 
@@ -27,7 +26,7 @@ pub(super) fn stored(image: &Image, name: &str) -> Overrides {
         let (_, setting) = Mirror::split_key(key).filter(|(mirror, _)| *mirror == name)?;
         Some((setting.to_owned(), value.clone()))
     });
-    own.collect_map()
+    own.collect()
 }
 
 pub(super) fn parse(name: &str, settings: &Overrides) -> Mirror {

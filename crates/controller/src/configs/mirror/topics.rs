@@ -1,6 +1,6 @@
 //! The records of one topic's change: its state, leader epochs, rejoin points, halts and copied configs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use milena_config::alter::Resource;
 use milena_config::mirror::{
@@ -9,7 +9,6 @@ use milena_config::mirror::{
 };
 use milena_config::{Overrides, topic};
 use milena_metadata::{ConfigResource, SCHEMAS_TOPIC, Topic};
-use milena_ordered::CollectOrdered;
 use milena_protocol::extended::incremental_alter_configs_request::{
     CopiedConfig, PartitionCut, PartitionHalt, TopicChange,
 };
@@ -225,7 +224,7 @@ fn add_rejoin_points(
     epoch: LeaderEpoch,
     configs: &mut Overrides,
 ) -> Result<(), ApiError> {
-    let mut earlier = mirror::rejoin_points(configs).collect_map();
+    let mut earlier = mirror::rejoin_points(configs).collect::<BTreeMap<_, _>>();
     let mut seen = BTreeSet::new();
     for &PartitionCut { partition: index, offset } in points {
         let partition = match topic.partition(index) {

@@ -15,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
 
 use super::member::Member;
@@ -92,7 +91,7 @@ impl Classes {
     /// Returns the class of a subscription.
     fn add(&mut self, topics: impl Iterator<Item = (Uuid, i32)>) -> usize {
         let next = self.0.len();
-        *self.0.entry(topics.collect_set()).or_insert(next)
+        *self.0.entry(topics.collect::<BTreeSet<_>>()).or_insert(next)
     }
 
     fn with_members(self, members: Vec<Assignee<'_>>) -> Assignees<'_> {
@@ -101,7 +100,7 @@ impl Classes {
             sizes[member.class] += 1;
         }
 
-        let all = self.0.keys().flatten().collect_set().into_iter();
+        let all = self.0.keys().flatten().collect::<BTreeSet<_>>().into_iter();
         let mut topics: Vec<_> =
             all.map(|&(id, partitions)| Topic { id, partitions, classes: Vec::new(), subscribers: 0 }).collect();
         let mut classes = vec![Vec::new(); self.0.len()];
@@ -126,7 +125,7 @@ pub(super) fn assign(name: &str, all: &Assignees<'_>) -> Vec<Partitions> {
 /// Assigns contiguous ranges, to static members in instance id order first, then to the others in member id order.
 fn range(all: &Assignees<'_>) -> Vec<Partitions> {
     let mut order: Vec<_> = all.members.iter().enumerate().collect();
-    order.sort_indirect_by_key(|(index, member)| (member.instance.is_none(), member.instance, *index));
+    order.sort_by_key(|(index, member)| (member.instance.is_none(), member.instance, *index));
 
     let mut assignments = vec![Partitions::new(); all.members.len()];
     // For each topic, the number of subscribers that have had their turn.
@@ -142,7 +141,7 @@ fn range(all: &Assignees<'_>) -> Vec<Partitions> {
             }
 
             served[*topic] += 1;
-            assignments[index].insert(all.topics[*topic].id, partitions.collect_set());
+            assignments[index].insert(all.topics[*topic].id, partitions.collect::<BTreeSet<_>>());
             true
         });
     }

@@ -1,9 +1,8 @@
 //! The consumer protocol embedded in classic JoinGroup and SyncGroup messages: a version, followed by a subscription or
 //! an assignment.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::consumer_group_heartbeat_request::TopicPartitions as OwnedPartitions;
 use milena_protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
 use milena_protocol::messages::{ConsumerProtocolSubscription, consumer_protocol_subscription};
@@ -32,7 +31,7 @@ impl Subscription {
             (topic.topic.to_string(), topic.partitions.iter().copied().collect())
         };
         Some(Self {
-            topics: read.topics.iter().map(ToString::to_string).collect_set(),
+            topics: read.topics.iter().map(ToString::to_string).collect(),
             rack: read.rack_id.map(Into::into),
             owned: read.owned_partitions.iter().map(owned).collect(),
         })
@@ -84,7 +83,8 @@ pub(in crate::group) fn assignment<'p>(
     metadata: &dyn Metadata,
 ) -> Vec<u8> {
     let version = version_of(subscription).unwrap_or(0);
-    let named = partitions.filter_map(|(id, partitions)| Some((metadata.name(id)?, partitions))).collect_map();
+    let named =
+        partitions.filter_map(|(id, partitions)| Some((metadata.name(id)?, partitions))).collect::<BTreeMap<_, _>>();
     let topics = named.into_iter().map(|(topic, all)| TopicPartition { topic: topic.into(), partitions: all.into() });
     let value = ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data: None };
 

@@ -3,10 +3,10 @@
 //! A heartbeat's changes are computed on a copy of the member and written as records. The group changes when the
 //! records are replayed, and the response is sent when they are committed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_acl::Caller;
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
 use milena_protocol::messages::consumer_group_heartbeat_response::{
     Assignment, ConsumerGroupHeartbeatResponse, TopicPartitions,
@@ -208,7 +208,7 @@ fn updated_member(before: &Member, heartbeat: &ConsumerHeartbeat<'_>) -> Member 
     let text = |text: &Option<Str<'_>>| text.as_deref().map(str::to_owned);
 
     if let Some(names) = &request.subscribed_topic_names {
-        after.names = Arc::new(names.iter().map(ToString::to_string).collect_set());
+        after.names = Arc::new(names.iter().map(ToString::to_string).collect::<BTreeSet<_>>());
     }
     if let Some(regex) = text(&request.subscribed_topic_regex) {
         after.regex = regex;

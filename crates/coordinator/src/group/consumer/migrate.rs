@@ -5,9 +5,9 @@
 //! Both directions write tombstones for the old group and records for the new one. The group changes type when the
 //! records are replayed. The new group's in-memory-only state is set up when they are committed.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
 use super::embedded::{Assigned, Subscription, assignment, read_assignment};
@@ -133,8 +133,9 @@ impl ConsumerGroup {
 
         // Each member's target is what it owns, so the conversion itself moves no partition.
         for member in group.members.values() {
-            let target = member.assigned.iter().map(|(topic, own)| (*topic, own.keys().copied().collect_set()));
-            group.targets.insert(Arc::clone(&member.id), target.collect_map());
+            let target =
+                member.assigned.iter().map(|(topic, own)| (*topic, own.keys().copied().collect::<BTreeSet<_>>()));
+            group.targets.insert(Arc::clone(&member.id), target.collect::<BTreeMap<_, _>>());
         }
         group.subscriptions.refresh(&*settings.metadata);
         group.epochs.metadata_hash = group.subscriptions.hash(Change::default(), &*settings.metadata);
@@ -273,8 +274,9 @@ fn of_classic_member(
     };
 
     let epoch = group.generation();
-    let owned =
-        partitions.into_iter().map(|(topic, all)| (topic, all.into_iter().map(|one| (one, epoch)).collect_map()));
+    let owned = partitions
+        .into_iter()
+        .map(|(topic, all)| (topic, all.into_iter().map(|one| (one, epoch)).collect::<BTreeMap<_, _>>()));
     let upgraded = Member {
         id: Arc::clone(&member.id),
         instance: member.instance.clone(),
@@ -289,7 +291,7 @@ fn of_classic_member(
         }),
         epoch,
         previous_epoch: epoch,
-        assigned: owned.collect_map(),
+        assigned: owned.collect(),
         ..Member::default()
     };
     Ok((upgraded, subscription))

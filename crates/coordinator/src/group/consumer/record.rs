@@ -1,10 +1,10 @@
 //! The records of a consumer group: one for the group epoch, one for the assignment epoch, and three per member.
 
 use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_config::group_key::{self, GroupKey};
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::consumer_group_current_member_assignment_value::TopicPartitions;
 use milena_protocol::messages::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
 use milena_protocol::messages::{
@@ -136,9 +136,9 @@ fn owned(recorded: &[TopicPartitions<'_>], epoch: i32) -> Owned {
         let epochs: Vec<i32> = topic.assignment_epochs.iter().flat_map(|epochs| epochs.iter().copied()).collect();
         let partitions = topic.partitions.iter().copied().enumerate();
         let partitions = partitions.map(|(at, partition)| (partition, epochs.get(at).copied().unwrap_or(epoch)));
-        (topic.topic_id, partitions.collect_map())
+        (topic.topic_id, partitions.collect::<BTreeMap<_, _>>())
     });
-    topics.collect_map()
+    topics.collect()
 }
 
 impl Protocol for ConsumerGroup {
@@ -182,7 +182,7 @@ impl Protocol for ConsumerGroup {
                 let regex = decode::<ConsumerGroupRegularExpressionKey<'_>>(record.key, 0)?.regular_expression;
                 let resolved =
                     value(record)?.map(|ConsumerGroupRegularExpressionValue { topics, version, timestamp }| Resolved {
-                        topics: topics.into_iter().map(String::from).collect_set(),
+                        topics: topics.into_iter().map(String::from).collect(),
                         version,
                         timestamp,
                     });
@@ -202,7 +202,7 @@ impl ConsumerGroup {
             instance: text(&value.instance_id),
             rack: text(&value.rack_id),
             assignor: text(&value.server_assignor),
-            names: Arc::new(value.subscribed_topic_names.iter().map(ToString::to_string).collect_set()),
+            names: Arc::new(value.subscribed_topic_names.iter().map(ToString::to_string).collect::<BTreeSet<_>>()),
             regex: text(&value.subscribed_topic_regex).unwrap_or_default(),
             client_id: value.client_id.to_string(),
             client_host: value.client_host.to_string(),

@@ -9,7 +9,6 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use milena_acl::Caller;
-use milena_ordered::CollectOrdered;
 use milena_re2::Expression;
 
 use super::{Change, ConsumerGroup, GroupWriter, Metadata, Resolved, Subscriptions};
@@ -138,7 +137,7 @@ impl ConsumerGroup {
         if !self.subscriptions.expressions_after("").eq(self.subscriptions.resolved().keys()) {
             return None;
         }
-        Some(metadata.changed_since(last.version)?.into_iter().collect_set())
+        Some(metadata.changed_since(last.version)?.into_iter().collect())
     }
 
     /// Writes the result of matching all names, and bumps the group epoch if the matching topics changed.
@@ -147,8 +146,9 @@ impl ConsumerGroup {
         let timestamp = cx.now().wall_ms;
         // An expression may have lost its members since its turn.
         let found = found.into_iter().filter(|(expression, _)| self.subscriptions.has_expression(expression));
-        let resolved =
-            found.map(|(expression, topics)| (expression, Resolved { topics, version, timestamp })).collect_map();
+        let resolved = found
+            .map(|(expression, topics)| (expression, Resolved { topics, version, timestamp }))
+            .collect::<BTreeMap<_, _>>();
 
         let mut records = cx.records();
         let mut writer = GroupWriter::new(id, &mut records);

@@ -1,10 +1,9 @@
 //! Recognizes a ConsumerGroupHeartbeat that changes nothing, as nearly all do. Its cost does not depend on the number of
 //! the group's members or topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::Str;
 
 use super::heartbeat::is_full_request;
@@ -67,7 +66,7 @@ fn is_up_to_date(member: &Member, heartbeat: &ConsumerHeartbeat<'_>) -> bool {
     let request = &heartbeat.request;
     let keeps = |sent: &Option<Str<'_>>, known: Option<&str>| sent.is_none() || sent.as_deref() == known;
     let has_names = |sent: &Vec<Str<'_>>| {
-        sent.iter().map(|name| &**name).collect_set().into_iter().eq(member.names.iter().map(String::as_str))
+        sent.iter().map(|name| &**name).collect::<BTreeSet<_>>().into_iter().eq(member.names.iter().map(String::as_str))
     };
 
     member.classic.is_none()

@@ -1,9 +1,9 @@
 //! Processing of one member request: the subscription update, a new target assignment if needed, and the member's next
 //! reconciliation step. All changes are computed on copies and written as records.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::consumer_group_heartbeat_request::{
     ConsumerGroupHeartbeatRequest, TopicPartitions as OwnedPartitions,
 };
@@ -183,7 +183,8 @@ impl<'s> Step<'s> {
         let is_subscribed = |topic: &Uuid| {
             self.metadata.name(*topic).is_some_and(|name| self.group.subscriptions.is_topic_of(member, &name))
         };
-        let topics = member.assigned.keys().chain(partitions.keys()).copied().filter(is_subscribed).collect_set();
+        let topics =
+            member.assigned.keys().chain(partitions.keys()).copied().filter(is_subscribed).collect::<BTreeSet<_>>();
         let to =
             Target { epoch, partitions: &partitions, topics: &topics, subscription_changed, is_free: &is_free, owned };
 

@@ -5,8 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
-
 use super::member::{Member, Names};
 use super::{Metadata, Resolved};
 use crate::group::metadata::SubscribedTopics;
@@ -49,7 +47,7 @@ impl<K: Ord + Clone> Counts<K> {
         }
 
         let unused = removals.into_iter().filter(|(key, removals)| self.of(*key) == *removals);
-        (unused.map(|(key, _)| key).collect_set(), added.filter(|key| self.of(*key) == 0))
+        (unused.map(|(key, _)| key).collect::<BTreeSet<_>>(), added.filter(|key| self.of(*key) == 0))
     }
 }
 
@@ -207,7 +205,7 @@ impl Subscriptions {
     /// The assignor that most members prefer after a change, or `None` if no member names one. The last name wins a
     /// tie.
     pub(super) fn assignor<'m>(&'m self, change: Change<'m>) -> Option<&'m str> {
-        let mut votes = self.assignors.0.iter().map(|(name, votes)| (name, *votes)).collect_map();
+        let mut votes = self.assignors.0.iter().map(|(name, votes)| (name, *votes)).collect::<BTreeMap<_, _>>();
         if let Some(name) = change.added.and_then(|member| member.assignor.as_ref()) {
             *votes.entry(name).or_default() += 1;
         }
@@ -239,5 +237,5 @@ fn matches<'r>(
 }
 
 fn classic_protocols(member: &Member) -> BTreeSet<String> {
-    member.classic.iter().flat_map(|classic| classic.protocols.names()).map(str::to_owned).collect_set()
+    member.classic.iter().flat_map(|classic| classic.protocols.names()).map(str::to_owned).collect()
 }

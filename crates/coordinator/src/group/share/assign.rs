@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 
 use crate::group::balance::Loads;
@@ -56,7 +55,7 @@ pub(super) fn assign(
     let mut pool_of = BTreeMap::new();
     for (subscriptions, topics) in by_subscriptions {
         pool_of.extend(topics.iter().map(|topic| (*topic, pools.len())));
-        let subscribers = subscriptions.iter().flat_map(|at| &classes[*at]).copied().collect_set();
+        let subscribers = subscriptions.iter().flat_map(|at| &classes[*at]).copied().collect::<BTreeSet<_>>();
         let keys = topics.iter().flat_map(|topic| partitions[topic].iter().map(|index| (*topic, *index)));
         pools.push(Pool::new(subscribers.into_iter().collect(), keys));
     }
@@ -79,7 +78,7 @@ pub(super) fn assign(
 
 impl Pool {
     fn new(subscribers: Vec<usize>, partitions: impl Iterator<Item = (Uuid, i32)>) -> Self {
-        let holders = partitions.map(|key| (key, BTreeSet::new())).collect_map();
+        let holders = partitions.map(|key| (key, BTreeSet::new())).collect::<BTreeMap<_, _>>();
         // With 5 subscribers and 2 partitions, for example, each partition gets 3 holders.
         let holders_per_partition = subscribers.len().div_ceil(holders.len().max(1));
         let loads = Loads::new(subscribers.len(), holders.len() * holders_per_partition);

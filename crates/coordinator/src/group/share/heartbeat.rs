@@ -1,8 +1,8 @@
 //! ShareGroupHeartbeat and session timeouts. Changes are computed on copies, and apply when their records are replayed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use milena_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
@@ -70,7 +70,7 @@ impl ShareHeartbeat<'_> {
         let mut member = before.clone();
         member.rack = self.request.rack_id.as_deref().map(str::to_owned).or(member.rack);
         if let Some(names) = &self.request.subscribed_topic_names {
-            member.names = Arc::new(names.iter().map(ToString::to_string).collect_set());
+            member.names = Arc::new(names.iter().map(ToString::to_string).collect::<BTreeSet<_>>());
         }
         self.client_id.clone_into(&mut member.client_id);
         self.client_host.clone_into(&mut member.client_host);

@@ -1,9 +1,9 @@
 //! The records of a share group.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_config::group_key::{self, GroupKey};
-use milena_ordered::CollectOrdered;
 use milena_protocol::DecodeError;
 use milena_protocol::messages::share_group_current_member_assignment_value::TopicPartitions;
 use milena_protocol::messages::share_group_state_partition_metadata_value::{TopicInfo, TopicPartitionsInfo};
@@ -124,7 +124,7 @@ impl Protocol for ShareGroup {
             }
             MEMBER => match value::<ShareGroupMemberMetadataValue<'_>>(record)? {
                 Some(value) => {
-                    let names = value.subscribed_topic_names.into_iter().map(String::from).collect_set();
+                    let names = value.subscribed_topic_names.into_iter().map(String::from).collect::<BTreeSet<_>>();
                     let names = self.subscriptions.add(Arc::new(names));
                     let member = self.member_or_new(id);
                     member.rack = value.rack_id.map(String::from);
@@ -153,18 +153,21 @@ impl Protocol for ShareGroup {
                     member.epoch = value.member_epoch;
                     member.previous_epoch = value.previous_member_epoch;
                     let topics = value.assigned_partitions.iter();
-                    member.assigned =
-                        topics.map(|it| (it.topic_id, it.partitions.iter().copied().collect_set())).collect_map();
+                    member.assigned = topics
+                        .map(|it| (it.topic_id, it.partitions.iter().copied().collect::<BTreeSet<_>>()))
+                        .collect();
                 }
             }
             STATE_PARTITIONS => {
                 let value: ShareGroupStatePartitionMetadataValue<'_> = value(record)?.unwrap_or_default();
-                let topic = |it: &TopicPartitionsInfo<'_>| (it.topic_id, it.partitions.iter().copied().collect_set());
+                let topic = |it: &TopicPartitionsInfo<'_>| {
+                    (it.topic_id, it.partitions.iter().copied().collect::<BTreeSet<_>>())
+                };
                 self.findings = None;
                 self.partitions = StatePartitions {
-                    initializing: value.initializing_topics.iter().map(topic).collect_map(),
-                    initialized: value.initialized_topics.iter().map(topic).collect_map(),
-                    deleting: value.deleting_topics.iter().map(|topic| topic.topic_id).collect_set(),
+                    initializing: value.initializing_topics.iter().map(topic).collect(),
+                    initialized: value.initialized_topics.iter().map(topic).collect(),
+                    deleting: value.deleting_topics.iter().map(|topic| topic.topic_id).collect(),
                 };
             }
             _ => {}

@@ -3,10 +3,9 @@
 //! Each heartbeat compares until the group is settled. The steps that visit all partitions are kept as [`Findings`], so
 //! they run once for each change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 
 use super::assign::{Assignee, assign};
@@ -126,7 +125,7 @@ impl ShareGroup {
         writer: &mut GroupWriter<'_>,
         metadata: &dyn Metadata,
     ) -> Partitions {
-        let mut members = self.members.iter().map(|(id, member)| (id, &member.names)).collect_map();
+        let mut members = self.members.iter().map(|(id, member)| (id, &member.names)).collect::<BTreeMap<_, _>>();
         members.insert(sender, names);
 
         // Equal names are one allocation, so its address finds their subscription without a comparison of the names.
@@ -135,7 +134,7 @@ impl ShareGroup {
         let mut assignees = Vec::with_capacity(members.len());
         for (id, names) in &members {
             let subscription = *positions.entry(Arc::as_ptr(names)).or_insert_with(|| {
-                subscriptions.push(names.iter().filter_map(|name| metadata.id(name)).collect_set());
+                subscriptions.push(names.iter().filter_map(|name| metadata.id(name)).collect::<BTreeSet<_>>());
                 subscriptions.len() - 1
             });
             assignees.push(Assignee { subscription, previous: self.targets.get(*id) });

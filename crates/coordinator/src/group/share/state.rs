@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::{GroupWriter, ShareGroup};
@@ -70,7 +69,7 @@ fn all_partitions((topic, count): (Uuid, i32), start_offset: i64) -> impl Iterat
 
 impl StatePartitions {
     fn topics(&self) -> BTreeSet<Uuid> {
-        self.initializing.keys().chain(self.initialized.keys()).chain(&self.deleting).copied().collect_set()
+        self.initializing.keys().chain(self.initialized.keys()).chain(&self.deleting).copied().collect()
     }
 
     /// The partitions that need state, given the id and the partition count of a topic. Those added to a topic in use
@@ -98,7 +97,8 @@ impl StatePartitions {
 
     /// Applies the result of a change. A partition that failed stays initializing, and a topic stays deleting.
     fn finish(&mut self, change: &StateChange) {
-        let failed = change.partitions.iter().filter(|it| !it.error.is_none()).map(|it| it.topic).collect_set();
+        let failed =
+            change.partitions.iter().filter(|it| !it.error.is_none()).map(|it| it.topic).collect::<BTreeSet<_>>();
         for &PartitionChange { topic, partition, error, .. } in &change.partitions {
             // A heartbeat's topic succeeds as a whole, or its remaining partitions would count as added ones.
             let is_reset = change.state_epoch.is_some() && matches!(change.then, Then::Reply(_)) && error.is_none();

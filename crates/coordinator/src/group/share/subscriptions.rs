@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 
 use crate::group::Metadata;
@@ -73,7 +72,7 @@ impl Subscriptions {
         let Change { before, after } = self.net(change);
         let is_removed = |name| before.is_some_and(|names| names.contains(name));
         let kept = self.topics.iter().filter(|(name, count)| *count > 1 || !is_removed(*name)).map(|(name, _)| name);
-        let names = kept.chain(after.into_iter().flat_map(|names| &**names)).collect_set();
+        let names = kept.chain(after.into_iter().flat_map(|names| &**names)).collect::<BTreeSet<_>>();
         names.into_iter().filter_map(|name| metadata.partitions(name)).collect()
     }
 }

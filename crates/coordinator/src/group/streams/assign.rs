@@ -5,8 +5,6 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_ordered::{CollectOrdered, SortIndirect};
-
 use super::member::{Role, Task, Tasks};
 use crate::group::balance::Loads;
 
@@ -60,7 +58,7 @@ impl<'m> ProcessLoads<'m> {
         Self {
             overall: Loads::new(members.len(), total),
             members: members.iter().map(|member| (member.process, 0)).collect(),
-            least_loaded: threads.values().filter_map(BTreeSet::first).copied().collect_set(),
+            least_loaded: threads.values().filter_map(BTreeSet::first).copied().collect(),
             threads,
         }
     }
@@ -93,8 +91,8 @@ pub(super) fn assign<'m>(
     // A member's rank is its position among the threads of its process.
     let mut threads = BTreeMap::<&str, usize>::new();
     let mut rank = |process| *threads.entry(process).and_modify(|count| *count += 1).or_default();
-    let ranks = members.iter().map(|member| (member.id, rank(member.process))).collect_map();
-    members.sort_indirect_by_key(|member| (ranks[member.id], member.process));
+    let ranks = members.iter().map(|member| (member.id, rank(member.process))).collect::<BTreeMap<_, _>>();
+    members.sort_by_key(|member| (ranks[member.id], member.process));
 
     // No process gets two copies of a task, so the number of processes limits the standbys.
     let mut candidates = candidates(&members);
@@ -118,7 +116,7 @@ pub(super) fn assign<'m>(
             targets[member].insert(task.clone(), if at == 0 { Role::Active } else { Role::Standby });
         }
     }
-    members.iter().map(|member| member.id).zip(targets).collect_map()
+    members.iter().map(|member| member.id).zip(targets).collect()
 }
 
 /// For each task, the members that have its state, the best one first.
@@ -133,7 +131,7 @@ fn candidates<'m>(members: &[Assignee<'m>]) -> BTreeMap<&'m Task, Vec<Candidate>
     }
 
     for of_task in candidates.values_mut() {
-        of_task.sort_indirect();
+        of_task.sort();
     }
     candidates
 }
@@ -144,7 +142,7 @@ fn place(placements: &mut [Placement], max_copies: usize, members: &[Assignee<'_
         |holders: &[usize], member: usize| holders.iter().all(|it| members[*it].process != members[member].process);
 
     // In this order an overloaded member loses some tasks of each subtopology, instead of all tasks of one.
-    placements.sort_indirect_by_key(|placement| placement.task.partition);
+    placements.sort_by_key(|placement| placement.task.partition);
     // Members keep their active tasks before any task goes to a member that has only its state.
     for is_owner in [true, false] {
         for Placement { copies, candidates, holders, .. } in placements.iter_mut() {
@@ -161,7 +159,7 @@ fn place(placements: &mut [Placement], max_copies: usize, members: &[Assignee<'_
     }
 
     // The least loaded members get the remaining copies.
-    placements.sort_indirect_by(|a, b| a.task.cmp(&b.task));
+    placements.sort_by(|a, b| a.task.cmp(&b.task));
     for Placement { copies, holders, .. } in placements {
         while holders.len() < max_copies.min(*copies) {
             let member = loads.ascending().find(|member| is_apart(holders, *member));

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use milena_ordered::SortIndirect;
 use milena_protocol::Str;
 use milena_protocol::messages::streams_group_describe_response::{
     self as response, Assignment, DescribedGroup, Endpoint, KeyValue, Subtopology, TaskIds, TaskOffset, TopicInfo,
@@ -51,12 +50,12 @@ impl StreamsGroup {
         };
         let topics = |topics: &[record::TopicInfo<'static>]| {
             let mut topics: Vec<_> = topics.iter().map(topic).collect();
-            topics.sort_indirect_by(|a, b| a.name.cmp(&b.name));
+            topics.sort_by(|a, b| a.name.cmp(&b.name));
             topics
         };
         let sorted = |names: &[Str<'static>]| {
             let mut names = names.to_vec();
-            names.sort_indirect();
+            names.sort();
             names
         };
 

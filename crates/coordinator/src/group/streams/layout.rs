@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use milena_protocol::messages::streams_group_heartbeat_response::Status;
 use milena_protocol::messages::streams_group_topology_value::{CopartitionGroup, Subtopology, TopicInfo};
@@ -48,8 +47,9 @@ impl Layout {
     /// Derives the layout of a topology from the cluster's topics. Fails with STREAMS_INVALID_TOPOLOGY.
     pub(super) fn new(topology: &Topology, metadata: &dyn Metadata) -> Result<Self, GroupError> {
         let topics = topology.topics.iter();
-        let partitions =
-            topics.filter_map(|name| Some((name.clone(), metadata.topic(name)?.partitions()))).collect_map();
+        let partitions = topics
+            .filter_map(|name| Some((name.clone(), metadata.topic(name)?.partitions())))
+            .collect::<BTreeMap<_, _>>();
         let metadata_hash = hash_of(partitions.keys(), metadata);
 
         let mut layout = Self { version: metadata.version(), metadata_hash, partitions, ..Self::default() };
@@ -77,7 +77,7 @@ impl Layout {
     /// Fills in the tasks, or else the internal topics that must be created first.
     fn derive(&mut self, topology: &Topology) -> Result<(), Failure> {
         let sources = topology.subtopologies().flat_map(|it| &it.source_topics).map(|name| &**name);
-        let missing = sources.filter(|name| !self.partitions.contains_key(*name)).collect_set();
+        let missing = sources.filter(|name| !self.partitions.contains_key(*name)).collect::<BTreeSet<_>>();
         if !missing.is_empty() {
             return Err(Failure::NotReady(
                 StatusCode::MissingSourceTopics,
@@ -143,11 +143,11 @@ impl<'t> Counts<'t> {
     /// the topics that it is joined with.
     fn of_repartition_topics(topology: &'t Topology, existing: &'t BTreeMap<String, i32>) -> Result<Self, Failure> {
         let declared = topology.subtopologies().flat_map(|it| &it.repartition_source_topics);
-        let declared = declared.map(|topic| (&*topic.name, topic.partitions)).collect_map();
+        let declared = declared.map(|topic| (&*topic.name, topic.partitions)).collect::<BTreeMap<_, _>>();
         // A declared count of 0 leaves the size to the coordinator.
         let mut required = declared.clone();
         required.retain(|_, count| *count != 0);
-        let fixed_counts = required.values().copied().collect_set();
+        let fixed_counts = required.values().copied().collect::<BTreeSet<_>>();
 
         propagate(&topology.record.subtopologies, existing, &mut required);
         if let Some(topic) = declared.keys().find(|topic| !required.contains_key(*topic)) {
@@ -161,7 +161,7 @@ impl<'t> Counts<'t> {
             let (internal, external): (Vec<&str>, Vec<&str>) =
                 topics.iter().partition(|topic| declared.contains_key(*topic));
             let fixed = internal.iter().filter(|topic| declared[*topic] != 0);
-            let mut sizes = external.iter().chain(fixed).map(|topic| counts.get(topic)).collect_set();
+            let mut sizes = external.iter().chain(fixed).map(|topic| counts.get(topic)).collect::<BTreeSet<_>>();
             if external.is_empty() && !internal.is_empty() {
                 // As in Kafka, a fixed size applies even if its topic is not part of this join.
                 sizes.extend(&fixed_counts);
@@ -188,7 +188,7 @@ fn joined<'t>(subtopology: &'t Subtopology<'static>, group: &CopartitionGroup<'_
     let sources = group.source_topics.iter().filter_map(|at| subtopology.source_topics.get(*at as usize));
     let internal =
         group.repartition_source_topics.iter().filter_map(|at| subtopology.repartition_source_topics.get(*at as usize));
-    sources.chain(internal.map(|topic| &topic.name)).map(|name| &**name).collect_set()
+    sources.chain(internal.map(|topic| &topic.name)).map(|name| &**name).collect()
 }
 
 fn creatable(topic: &TopicInfo<'static>, num_partitions: i32) -> CreatableTopic<'static> {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use milena_config::group_key::{self, GroupKey};
-use milena_ordered::CollectOrdered;
 use milena_protocol::DecodeError;
 use milena_protocol::messages::streams_group_member_metadata_value::{Endpoint, KeyValue};
 use milena_protocol::messages::streams_group_metadata_value::LastAssignmentConfig;
@@ -183,7 +182,7 @@ fn member_metadata(value: MemberValue<'_>) -> MemberMetadata {
         topology_epoch: value.topology_epoch,
         process: value.process_id.into(),
         endpoint: value.user_endpoint.map(|endpoint| (endpoint.host.into(), endpoint.port)),
-        tags: value.client_tags.into_iter().map(|tag| (tag.key.into(), tag.value.into())).collect_map(),
+        tags: value.client_tags.into_iter().map(|tag| (tag.key.into(), tag.value.into())).collect(),
     }
 }
 

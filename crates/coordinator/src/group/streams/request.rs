@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::Str;
 use milena_protocol::messages::StreamsGroupHeartbeatRequest;
 use milena_protocol::messages::streams_group_heartbeat_request::{TaskIds, TaskOffset};
@@ -165,8 +164,9 @@ impl StreamsHeartbeat<'_> {
             && self.client_host == member.client_host
             && [-1, member.rebalance_timeout_ms].contains(&request.rebalance_timeout_ms)
             && request.user_endpoint.as_ref().is_none_or(|sent| endpoint == Some((&*sent.host, sent.port)))
-            && (request.client_tags.as_ref())
-                .is_none_or(|sent| sent.iter().map(|tag| (&*tag.key, &*tag.value)).collect_map().into_iter().eq(tags))
+            && (request.client_tags.as_ref()).is_none_or(|sent| {
+                sent.iter().map(|tag| (&*tag.key, &*tag.value)).collect::<BTreeMap<_, _>>().into_iter().eq(tags)
+            })
     }
 
     /// Applies the fields that the request has to the member's metadata.

@@ -1,9 +1,8 @@
 //! The flow of partition counts from the source topics through the subtopologies to the repartition topics.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::streams_group_topology_value::Subtopology;
 
 /// Gives each repartition topic without a size in `required` that of its first writer's largest input.
@@ -24,7 +23,7 @@ pub(super) fn propagate<'t>(
 
     // The visits are pairs of pass and position.
     let mut is_ready: Vec<_> = subtopologies.iter().map(|it| largest_input(it, existing, required).is_some()).collect();
-    let mut visits = (0..subtopologies.len()).filter(|at| is_ready[*at]).map(|at| (0, at)).collect_set();
+    let mut visits = (0..subtopologies.len()).filter(|at| is_ready[*at]).map(|at| (0, at)).collect::<BTreeSet<_>>();
     while let Some((pass, at)) = visits.pop_first() {
         let count = largest_input(&subtopologies[at], existing, required).expect("an input has a size");
         for topic in &subtopologies[at].repartition_sink_topics {

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::streams_group_topology_value::{CopartitionGroup, Subtopology, TopicConfig, TopicInfo};
 use milena_protocol::messages::{StreamsGroupTopologyValue, streams_group_heartbeat_request as request};
@@ -81,7 +80,7 @@ impl Topology {
         for subtopology in &subtopologies {
             let id = Arc::<str>::from(&*subtopology.subtopology_id);
             readers.extend(inputs(subtopology).map(|topic| (topic.to_owned(), Arc::clone(&id))));
-            inputs_by_id.insert(id, inputs(subtopology).map(str::to_owned).collect_set());
+            inputs_by_id.insert(id, inputs(subtopology).map(str::to_owned).collect::<BTreeSet<_>>());
 
             let changelogs = subtopology.state_changelog_topics.iter().map(|topic| &*topic.name);
             topics.extend(inputs(subtopology).chain(changelogs).map(str::to_owned));
@@ -98,7 +97,7 @@ impl Topology {
     }
 
     pub(super) fn by_id(&self) -> BTreeMap<&str, &Subtopology<'static>> {
-        self.subtopologies().map(|subtopology| (&*subtopology.subtopology_id, subtopology)).collect_map()
+        self.subtopologies().map(|subtopology| (&*subtopology.subtopology_id, subtopology)).collect()
     }
 
     /// The lengths of all lists in the topology.

@@ -1,7 +1,6 @@
 //! Lists a partition's directory, after finishing any interrupted deletion or compaction.
 
 use milena_io::Entry;
-use milena_ordered::SortIndirect;
 use milena_types::Offset;
 
 use super::Loader;
@@ -126,7 +125,7 @@ impl Loader {
             }
         }
 
-        found.segments.sort_indirect_by_key(|segment| segment.base_offset);
+        found.segments.sort_by_key(|segment| segment.base_offset);
         Ok(found)
     }
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use milena_ordered::CollectOrdered;
 use milena_types::Offset;
 use parking_lot::Mutex;
 
@@ -29,7 +28,7 @@ pub fn may_hold_marker(log: &Mutex<Log>, lost: &Range<Offset>, host: &dyn Repair
         .states()
         .filter(|state| state.current_txn_first_offset.is_some_and(|first| first < lost.start))
         .map(|state| state.producer_id)
-        .collect_set();
+        .collect::<BTreeSet<_>>();
 
     // The producers whose last batch before the range is in a transaction that has not been seen to end.
     let mut open = BTreeSet::new();

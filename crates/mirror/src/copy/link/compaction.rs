@@ -1,9 +1,10 @@
 //! Asks how the source compacts the topics that join a session, because that decides which gaps are safe.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use milena_config::mirror::is_kept;
 use milena_config::value::parse_list;
 use milena_metadata::{ConfigResourceType, PartitionId};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ApiKey;
 use milena_protocol::messages::DescribeConfigsRequest;
 use milena_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -18,7 +19,7 @@ impl Link<'_> {
     /// Where the source hides a config, the copy's own value stands.
     pub(super) async fn find_compaction(&mut self, joined: &[PartitionId]) -> Result<(), RpcError> {
         let Partitions { copiers, names, by_name, .. } = &mut *self.partitions;
-        let topics = joined.iter().filter(|id| copiers[id].has_records()).map(|id| id.0).collect_set();
+        let topics = joined.iter().filter(|id| copiers[id].has_records()).map(|id| id.0).collect::<BTreeSet<_>>();
         if topics.is_empty() {
             return Ok(());
         }
@@ -39,7 +40,7 @@ impl Link<'_> {
             let Some(&local_id) = by_name.get(name) else { continue };
             let described =
                 topic.configs.iter().filter_map(|it| Some((it.name.to_string(), it.value.as_deref()?.to_owned())));
-            let mut wanted = mirror.copy_configs(name, described.collect_map()).values;
+            let mut wanted = mirror.copy_configs(name, described.collect::<BTreeMap<_, _>>()).values;
             wanted.retain(|key, _| !image.configs().topic(name).is_some_and(|own| is_kept(own, key)));
 
             let is_compacted = wanted.get(POLICY).map(|policy| parse_list(policy).iter().any(|it| it == "compact"));

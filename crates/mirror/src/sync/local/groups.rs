@@ -1,5 +1,6 @@
 //! Reads and commits the offsets of local groups, as an admin client does.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
@@ -7,7 +8,6 @@ use milena_coordinator::group::{FIRST_EPOCH, MIRROR_EPOCH, PartitionChange, Repl
 use milena_coordinator::partition_for;
 use milena_coordinator::share::ShareKey;
 use milena_metadata::OFFSETS_TOPIC;
-use milena_ordered::CollectOrdered;
 use milena_peers::controller_channel::check;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_share_group_offsets_request::{
@@ -50,7 +50,8 @@ impl Target<'_> {
     /// All groups but the share groups. Fails unless every coordinator responds.
     pub(in crate::sync) async fn consumer_groups(&self) -> Result<Vec<Group>, RpcError> {
         let topic = self.context.host.metadata.image().topics().get(OFFSETS_TOPIC).cloned();
-        let coordinators = topic.iter().flat_map(|topic| &topic.partitions).map(|it| it.leader).collect_set();
+        let coordinators =
+            topic.iter().flat_map(|topic| &topic.partitions).map(|it| it.leader).collect::<BTreeSet<_>>();
 
         let mut groups = Vec::new();
         let mut add = |listed: &[ListedGroup<'_>]| {
@@ -106,9 +107,9 @@ impl Target<'_> {
             let partitions = partitions.iter().map(|it| {
                 (it.partition, Position::committed(it.offset, it.leader_epoch, Some(&it.metadata), it.error.0))
             });
-            (name.into(), partitions.collect_map())
+            (name.into(), partitions.collect::<BTreeMap<_, _>>())
         });
-        Ok(topics.collect_map())
+        Ok(topics.collect())
     }
 
     /// Each member that joins a share group raises its epoch.

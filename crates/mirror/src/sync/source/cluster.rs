@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{join_all, try_join_all};
 use milena_client::{Error, Target, check};
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::MetadataRequest;
 use milena_protocol::messages::metadata_response::MetadataResponseTopic;
 use milena_protocol::{ErrorCode, Uuid};
@@ -137,9 +136,9 @@ impl Source<'_> {
         }
         let topics = response.topics.iter().filter_map(|it| Some((it.name.as_deref()?.into(), SourceTopic::new(it))));
         Ok(Cluster {
-            brokers: response.brokers.iter().map(|broker| broker.node_id).collect_set(),
+            brokers: response.brokers.iter().map(|broker| broker.node_id).collect(),
             has_reliable_epochs: reply.version() >= FIRST_RELIABLE_EPOCH_VERSION,
-            topics: topics.collect_map(),
+            topics: topics.collect(),
         })
     }
 }

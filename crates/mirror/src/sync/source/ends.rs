@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use milena_client::{Error, Target};
-use milena_ordered::CollectOrdered;
 use milena_peers::controller_channel::check;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
@@ -47,7 +46,7 @@ impl Source<'_> {
             ends.resize(leaders.len().max(local.leaders.len()), Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
             (Arc::clone(name), ends)
         });
-        let mut all: ByTopic<Ends> = all.collect_map();
+        let mut all: ByTopic<Ends> = all.collect();
         let replies = requests.into_iter().map(async |(leader, topics)| {
             let mut request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
             let high = self.call(Target::Broker(leader), &request).reply().await?;

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use milena_client::{Error, check};
 use milena_config::Overrides;
 use milena_metadata::ConfigResourceType;
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use milena_protocol::messages::{DescribeConfigsRequest, ListConfigResourcesRequest};
 use milena_protocol::{ApiKey, ErrorCode};
@@ -31,7 +30,7 @@ impl Source<'_> {
         let request = ListConfigResourcesRequest { resource_types: vec![ConfigResourceType::GROUP.0].into() };
         let read = self.call(self.any(), &request).versions(FIRST_LIST_VERSION..).read(|response| {
             check(response.error_code, None)?;
-            Ok(response.config_resources.iter().map(|it| it.resource_name.to_string()).collect_set())
+            Ok(response.config_resources.iter().map(|it| it.resource_name.to_string()).collect::<BTreeSet<_>>())
         });
         read.await
     }
@@ -52,10 +51,11 @@ impl Source<'_> {
             let groups = response.results.iter().map(|group| {
                 let own = group.configs.iter().filter(|it| it.config_source == DYNAMIC_GROUP_CONFIG);
                 let values = own.filter_map(|it| Some((it.name.to_string(), it.value.as_deref()?.to_owned())));
-                let values = check(group.error_code, group.error_message.as_deref()).map(|()| values.collect_map());
+                let values = check(group.error_code, group.error_message.as_deref())
+                    .map(|()| values.collect::<BTreeMap<_, _>>());
                 (group.resource_name.to_string(), values)
             });
-            Ok(groups.collect_map())
+            Ok(groups.collect::<BTreeMap<_, _>>())
         });
         read.await
     }

@@ -6,7 +6,6 @@ use futures_util::future::join_all;
 use milena_client::{Error, Target, check};
 use milena_config::mirror::NameFilter;
 use milena_metadata::OFFSETS_TOPIC;
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::{FindCoordinatorRequest, ListGroupsRequest};
 use milena_protocol::{ApiKey, ErrorCode};
 use tokio::time::timeout;
@@ -46,7 +45,7 @@ impl GroupReading {
     /// The groups that the source has. One that was asked for by name counts only with offsets.
     pub(in crate::sync) fn ids(&self) -> BTreeSet<String> {
         let with_offsets = self.groups.iter().filter(|(_, offsets)| offsets.as_ref().is_ok_and(|it| !it.is_empty()));
-        with_offsets.map(|(group, _)| &group.id).chain(&self.listed).cloned().collect_set()
+        with_offsets.map(|(group, _)| &group.id).chain(&self.listed).cloned().collect()
     }
 
     /// Keeps the offsets of the copied topics, and checks the listing against later metadata.
@@ -188,7 +187,7 @@ impl Source<'_> {
             let request = offsets::fetch_request(groups, require_stable, version);
             let call = self.call(target, &request).versions(version..=version).read(|response| {
                 let offsets = groups.iter().map(|it| offsets::fetched(&response, version, &it.id).map_err(Error::from));
-                Ok(groups.iter().cloned().zip(offsets).collect_map())
+                Ok(groups.iter().cloned().zip(offsets).collect::<BTreeMap<_, _>>())
             });
             call.await
         };

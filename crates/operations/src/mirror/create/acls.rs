@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use milena_client::Admin;
 use milena_client::admin::{Acl, AclFilter, AclPatternType, AclResourceType};
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::ErrorCode;
 
 use super::Plan;
@@ -48,7 +47,7 @@ pub(super) async fn check(
         }
     };
     acls.retain(|acl| acl.resource_type != AclResourceType::CLUSTER);
-    acls.sort_indirect();
+    acls.sort();
     plan.acls = acls.len();
     warn_of_effects(target, plan, &acls, own_topics).await
 }
@@ -62,7 +61,7 @@ async fn warn_of_effects(
 ) -> Result<(), MirrorError> {
     let mut local = target.describe_acls(&AclFilter::default()).await?;
     local.retain(|acl| acl.resource_type != AclResourceType::CLUSTER && acls.binary_search(acl).is_err());
-    local.sort_indirect();
+    local.sort();
     if !local.is_empty() {
         let local = abbreviate(local.iter().map(label));
         plan.local_acls = Some(format!("these ACLs stay, although the source lacks them or has revoked them: {local}"));
@@ -71,14 +70,14 @@ async fn warn_of_effects(
         let topics = abbreviate(covered(&same[0], own_topics));
         if !topics.is_empty() {
             let name = &same[0].resource_name;
-            let principals = abbreviate(same.iter().map(|acl| &acl.principal).collect_set());
+            let principals = abbreviate(same.iter().map(|acl| &acl.principal).collect::<BTreeSet<_>>());
             plan.warnings.push(format!(
                 "the ACLs on `{name}` for {principals} also apply to this cluster's own topics: {topics}"
             ));
         }
     }
-    let logins = target.list_scram_credentials().await?.into_iter().map(|it| it.user).collect_set();
-    let users = acls.iter().filter_map(|acl| acl.principal.strip_prefix("User:")).collect_set();
+    let logins = target.list_scram_credentials().await?.into_iter().map(|it| it.user).collect::<BTreeSet<_>>();
+    let users = acls.iter().filter_map(|acl| acl.principal.strip_prefix("User:")).collect::<BTreeSet<_>>();
     let unknown =
         Vec::from_iter(users.into_iter().filter(|user| !["*", "ANONYMOUS"].contains(user) && !logins.contains(*user)));
     if !unknown.is_empty() {

@@ -9,7 +9,6 @@ use milena_client::admin::{
 };
 use milena_client::{Admin, Error};
 use milena_config::{mirror, policy};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 
 use super::Plan;
@@ -74,16 +73,18 @@ async fn left_out(admin: &Admin, plan: &Plan, kind: Kind) -> Items {
     let items = match kind {
         Kind::Policies => policies(admin, plan).await,
         Kind::Acls => uncopied_acls(admin, plan).await,
-        Kind::Users => admin.list_scram_credentials().await.map(|all| all.into_iter().map(|it| it.user).collect_set()),
+        Kind::Users => {
+            admin.list_scram_credentials().await.map(|all| all.into_iter().map(|it| it.user).collect::<BTreeSet<_>>())
+        }
         Kind::DelegationTokens => {
             let tokens = admin.describe_delegation_tokens(None).await;
-            tokens.map(|all| all.iter().map(|it| format!("{} of {}", it.id, it.owner)).collect_set())
+            tokens.map(|all| all.iter().map(|it| format!("{} of {}", it.id, it.owner)).collect::<BTreeSet<_>>())
         }
         Kind::Quotas => quotas(admin).await,
         Kind::Schemas => schemas(admin, plan).await,
         Kind::TransactionalIds => {
             let listed = admin.list_transactions(&TransactionFilter::default()).await;
-            listed.map(|all| all.into_iter().map(|it| it.id).collect_set())
+            listed.map(|all| all.into_iter().map(|it| it.id).collect::<BTreeSet<_>>())
         }
         Kind::BrokerConfigs => broker_configs(admin).await,
         Kind::ClientMetrics => subscriptions(admin).await,
@@ -124,7 +125,7 @@ async fn policies(admin: &Admin, plan: &Plan) -> Items {
 async fn uncopied_acls(admin: &Admin, plan: &Plan) -> Items {
     let on_cluster = AclFilter { resource_type: AclResourceType::CLUSTER, ..Default::default() };
     let filter = if plan.mirror.copies_acls { on_cluster } else { AclFilter::default() };
-    Ok(admin.describe_acls(&filter).await?.iter().map(acls::label).collect_set())
+    Ok(admin.describe_acls(&filter).await?.iter().map(acls::label).collect())
 }
 
 async fn quotas(admin: &Admin) -> Items {
@@ -143,7 +144,7 @@ async fn schemas(admin: &Admin, plan: &Plan) -> Items {
         return Ok(BTreeSet::new());
     }
     let topics = admin.list_topics().await?.into_iter().filter(|topic| topic.name == SCHEMAS_TOPIC);
-    Ok(topics.map(|topic| format!("the topic {}", topic.name)).collect_set())
+    Ok(topics.map(|topic| format!("the topic {}", topic.name)).collect())
 }
 
 /// The dynamic ones. Those in a properties file are no state of the cluster.
@@ -166,14 +167,14 @@ async fn broker_configs(admin: &Admin) -> Items {
 async fn subscriptions(admin: &Admin) -> Items {
     match admin.list_config_resources(ResourceType::ClientMetrics).await {
         Err(Error::UnsupportedVersion { .. }) => Ok(BTreeSet::new()),
-        listed => Ok(listed?.into_iter().map(|resource| resource.name).collect_set()),
+        listed => Ok(listed?.into_iter().map(|resource| resource.name).collect::<BTreeSet<_>>()),
     }
 }
 
 /// A promoted mirror copies nothing, like the one that a failover leaves.
 async fn mirrors(admin: &Admin) -> Items {
     let mirrors = Report::read_metadata(admin).await?.mirrors.into_values().map(|mirror| mirror.settings);
-    Ok(mirrors.filter(|it| !it.is_promoted).map(|it| format!("{} of cluster {}", it.name, it.cluster_id)).collect_set())
+    Ok(mirrors.filter(|it| !it.is_promoted).map(|it| format!("{} of cluster {}", it.name, it.cluster_id)).collect())
 }
 
 /// The groups whose configs the login may not read.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use milena_client::admin::{CommittedOffset, GroupListing};
 use milena_client::{Admin, Error, TopicPartition};
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::ErrorCode;
 
 use super::PartitionPlan;
@@ -33,9 +32,9 @@ pub(super) async fn plan(
     if partitions.is_empty() {
         return Ok(plans);
     }
-    let partitions = partitions.iter().map(|plan| (&plan.partition, plan)).collect_map();
+    let partitions = partitions.iter().map(|plan| (&plan.partition, plan)).collect::<BTreeMap<_, _>>();
     let mut listed = target.list_groups(&[], &[]).await?;
-    listed.sort_indirect_by(|one, other| one.id.cmp(&other.id));
+    listed.sort_by(|one, other| one.id.cmp(&other.id));
     // The list lacks the groups of such a partition, without an error.
     if let Some(offline) = offline_partitions(target).await?.iter().find(|it| &*it.topic == "__consumer_offsets") {
         return Err(MirrorError::refused(format!(
@@ -59,7 +58,7 @@ pub(super) async fn plan(
                 // replace the truncated ones. Setting the start offset drops them, also if it stays the same.
                 (new < old || (group.kind == SHARE && plan.given_up() > 0)).then_some((partition, (old, new)))
             })
-            .collect_map();
+            .collect::<BTreeMap<_, _>>();
         let mut assigned = members.iter().flat_map(|member| &member.assignment).filter_map(|it| partitions.get(it));
         if !lowered.is_empty() || assigned.any(|plan| plan.cut.offset() < plan.local.end) {
             plans.push(GroupPlan { group, lowered, has_members: !members.is_empty() });

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use indicatif::HumanBytes;
 use milena_client::admin::LogDir;
 use milena_client::{Admin, TopicPartition};
-use milena_ordered::CollectOrdered;
 
 use super::PartitionPlan;
 use crate::abbreviate;
@@ -37,7 +36,8 @@ pub(super) async fn obstacles(target: &Admin, plans: &[PartitionPlan]) -> Vec<St
 fn obstacle(broker: i32, dir: &LogDir, floor: u64, downloads: &BTreeMap<&TopicPartition, u64>) -> Option<String> {
     let free = u64::try_from(dir.usable_bytes?).ok()?.saturating_sub(floor);
     let replicas = dir.replicas.iter().filter(|(_, replica)| !replica.is_future);
-    let here = replicas.filter_map(|(partition, _)| Some((partition, *downloads.get(partition)?))).collect_map();
+    let here =
+        replicas.filter_map(|(partition, _)| Some((partition, *downloads.get(partition)?))).collect::<BTreeMap<_, _>>();
     let needed: u64 = here.values().sum();
 
     (needed > free).then(|| {

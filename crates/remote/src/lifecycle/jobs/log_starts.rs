@@ -6,7 +6,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::Uuid;
 use milena_types::Offset;
 use tokio::sync::Mutex;
@@ -50,6 +49,7 @@ async fn read(parts: &Lifecycle, cluster: Uuid) -> io::Result<Reading> {
     let backups = Backups::new(Arc::clone(parts.store.objects()), parts.store.prefix());
     let newest = retry(PATIENCE, async |is_last| backups.read_newest(cluster, is_last).await).await?;
     let newest = newest.backup.unwrap_or_default();
-    let by_topic = newest.topics.into_values().map(|topic| (topic.id, topic.log_start_offsets)).collect_map();
+    let by_topic =
+        newest.topics.into_values().map(|topic| (topic.id, topic.log_start_offsets)).collect::<BTreeMap<_, _>>();
     Ok(Reading { time: Instant::now(), by_topic })
 }

@@ -3,8 +3,6 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
-use milena_ordered::CollectOrdered;
-
 /// A branch on the left that can get a partner only if another loses its own.
 pub(super) struct Unmatched {
     pub(super) left: usize,
@@ -18,7 +16,7 @@ pub(super) fn match_all(
     right: &[u64],
     fits: &mut dyn FnMut(usize, usize) -> bool,
 ) -> Result<(), Unmatched> {
-    let mut matching = Matching { partners: Vec::new(), free: (0..right.len()).collect_set(), fits };
+    let mut matching = Matching { partners: Vec::new(), free: (0..right.len()).collect(), fits };
     let mut alike: HashMap<u64, Vec<usize>> = HashMap::new();
     for (index, fingerprint) in right.iter().enumerate().rev() {
         alike.entry(*fingerprint).or_default().push(index);

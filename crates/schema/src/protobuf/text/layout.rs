@@ -4,8 +4,6 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-use milena_ordered::SortIndirect;
-
 use crate::protobuf::ast::{Block, Field, Types};
 
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -39,7 +37,7 @@ impl Layout {
         }
         let mut plain_oneofs = Vec::new();
         for mut oneof in oneofs.iter().cloned() {
-            oneof.fields.sort_indirect_by_key(index);
+            oneof.fields.sort_by_key(index);
             match oneof.fields.iter().find_map(index) {
                 Some(first) => among_messages.extend([(first, ("oneof ", oneof))]),
                 None => plain_oneofs.push(oneof),

@@ -4,7 +4,6 @@ use std::io;
 use std::path::Path;
 
 use jiff::{SignedDuration, Span, SpanRelativeTo};
-use milena_ordered::SortIndirect;
 
 use super::{KerberosError, Name, enctypes};
 use crate::dns::Resolver;
@@ -187,6 +186,6 @@ fn included_files(dir: &str) -> io::Result<Vec<String>> {
     let names = std::fs::read_dir(dir)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     let names = names.filter(|name| is_plain(name) || (name.ends_with(".conf") && !name.starts_with('.')));
     let mut files: Vec<_> = names.map(|name| format!("{dir}/{name}")).filter(|it| Path::new(it).is_file()).collect();
-    files.sort_indirect();
+    files.sort();
     Ok(files)
 }

@@ -3,8 +3,6 @@
 
 use std::cmp::Reverse;
 
-use milena_ordered::SortIndirect;
-
 use super::crypto::Key;
 use super::ticket::Ticket;
 use super::{KerberosError, Name};
@@ -20,7 +18,7 @@ pub(super) struct KeytabEntry {
 pub(super) fn read_keytab(path: &str, principal: Option<&Name>) -> Result<Vec<KeytabEntry>, KerberosError> {
     let mut entries = parse_keytab(&read(path)?).ok_or_else(|| KerberosError::file(path, "not a keytab"))?;
     entries.retain(|entry| principal.is_none_or(|name| name.matches(&entry.name)));
-    entries.sort_indirect_by_key(|entry| (principal != Some(&entry.name), Reverse(entry.version)));
+    entries.sort_by_key(|entry| (principal != Some(&entry.name), Reverse(entry.version)));
     if entries.is_empty() {
         let name = principal.map_or("any principal".to_owned(), Name::to_string);
         return Err(KerberosError::file(path, format!("it has no AES key for {name}")));

@@ -2,8 +2,8 @@
 //! the path that it finds. A certificate that only Java can validate needs no chain if its issuer is trusted.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 
-use milena_ordered::CollectOrdered;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
 use rustls::{CertificateError, Error};
@@ -84,7 +84,7 @@ impl Trust {
         let roots =
             Vec::from_iter(self.certificates.iter().filter(|root| chain.iter().any(|it| it.names_issuer(root))));
         let anchors: Vec<_> = roots.iter().map(|root| anchor(root)).collect::<Result<_, _>>()?;
-        let keys = roots.iter().copied().chain(sent).map(|it| &it.key_algorithm).collect_set();
+        let keys = roots.iter().copied().chain(sent).map(|it| &it.key_algorithm).collect::<BTreeSet<_>>();
         let algorithms =
             keys.iter().flat_map(|key| chain.iter().filter_map(|it| Algorithm::find(key, &it.signature_algorithm)));
         let algorithms = Vec::from_iter(algorithms);

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::{Context, Result, ensure};
-use milena_ordered::CollectOrdered;
 use milena_protocol::RemoteLogRecord;
 use milena_protocol::Uuid;
 
@@ -27,7 +26,7 @@ pub(super) fn text(value: &[u8]) -> Result<String> {
             let segment = Segment {
                 offsets: (r.start_offset, r.end_offset),
                 max_timestamp: r.max_timestamp_ms,
-                epochs: r.segment_leader_epochs.iter().map(|e| (e.leader_epoch, e.offset)).collect_map(),
+                epochs: r.segment_leader_epochs.iter().map(|e| (e.leader_epoch, e.offset)).collect(),
                 size: r.segment_size_in_bytes,
                 custom: r.custom_metadata.as_deref(),
                 state: r.remote_log_segment_state,
@@ -66,7 +65,7 @@ pub(super) fn text(value: &[u8]) -> Result<String> {
             let segment = Segment {
                 offsets: (r.start_offset, r.end_offset),
                 max_timestamp: r.max_timestamp_ms,
-                epochs: r.segment_leader_epochs.iter().map(|e| (e.leader_epoch, e.offset)).collect_map(),
+                epochs: r.segment_leader_epochs.iter().map(|e| (e.leader_epoch, e.offset)).collect(),
                 size: r.segment_size_in_bytes,
                 custom: r.custom_metadata.as_deref(),
                 state: r.remote_log_segment_state,

@@ -6,7 +6,6 @@ use anyhow::{Result, bail};
 use milena_cli::failure::NotFound;
 use milena_metadata::SCHEMAS_TOPIC;
 use milena_operations::enumerate;
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
 use milena_remote::backup::{Backup, TopicBackup};
 
@@ -76,7 +75,7 @@ impl Planner<'_> {
             ));
         }
 
-        let ids = source.topics.values().map(|topic| topic.id).collect_set();
+        let ids = source.topics.values().map(|topic| topic.id).collect::<BTreeSet<_>>();
         let later = newest.topics.iter().filter(|(name, topic)| !ids.contains(&topic.id) && *name != SCHEMAS_TOPIC);
         let later = enumerate(later.map(|(name, _)| name));
         if !later.is_empty() {
@@ -100,7 +99,8 @@ impl Planner<'_> {
                 known.insert(topic.id, TopicPlan { name, topic, source: source.incarnation, ..TopicPlan::default() });
             }
         }
-        let listed = self.bucket.others.values().flat_map(|it| it.topics.values()).map(|it| it.id).collect_set();
+        let listed =
+            self.bucket.others.values().flat_map(|it| it.topics.values()).map(|it| it.id).collect::<BTreeSet<_>>();
         for (id, (name, highest)) in self.bucket.stored_topics().await? {
             if !listed.contains(&id) {
                 known.insert(id, unlisted(&name, id, self.target.brokers));
@@ -111,7 +111,7 @@ impl Planner<'_> {
             plan.topic.is_tiered |= !plan.topic.configs.contains_key("remote.log.delete.on.disable");
         }
         let mut known = Vec::from_iter(known.into_values());
-        known.sort_indirect_by(|one, other| one.name.cmp(&other.name));
+        known.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(known)
     }
 }

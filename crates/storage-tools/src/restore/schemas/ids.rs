@@ -7,7 +7,6 @@ use anyhow::{Result, ensure};
 use milena_client::Admin;
 use milena_metadata::{SCHEMAS_TOPIC, schemas_topic_configs};
 use milena_operations::{abbreviate, enumerate};
-use milena_ordered::CollectOrdered;
 use milena_remote::backup::{Backup, SchemaRecord, TopicBackup};
 use milena_remote::layout::is_lasting;
 use milena_remote::retry::retry;
@@ -159,7 +158,7 @@ fn add_later_versions(
 ) {
     // A version may have taken the number of a hard-deleted one.
     let live = records.iter().filter(|(_, value, ..)| value.is_some());
-    let existing = live.map(|(key, value, ..)| (key.clone(), value.clone())).collect_map();
+    let existing = live.map(|(key, value, ..)| (key.clone(), value.clone())).collect::<BTreeMap<_, _>>();
     copy.retain_mut(|it| {
         remove_expected_offset(it) && existing.get(&it.0) != Some(&it.1) && is_version(it.0.as_bytes())
     });

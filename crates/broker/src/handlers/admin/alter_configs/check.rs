@@ -2,13 +2,12 @@
 //! broker knows whether it can run with a new config.
 
 use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use milena_acl::Caller;
 use milena_config::alter::{self, Edit, Operation, Resource};
 use milena_config::{AlterError, BrokerConfig, Overrides, dynamic, effect, logger, policy};
 use milena_metadata::{ApiError, ConfigResource, ConfigResourceType, SCHEMAS_TOPIC};
-use milena_ordered::CollectOrdered;
 use milena_protocol::ErrorCode;
 use milena_types::BrokerId;
 
@@ -203,7 +202,10 @@ fn check_changes(
 ) -> Result<(), AlterError> {
     let per_broker = !alteration.name.is_empty();
     let (new_config, changes) = if alteration.replaces {
-        let new = edits.iter().filter_map(|edit| Some((edit.name.to_owned(), edit.value?.to_owned()))).collect_map();
+        let new = edits
+            .iter()
+            .filter_map(|edit| Some((edit.name.to_owned(), edit.value?.to_owned())))
+            .collect::<BTreeMap<_, _>>();
         (dynamic::check_replacement(config, per_broker, &new)?, alter::replace(Resource::Broker, existing, &new))
     } else {
         (dynamic::check_alter(config, per_broker, edits)?, alter::incremental(Resource::Broker, existing, edits)?)

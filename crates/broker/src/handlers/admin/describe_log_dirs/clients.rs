@@ -6,7 +6,6 @@ use std::time::Duration;
 use milena_api::clients::{Activity, Identity, RETENTION, Usage, cut};
 use milena_api::{Call, RequestError};
 use milena_net::Outgoing;
-use milena_ordered::SortIndirect;
 use milena_protocol::ApiKey;
 use milena_protocol::extended::describe_log_dirs_request::ClientQuery;
 use milena_protocol::extended::describe_log_dirs_response::{ClientReport, ClientRow, DescribeLogDirsResponse};
@@ -52,7 +51,7 @@ pub(super) fn respond(
     });
 
     let mut sorted = Vec::from_iter(&rows);
-    sorted.sort_indirect_by_key(|(_, usage)| {
+    sorted.sort_by_key(|(_, usage)| {
         let failed_at = usage.last_error.filter(|_| filter.prefers_errors).map(|(_, at)| at);
         Reverse((failed_at, usage.seen_at))
     });

@@ -1,7 +1,5 @@
 //! The iteration order of Java's `HashMap` and `HashSet`.
 
-use milena_ordered::SortIndirect;
-
 /// Initial number of buckets.
 const FIRST_CAPACITY: usize = 16;
 
@@ -34,7 +32,7 @@ pub(super) fn capacity(elements: usize) -> usize {
 pub(super) fn of_texts<'a>(texts: impl ExactSizeIterator<Item = &'a str>) -> Vec<usize> {
     let capacity = capacity(texts.len());
     let mut order: Vec<_> = texts.map(|text| bucket(hash_text(text), capacity)).enumerate().collect();
-    order.sort_indirect_by_key(|(_, bucket)| *bucket);
+    order.sort_by_key(|(_, bucket)| *bucket);
     order.into_iter().map(|(index, _)| index).collect()
 }
 

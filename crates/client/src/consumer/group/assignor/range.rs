@@ -4,8 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_ordered::CollectOrdered;
-
 use super::{Participant, Placements, by_instance, is_rack_aware, rack, topics_of};
 
 /// The assignment state of one topic.
@@ -26,7 +24,7 @@ struct Topic<'a> {
 
 impl<'a> Topic<'a> {
     fn new(index: usize, racks: &'a [BTreeSet<String>], members: Vec<(usize, Option<&'a str>)>) -> Self {
-        let known = members.iter().filter_map(|(_, rack)| *rack).collect_set();
+        let known = members.iter().filter_map(|(_, rack)| *rack).collect::<BTreeSet<_>>();
         let (count, partitions) = (members.len(), racks.len());
         Self {
             index,

@@ -10,8 +10,6 @@ mod movements;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_ordered::{CollectOrdered, SortIndirect};
-
 use super::{Participant, Placements, Subscription, java_order, rack};
 use crate::admin::TopicPartition;
 use crate::consumer::group::wire;
@@ -74,7 +72,7 @@ struct Input<'a> {
 impl<'a> Input<'a> {
     fn new(topics: &'a [(&'a str, &'a [BTreeSet<String>])], given: &'a [Participant], kind: Kind) -> Self {
         let mut members: Vec<&Participant> = given.iter().collect();
-        members.sort_indirect_by(|a, b| a.id.cmp(&b.id));
+        members.sort_by(|a, b| a.id.cmp(&b.id));
         let position = |id: &str| {
             members.binary_search_by(|member| member.id.as_str().cmp(id)).expect("the member is in the list")
         };
@@ -169,7 +167,7 @@ struct Racks<'a> {
 impl<'a> Racks<'a> {
     fn new(input: &Input<'a>) -> Self {
         let of_members: Vec<_> = input.members.iter().map(|member| rack(member)).collect();
-        let known = of_members.iter().copied().flatten().collect_set();
+        let known = of_members.iter().copied().flatten().collect::<BTreeSet<_>>();
         if known.is_empty() {
             return Self { of_members, consumers: None, decide: false };
         }
@@ -217,7 +215,7 @@ pub(super) fn assign(topics: &[(&str, &[BTreeSet<String>])], members: &[Particip
             remove(&mut assignment[member], partition);
         }
     }
-    let given = members.iter().enumerate().map(|(at, member)| (member.id.as_str(), at)).collect_map();
+    let given = members.iter().enumerate().map(|(at, member)| (member.id.as_str(), at)).collect::<BTreeMap<_, _>>();
     let mut placements = Placements::new();
     for (member, partitions) in assignment.into_iter().enumerate() {
         let at = given[input.members[member].id.as_str()];
@@ -245,9 +243,9 @@ fn transferred_partitions(input: &Input<'_>, assignment: &[Vec<usize>]) -> BTree
     let mut added = BTreeMap::new();
     let mut revoked = BTreeSet::new();
     for (member, assigned) in assignment.iter().enumerate() {
-        let assigned = assigned.iter().copied().collect_set();
+        let assigned = assigned.iter().copied().collect::<BTreeSet<_>>();
         let owned = &input.members[member].subscription.owned;
-        let owned = owned.iter().filter_map(|partition| input.partition(partition)).collect_set();
+        let owned = owned.iter().filter_map(|partition| input.partition(partition)).collect::<BTreeSet<_>>();
         added.extend(assigned.difference(&owned).map(|partition| (*partition, member)));
         revoked.extend(owned.difference(&assigned).copied());
     }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use milena_ordered::CollectOrdered;
 use milena_protocol::messages::JoinGroupResponse;
 use milena_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 
@@ -35,7 +34,7 @@ pub(super) fn participants(response: &JoinGroupResponse<'_>) -> Vec<Participant>
 
 impl LeaderState {
     pub(super) fn begin(&mut self, members: &[Participant]) {
-        self.topics = members.iter().flat_map(|member| member.subscription.topics.iter().cloned()).collect_set();
+        self.topics = members.iter().flat_map(|member| member.subscription.topics.iter().cloned()).collect();
         (self.known, self.assigned) = (self.topics.is_empty().then(Topics::new), None);
     }
 
@@ -54,7 +53,7 @@ impl LeaderState {
     /// Stores new topic metadata. Returns whether the assignment is now out of date.
     pub(super) fn refresh(&mut self, topics: &Topics) -> bool {
         let of_group = topics.iter().filter(|(name, _)| self.topics.contains(*name));
-        let known: Topics = of_group.map(|(name, racks)| (name.clone(), racks.clone())).collect_map();
+        let known: Topics = of_group.map(|(name, racks)| (name.clone(), racks.clone())).collect();
         let changed = self.assigned.as_ref().is_some_and(|assigned| *assigned != known);
         self.known = Some(known);
         changed

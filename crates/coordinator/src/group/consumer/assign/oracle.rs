@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_ordered::{CollectOrdered, SortIndirect};
 use milena_protocol::Uuid;
 
 use crate::group::membership::Partitions;
@@ -37,9 +36,9 @@ pub(super) fn assign(name: &str, all: &Assignees) -> Assignments {
 /// Assigns contiguous ranges, to static members in instance id order first, then to the others in member id order.
 fn range(all: &Assignees) -> Assignments {
     let mut order: Vec<_> = all.members.iter().collect();
-    order.sort_indirect_by_key(|(id, member)| (member.instance.is_none(), member.instance.clone(), Arc::clone(id)));
+    order.sort_by_key(|(id, member)| (member.instance.is_none(), member.instance.clone(), Arc::clone(id)));
 
-    let mut assignments: Assignments = all.members.keys().map(|id| (Arc::clone(id), Partitions::new())).collect_map();
+    let mut assignments: Assignments = all.members.keys().map(|id| (Arc::clone(id), Partitions::new())).collect();
     for (topic, partitions) in &all.partitions {
         let subscribers: Vec<_> = order.iter().filter(|(_, member)| member.topics.contains(topic)).collect();
         let count = i32::try_from(subscribers.len()).unwrap_or(i32::MAX).max(1);
@@ -53,7 +52,7 @@ fn range(all: &Assignees) -> Assignments {
             if end > next
                 && let Some(own) = assignments.get_mut(*id)
             {
-                own.insert(*topic, (next..end).collect_set());
+                own.insert(*topic, (next..end).collect::<BTreeSet<_>>());
             }
             next = end;
         }
@@ -150,7 +149,7 @@ impl Load {
         };
         let mut topics: Vec<_> =
             all.partitions.iter().map(|(topic, count)| (subscribers_of(topic), topic, count)).collect();
-        topics.sort_indirect_by_key(|(subscribers, topic, _)| (subscribers.len(), **topic));
+        topics.sort_by_key(|(subscribers, topic, _)| (subscribers.len(), **topic));
 
         for (subscribers, topic, count) in topics {
             let unassigned: Vec<_> =
@@ -176,7 +175,7 @@ impl Load {
     /// topic and index.
     fn next_move(&self, all: &Assignees) -> Option<(Arc<str>, Arc<str>, Uuid, i32)> {
         let mut by_count: Vec<_> = self.counts.iter().collect();
-        by_count.sort_indirect_by_key(|(_, count)| std::cmp::Reverse(**count));
+        by_count.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
 
         for (from, count) in by_count {
             for (topic, partitions) in self.assignments.get(from)? {

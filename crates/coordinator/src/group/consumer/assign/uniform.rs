@@ -4,8 +4,6 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use milena_ordered::{CollectOrdered, SortIndirect};
-
 use super::{Assignees, Topic, count_step};
 use crate::group::membership::Partitions;
 
@@ -86,7 +84,8 @@ impl<'a> Assignment<'a> {
             class_loads[all.members[member].class].insert((own.len(), member));
         }
 
-        let bounds = |topic: &Topic| topic.classes.iter().map(|class| least(&class_loads[*class])).collect_set();
+        let bounds =
+            |topic: &Topic| topic.classes.iter().map(|class| least(&class_loads[*class])).collect::<BTreeSet<_>>();
         Self { all, owned, bounds: all.topics.iter().map(bounds).collect(), class_loads }
     }
 
@@ -130,9 +129,9 @@ impl<'a> Assignment<'a> {
 
     /// Gives each unassigned partition to the least loaded subscriber. Topics with few subscribers come first.
     fn assign_remaining(&mut self) {
-        let taken = self.owned.iter().flatten().copied().collect_set();
+        let taken = self.owned.iter().flatten().copied().collect::<BTreeSet<_>>();
         let mut topics: Vec<_> = self.all.topics.iter().enumerate().collect();
-        topics.sort_indirect_by_key(|(index, topic)| (topic.subscribers, *index));
+        topics.sort_by_key(|(index, topic)| (topic.subscribers, *index));
 
         for (index, topic) in topics {
             for partition in (0..topic.partitions).filter(|partition| !taken.contains(&(index, *partition))) {
@@ -172,8 +171,12 @@ struct Balancer<'b, 'a> {
 
 impl<'b, 'a> Balancer<'b, 'a> {
     fn new(assignment: &'b mut Assignment<'a>) -> Self {
-        let candidates =
-            assignment.class_loads.iter().flatten().map(|&(count, member)| (Reverse(count), member)).collect_set();
+        let candidates = assignment
+            .class_loads
+            .iter()
+            .flatten()
+            .map(|&(count, member)| (Reverse(count), member))
+            .collect::<BTreeSet<_>>();
         let first_topics = vec![0; assignment.owned.len()];
         Self { assignment, candidates, first_topics, blocked: BTreeSet::new(), givers: BTreeSet::new() }
     }

@@ -1,3 +1,5 @@
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::*;
 
 /// The plain algorithm, which visits all members for each topic.
@@ -49,12 +51,14 @@ fn oracle(subscriptions: &[BTreeSet<Uuid>], members: &[Assignee<'_>], partitions
 #[test]
 fn assignments_are_those_of_the_plain_algorithm() {
     let rng = &mut fastrand::Rng::with_seed(1);
-    let topics =
-        |rng: &mut fastrand::Rng| (1..6).filter(|_| rng.u8(..3) > 0).map(|id| Uuid::from_bytes([id; 16])).collect_set();
+    let topics = |rng: &mut fastrand::Rng| {
+        (1..6).filter(|_| rng.u8(..3) > 0).map(|id| Uuid::from_bytes([id; 16])).collect::<BTreeSet<_>>()
+    };
     let mut targets = Vec::new();
     for _ in 0..2_000 {
         let subscriptions: Vec<_> = (0..rng.usize(1..5)).map(|_| topics(rng)).collect();
-        let partitions = topics(rng).into_iter().map(|topic| (topic, (0..rng.i32(0..7)).collect())).collect_map();
+        let partitions =
+            topics(rng).into_iter().map(|topic| (topic, (0..rng.i32(0..7)).collect())).collect::<BTreeMap<_, _>>();
         let mut chosen: Vec<_> = (0..rng.usize(..10)).map(|_| rng.usize(..subscriptions.len())).collect();
         chosen.extend(0..subscriptions.len());
         rng.shuffle(&mut chosen);

@@ -5,7 +5,6 @@ use aws_lc_rs::{digest, hmac};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::Timestamp;
-use milena_ordered::SortIndirect;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::AwsKeys;
@@ -37,7 +36,7 @@ pub(super) fn sign(keys: &AwsKeys, region: &str, now: Timestamp, user_agent: &st
 
     // The canonical request has the method, the path, the sorted query, the headers, their names, and the body's hash.
     let mut sorted = query.clone();
-    sorted.sort_indirect();
+    sorted.sort();
     let request = format!("GET\n/\n{}\nhost:{host}\n\nhost\n{}", sorted.join("&"), sha256(""));
     let signed_text = format!("{ALGORITHM}\n{time}\n{}\n{}", scope.join("/"), sha256(&request));
 

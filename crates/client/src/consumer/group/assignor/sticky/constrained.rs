@@ -3,8 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use milena_ordered::SortIndirect;
-
 use super::{Input, Outcome, Owned, Racks};
 
 struct Builder<'a> {
@@ -51,7 +49,7 @@ pub(super) fn assign(input: &Input<'_>, racks: &Racks<'_>, owned: Owned) -> Outc
     builder.at_quota.make_contiguous().sort_unstable();
     let mut free: Vec<usize> = (0..partitions).filter(|partition| !builder.assigned[*partition]).collect();
     if let Some(consumers) = &racks.consumers {
-        free.sort_indirect_by_key(|partition| consumers[*partition]);
+        free.sort_by_key(|partition| consumers[*partition]);
     }
     if racks.decide {
         builder.fill_within_racks(&mut free);

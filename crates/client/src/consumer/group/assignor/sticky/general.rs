@@ -4,8 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_ordered::{CollectOrdered, SortIndirect};
-
 use super::movements::Movements;
 use super::{Input, NO_GENERATION, Outcome, Owned, Racks, remove};
 
@@ -31,13 +29,13 @@ pub(super) fn assign(input: &Input<'_>, racks: &Racks<'_>, owned: Owned) -> Outc
     let revoked_any = builder.keep();
     // Topics with the fewest subscribers first.
     let mut topics: Vec<usize> = (0..input.topics.len()).collect();
-    topics.sort_indirect_by_key(|topic| builder.receivers[*topic].len());
+    topics.sort_by_key(|topic| builder.receivers[*topic].len());
     let all =
         topics.into_iter().flat_map(|topic| (0..input.topics[topic].1.len()).map(move |at| input.first[topic] + at));
     let all: Vec<usize> = all.collect();
-    let kept = builder.assignment.iter().flatten().copied().collect_set();
+    let kept = builder.assignment.iter().flatten().copied().collect::<BTreeSet<_>>();
     let free: Vec<usize> = all.iter().copied().filter(|partition| !kept.contains(partition)).collect();
-    builder.sorted = (0..input.members.len()).map(|member| (builder.assignment[member].len(), member)).collect_set();
+    builder.sorted = (0..input.members.len()).map(|member| (builder.assignment[member].len(), member)).collect();
     builder.balance(all, free, revoked_any);
     Outcome { assignment: builder.assignment, moving: None }
 }
@@ -89,7 +87,7 @@ impl<'a> Builder<'a> {
         let movable = |partition: &usize| receivers[topic_of[*partition]].len() >= 2;
         all.retain(movable);
         free.retain(movable);
-        self.sorted = self.sorted.iter().copied().filter(|(_, member)| self.may_change(*member)).collect_set();
+        self.sorted = self.sorted.iter().copied().filter(|(_, member)| self.may_change(*member)).collect();
         let before = (self.assignment.clone(), self.score());
         if !revoked_any {
             self.reassign_all(&free);
