@@ -493,7 +493,8 @@ fn internal_topics(
             continue;
         };
         let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(0);
-        let message = format!("{name}: {} partitions, {replicas} replicas", topic.partitions.len());
+        let noun = if topic.partitions.len() == 1 { "partition" } else { "partitions" };
+        let message = format!("{name}: {} {noun}, replication factor {replicas}", topic.partitions.len());
         if brokers > 1 && replicas < 2 {
             let advice = "With one replica, the loss of one broker stops groups or transactions. Add replicas with \
                           `milena cluster rebalance --replication-factor`.";
