@@ -76,7 +76,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: milena}
       containers:
         - name: milena
-          image: milena:0.1.2
+          image: milena:0.1.3
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
@@ -153,7 +153,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: rollout
-          image: milena:0.1.2
+          image: milena:0.1.3
           command: [milena, kubernetes, rollout, milena]
           securityContext:
             allowPrivilegeEscalation: false
