@@ -13,7 +13,7 @@ use milena_metadata::{Image, PartitionId, PartitionSet};
 use milena_types::BrokerId;
 
 use super::sessions::BrokerSessions;
-use crate::partitions::change::{BrokerChange, PartitionChangeBuilder};
+use crate::partitions::change::PartitionChangeBuilder;
 use crate::view::{Records, View};
 
 /// The records of one step. Brokers with fewer replicas together are fenced at once.
@@ -55,7 +55,7 @@ impl Evacuation {
                 && sessions.is_ending(id)
             {
                 let builder = PartitionChangeBuilder::new(view, topic, index, partition);
-                records.extend(builder.broker_change(BrokerChange::Leaving(id)).build().map(Into::into));
+                records.extend(builder.leaving_unfenced(id).build().map(Into::into));
             }
 
             // The second pass must see the changes of the first.

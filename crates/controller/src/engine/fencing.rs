@@ -120,7 +120,7 @@ impl Active {
         let hosted = view.partitions_in(PartitionSet::OnBroker(id));
         let moved = hosted.filter(|(topic, index, it)| it.isr.contains(&id) && !kept.contains(&(topic.id, *index)));
         let changes = moved.filter_map(|(topic, index, partition)| {
-            PartitionChangeBuilder::new(view, topic, index, partition).broker_change(BrokerChange::Leaving(id)).build()
+            PartitionChangeBuilder::new(view, topic, index, partition).leaving_unfenced(id).build()
         });
         Some(changes.map(Into::into).collect())
     }

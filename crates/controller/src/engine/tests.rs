@@ -222,6 +222,13 @@ impl Cluster {
         }
     }
 
+    /// A registration without Milena's own features.
+    fn kafka_registration(&self, broker_id: i32) -> BrokerRegistrationRequest<'static> {
+        let mut request = self.registration(broker_id);
+        request.features.retain(|feature| !feature.name.starts_with("milena."));
+        request
+    }
+
     fn register(&mut self, request: &BrokerRegistrationRequest<'_>) -> Result<i64, ErrorCode> {
         let response: BrokerRegistrationResponse = self.call(request);
         if response.error_code == 0 { Ok(response.broker_epoch) } else { Err(ErrorCode(response.error_code)) }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use milena_metadata::{
     Broker, ConfigResource, LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, Partition, PartitionId, PartitionSet,
-    Topic, stepped_epoch,
+    Topic, mirror_level, stepped_epoch,
 };
 use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
 use milena_protocol::messages::{PartitionChangeRecord, PartitionRecord};
@@ -149,6 +149,8 @@ pub(crate) struct PartitionChangeBuilder<'a> {
     recovery_state: LeaderRecoveryState,
     /// Whether another replica may have committed records that the new leader lacks.
     may_lose_records: bool,
+    /// Whether a smaller ISR needs a new leader epoch, whatever the metadata version.
+    shrink_needs_epoch: bool,
 }
 
 impl<'a> PartitionChangeBuilder<'a> {
@@ -166,6 +168,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             directory: None,
             recovery_state: partition.leader_recovery_state,
             may_lose_records: false,
+            shrink_needs_epoch: false,
         }
     }
 
@@ -182,6 +185,17 @@ impl<'a> PartitionChangeBuilder<'a> {
             self.isr.clear();
         }
         Self { broker_change: Some(change), ..self }.election(Election::Online)
+    }
+
+    /// Takes a lost broker out of the ISR, in a decision that comes before its fencing.
+    ///
+    /// Kafka's leader holds its high watermark back for an unfenced follower that was lately caught up, also outside the
+    /// ISR, and does not look again at the fencing. A new leader epoch makes it forget when the follower was caught up.
+    pub(crate) fn leaving_unfenced(self, id: BrokerId) -> Self {
+        // Only Milena registers a level of mirroring. For its first releases, which have none, the epoch is harmless.
+        let leader = self.partition.leader.and_then(|leader| self.view.image.cluster().broker(leader));
+        let shrink_needs_epoch = leader.is_some_and(|leader| mirror_level(&leader.features) == 0);
+        Self { shrink_needs_epoch, ..self }.broker_change(BrokerChange::Leaving(id))
     }
 
     /// Sets the ISR and the recovery state that the leader has requested.
@@ -227,8 +241,10 @@ impl<'a> PartitionChangeBuilder<'a> {
         // A record that has a leader raises the leader epoch, even if the leader is the same. A new leader epoch also
         // fences the fetches of removed replicas.
         let isr_shrinks = record.isr.is_some() && partition.isr.iter().any(|id| !self.isr.contains(id));
+        let shrink_needs_epoch =
+            self.shrink_needs_epoch || features.metadata_version().bumps_leader_epoch_on_isr_shrink();
         let bumps_leader_epoch = partition.replicas.iter().any(|id| !self.target_replicas().contains(id))
-            || (isr_shrinks && features.metadata_version().bumps_leader_epoch_on_isr_shrink());
+            || (isr_shrinks && shrink_needs_epoch);
         if leader != partition.leader || bumps_leader_epoch {
             record.leader = BrokerId::to_wire(leader);
         }

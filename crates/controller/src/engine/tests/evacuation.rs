@@ -1,5 +1,6 @@
 //! Brokers with more replicas than one step has records are lost. Broker 1 shares the controller's process.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::*;
@@ -10,12 +11,16 @@ impl Cluster {
     /// Five brokers, and the topic `many` with three replicas of each partition.
     fn with_many_partitions() -> Self {
         let mut cluster = Self::with_brokers(5);
+        cluster.create_many();
+        cluster
+    }
+
+    fn create_many(&mut self) {
         let mut request = create_request("many", PARTITIONS);
         request.topics[0].replication_factor = 3;
-        let response: CreateTopicsResponse<'_> = cluster.call(&request);
+        let response: CreateTopicsResponse<'_> = self.call(&request);
         assert_eq!(response.topics[0].error_code, 0);
-        cluster.take_written();
-        cluster
+        self.take_written();
     }
 
     fn many(&self) -> Vec<Arc<Partition>> {
@@ -84,6 +89,25 @@ fn brokers_that_time_out_together_are_all_fenced() {
     for (before, after) in before.iter().zip(cluster.many()).filter(|(before, _)| lost(before) == 1) {
         assert_eq!(after.partition_epoch.0, before.partition_epoch.0 + 1);
     }
+}
+
+#[test]
+fn only_the_leaders_of_kafka_get_a_new_epoch_when_an_isr_shrinks() {
+    let mut cluster = Cluster::with_brokers(4);
+    cluster.join(&cluster.kafka_registration(5));
+    cluster.create_many();
+    let before = cluster.many();
+
+    cluster.exit(2);
+    cluster.advance(Duration::ZERO);
+
+    cluster.check_without(&[2]);
+    let leaders_of_new_epochs = before.iter().zip(cluster.many()).filter_map(|(before, after)| {
+        let is_expected = before.isr.contains(&BrokerId(2)) && before.leader == Some(BrokerId(5));
+        assert!(!is_expected || after.leader_epoch > before.leader_epoch);
+        (after.leader_epoch > before.leader_epoch).then(|| BrokerId::to_wire(before.leader))
+    });
+    assert_eq!(BTreeSet::from_iter(leaders_of_new_epochs), BTreeSet::from([2, 5]));
 }
 
 #[test]

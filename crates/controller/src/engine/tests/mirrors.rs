@@ -101,12 +101,6 @@ impl Cluster {
     fn mirror(&self) -> Mirror {
         Mirror::all(&self.cluster_configs()).remove("m").unwrap()
     }
-
-    fn kafka_registration(&self, id: i32) -> BrokerRegistrationRequest<'static> {
-        let mut request = self.registration(id);
-        request.features.retain(|feature| feature.name != milena_metadata::MIRROR_VERSION);
-        request
-    }
 }
 
 #[test]

@@ -117,6 +117,26 @@ fn data_moves_at_once_and_a_coordinator_when_the_lease_has_run_out() {
 }
 
 #[test]
+fn a_leader_of_kafka_gets_a_new_epoch_if_its_follower_leaves_before_the_fencing() {
+    for (is_kafka, has_coordinator, new_epochs) in [(true, true, 1), (true, false, 0), (false, true, 0)] {
+        let mut cluster = Cluster::of_three();
+        cluster.join(&if is_kafka { cluster.kafka_registration(4) } else { cluster.registration(4) });
+        cluster.create_topic(&[4, 2, 3]);
+        if has_coordinator {
+            cluster.create_named(OFFSETS_TOPIC, &[2, 3, 1]);
+        }
+        let before = cluster.partition().leader_epoch.0;
+
+        cluster.refuse(2);
+        cluster.advance(Duration::ZERO);
+
+        assert_eq!(cluster.broker(2).fenced, !has_coordinator);
+        assert_eq!(cluster.partition().isr[..], [BrokerId(4), BrokerId(3)]);
+        assert_eq!(cluster.partition().leader_epoch.0, before + new_epochs, "{is_kafka} {has_coordinator}");
+    }
+}
+
+#[test]
 fn a_new_controller_outwaits_the_leases_of_its_predecessor() {
     let mut cluster = Cluster::coordinated_by_2();
     cluster.step(Event::LeadershipLost);
