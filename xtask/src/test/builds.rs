@@ -35,7 +35,10 @@ fn build_commit(commit: &str) -> Result<()> {
 
 /// Fails for a warning.
 pub(super) fn clippy() -> Result<()> {
-    show(&mut cargo(&["clippy", "--workspace", "--all-targets", "--keep-going", "--", "--deny", "warnings"]))
+    show(&mut cargo(&["clippy", "--workspace", "--all-targets", "--keep-going", "--", "--deny", "warnings"]))?;
+
+    // The fuzz targets are a workspace of their own, which no other step compiles.
+    show(&mut cargo(&["clippy", "--manifest-path", "fuzz/Cargo.toml", "--keep-going", "--", "--deny", "warnings"]))
 }
 
 /// Builds the crates' documentation, and fails for a warning.
