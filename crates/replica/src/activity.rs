@@ -12,7 +12,7 @@ use milena_log::Log;
 use milena_metadata::PartitionId;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::journal::Journal;
+use crate::event_log::EventLog;
 
 /// The value of [`TrackedLog::idle_until`] for an active partition.
 const ACTIVE: i64 = i64::MIN;
@@ -33,7 +33,7 @@ struct Lists {
     idle: BTreeSet<(i64, PartitionId)>,
     activations: u64,
     /// The partitions that have become idle.
-    rested: Journal<PartitionId, 4096>,
+    rested: EventLog<PartitionId, 4096>,
 }
 
 /// A time in which no partition was active. If two are equal, no log has changed between them.
@@ -81,7 +81,7 @@ impl Activity {
 
     /// The partitions that were active at any time since the last call with this counter, unless that is too long ago.
     pub(crate) fn active_since(&self, rests: &mut usize) -> Option<Vec<PartitionId>> {
-        // The journal is read last, so that it has a partition that became idle before its page.
+        // The rests are read last, so that they have a partition that became idle before its page.
         let mut ids = self.active();
         ids.extend(self.0.lock().rested.since(rests)?);
 

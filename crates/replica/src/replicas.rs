@@ -11,7 +11,7 @@ use rpds::HashTrieMapSync;
 use rustc_hash::FxBuildHasher;
 
 use crate::activity::Activity;
-use crate::journal::Journal;
+use crate::event_log::EventLog;
 use crate::partition::{Partition, TopicIdentity};
 
 /// A topic, with the state of each of its partitions on this broker.
@@ -148,7 +148,7 @@ pub struct Replicas {
     topics: ArcSwap<Topics>,
     pub(crate) activity: Arc<Activity>,
     /// The partitions that have left `topics`. Few are kept, because each keeps the name of its topic in memory.
-    removed: Mutex<Journal<(Arc<TopicIdentity>, i32), 256>>,
+    removed: Mutex<EventLog<(Arc<TopicIdentity>, i32), 256>>,
 }
 
 /// The partitions that were active at one moment.

@@ -3,19 +3,19 @@
 use std::collections::VecDeque;
 
 /// A task that has missed more than `MAX_EVENTS` visits all partitions instead.
-pub(crate) struct Journal<T, const MAX_EVENTS: usize> {
+pub(crate) struct EventLog<T, const MAX_EVENTS: usize> {
     latest: VecDeque<T>,
     /// The number of all events.
     count: usize,
 }
 
-impl<T, const MAX_EVENTS: usize> Default for Journal<T, MAX_EVENTS> {
+impl<T, const MAX_EVENTS: usize> Default for EventLog<T, MAX_EVENTS> {
     fn default() -> Self {
         Self { latest: VecDeque::new(), count: 0 }
     }
 }
 
-impl<T, const MAX_EVENTS: usize> Journal<T, MAX_EVENTS> {
+impl<T, const MAX_EVENTS: usize> EventLog<T, MAX_EVENTS> {
     pub(crate) fn push(&mut self, event: T) {
         if self.latest.len() == MAX_EVENTS {
             self.latest.pop_front();
@@ -41,13 +41,13 @@ mod tests {
     #[test]
     fn a_task_gets_each_event_once_or_learns_that_it_has_missed_some() {
         const MAX_EVENTS: usize = 10;
-        let mut journal = Journal::<_, MAX_EVENTS>::default();
+        let mut log = EventLog::<_, MAX_EVENTS>::default();
         let mut seen = 0;
         for (events, listed) in
             [(2, Some(2)), (0, Some(0)), (MAX_EVENTS, Some(MAX_EVENTS)), (MAX_EVENTS + 1, None), (1, Some(1))]
         {
-            (0..events).for_each(|event| journal.push(event));
-            assert_eq!(journal.since(&mut seen).map(Iterator::count), listed, "{events}");
+            (0..events).for_each(|event| log.push(event));
+            assert_eq!(log.since(&mut seen).map(Iterator::count), listed, "{events}");
         }
     }
 }
