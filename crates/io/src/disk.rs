@@ -2,9 +2,12 @@
 //! Sockets and the clock are elsewhere.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+
+use crate::durable::DurableFile;
 
 /// How [`Disk::open`] opens a file. Nothing is ever truncated by opening.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,6 +62,11 @@ pub struct Entry {
 pub trait Disk: Send + Sync + std::fmt::Debug {
     /// Opens or creates a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
+
+    /// Creates a file whose writes are durable at once; `AlreadyExists` if the name is taken.
+    fn create_durable(&self, path: &Path) -> io::Result<Box<dyn DurableFile>> {
+        Ok(Box::new(self.open(path, OpenMode::CreateNew)?))
+    }
 
     /// The content of a file. Fails as [`FileExt::read_all`] does.
     fn read(&self, path: &Path, limit: u64) -> io::Result<Vec<u8>> {
@@ -204,6 +212,10 @@ pub trait File: Send + Sync + std::fmt::Debug {
     fn sync_data_in_background(&self) -> io::Result<()> {
         self.sync_data()
     }
+
+    /// Starts to write a range of unsynced bytes to the disk, where that is possible. It guarantees nothing. Pages of
+    /// the range that are on the disk already may leave the page cache.
+    fn start_writeback(&self, _range: Range<u64>) {}
 
     /// Makes the bytes and all metadata durable.
     fn sync_all(&self) -> io::Result<()>;

@@ -63,6 +63,9 @@ dispatch! {
     /// Opens a file so that reads do not update its access time, where that is possible.
     pub(crate) fn open_without_atime(options: &OpenOptions, path: &Path) -> io::Result<File>;
 
+    /// Opens a file for direct, synchronous writes, or fails where the system or the file system has none.
+    pub(crate) fn open_direct(path: &Path) -> io::Result<File>;
+
     /// See [`crate::File::allocate`].
     pub(crate) fn allocate(file: &File, position: u64, len: u64) -> io::Result<()>;
 

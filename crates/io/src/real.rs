@@ -17,6 +17,7 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskLock, Entry, File, Metadata, OpenMode, Space};
+use crate::durable::{Blocks, DurableFile};
 use crate::{background, platform};
 use cache::{CachedFile, evicting};
 pub use cache::{close_idle_file, open_files_limit};
@@ -45,6 +46,15 @@ impl RealDisk {
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         Ok(CachedFile::open(path, mode)?)
+    }
+
+    /// A direct write of blocks that exist is one request to the device, and leaves the page cache to the logs.
+    fn create_durable(&self, path: &Path) -> io::Result<Box<dyn DurableFile>> {
+        let cached = self.open(path, OpenMode::CreateNew)?;
+        Ok(match evicting(|| platform::open_direct(path)) {
+            Ok(file) => Box::new(DirectFile(file)),
+            Err(_) => Box::new(cached),
+        })
     }
 
     /// The descriptor is closed at once, so it needs no place in the cache.
@@ -224,6 +234,17 @@ impl DiskLock for RealLock {
 impl Drop for RealLock {
     fn drop(&mut self) {
         self.held.lock().remove(&self.path);
+    }
+}
+
+/// A file whose writes bypass the page cache, and return when the device has them for good.
+#[derive(Debug)]
+struct DirectFile(fs::File);
+
+impl DurableFile for DirectFile {
+    fn write_blocks(&self, blocks: Blocks<'_>, position: u64) -> io::Result<()> {
+        BYTES_WRITTEN.fetch_add(blocks.bytes().len() as u64, Ordering::Relaxed);
+        self.0.write_all_at(blocks.bytes(), position)
     }
 }
 

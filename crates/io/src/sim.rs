@@ -236,7 +236,7 @@ impl SimDisk {
         self.state.lock().hung = path_contains.map(str::to_owned);
     }
 
-    /// Sets the time that each fsync [takes](Disk::take_fsync_time). Only the task of the metadata log waits for it.
+    /// Sets the time that each fsync [takes](Disk::take_fsync_time). The metadata log and the journal wait for it.
     pub fn set_fsync_time(&self, time: Duration) {
         self.state.lock().fsync_time = time;
     }

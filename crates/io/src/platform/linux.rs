@@ -89,6 +89,11 @@ pub(super) fn open_without_atime(options: &OpenOptions, path: &Path) -> io::Resu
     }
 }
 
+pub(super) fn open_direct(path: &Path) -> io::Result<File> {
+    // rustix's `OFlags::DSYNC` has the value of `O_SYNC`, which would also wait for the modification time.
+    OpenOptions::new().write(true).custom_flags(libc::O_DIRECT | libc::O_DSYNC).open(path)
+}
+
 pub(super) fn allocate(file: &File, position: u64, len: u64) -> io::Result<()> {
     match retry_on_intr(|| rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, position, len)) {
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::Unsupported.into()),

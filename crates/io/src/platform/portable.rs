@@ -55,6 +55,11 @@ pub(super) fn open_without_atime(options: &OpenOptions, path: &Path) -> io::Resu
     options.open(path)
 }
 
+/// On macOS, `O_DSYNC` leaves the data in the drive's cache.
+pub(super) fn open_direct(_path: &Path) -> io::Result<File> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// `posix_fallocate` would change the file's length.
 pub(super) fn allocate(_file: &File, _position: u64, _len: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -295,6 +296,13 @@ impl File for CachedFile {
         let Some(file) = self.descriptor()? else { return Ok(()) };
         write_back(&file, &self.written_back)?;
         file.sync_data()
+    }
+
+    /// Linux begins an eviction by starting the writeback of the dirty pages, which then stay in the cache.
+    fn start_writeback(&self, range: Range<u64>) {
+        if let Ok(file) = self.os_file() {
+            platform::evict(&file, range.start, range.end);
+        }
     }
 
     fn sync_all(&self) -> io::Result<()> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::inode::{Content, InodeId};
 use super::{FaultKind, SimDisk, State, StepKind, power_is_off};
-use crate::disk::File;
+use crate::disk::{File, is_out_of_files};
 use crate::rng::{Rng, SimRng};
 
 #[derive(Debug)]
@@ -143,11 +143,17 @@ impl File for SimFile {
 
     fn sync_data(&self) -> io::Result<()> {
         let newest = self.begin_sync();
-        self.change(StepKind::Sync, |content, _, outcome| {
+        let synced = self.change(StepKind::Sync, |content, _, outcome| {
             if outcome == Outcome::Done {
                 content.sync_to(newest);
             }
-        })
+        });
+
+        // A call that has found no descriptor has not reached the kernel.
+        if synced.as_ref().is_err_and(|error| self.writable && !is_out_of_files(error)) {
+            self.with_content(Content::drop_pending_writes)?;
+        }
+        synced
     }
 
     fn sync_all(&self) -> io::Result<()> {

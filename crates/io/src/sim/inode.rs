@@ -8,6 +8,7 @@ pub(super) type InodeId = usize;
 pub(super) enum Change {
     Write { position: u64, bytes: Vec<u8> },
     Truncate { len: u64 },
+    Extend { len: u64 },
 }
 
 impl Change {
@@ -22,6 +23,7 @@ impl Change {
                 to[start..end].copy_from_slice(bytes);
             }
             Change::Truncate { len } => resize(to, *len as usize),
+            Change::Extend { len } => resize(to, to.len().max(*len as usize)),
         }
     }
 }
@@ -40,6 +42,8 @@ pub(super) struct Content {
     pub(super) pending: Vec<Change>,
     /// Number of changes that are no longer pending.
     synced_changes: u64,
+    /// A failed sync has dropped writes, which `live` still has.
+    has_dropped_writes: bool,
     /// When it was last written or truncated, ms since 1970.
     pub(super) modified_ms: i64,
     /// The position up to which space is reserved.
@@ -94,7 +98,7 @@ impl Content {
     /// Makes the changes up to this number durable.
     pub(super) fn sync_to(&mut self, number: u64) {
         let count = number.saturating_sub(self.synced_changes) as usize;
-        if count == self.pending.len() && count > 0 {
+        if count == self.pending.len() && count > 0 && !self.has_dropped_writes {
             self.durable.clone_from(&self.live);
             self.pending.clear();
         } else {
@@ -102,6 +106,16 @@ impl Content {
             self.pending.drain(..count).for_each(|change| change.apply(durable));
         }
         self.synced_changes += count as u64;
+    }
+
+    /// As Linux does when a writeback fails: the bytes stay readable, and no later sync writes them.
+    pub(super) fn drop_pending_writes(&mut self) {
+        for change in &mut self.pending {
+            if let Change::Write { position, bytes } = change {
+                *change = Change::Extend { len: *position + bytes.len() as u64 };
+                self.has_dropped_writes = true;
+            }
+        }
     }
 
     pub(super) fn flip_bit(&mut self, byte: usize, bit: u8) {
