@@ -25,7 +25,7 @@ use milena_replica::storage::{AssignedReplica, Storage};
 use milena_runtime::ThreadPool;
 use milena_types::{BrokerId, Condition};
 
-use crate::coordinators::Coordinators;
+use crate::coordinators::{Coordinators, TRANSACTIONS_TOPIC};
 use crate::failover::Failover;
 use crate::listeners::Listeners;
 use crate::settings::{changes_connection_limits, connection_limits};
@@ -163,6 +163,13 @@ impl Publisher {
     fn publish_topic_configs(&self, image: &Image, changed: &BTreeSet<ConfigResource>) {
         for resource in changed.iter().filter(|resource| resource.kind == ConfigResourceType::TOPIC) {
             self.configure(image, &resource.name);
+        }
+
+        // The durability of the transactions decides on that of their markers.
+        if changed.contains(&ConfigResource::topic(TRANSACTIONS_TOPIC)) {
+            for topic in self.replicas.topics().iter() {
+                self.configure(image, &topic.identity.name);
+            }
         }
 
         // A mirror's settings decide on the retention of its copies.

@@ -35,11 +35,9 @@ pub struct LogConfig {
     pub index_interval_bytes: u64,
     /// `cleanup.policy` contains `compact`: offsets may be missing between batches.
     pub compact: bool,
-    /// `flush.messages`: a flush is due after this many unflushed records. The log only stores the value; the caller
-    /// enforces it.
-    pub flush_messages: i64,
-    /// `flush.ms`: maximum time between flushes, ms.
-    pub flush_ms: i64,
+    /// An append must be durable before it is acknowledged or read. The log only stores the value; the caller enforces
+    /// it.
+    pub is_durable: bool,
     /// `cleanup.policy` contains `delete`: the two retention limits below apply.
     pub delete: bool,
     /// `retention.ms`: segments whose largest timestamp is older are deleted, ms. Negative means unlimited.
@@ -94,8 +92,7 @@ impl Default for LogConfig {
             segment_index_bytes: 10 << 20,
             index_interval_bytes: 4096,
             compact: false,
-            flush_messages: i64::MAX,
-            flush_ms: i64::MAX,
+            is_durable: false,
             delete: true,
             retention_ms: 7 * 24 * 60 * 60 * 1000,
             retention_bytes: -1,

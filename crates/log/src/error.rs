@@ -133,6 +133,12 @@ impl LogError {
         matches!(self, LogError::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull)
     }
 
+    /// The disk or the user's quota had no space left.
+    pub fn is_out_of_space(&self) -> bool {
+        self.is_disk_full()
+            || matches!(self, LogError::Io { source, .. } if source.kind() == io::ErrorKind::QuotaExceeded)
+    }
+
     /// No descriptor was free. The call has changed nothing and can be retried.
     pub fn is_out_of_files(&self) -> bool {
         matches!(self, LogError::Io { source, .. } if milena_io::is_out_of_files(source))

@@ -26,6 +26,8 @@ mod error;
 mod fields;
 /// Offset index, time index and transaction index of a segment.
 mod index;
+/// The journal of a log directory.
+mod journal;
 /// Quarantines the records that recovery truncates.
 mod kept;
 /// A partition's log: an ordered sequence of segments.
@@ -34,6 +36,8 @@ mod log;
 mod missing;
 /// Names of the files and directories of a partition.
 mod names;
+/// Writes bytes of a segment again.
+mod overwrite;
 /// `partition.metadata`, with the topic's id.
 mod partition_metadata;
 /// The idempotent producers of a partition.
@@ -64,6 +68,7 @@ pub use damage::{Damage, DamageKind};
 pub use directory::{Checkpoint, CheckpointOffsets, CleanMarker, LogDirectory, PartitionDir};
 pub use epochs::{EpochEnd, EpochEntry};
 pub use error::{LogError, Result};
+pub use journal::{Group, JournalEntry, JournalFile, JournalMark, Replayed, journal_files, remove_journal, replay};
 pub use kept::{KeptFile, copy_kept_file, kept_bytes, kept_offsets, remove_all_but_kept, uncopied_kept_file};
 pub use log::{
     Accepted, BatchCopy, Patch, RepairHost, ReplicaParams, ScrubCursor, Scrubbed, correct_epochs, may_hold_marker,
@@ -73,7 +78,9 @@ pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, Preparation,
     Recovery, Removal, Slice, TailBudget, TimestampOffset, TxnMarker, read_optimistically,
 };
-pub use log::{EarlyClose, JointFlush, PendingResumePoint, Unread, expire_producers, first_producer_expiry};
+pub use log::{
+    EarlyClose, InPlaceSync, JointFlush, PendingResumePoint, Unread, expire_producers, first_producer_expiry,
+};
 pub use log::{
     ExportCheck, LocalSegment, ProducerReplay, RemoteState, SegmentBuilder, SegmentExport, export_segment,
     repair_snapshot,

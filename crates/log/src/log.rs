@@ -29,6 +29,7 @@ mod flush;
 mod follower;
 mod future;
 mod invariants;
+mod journaling;
 mod keep;
 mod mirror;
 mod open;
@@ -71,9 +72,10 @@ pub use close::EarlyClose;
 use close::FilesState;
 pub(crate) use close::remove_partition_dir;
 pub(crate) use compacted::record_cleaning;
-pub use flush::{Flush, JointFlush};
+pub use flush::{Flush, InPlaceSync, JointFlush};
 use flush::{FlushState, Shared};
 pub use follower::FetchedBatches;
+use journaling::Journaling;
 pub use open::{Recovery, ReplicaParams};
 pub use prepare::Preparation;
 use prepare::Requested;
@@ -114,9 +116,11 @@ pub use view::{LogView, read_optimistically};
 ///   point on, and of segments with unsynced indexes), *indexes* (of inactive segments), *epochs* (replace
 ///   `leader-epoch-checkpoint`), *names* (fsync the directory, and the parent of a new log). Then the recovery point
 ///   advances in memory. A flush triggered by a roll skips the active segment.
+/// - sync in place: *data* and *names* only. The recovery point stays.
 /// - resume point: a flush, *indexes* (of the active segment), the caller's recovery-point checkpoint, *resume*
 ///   (overwrite the file, without an fsync). A truncation below the point and a repair remove it first.
-/// - truncation: *drop* (later segments, newest first), *names*, *cut* (the remaining segment's index files, then its
+/// - truncation: *untag* (a sync in place, then remove the journal's tag, *names*), *drop* (later
+///   segments, newest first), *names*, *cut* (the remaining segment's index files, then its
 ///   `.log`), *producers* (durably delete snapshots past the new end and reload the producer state), *seal* (the next
 ///   append goes to a new file). The caller writes the recovery-point checkpoint before it appends again.
 /// - removal of the oldest segments: *keep* (flush, and fsync the producer snapshot of the first remaining segment),
@@ -147,6 +151,8 @@ pub struct Log {
     log_start_offset: Offset,
     log_end_offset: Offset,
     flushes: FlushState,
+    /// `None` while the directory has no tag.
+    journaling: Option<Box<Journaling>>,
     /// Whether the log is on its log directory's file system, whose `syncfs` may still do nothing; `None` until
     /// a joint flush needs to know.
     is_on_parent_file_system: Option<bool>,

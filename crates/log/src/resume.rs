@@ -28,6 +28,17 @@ pub(crate) struct Boundary {
     pub(crate) next_offset: Offset,
 }
 
+impl Boundary {
+    pub(crate) fn start_of(segment: Offset) -> Self {
+        Self { segment, position: 0, next_offset: segment }
+    }
+
+    /// An offset whose place in the files is not known.
+    pub(crate) fn unlocated(next_offset: Offset) -> Self {
+        Self { segment: Offset::MIN, position: 0, next_offset }
+    }
+}
+
 /// The file's content, whose checksum is valid.
 pub(crate) struct ResumePoint {
     pub(crate) boundary: Boundary,

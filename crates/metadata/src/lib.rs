@@ -54,7 +54,8 @@ pub use replay::ImageBuilder;
 pub use security::{DelegationToken, DelegationTokens, ScramCredential, ScramCredentials};
 pub use snapshot::VersionedRecord;
 pub use topic_name::{
-    MAX_NAME_LENGTH, OFFSETS_TOPIC, SCHEMAS_TOPIC, is_internal, schemas_topic_configs, validate_topic_name,
+    MAX_NAME_LENGTH, OFFSETS_TOPIC, SCHEMAS_TOPIC, TRANSACTIONS_TOPIC, is_internal, schemas_topic_configs,
+    validate_topic_name,
 };
 pub use topics::{Topic, Topics};
 pub use update::Update;

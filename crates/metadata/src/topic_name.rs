@@ -42,11 +42,13 @@ pub fn validate_topic_name(name: &str) -> Result<(), ApiError> {
 
 /// The topic of the group coordinator.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The topic of the transaction coordinator.
+pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// Whether a topic belongs to a coordinator.
 #[inline]
 pub fn is_internal(name: &str) -> bool {
-    matches!(name, OFFSETS_TOPIC | "__transaction_state" | "__share_group_state")
+    matches!(name, OFFSETS_TOPIC | TRANSACTIONS_TOPIC | "__share_group_state")
 }
 
 #[cfg(test)]

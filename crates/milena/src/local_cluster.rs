@@ -43,9 +43,10 @@ const PER_NODE: [&str; 11] = [
     "metadata.log.dir",
 ];
 
-/// The defaults of a node for tests: one reactor, small internal topics, and groups that form at once.
-pub const TEST_SETTINGS: [(&str, &str); 5] = [
+/// The defaults of a node for tests: one reactor, no syncs, small internal topics, and groups that form at once.
+pub const TEST_SETTINGS: [(&str, &str); 6] = [
     ("num.network.threads", "1"),
+    ("log.flush.interval.messages", "9223372036854775807"),
     ("offsets.topic.num.partitions", "1"),
     ("transaction.state.log.num.partitions", "1"),
     ("share.coordinator.state.topic.num.partitions", "1"),

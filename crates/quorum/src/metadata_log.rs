@@ -99,8 +99,12 @@ impl MetadataLog {
         kept::cut(&*disk, &dir, &range)?;
         let mut log = open_log(&disk, &dir, &options, now_ms)?;
         align(&mut log, range.end, restart_at)?;
-        if is_controller && !is_only_voter {
-            // A fetch acknowledges the log, which a killed process may have left in the page cache.
+
+        // A voter fsyncs each write before the next, and before it counts towards a commit.
+        let synced_to = if is_only_voter { log.log_end_offset() } else { committed };
+        log.rewrite_from(synced_to - 1)?;
+        if is_controller {
+            // A fetch or a commit acknowledges the log, which a killed process may have left in the page cache.
             log.flush()?;
         }
         let mut log = ReplicatedLog::new(log, snapshots, voters, is_controller);

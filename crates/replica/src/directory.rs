@@ -119,6 +119,23 @@ impl Directory {
         }
     }
 
+    /// Whether a sync of the file system can stand in for the fsyncs of many logs. It reports a failure once, so its
+    /// success means nothing afterwards.
+    pub(crate) fn can_sync_jointly(&self) -> bool {
+        !self.unsynced.load(Ordering::Relaxed) && self.files.disk().syncs_together(self.path(), &[])
+    }
+
+    pub(crate) fn sync_file_system(&self) -> Result<(), LogError> {
+        self.files.sync_file_system().inspect_err(|error| self.sync_failed(error))
+    }
+
+    /// A failed fsync cannot be retried. Skips the clean-shutdown marker so that the next start recovers.
+    pub(crate) fn sync_failed(&self, error: &LogError) {
+        tracing::error!(path = %self.path().display(), %error, "a log directory can't be synced; the next start checks it");
+        self.unsynced.store(true, Ordering::Relaxed);
+        self.note_error(error);
+    }
+
     /// Takes the directory offline.
     pub(crate) fn fail(&self, error: &dyn std::fmt::Display) {
         if self.offline.swap(true, Ordering::Relaxed) {

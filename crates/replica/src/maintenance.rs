@@ -215,6 +215,7 @@ impl Scheduler {
         self.storage.mover().retry_stalled();
         self.storage.flusher().retry();
         self.flush_if_due(now);
+        self.storage.tend_journals();
 
         if self.retention.is_due(now, self.config.load().log_retention_check_interval()) {
             self.delete_old_segments(self.replicas.active().iter());

@@ -81,12 +81,23 @@ pub(crate) struct Hosting;
 /// Indexed by [`Traffic`]. The bytes of each [`Route`] follow.
 pub type TrafficCounts = [u64; COUNTS];
 
+/// How appends have become durable.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum SyncPath {
+    Journal,
+    InPlace,
+}
+
 /// The counters of all replicas.
 #[derive(Default)]
 pub struct ReplicaMetrics {
     topics: Mutex<Topics>,
     pub(crate) flushes: Histogram,
     flush_window: Mutex<Window<Distribution>>,
+    /// Those of the flushes that appends have waited for.
+    syncs: Histogram,
+    /// By [`SyncPath`].
+    synced_bytes: [Counter; 2],
     /// Accepted proposals to shrink an ISR.
     pub isr_shrinks: Counter,
     /// Accepted proposals to expand an ISR.
@@ -138,6 +149,13 @@ impl ReplicaMetrics {
         let hosting = topic.hosting.upgrade().unwrap_or_else(|| Arc::new(Hosting));
         topic.hosting = Arc::downgrade(&hosting);
         (Arc::clone(&topic.traffic), hosting)
+    }
+
+    /// Records a sync that appends have waited for, with the size of their batches.
+    pub(crate) fn count_sync(&self, path: SyncPath, time: Duration, bytes: u64) {
+        self.flushes.record(time, 1);
+        self.syncs.record(time, 1);
+        self.synced_bytes[path as usize].add(bytes);
     }
 
     /// The traffic of all topics since the start.
@@ -194,6 +212,14 @@ impl Collector for ReplicaMetrics {
         let mut flushes = Distribution::default();
         flushes.include(&self.flushes);
         out.summary(name, "Time to fsync a log.", &Labels::default(), &flushes, &mut self.flush_window.lock());
+
+        let mut syncs = Distribution::default();
+        syncs.include(&self.syncs);
+        out.histogram("milena_log_sync_seconds", "Time of a sync that appends wait for.", &Labels::default(), &syncs);
+        let mut family = out.counter("milena_log_synced_bytes_total", "Bytes that those syncs have made durable.");
+        for (path, bytes) in ["journal", "in_place"].into_iter().zip(&self.synced_bytes) {
+            family.sample(&Labels::new("path", path), bytes.get());
+        }
     }
 }
 

@@ -14,7 +14,7 @@
 //! | [`log_move()`](Partition::log_move) | the future replica in another log directory | `future.rs` |
 //! | [`compaction()`](Partition::compaction) | how far the log is compacted | `compacted.rs` |
 //! | `follower()` | fetch positions and truncation | `follower.rs` |
-//! | [`flushes()`](Partition::flushes) | scheduling of fsyncs | `flush.rs` |
+//! | [`flushes()`](Partition::flushes) | syncs and flushes | `flush.rs`, `syncer.rs` |
 //! | `resume_points()` | shorter recoveries | `resume.rs` |
 //! | [`checkpoints()`](Partition::checkpoints) | the checkpoints of the log directory | `checkpoints.rs` |
 //! | [`space()`](Partition::space) | reservations of disk space | `space.rs` |
@@ -43,6 +43,7 @@ mod role;
 mod signal;
 mod space;
 mod stranded;
+mod syncer;
 mod tiering;
 mod traffic;
 mod uncommitted;
@@ -88,6 +89,8 @@ pub use role::leadership;
 pub use signal::Signal;
 pub use space::SpaceView;
 pub use stranded::StrandedFile;
+pub use syncer::AppendBatch;
+pub(crate) use syncer::sync_jointly;
 pub use tiering::{TieredLog, TieringError, TieringView};
 pub use traffic::TrafficView;
 pub use uncommitted::Uncommitted;
@@ -195,7 +198,7 @@ impl Partition {
             reassigned: AtomicBool::new(false),
             write_failures: failure::WriteFailures::default(),
             waiters: Waiters::default(),
-            flushes: Flushes::since(flusher.ticks_ms()),
+            flushes: Flushes::new(&log),
             flusher: Arc::clone(flusher),
             listeners: Mutex::default(),
             log: TrackedLog::new(log),
@@ -296,7 +299,13 @@ impl Partition {
             }
             self.mirror().check_takes_markers()
         };
-        let append = |log: &mut Log, epoch| log.append_marker(marker, epoch, now_ms);
+        let append = |log: &mut Log, epoch| {
+            let appended = log.append_marker(marker, epoch, now_ms)?;
+            if appended.is_ok() && self.settings().syncs_markers {
+                self.flushes.await_sync_of(log);
+            }
+            Ok(appended)
+        };
 
         let (appended, ticket) = self.append_with(Writer::Cluster, 0, admit, append)?;
         Ok(appended.map(|_| ticket))
@@ -450,7 +459,6 @@ impl Partition {
             self.relay().reset(&log);
             self.waiters.wake();
         }
-        let has_unflushed_records = log.flushed_to() < log.log_end_offset();
         drop(log);
 
         if before.log.tiered && !settings.log.tiered {
@@ -462,11 +470,6 @@ impl Partition {
             self.change_leader(|_, _| ());
         }
         self.tiering().lead_if_untiered();
-
-        // Otherwise only the next append would register these records with the `flush.ms` timer.
-        if settings.log.flush_ms < i64::MAX && has_unflushed_records {
-            self.flushes().watch();
-        }
     }
 
     /// The current settings.

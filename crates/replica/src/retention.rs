@@ -184,6 +184,8 @@ mod tests {
             let env = Env::threaded(clock.clone(), Arc::new(disk.clone()));
             let storage = Storage::lock(&env, NODE, directories, Path::new("/data")).unwrap();
             let mut settings = Settings::new();
+            // Each append is then committed at once.
+            settings.override_flag(&format!("log.flush.interval.messages={}", i64::MAX)).unwrap();
             for (name, value) in overrides {
                 settings.override_flag(&format!("{name}={value}")).unwrap();
             }

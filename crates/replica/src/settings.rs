@@ -9,7 +9,7 @@ use milena_config::mirror::Retention;
 use milena_config::topic::{CompressionType, SubjectStrategy, ThrottledReplicas};
 use milena_config::{BrokerConfig, Overrides, TopicConfig};
 use milena_log::{Cleanable, CleaningLimits, LogConfig, TieringConfig};
-use milena_metadata::{Image, is_internal};
+use milena_metadata::{Image, TRANSACTIONS_TOPIC, is_internal};
 use milena_records::{Compression, TimestampType};
 use milena_types::Offset;
 
@@ -43,8 +43,9 @@ pub struct PartitionSettings {
     pub leader_throttled: ThrottledReplicas,
     /// `follower.replication.throttled.replicas`.
     pub follower_throttled: ThrottledReplicas,
-    /// Whether a follower waits for the fsyncs of `flush.messages`. Such partitions have a fetcher of their own.
-    pub follower_awaits_flush: bool,
+    /// Whether a leader syncs the markers of transactions even if the topic is not durable. A coordinator that
+    /// survives a power loss does not write them again, and their transactions would hang.
+    pub syncs_markers: bool,
     /// `milena.relay.enable`.
     pub has_relay: bool,
     /// Set if the topic is frozen, or is or was a mirror.
@@ -135,8 +136,11 @@ impl PartitionSettings {
     /// The settings of a topic.
     pub fn of_topic(broker: &BrokerConfig, image: &Image, topic: &str) -> Arc<Self> {
         static NONE: Overrides = Overrides::new();
-        let overrides = image.configs().topic(topic).map_or(&NONE, |overrides| overrides);
+        let overrides_of = |topic| image.configs().topic(topic).map_or(&NONE, |overrides| overrides);
+        let overrides = overrides_of(topic);
         let config = TopicConfig::new(broker, overrides);
+        let syncs_markers =
+            config.is_durable() || TopicConfig::new(broker, overrides_of(TRANSACTIONS_TOPIC)).is_durable();
 
         Arc::new(Self {
             log: Arc::new(log_config(broker, &config, topic)),
@@ -152,7 +156,7 @@ impl PartitionSettings {
             allows_unclean_election: config.unclean_leader_election_enable,
             leader_throttled: config.leader_replication_throttled_replicas,
             follower_throttled: config.follower_replication_throttled_replicas,
-            follower_awaits_flush: config.flush_messages < i64::MAX,
+            syncs_markers,
             has_relay: config.milena_relay_enable && !is_internal(topic) && !OWN_TOPICS.contains(&topic),
             mirror: MirrorSettings::of(overrides, image).map(Arc::new),
             is_protected: broker.policies().check_record_deletion(topic).is_err(),
@@ -253,8 +257,7 @@ fn log_config(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> LogCo
         index_interval_bytes: u64::try_from(config.index_interval_bytes).unwrap_or(0),
         compact: config.cleanup_policy.compact,
         // A power loss must not bring back a segment whose objects are deleted.
-        flush_messages: if topic == REMOTE_METADATA_TOPIC { 1 } else { config.flush_messages },
-        flush_ms: config.flush_ms,
+        is_durable: config.is_durable() || topic == REMOTE_METADATA_TOPIC,
         delete: config.cleanup_policy.delete,
         tiered,
         was_tiered: config.remote_log_delete_on_disable,

@@ -6,7 +6,7 @@
 //! removes them, so a deletion need not rewrite the lines of all other topics.
 //!
 //! Shutdown order, chosen so that a crash at any point is detected: close and fsync every log, write the checkpoints,
-//! write the clean-shutdown marker, release the locks.
+//! remove the journal, write the clean-shutdown marker, release the locks.
 
 mod background_flush;
 mod checkpoints;
@@ -22,6 +22,7 @@ mod marks;
 mod moves;
 mod open;
 mod placement;
+mod replay;
 mod space;
 mod strays;
 mod tiering;
@@ -35,7 +36,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use milena_io::{Disk, Rng};
-use milena_log::{Checkpoint, LogDirectory, LogError};
+use milena_log::{Checkpoint, LogDirectory, LogError, remove_journal};
 use milena_metadata::{Image, directory_lost};
 use milena_runtime::Env;
 use milena_types::{BrokerEpoch, BrokerId};
@@ -58,6 +59,7 @@ pub use moves::MoveRequest;
 pub use open::{OpenReport, Opened};
 use placement::Placement;
 pub use placement::{AssignedReplica, DirectoryAssignment, EVERY_DIRECTORY};
+use replay::UnfinishedReplays;
 pub use space::SpaceReport;
 use strays::StraySizes;
 use topic_ids::TopicIds;
@@ -80,6 +82,7 @@ pub struct Storage {
     placement: Placement,
     created: Created,
     deferred: DeferredReplicas,
+    unfinished_replays: UnfinishedReplays,
     deletions: Deletions,
     unclosed: UnclosedLogs,
     stray_sizes: StraySizes,
@@ -174,15 +177,6 @@ impl Storage {
         u128::from_le_bytes(bytes)
     }
 
-    /// A failed fsync cannot be retried. Skips the clean-shutdown marker so that the next start recovers.
-    fn sync_failed(&self, path: &Path, error: &LogError) {
-        tracing::error!(path = %path.display(), %error, "a log directory can't be synced; the next start checks it");
-        if let Some(directory) = self.directory_of(path) {
-            directory.unsynced.store(true, Ordering::Relaxed);
-            directory.note_error(error);
-        }
-    }
-
     /// The directory that holds a path.
     fn directory_of(&self, path: &Path) -> Option<&Arc<Directory>> {
         let holding = self.directories.iter().filter(|directory| path.starts_with(directory.path()));
@@ -232,6 +226,7 @@ impl Storage {
             return Ok(());
         }
 
+        remove_journal(&*self.disk, directory.path(), u64::MAX)?;
         directory.files.write_clean_marker(Some(broker_epoch)).inspect_err(|error| {
             tracing::error!(path = %directory.path().display(), %error, "the clean-shutdown marker can't be written");
         })

@@ -13,7 +13,7 @@ use milena_log::TxnMarker;
 use milena_peers::sender::BrokerQueues;
 use milena_protocol::{ErrorCode, Str};
 use milena_records::{EndTransaction, TimestampType};
-use milena_replica::partition::{CommitListener, CommitTicket, Partition};
+use milena_replica::partition::{AppendBatch, CommitListener, CommitTicket, Partition};
 use milena_replica::replicas::Replicas;
 use milena_types::BrokerId;
 
@@ -106,6 +106,7 @@ impl MarkerWriter {
         };
         let transaction = EndingTransaction { shard: shard.weak(), id: ended.id, marker };
         let (mut finished, mut remote) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let _appends = AppendBatch::begin();
         for (topic, index) in ended.partitions {
             match self.dispatch(&topic, index, marker) {
                 Dispatch::Finished(error @ ErrorCode::TRANSACTION_COORDINATOR_FENCED) => {

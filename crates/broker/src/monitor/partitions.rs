@@ -12,6 +12,7 @@ struct Row {
     labels: Labels,
     is_leader: bool,
     is_reassigning: bool,
+    is_durable: bool,
     replicas: i64,
     /// As in Kafka, 0 on a follower.
     isr: i64,
@@ -38,6 +39,7 @@ impl Row {
             labels: topic.with("partition", replica.index),
             is_leader,
             is_reassigning: !assigned.adding_replicas.is_empty() || !assigned.removing_replicas.is_empty(),
+            is_durable: replica.settings().log.is_durable,
             replicas: replicas as i64,
             isr: if is_leader { assigned.isr.len() as i64 } else { 0 },
             replication_factor: replicas.saturating_sub(assigned.adding_replicas.len()) as i64,
@@ -106,6 +108,8 @@ pub(super) fn collect(image: &Image, hosted: &Topics, id: BrokerId, out: &mut Ex
         out.gauge(&format!("kafka_server_replicamanager_{name}"), help)
             .value(rows.iter().filter_map(value).sum::<i64>());
     }
+    out.gauge("milena_log_unsynced_replicas", "Replicas that acknowledge before a sync.")
+        .value(rows.iter().filter(|row| !row.is_durable).count());
     out.gauge("kafka_server_replicamanager_offlinereplicacount", "Assigned replicas without a usable log.")
         .value(image.topics().partitions_in(PartitionSet::OnBroker(id)).count().saturating_sub(rows.len()));
     out.gauge("kafka_server_replicafetchermanager_maxlag", "Most records that a follower lacked after its last fetch.")

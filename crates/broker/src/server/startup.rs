@@ -196,7 +196,7 @@ pub(super) async fn serve(components: &mut Components, pending: Pending) -> Resu
     start_publisher(components, &config, publisher, &bound)?;
     let forwarder = unfence(components, &handlers.publisher).await?;
 
-    let work = start_log_tasks(components, &config, &handlers.policies)?;
+    let work = start_log_tasks(components, &handlers.policies)?;
     let dispatch = dispatch(components, &config, handlers, forwarder, work);
     Ok((listen(components, dispatch, bound)?, opened))
 }
@@ -257,18 +257,12 @@ async fn unfence(components: &Components, publisher: &PublisherHandle) -> Result
     Ok(forwarder)
 }
 
-fn start_log_tasks(
-    components: &mut Components,
-    config: &BrokerConfig,
-    policies: &Arc<Policies>,
-) -> Result<LogWork, BrokerError> {
+fn start_log_tasks(components: &mut Components, policies: &Arc<Policies>) -> Result<LogWork, BrokerError> {
     let Components { core, log_tasks, .. } = components;
     let BrokerCore { env, storage, replicas, metadata, channel, failover } = &*core;
     let live_config = metadata.live_config();
 
     storage.resume_moves(replicas);
-    let flush_interval_ms = config.log_flush_scheduler_interval_ms();
-    log_tasks.extend(storage.flusher().start_timer(config.log_initial_task_delay(), flush_interval_ms)?);
     log_tasks.push(components.coordinators.start()?);
 
     let (maintenance, task) = Maintenance::start(Arc::clone(storage), Arc::clone(replicas), Arc::clone(live_config))?;

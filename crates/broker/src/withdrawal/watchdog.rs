@@ -100,7 +100,7 @@ impl Activity {
     fn blocks(self, partition: &Partition) -> bool {
         match self {
             Self::Log(id, _) => id == partition.id(),
-            _ => self.affects(partition) && partition.settings().log.flush_messages < i64::MAX,
+            _ => self.affects(partition) && partition.settings().log.is_durable,
         }
     }
 

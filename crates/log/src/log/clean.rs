@@ -266,6 +266,7 @@ impl Log {
         self.writable()?;
 
         let range = at..at + replaced.len();
+        self.stop_journaling_below(self.segments[range.end].base_offset)?;
         self.rename_target(target, CLEANED, SWAP).inspect_err(|_| self.poison())?;
 
         let swapped = self.replace(target, &self.segments[range.clone()], deleted);

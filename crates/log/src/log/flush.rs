@@ -1,5 +1,6 @@
 //! Flushes a log, with the fsyncs outside the partition's lock.
 
+mod in_place;
 mod joint;
 mod state;
 
@@ -11,6 +12,7 @@ use milena_io::{Disk, File};
 use milena_types::Offset;
 use parking_lot::Mutex;
 
+pub use in_place::InPlaceSync;
 pub use joint::JointFlush;
 use state::FlushScope;
 pub(super) use state::FlushState;
@@ -26,6 +28,8 @@ use crate::text::replace_file;
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     pub(super) poisoned: AtomicBool,
+    /// Held during an fsync of a segment's file. The kernel reports a failure to only one of several callers.
+    pub(super) syncing: Mutex<()>,
     pub(super) gate: Mutex<Gate>,
     /// The next segment's blanks are complete, with this many bytes reserved.
     pub(super) blanks: Mutex<Option<u64>>,
@@ -76,7 +80,7 @@ struct SpareSpace {
 impl Flush {
     /// Everything below this offset is durable afterwards.
     pub fn end_offset(&self) -> Offset {
-        self.scope.end_offset
+        self.scope.end.next_offset
     }
 
     /// Stages *spare*, *data*, *indexes*, *epochs* and *names*. The last also fsyncs a new partition's topic id. Blocks
@@ -103,11 +107,22 @@ impl Flush {
     fn sync_with(&self, sync_data: fn(&dyn File) -> std::io::Result<()>) -> Result<()> {
         self.free_spare()?;
 
-        let result = self.sync_all(sync_data);
-        if result.as_ref().is_err_and(|error| !is_retriable(error)) {
+        self.sync_all(sync_data).inspect_err(|error| self.poison_unless_retriable(error))
+    }
+
+    fn poison_unless_retriable(&self, error: &LogError) {
+        if !is_retriable(error) {
             self.shared.poisoned.store(true, Ordering::Release);
         }
-        result
+    }
+
+    /// After a failed fsync, the kernel may have dropped the unwritten pages, and another fsync could succeed without
+    /// them.
+    fn check_unpoisoned(&self) -> Result<()> {
+        if self.shared.poisoned.load(Ordering::Acquire) {
+            return Err(LogError::Poisoned { dir: self.dir.clone() });
+        }
+        Ok(())
     }
 
     /// Stage *spare*. A truncation can make one of these segments active again, so it either waits on the gate
@@ -131,14 +146,14 @@ impl Flush {
 
     /// Stages *data*, *indexes*, *epochs* and *names*.
     fn sync_all(&self, sync_data: fn(&dyn File) -> std::io::Result<()>) -> Result<()> {
-        // After a failed fsync, the kernel may have dropped the unwritten pages, and another fsync could
-        // succeed without them.
-        if self.shared.poisoned.load(Ordering::Acquire) {
-            return Err(LogError::Poisoned { dir: self.dir.clone() });
-        }
-
+        self.check_unpoisoned()?;
         for (path, file) in self.data.iter().chain(&self.indexes) {
-            sync_data(&**file).context("syncing", path)?;
+            let _syncing = self.shared.syncing.lock();
+            self.check_unpoisoned()?;
+            sync_data(&**file).context("syncing", path).inspect_err(|error| self.poison_unless_retriable(error))?;
+        }
+        if !self.scope.has_names() && !self.scope.has_parent() && self.epochs.is_none() {
+            return Ok(());
         }
 
         // The remaining stages go by path, which a superseded flush must not touch. `Log::flushed` rejects it.
@@ -206,8 +221,8 @@ impl Log {
         }
 
         self.flushes.set_rolled(false);
-        let end_offset = self.segments.get(count).map_or(self.log_end_offset, |next| next.base_offset);
-        let mut flush = self.new_flush(end_offset);
+        let end = self.segments.get(count).map_or(self.end_boundary(), |next| Boundary::start_of(next.base_offset));
+        let mut flush = self.new_flush(end);
         flush.finished = finished.iter().map(|at| self.segments[*at].base_offset).collect();
 
         let files = &self.files;
@@ -225,8 +240,12 @@ impl Log {
     }
 
     /// A flush without any segment file.
-    fn new_flush(&mut self, end_offset: Offset) -> Flush {
-        let scope = self.flushes.begin(end_offset, self.epochs.version());
+    fn new_flush(&mut self, end: Boundary) -> Flush {
+        let scope = self.flushes.begin(end, self.epochs.version());
+        self.flush_of(scope)
+    }
+
+    fn flush_of(&self, scope: FlushScope) -> Flush {
         Flush {
             disk: Arc::clone(&self.files.disk),
             dir: self.files.dir.clone(),
@@ -256,7 +275,7 @@ impl Log {
         at + 1 < self.segments.len() && !self.segments[at].indexes_synced
     }
 
-    /// Everything below this offset is durable.
+    /// Everything below this offset is durable in the segments, with its leader epochs.
     #[inline]
     pub fn flushed_to(&self) -> Offset {
         self.flushes.flushed_to()

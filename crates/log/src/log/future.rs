@@ -58,7 +58,7 @@ impl Log {
 
         // Stage *keep*. A tiered log is always flushed, because recovery cannot rebuild the epochs of remote
         // records.
-        if self.flushed_to() < source.flushes.durable_to() || self.config.tiered {
+        if self.flushed_to() < source.durable_to() || self.config.tiered {
             self.flush()?;
         }
         write_snapshot(&self.files, self.log_end_offset, &source.producers)?;

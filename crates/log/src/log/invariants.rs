@@ -25,7 +25,8 @@ impl Log {
         assert!(self.segment_base_offsets().is_sorted_by(|a, b| a < b), "{dir}: the segments are out of order");
         assert!(self.active().base_offset <= end, "{dir}: the active segment begins after the log end {end}");
 
-        let durable = self.flushes.durable_to();
+        let durable = self.durable_to();
+        assert!(self.flushes.synced_to() <= durable, "{dir}: a flush has passed the durable offset {durable}");
         assert!(durable <= end, "{dir}: durable to {durable}, after the log end {end}");
 
         let epochs = self.leader_epochs();

@@ -59,6 +59,7 @@ impl Log {
 
     /// Renames the newest first, so that a crash leaves no gap.
     fn quarantine_segments_after(&mut self, at: usize) -> Result<()> {
+        self.stop_journaling()?;
         self.supersede_flushes();
         while self.segments.len() > at + 1 {
             keep_segment(&self.files, self.active())?;

@@ -20,6 +20,7 @@ use listing::DirContents;
 pub use replica::ReplicaParams;
 
 use super::flush::{FlushState, Shared};
+use super::journaling::Journaling;
 use super::prepare::Requested;
 use super::tiered::{RemoteProgress, create_remote_check};
 use super::{FilesState, Log};
@@ -32,7 +33,7 @@ use crate::kept::{keep_segment, keep_tail};
 use crate::names::{PartitionFiles, REMOTE_CHECK, RESUME_POINT};
 use crate::producers::{Producers, state_at};
 use crate::recover::{RecoveredSegment, Tolerance, has_batches, has_gaps, rebuild};
-use crate::resume::{Prefix, ResumePoint};
+use crate::resume::{Boundary, Prefix, ResumePoint};
 use crate::segment::Segment;
 
 /// The recovery work done while opening a log.
@@ -142,6 +143,16 @@ impl Log {
         log.remote.needs_check = is_marked;
         log.set_needs_remote_check(needs_check)?;
         Ok((log, recovery))
+    }
+}
+
+/// How far a log that ends at `end` is known to be flushed when it is opened.
+fn flushed_end(segments: &[Segment], end: Offset, params: OpenParams) -> Boundary {
+    let active = segments.last().expect("a log has a segment");
+    if params.clean || params.recovery_point >= end {
+        Boundary { segment: active.base_offset, position: active.size, next_offset: end }
+    } else {
+        Boundary::unlocated(params.recovery_point.max(segments[0].base_offset))
     }
 }
 
@@ -525,12 +536,12 @@ impl Loader {
             epochs.mark_unchanged();
         }
 
-        let flushed_to = if params.clean { end } else { params.recovery_point.clamp(first, end) };
-        let mut flushes = FlushState::new(flushed_to);
+        let mut flushes = FlushState::new(flushed_end(&segments, end, params));
         if !untouched {
             flushes.names_changed();
         }
-        if initial.fresh {
+        // After a crash, the directory and its topic id may be only in the page cache.
+        if initial.fresh || !params.clean {
             flushes.parent_changed();
         }
 
@@ -541,6 +552,7 @@ impl Loader {
             rollback: Vec::new(),
             log_start_offset,
             log_end_offset: end,
+            journaling: found.tag.map(|tag| Journaling::new(tag, flushes.names_version())),
             flushes,
             is_on_parent_file_system: initial.fresh.then_some(true),
             epochs,

@@ -128,9 +128,13 @@ impl Log {
         }))
     }
 
-    /// Call before the batches from `offset` on change. Supersedes the flushes in flight, and removes a resume point
-    /// above the offset. The next flush makes that durable before the recovery point can vouch for it again.
+    /// Call before the batches from `offset` on change. Voids their entries in the journal, supersedes the flushes in
+    /// flight, and removes a resume point above the offset. The next flush makes that durable before the recovery point
+    /// can vouch for it again.
     pub(super) fn invalidate_from(&mut self, offset: Offset) -> Result<()> {
+        if offset < self.log_end_offset {
+            self.stop_journaling()?;
+        }
         self.supersede_flushes();
         self.flushes.rewriting_from(offset);
 

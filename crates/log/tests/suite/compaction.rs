@@ -1,6 +1,7 @@
 //! Compaction of random logs in every codec, against a model without segments, maps or groups. Also injects a kill, a
 //! power loss, an I/O error or a full disk at every step.
 
+mod journal;
 mod record;
 mod space;
 mod unread;

@@ -6,6 +6,7 @@ mod compaction;
 mod damage;
 mod directory;
 mod follower;
+mod journal;
 mod legacy;
 mod missing;
 mod model;

@@ -288,6 +288,20 @@ fn a_failed_fsync_is_fatal() {
 }
 
 #[test]
+fn the_batch_of_a_failed_fsync_reaches_the_disk_at_a_later_start() {
+    let (sim, disk) = sim(QuorumMode::StaticVoters);
+    let mut log = reopen(&disk);
+    sim.fail(Fault { kind: FaultKind::Io, on: StepKind::Sync, path_contains: ".log".to_owned(), times: 2 });
+    assert!(commit(&mut log, &topic("a", uuid(1), 1), NOW).is_err());
+    drop(log);
+    MetadataLog::open(Arc::clone(&disk), log_options(Path::new(DIR)), NOW).unwrap_err();
+
+    commit(&mut reopen(&disk), &topic("b", uuid(2), 1), NOW).unwrap();
+    sim.restart();
+    assert_eq!(topics(&reopen(&disk)), [("a".to_owned(), 1), ("b".to_owned(), 1)]);
+}
+
+#[test]
 fn a_full_disk_rejects_records_until_there_is_space() {
     let (sim, disk) = sim(QuorumMode::StaticVoters);
     let mut log = reopen(&disk);

@@ -37,7 +37,7 @@ impl FreeSpace {
         self.free < self.floor.saturating_mul(floors)
     }
 
-    fn after(self, bytes: u64) -> Self {
+    pub(crate) fn after(self, bytes: u64) -> Self {
         Self { free: self.free.saturating_sub(bytes), ..self }
     }
 }

@@ -101,6 +101,8 @@ pub(super) struct Round {
     pub throttled_bytes: u64,
     /// Whether the response had a complete batch so far.
     pub has_appended: bool,
+    /// Whether the response has left a partition below the leader's high watermark.
+    pub is_behind: bool,
 }
 
 struct Followed {
@@ -216,7 +218,7 @@ impl FollowedPartitions {
                 let truncation = Truncation::HighWatermark;
                 round.truncations.push(TruncationRequest { partition: Arc::clone(partition), from, truncation });
             }
-            if partition.settings().follower_awaits_flush {
+            if partition.settings().log.is_durable {
                 round.flushing.push((Arc::clone(partition), from.leader_epoch));
             }
         }
@@ -397,6 +399,7 @@ impl FollowedPartitions {
         }
         *is_in_sync = next.offset >= high_watermark;
         *is_matched = true;
+        round.is_behind |= !*is_in_sync;
 
         // A listed replica in sync is not throttled, but its bytes count towards the quota.
         let is_listed = is_throttled(partition, node_id);

@@ -33,7 +33,7 @@ const SLOW_DISK_MAX_WAIT: Duration = Duration::from_millis(50);
 pub(super) enum FetcherRole {
     /// Gets its records from the leader, as Kafka's fetchers do.
     Direct,
-    /// The same, for the topics with `flush.messages`.
+    /// The same, for the durable topics.
     Synced,
     /// Gets pointers from the leader, and downloads their records from the store.
     Relay,
@@ -60,7 +60,7 @@ impl Context {
             && image.cluster().crosses_racks(self.node_id, leader);
         if is_relayed {
             FetcherRole::Relay
-        } else if partition.settings().follower_awaits_flush {
+        } else if partition.settings().log.is_durable {
             FetcherRole::Synced
         } else {
             FetcherRole::Direct

@@ -39,6 +39,39 @@ impl FetchSettings {
     }
 }
 
+/// The size of the next response, which follows the time of the last one's sync. All topics of a fetcher wait for that
+/// sync, so a small one would otherwise wait behind the bulk of a large one.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ResponseLimit {
+    pub bytes: i32,
+    /// `replica.fetch.response.max.bytes`.
+    max_bytes: i32,
+}
+
+impl ResponseLimit {
+    const MIN_BYTES: i32 = 1 << 20;
+    const FAST_SYNC: Duration = Duration::from_millis(10);
+    const SLOW_SYNC: Duration = Duration::from_millis(20);
+
+    pub(super) fn new(max_bytes: i32) -> Self {
+        Self { bytes: max_bytes, max_bytes }
+    }
+
+    /// A follower that is behind delays no commit, and needs its full speed.
+    pub(super) fn adjust(&mut self, sync_time: Duration, is_behind: bool) {
+        let bytes = if is_behind {
+            self.max_bytes
+        } else if sync_time > Self::SLOW_SYNC {
+            Self::MIN_BYTES.max(self.bytes / 2)
+        } else if sync_time < Self::FAST_SYNC {
+            self.bytes.saturating_mul(2)
+        } else {
+            self.bytes
+        };
+        self.bytes = bytes.min(self.max_bytes);
+    }
+}
+
 /// The Fetch version that every broker of a cluster at this metadata version supports.
 pub(super) fn fetch_version(metadata_version: MetadataVersion) -> i16 {
     match metadata_version.level() {
@@ -94,6 +127,23 @@ mod tests {
         assert_eq!([(); 2].map(|()| failures.add(true, MAX)), [(MAX, true), (MAX, false)]);
         assert_eq!([failures.clear(), failures.clear()], [true, false]);
         assert_eq!([(); 2].map(|()| failures.add(false, MAX)), [(MAX, true), (MAX, false)]);
+    }
+
+    #[test]
+    fn the_response_limit_follows_the_time_of_the_syncs() {
+        let mut limit = ResponseLimit::new(6 << 20);
+        for (ms, is_behind, kib) in [
+            (21, false, 3072),
+            (15, false, 3072),
+            (21, false, 1536),
+            (900, false, 1024),
+            (9, false, 2048),
+            (900, true, 6144),
+            (9, false, 6144),
+        ] {
+            limit.adjust(Duration::from_millis(ms), is_behind);
+            assert_eq!(limit.bytes >> 10, kib, "{ms} ms");
+        }
     }
 
     #[test]

@@ -22,9 +22,9 @@ use super::offsets::{EARLIEST, LATEST, LeaderOffsets, TieredStart};
 use super::relay::{RelayMode, RelayStore, RelayedRecords};
 use super::remote::{Downloads, RemoteTier, Restart};
 use super::roles::{FetcherRole, Siblings};
-use super::settings::{Failures, FetchSettings, fetch_version};
-use crate::partition::Partition;
+use super::settings::{Failures, FetchSettings, ResponseLimit, fetch_version};
 use crate::partition::follower::{FetchPosition, Truncation};
+use crate::partition::{AppendBatch, Partition};
 use crate::replicas::Replicas;
 use crate::settings::LiveConfig;
 use crate::storage::{Storage, TruncationRequest};
@@ -93,6 +93,7 @@ impl Context {
 pub(super) struct Fetcher<'t> {
     context: Arc<Context>,
     settings: FetchSettings,
+    response_limit: ResponseLimit,
     leader: BrokerId,
     endpoint: Endpoint,
     peer: Peer,
@@ -120,7 +121,8 @@ impl<'t> Fetcher<'t> {
 
         let followed = FollowedPartitions::new(context.node_id, leader, settings.max_backoff);
         let downloads = Downloads::default();
-        Self { context, settings, leader, endpoint, peer, inbox, role, siblings, followed, downloads }
+        let response_limit = ResponseLimit::new(settings.response_max_bytes);
+        Self { context, settings, response_limit, leader, endpoint, peer, inbox, role, siblings, followed, downloads }
     }
 
     /// Runs until it is dropped.
@@ -253,7 +255,9 @@ impl<'t> Fetcher<'t> {
 
         // The next request acknowledges the appended records, so it must wait for their fsyncs.
         if !round.flushing.is_empty() {
+            let began = Instant::now();
             self.wait_for_flushes(round).await;
+            self.response_limit.adjust(began.elapsed(), round.is_behind);
         }
 
         if round.out_of_range.is_empty() && round.moved.is_empty() && round.compacted.is_empty() {
@@ -292,7 +296,7 @@ impl<'t> Fetcher<'t> {
         request.max_wait_ms =
             i32::try_from(max_wait.unwrap_or_default().as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
         request.min_bytes = self.settings.min_bytes;
-        request.max_bytes = self.settings.response_max_bytes;
+        request.max_bytes = self.response_limit.bytes;
 
         let replica_id = self.context.node_id.0;
         if version >= REPLICA_STATE_VERSION {
@@ -341,6 +345,8 @@ impl<'t> Fetcher<'t> {
         let now_ms = env.now_ms();
         round.throttled_bytes = 0;
         round.has_appended = false;
+        round.is_behind = false;
+        let appends = AppendBatch::begin_fetched(self.leader);
         for topic in &response.responses {
             for data in &topic.partitions {
                 let id = (topic.topic_id, data.partition_index);
@@ -350,6 +356,7 @@ impl<'t> Fetcher<'t> {
                 }
             }
         }
+        drop(appends);
         response.recycle();
 
         if round.throttled_bytes > 0 {

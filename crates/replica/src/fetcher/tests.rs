@@ -316,14 +316,21 @@ fn only_a_replica_that_is_behind_is_throttled() {
 }
 
 #[test]
-fn flush_messages_delays_the_next_fetch_until_the_fsync() {
+fn a_durable_topic_delays_the_next_fetch_until_the_sync() {
     run(0, &[], async |world| {
         world.follow(1, &[]).await;
         world.apply(&[topic_config("t", "flush.messages", "1")]);
         world.leaders.partition(2, 0).append(&[2]);
         until("the records are acknowledged", || world.acknowledged() == Some(2)).await;
-        assert_eq!(world.partition(0).log().flushed_to(), Offset(2));
-        world.disk.fail(Fault { kind: FaultKind::NoSpace, on: StepKind::Sync, path_contains: ".log".into(), times: 1 });
+        assert_eq!(world.partition(0).log().durable_to(), Offset(2));
+        for file in [".milena-journal", ".log"] {
+            world.disk.fail(Fault {
+                kind: FaultKind::NoSpace,
+                on: StepKind::Sync,
+                path_contains: file.into(),
+                times: 9,
+            });
+        }
         world.leaders.partition(2, 0).append(&[2]);
         sleep(5 * SECOND).await;
         assert_eq!((world.offsets(0).2, world.acknowledged()), (4, Some(2)));

@@ -1,99 +1,73 @@
-//! When a partition is flushed, and what waits for the flush. An append that reaches `flush.messages` delays responses
-//! and the high watermark until everything up to it is fsynced, matching Kafka's synchronous flush. Nothing waits for
-//! other flushes.
+//! What waits for a partition's records to be on the disk, and when its log is flushed.
 //!
-//! # States
-//!
-//! | State | A flush is requested | The flusher begins | The flush ends |
-//! |---|---|---|---|
-//! | `IDLE` | `QUEUED` | | |
-//! | `QUEUED` | no change | `RUNNING` | |
-//! | `RUNNING` | `AGAIN` | | `IDLE` |
-//! | `AGAIN` | no change | | `QUEUED` |
+//! In a durable topic, each append waits for a *sync*, which the [syncer](super::syncer) runs. Responses, the high
+//! watermark and a follower's next fetch wait with it. A *flush* also writes the leader epochs and the indexes, and
+//! moves the recovery point. It runs in the background, and nothing waits for it.
 //!
 //! # Example
 //!
-//! `flush.messages` is 3, and the log is fsynced up to its end at offset 100.
+//! The log is durable up to its end at offset 100.
 //!
-//! 1. The offsets 100 and 101 are appended. No flush is due, so the high watermark may reach 102.
-//! 2. Offset 102 is the third record. A flush is queued, and the high watermark stays at or below 102.
-//! 3. While that flush runs, 103 to 105 are appended. They reach `flush.messages` again, so the state becomes `AGAIN`.
-//! 4. The flush ends, and the high watermark may reach 103. After the second flush it may reach 106.
+//! 1. The offsets 100 to 102 are appended. The partition is queued, and the high watermark stays at or below 100.
+//! 2. While that sync runs, 103 and 104 are appended. The partition still counts as queued.
+//! 3. The sync ends, and the high watermark may reach 103. The partition goes back into the queue for the rest.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use milena_log::{Log, LogError};
 use milena_types::{AtomicOffset, Offset};
 
-use super::Partition;
+use super::flusher::Retry;
+use super::{Interest, Partition};
 
-/// A flush that has waited longer in the roll queue runs at full speed, so that the queue keeps up with the appends.
+/// A flush that has waited longer in its queue runs at full speed, so that the queue keeps up with the appends.
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(5);
 
-/// No flush is pending.
-const IDLE: u8 = 0;
-/// A flush is queued.
-const QUEUED: u8 = 1;
-/// A flush is running.
-const RUNNING: u8 = 2;
-/// A flush is running, and later appends need another one.
-const AGAIN: u8 = 3;
-
-/// A partition's flush state.
+/// The state of a partition's syncs and flushes.
 #[derive(Default)]
 pub(super) struct Flushes {
-    state: AtomicU8,
-    /// Whether a flush after a segment roll is queued.
-    roll_queued: AtomicBool,
-    /// The last such flush has waited longer than [`MAX_QUEUE_TIME`].
+    /// Records below this offset are acknowledged and visible only once they are durable. Changes only under the log's
+    /// lock.
+    awaited_to: AtomicOffset,
+    /// A sync is queued or running, or has failed for good. Changes only under the log's lock.
+    has_sync: AtomicBool,
+    /// An fsync has failed, so records that wait for one will never be committed.
+    failed: AtomicBool,
+    is_flush_queued: AtomicBool,
+    /// The last flush has waited longer than [`MAX_QUEUE_TIME`].
     overdue: AtomicBool,
     /// The next flush includes the active segment.
     with_active_segment: AtomicBool,
     /// The next flush includes the active segment, and captures a resume point.
     with_resume_point: AtomicBool,
-    /// Records below this offset are acknowledged and visible only once they are durable. Changes only under the log's
-    /// lock.
-    must_flush_to: AtomicOffset,
-    /// A flush has failed, so records that wait for one will never be committed.
-    failed: AtomicBool,
-    /// Whether the flusher watches the partition for `flush.ms`.
-    watched: AtomicBool,
-    /// When the last flush ended, or the log was opened, in ms of the monotonic clock.
-    last_ms: AtomicI64,
 }
 
 impl Flushes {
-    /// The state of a newly opened log.
-    pub(super) fn since(ticks_ms: i64) -> Self {
-        Self { last_ms: AtomicI64::new(ticks_ms), ..Self::default() }
+    /// The state of a newly opened log. After a crash, its last records may be only in the page cache.
+    pub(super) fn new(log: &Log) -> Self {
+        let flushes = Self::default();
+        if log.config().is_durable {
+            flushes.await_sync_of(log);
+        }
+        flushes
     }
 
-    /// Records beyond the log end no longer wait for a flush. The log must be locked.
+    /// Makes all records of the locked log wait for a sync.
+    #[inline]
+    pub(super) fn await_sync_of(&self, log: &Log) {
+        self.awaited_to.store(log.log_end_offset(), Ordering::Relaxed);
+    }
+
+    /// Records beyond the log end no longer wait for a sync. The log must be locked.
     pub(super) fn truncate_to(&self, log_end: Offset) {
-        self.must_flush_to.store(self.must_flush_to.load(Ordering::Relaxed).min(log_end), Ordering::Relaxed);
+        self.awaited_to.store(self.awaited_to.load(Ordering::Relaxed).min(log_end), Ordering::Relaxed);
     }
 
     /// Whether an fsync has failed, so that the records that wait for one will never be committed.
     pub(super) fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
-    }
-
-    /// Requests a flush. Returns whether the caller must queue the partition.
-    fn request(&self) -> bool {
-        let next = |state| match state {
-            IDLE => Some(QUEUED),
-            RUNNING => Some(AGAIN),
-            _ => None,
-        };
-        self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next) == Ok(IDLE)
-    }
-
-    /// Ends a flush. Returns whether the caller must queue the partition again.
-    fn end(&self) -> bool {
-        let next = |state| Some(if state == AGAIN { QUEUED } else { IDLE });
-        self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next) == Ok(AGAIN)
     }
 }
 
@@ -101,20 +75,18 @@ impl Flushes {
 pub(super) struct AfterAppend {
     /// The high watermark advanced.
     pub(super) moved: bool,
-    /// The append has reached `flush.messages`.
-    flush: bool,
+    /// The partition must be queued for a sync.
+    sync: bool,
     /// A rolled segment is not flushed yet.
     rolled: bool,
     /// The log requests a [preparation](Log::request_preparation).
     prepare: bool,
-    /// The `flush.ms` timer must begin to watch the partition.
-    watch: bool,
 }
 
-/// The flushes that the flusher runs for the partition.
+/// The syncs and flushes of the partition.
 #[derive(Clone, Copy)]
 pub struct FlushView<'a> {
-    partition: &'a Arc<Partition>,
+    pub(super) partition: &'a Arc<Partition>,
     flushes: &'a Flushes,
 }
 
@@ -125,154 +97,140 @@ impl Partition {
         FlushView { partition: self, flushes: &self.flushes }
     }
 
-    /// Advances the high watermark after an append, unless a flush must come first. The log must be locked.
+    /// Advances the high watermark after an append, unless a sync must come first. The log must be locked.
     #[inline]
     pub(super) fn after_append(&self, log: &mut Log) -> AfterAppend {
-        let end = log.log_end_offset();
-        let flushed_to = log.flushed_to();
-
-        // Records that a pending flush already covers do not count towards the next one.
-        let mut must_flush_to = self.flushes.must_flush_to.load(Ordering::Relaxed);
-        let due = end.saturating_since(flushed_to.max(must_flush_to)) >= log.config().flush_messages;
-        if due {
-            must_flush_to = end;
-            self.flushes.must_flush_to.store(end, Ordering::Relaxed);
+        if log.config().is_durable {
+            self.flushes.await_sync_of(log);
         }
 
-        // While any record waits for an fsync, the end of that flush advances the high watermark instead.
-        let moved = must_flush_to <= flushed_to && self.advance_high_watermark(log, end);
-        let watch = log.config().flush_ms < i64::MAX && !self.flushes.watched.load(Ordering::Relaxed);
-        AfterAppend { moved, flush: due, rolled: log.needs_flush(), prepare: log.request_preparation(), watch }
+        // While any record waits for a sync, the end of that sync advances the high watermark instead.
+        let awaits_sync = self.awaits_sync(log);
+        let moved = !awaits_sync && self.advance_high_watermark(log, log.log_end_offset());
+        let sync = awaits_sync && !self.flushes.has_sync.swap(true, Ordering::Relaxed);
+        AfterAppend { moved, sync, rolled: log.needs_flush(), prepare: log.request_preparation() }
     }
 
-    /// Fsyncs the whole log, or only its inactive segments. Returns false if the log was truncated in the meantime.
+    /// Flushes the whole log, or only its inactive segments. Returns false if the log was truncated in the meantime.
     ///
     /// # Errors
     /// When the disk fails.
     pub fn flush(&self, with_active_segment: bool) -> Result<bool, LogError> {
         let begin = if with_active_segment { Log::begin_flush } else { Log::begin_flush_of_finished };
-        let begun = begin(&mut self.log.lock())?;
+        let Some(flush) = begin(&mut self.log.lock())? else { return Ok(true) };
 
         // The fsync runs without the log's lock, so appends continue.
-        if let Some(flush) = &begun {
-            let _call = self.directory().calls.begin();
-            self.flusher.timed(|| if self.is_flush_urgent() { flush.sync() } else { flush.sync_in_background() })?;
-        }
+        let call = self.directory().calls.begin();
+        self.flusher.timed(|| if self.is_flush_urgent() { flush.sync() } else { flush.sync_in_background() })?;
+        drop(call);
 
-        let mut log = self.log.lock();
-        if let Some(flush) = begun
-            && !log.flushed(flush)
-        {
-            // The caller would flush again, which a removed partition does not need.
-            return Ok(self.is_retired());
-        }
-
-        self.update_high_watermark(&mut log);
-        if with_active_segment {
-            self.flushes.last_ms.store(self.flusher.ticks_ms(), Ordering::Relaxed);
-        }
-        Ok(true)
+        // The caller would flush again, which a removed partition does not need.
+        Ok(self.log.lock().flushed(flush) || self.is_retired())
     }
 
-    /// Whether a flush must not slow down for requests.
+    /// Whether a flush must not slow down for requests. In a durable log it has little to write, and a sync in place
+    /// may be waiting for its fsync.
     fn is_flush_urgent(&self) -> bool {
-        let config = &self.settings().log;
-        config.flush_messages < i64::MAX || config.flush_ms < i64::MAX || self.flushes.overdue.load(Ordering::Relaxed)
+        self.settings().log.is_durable || self.flushes.overdue.load(Ordering::Relaxed)
     }
 
-    /// Whether records wait for the fsync that `flush.messages` requires.
-    pub(super) fn awaits_flush(&self) -> bool {
-        self.flushes.must_flush_to.load(Ordering::Relaxed) > self.log.lock().flushed_to()
+    /// Whether records of the locked log wait for a sync.
+    #[inline]
+    pub(super) fn awaits_sync(&self, log: &Log) -> bool {
+        self.flushes.awaited_to.load(Ordering::Relaxed) > log.durable_to()
     }
 
-    /// Advances the high watermark over the records that wait for no fsync, and returns whether it moved. The log
+    /// Advances the high watermark over the records that wait for no sync, and returns whether it moved. The log
     /// must be locked.
     pub(super) fn update_high_watermark(&self, log: &mut Log) -> bool {
-        let end = log.log_end_offset();
-        let flushed_to = log.flushed_to();
-        let held = self.flushes.must_flush_to.load(Ordering::Relaxed) > flushed_to;
-        let written_to = if held { self.offsets.written_to().max(flushed_to) } else { end };
+        let written_to =
+            if self.awaits_sync(log) { self.offsets.written_to().max(log.durable_to()) } else { log.log_end_offset() };
         self.advance_high_watermark(log, written_to)
     }
 }
 
 impl FlushView<'_> {
-    /// Requests the flushes that an append has made due.
+    /// Requests the work that an append has made due.
     #[inline]
     pub(super) fn request_due(self, after: &AfterAppend) {
-        if after.flush {
-            self.flush_soon();
-        } else if after.rolled {
+        if after.sync {
+            self.queue_sync();
+        }
+        if after.rolled {
             self.flush_finished_soon();
         }
         if after.prepare {
             self.partition.flusher.queue_preparation(Arc::clone(self.partition));
         }
-        if after.watch {
-            self.watch();
+    }
+
+    /// Whether records wait for a sync that is not queued. The caller must then run it.
+    pub(crate) fn claim_sync(self) -> bool {
+        let log = self.partition.log.lock();
+        self.partition.awaits_sync(&log) && !self.flushes.has_sync.swap(true, Ordering::Relaxed)
+    }
+
+    /// Queues the sync that the caller has claimed.
+    pub(super) fn queue_sync(self) {
+        let partition = self.partition;
+        partition.flusher.syncer(&partition.directory()).add(Arc::clone(partition));
+    }
+
+    /// Publishes how far the locked log is durable. Returns whether the caller must queue another sync.
+    pub(super) fn end_sync(self, log: &mut Log) -> bool {
+        self.partition.update_high_watermark(log);
+        let awaits_more = self.partition.awaits_sync(log) && !self.partition.is_retired();
+        self.flushes.has_sync.store(awaits_more, Ordering::Relaxed);
+        awaits_more
+    }
+
+    /// Wakes whatever waits for a sync. The followers have their records already, unless the relay holds them.
+    pub(super) fn wake_synced(self) {
+        let partition = self.partition;
+        partition.waiters.wake_for(Interest::Commit);
+        if partition.relay().is_relaying() {
+            partition.waiters.wake_for(Interest::Append);
         }
+        partition.notify_commit_listeners();
     }
 
-    /// Requests a flush of the whole log.
-    fn flush_soon(self) {
-        self.flushes.with_active_segment.store(true, Ordering::Release);
-        self.queue();
-    }
-
-    /// Queues the requested flush, unless it is already queued.
-    pub(crate) fn queue(self) {
-        if self.flushes.request() {
-            self.partition.flusher.queue(Arc::clone(self.partition));
+    /// Ends a claimed sync that has failed.
+    pub(super) fn sync_failed(self, error: &LogError) {
+        if !self.is_handled(error, |flushes| flushes.queue_sync()) {
+            self.partition.log.lock().poison();
+            self.flush_failed(error);
         }
     }
 
     /// Requests a flush of the inactive segments and of the log's directory entries. Call this after rolling the log
     /// explicitly.
     pub fn flush_finished_soon(self) {
-        if !self.flushes.roll_queued.swap(true, Ordering::AcqRel) {
-            self.partition.flusher.queue_roll(Arc::clone(self.partition));
+        if !self.flushes.is_flush_queued.swap(true, Ordering::AcqRel) {
+            self.partition.flusher.queue_flush(Arc::clone(self.partition));
         }
     }
 
-    /// Requests a flush of the whole log that nothing waits for, with a resume point.
+    /// Requests a flush of the whole log.
+    pub(super) fn flush_soon(self) {
+        self.flushes.with_active_segment.store(true, Ordering::Release);
+        self.flush_finished_soon();
+    }
+
+    /// Requests a flush of the whole log, with a resume point.
     pub(crate) fn flush_in_background(self) {
         self.flushes.with_resume_point.store(true, Ordering::Release);
         self.flush_finished_soon();
     }
 
-    /// Leaves the roll queue. Returns true if the caller must flush, false if another flush will do it.
-    pub(crate) fn take_roll_flush(self, waited: Duration) -> bool {
+    /// Records how long the next flush has waited in its queue.
+    pub(super) fn note_queue_time(self, waited: Duration) {
         self.flushes.overdue.store(waited > MAX_QUEUE_TIME, Ordering::Relaxed);
-        self.flushes.roll_queued.swap(false, Ordering::AcqRel) && self.flushes.request()
-    }
-
-    /// Registers the partition with the `flush.ms` timer.
-    pub(super) fn watch(self) {
-        if !self.flushes.watched.swap(true, Ordering::AcqRel) {
-            self.partition.flusher.watch(Arc::clone(self.partition));
-        }
-    }
-
-    /// Requests a flush if `flush.ms` has elapsed since the last one. Returns true if the partition no longer needs
-    /// watching.
-    pub(crate) fn flush_if_late(self, ticks_ms: i64) -> bool {
-        let flush_ms = self.partition.settings().log.flush_ms;
-        let late = ticks_ms.saturating_sub(self.flushes.last_ms.load(Ordering::Relaxed)) >= flush_ms;
-        let done = late || flush_ms == i64::MAX || self.partition.is_retired();
-
-        if done {
-            self.flushes.watched.store(false, Ordering::Release);
-        }
-        if late {
-            self.flush_soon();
-        }
-        done
     }
 
     /// Runs on a flusher thread and performs the flushes requested so far.
     pub(crate) fn flush_now(self) {
         let partition = self.partition;
-        self.flushes.state.store(RUNNING, Ordering::Release);
+        self.flushes.is_flush_queued.swap(false, Ordering::AcqRel);
         let with_resume_point = self.flushes.with_resume_point.swap(false, Ordering::AcqRel);
         let with_active_segment = self.flushes.with_active_segment.swap(false, Ordering::AcqRel) || with_resume_point;
 
@@ -291,37 +249,44 @@ impl FlushView<'_> {
                 }
             }
             // The log was truncated during the flush.
-            Ok(false) => self.flushes.state.store(AGAIN, Ordering::Release),
-            Err(error) if partition.is_retired() => tracing::debug!(%partition, %error, "not flushed"),
-            Err(error) if error.is_out_of_files() && !partition.log.lock().is_poisoned() => {
-                tracing::warn!(%partition, %error, "a flush failed and will be retried");
-                partition.flusher.retry_later(Arc::clone(partition));
-            }
+            Ok(false) => self.flush_finished_soon(),
+            Err(error) if self.is_handled(&error, |flushes| flushes.flush_finished_soon()) => {}
             Err(error) => self.flush_failed(&error),
         }
+    }
 
-        partition.waiters.wake();
-        partition.notify_commit_listeners();
-        if self.flushes.end() {
-            partition.flusher.queue(Arc::clone(partition));
+    /// Deals with an error that says nothing about the disk, and returns whether it was one.
+    fn is_handled(self, error: &LogError, retry: Retry) -> bool {
+        let partition = self.partition;
+        if partition.is_retired() {
+            tracing::debug!(%partition, %error, "not flushed");
+            return true;
         }
+
+        let is_transient = error.is_out_of_files() && !partition.log.lock().is_poisoned();
+        if is_transient {
+            tracing::warn!(%partition, %error, "a flush failed and will be retried");
+            partition.flusher.retry_later(Arc::clone(partition), retry);
+        }
+        is_transient
     }
 
     /// A failed fsync cannot be retried, so pending records are never acknowledged and further appends are rejected.
     pub(super) fn flush_failed(self, error: &LogError) {
         let partition = self.partition;
-        let log = partition.log.lock();
-        let waited_for = self.flushes.must_flush_to.load(Ordering::Relaxed) > log.flushed_to();
-        if !waited_for && !log.is_poisoned() {
+        if !partition.log.lock().is_poisoned() {
             tracing::error!(%partition, %error, "a flush failed; the next one retries it");
             return;
         }
 
-        log.poison();
-        drop(log);
-        self.flushes.failed.store(true, Ordering::Release);
-        tracing::error!(%partition, %error, "a flush failed; the partition takes no more writes");
+        // The failure of a directory has been logged once for all of its partitions.
+        let is_first = !self.flushes.failed.swap(true, Ordering::AcqRel);
+        if is_first && !matches!(error, LogError::Offline { .. }) {
+            tracing::error!(%partition, %error, "a flush failed; the partition takes no more writes");
+        }
         partition.note_error(error);
+        partition.waiters.wake();
+        partition.notify_commit_listeners();
     }
 }
 

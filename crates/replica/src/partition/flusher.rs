@@ -1,44 +1,50 @@
-//! Fsyncs logs in the background. A partition is queued once, however many appends request a flush. One flush covers
-//! everything appended before it starts. The partition decides when a flush is due and what waits for it.
+//! The threads that sync and flush the logs of a broker. The partition decides what is due, and what waits for it.
 
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use milena_log::PendingResumePoint;
 use milena_protocol::Uuid;
-use milena_runtime::{Env, Task, ThreadPool};
+use milena_runtime::{Env, ThreadPool};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-use super::{Partition, RelayQueue, Uncommitted};
+use super::syncer::{Journal, Syncer};
+use super::{FlushView, Partition, RelayQueue, Uncommitted};
+use crate::directory::Directory;
 use crate::metrics::ReplicaMetrics;
-use crate::millis::millis;
 
 /// The threads that reserve space and create files mostly wait for the disk.
 const PREPARER_THREADS: usize = 2;
 /// A smaller segment takes fewer reads to scan than to resume.
 const MIN_RESUME_BYTES: u64 = 256 << 10;
 
-/// Flushes partitions on dedicated threads.
+/// Queues a sync or a flush again.
+pub(super) type Retry = fn(FlushView<'_>);
+
+/// Syncs and flushes partitions on dedicated threads.
 pub struct Flusher {
-    threads: ThreadPool,
+    /// The threads for syncs in place.
+    pub(super) threads: ThreadPool,
+    /// By the index of their directory.
+    syncers: Mutex<BTreeMap<usize, Arc<Syncer>>>,
     /// One thread per log directory, by directory id; `None` once shutdown has begun. Partitions that fill evenly roll
     /// together, and the fsync of a whole segment keeps a CPU busy, so many at once would starve the
     /// network threads.
     roll_threads: Mutex<Option<FxHashMap<Uuid, ThreadPool>>>,
     /// Preparations have their own threads, because a flush can take seconds.
-    preparers: ThreadPool,
-    env: Env,
+    pub(super) preparers: ThreadPool,
+    pub(super) env: Env,
     /// The counters of all replicas. This field and the next two are here because all partitions share the flusher.
     pub metrics: Arc<ReplicaMetrics>,
     /// The partitions whose records wait for followers.
     pub uncommitted: Arc<Uncommitted>,
     /// The relay's next objects.
     pub relay: RelayQueue,
-    /// Partitions with unflushed records that are subject to `flush.ms`.
-    watched: Mutex<Vec<Arc<Partition>>>,
-    /// Partitions whose flush could not open a file, by topic id and index.
-    retries: Mutex<FxHashMap<(Uuid, i32), Arc<Partition>>>,
+    /// The partitions whose sync or flush could not open a file.
+    retries: Mutex<Vec<(Arc<Partition>, Retry)>>,
     /// The points that are flushed, and wait for the recovery-point checkpoint.
     pub(crate) resume_points: Mutex<Vec<(Arc<Partition>, PendingResumePoint)>>,
 }
@@ -55,7 +61,7 @@ impl Flusher {
             metrics: env.metrics().register(Arc::default()),
             uncommitted: Arc::default(),
             relay: RelayQueue::default(),
-            watched: Mutex::default(),
+            syncers: Mutex::default(),
             retries: Mutex::default(),
             resume_points: Mutex::default(),
         }
@@ -83,28 +89,36 @@ impl Flusher {
         result
     }
 
-    /// Flushes up to this many partitions at once.
+    /// Syncs up to this many partitions in place at once.
     pub fn set_threads(&self, max_threads: usize) {
         self.threads.set_max_threads(max_threads);
     }
 
-    /// Queues a partition. The queue has each at most once.
-    pub(crate) fn queue(&self, partition: Arc<Partition>) {
-        self.threads.run(move || flush(&partition));
+    /// The rounds of a log directory.
+    pub(super) fn syncer(&self, directory: &Arc<Directory>) -> Arc<Syncer> {
+        let mut syncers = self.syncers.lock();
+        Arc::clone(syncers.entry(directory.index).or_insert_with(|| Arc::new(Syncer::new(self, directory))))
     }
 
-    /// Queues a partition for the flush after a segment roll, which no request waits for. The partition may also be
-    /// [queued](Self::queue) normally in the meantime.
-    pub(crate) fn queue_roll(self: &Arc<Self>, partition: Arc<Partition>) {
+    /// The journal of a log directory; `None` if none of its appends has had to be durable.
+    pub(crate) fn journal(&self, directory: &Directory) -> Option<Arc<Journal>> {
+        self.syncers.lock().get(&directory.index).map(|syncer| Arc::clone(&syncer.journal))
+    }
+
+    /// Queues a flush that no request waits for.
+    pub(super) fn queue_flush(self: &Arc<Self>, partition: Arc<Partition>) {
         let flusher = Arc::clone(self);
         let queued_at = self.env.monotonic();
         self.run_in_background(partition.directory().id, move || {
-            if partition.flushes().take_roll_flush(flusher.env.monotonic() - queued_at) {
-                // Shutdown waits for these flushes, so spread them over all threads.
-                let stopping = flusher.roll_threads.lock().is_none();
-                if stopping { flusher.queue(partition) } else { flush(&partition) }
-            }
+            partition.flushes().note_queue_time(flusher.env.monotonic() - queued_at);
+            let flush = move || partition.flusher.run_job(&partition, |it| it.flushes().flush_now());
+            // Shutdown waits for these flushes, so spread them over all threads.
+            if flusher.is_stopping() { flusher.threads.run(flush) } else { flush() }
         });
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.roll_threads.lock().is_none()
     }
 
     /// Runs a job on the thread of a log directory, unless shutdown has begun.
@@ -133,90 +147,60 @@ impl Flusher {
     }
 
     /// Keeps a partition for the next [`retry`](Self::retry).
-    pub(crate) fn retry_later(&self, partition: Arc<Partition>) {
-        self.retries.lock().insert((partition.topic.id, partition.index), partition);
+    pub(super) fn retry_later(&self, partition: Arc<Partition>, retry: Retry) {
+        self.retries.lock().push((partition, retry));
     }
 
-    /// Requeues the flushes that could not open a file.
+    /// Repeats the syncs and flushes that could not open a file.
     pub(crate) fn retry(&self) {
         let retries = std::mem::take(&mut *self.retries.lock());
-        for partition in retries.values() {
-            partition.flushes().queue();
+        for (partition, retry) in retries {
+            retry(partition.flushes());
         }
     }
 
-    /// Checks the partition at every tick until it is flushed.
-    pub(crate) fn watch(&self, partition: Arc<Partition>) {
-        self.watched.lock().push(partition);
-    }
-
-    /// Starts the `flush.ms` timer: it ticks first after `delay`, then every `interval_ms`. Without an interval
-    /// there is no timer, as in Kafka.
-    ///
-    /// # Errors
-    /// When no thread can be started.
-    pub fn start_timer(self: &Arc<Self>, delay: Duration, interval_ms: i64) -> std::io::Result<Option<Task>> {
-        if interval_ms <= 0 || interval_ms == i64::MAX {
-            return Ok(None);
-        }
-
-        let flusher = Arc::clone(self);
-        let mut wait = delay;
-        let timer = self.env.spawn("flush-timer", move |shutdown| async move {
-            while shutdown.sleep(wait).await {
-                flusher.tick();
-                wait = millis(interval_ms);
-            }
-        });
-        timer.map(Some)
-    }
-
-    /// Queues the watched partitions whose `flush.ms` has elapsed.
-    pub(crate) fn tick(&self) {
-        let ticks_ms = self.ticks_ms();
-        let mut watched = std::mem::take(&mut *self.watched.lock());
-        watched.retain(|partition| !partition.flushes().flush_if_late(ticks_ms));
-        self.watched.lock().append(&mut watched);
-    }
-
-    /// Finishes the queued flushes and accepts no new ones.
+    /// Finishes the queued syncs and flushes, and accepts no new ones.
     pub fn stop(&self) {
-        // The roll threads stop first, because they hand their remaining flushes to `threads`.
+        // `threads` stops after those that hand it their remaining work.
         let roll_threads = self.roll_threads.lock().take().unwrap_or_default();
         for thread in roll_threads.values() {
             thread.stop();
         }
+        let syncers = self.syncers.lock().clone();
+        for syncer in syncers.values() {
+            syncer.stop();
+        }
         self.threads.stop();
         self.preparers.stop();
 
-        self.watched.lock().clear();
         self.retries.lock().clear();
         self.resume_points.lock().clear();
     }
-}
 
-fn flush(partition: &Arc<Partition>) {
-    // After a panic the partition would never be queued again, and its producers would wait for ever.
-    let _guard = partition.flusher.env.fatal().guard("flusher");
-    if is_hung(partition) {
-        tokio::task::spawn_local(flush_after_hang(Arc::clone(partition)));
-        return;
+    /// Runs a sync or a flush of a partition on this thread.
+    pub(super) fn run_job(&self, partition: &Arc<Partition>, job: fn(&Arc<Partition>)) {
+        // After a panic the partition would never be queued again, and its producers would wait for ever.
+        let _guard = self.env.fatal().guard("flusher");
+        if self.env.is_simulated() && self.is_hung(partition.log().dir()) {
+            tokio::task::spawn_local(run_after_hang(Arc::clone(partition), job));
+        } else {
+            job(partition);
+        }
     }
-    partition.flushes().flush_now();
-}
 
-fn is_hung(partition: &Partition) -> bool {
-    let env = &partition.flusher.env;
-    env.is_simulated() && env.disk().is_hung(partition.log().dir())
+    /// Whether the simulator lets the fsyncs in a directory hang.
+    pub(super) fn is_hung(&self, dir: &Path) -> bool {
+        self.env.is_simulated() && self.env.disk().is_hung(dir)
+    }
 }
 
 /// The simulator's counterpart of a thread that is blocked in an fsync.
-async fn flush_after_hang(partition: Arc<Partition>) {
+async fn run_after_hang(partition: Arc<Partition>, job: fn(&Arc<Partition>)) {
     let _call = partition.directory().calls.begin();
-    while is_hung(&partition) {
+    while partition.flusher.is_hung(partition.log().dir()) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    partition.flushes().flush_now();
+    job(&partition);
 }
 
 #[cfg(test)]

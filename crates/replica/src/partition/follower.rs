@@ -136,7 +136,7 @@ impl Partition {
         }
 
         let after = self.after_append(&mut log);
-        let awaits_flush = log.config().flush_messages < i64::MAX && self.settings().follower_awaits_flush;
+        let awaits_flush = self.awaits_sync(&log);
         let next = (FetchPosition::of(&log, from.leader_epoch), awaits_flush);
         drop(log);
 
@@ -176,7 +176,7 @@ impl<'a> FollowerView<'a> {
         if is_same { Ok(log) } else { Err(FollowerError::Superseded) }
     }
 
-    /// Returns when the records that `flush.messages` requires on disk are fsynced.
+    /// Returns when the records of a durable topic are on the disk.
     pub(crate) async fn wait_for_flush(self, leader_epoch: LeaderEpoch) -> Result<(), FollowerError> {
         while self.awaits_flush(leader_epoch)? {
             let listener = Arc::new(FlushListener::default());
@@ -192,8 +192,7 @@ impl<'a> FollowerView<'a> {
 
     /// Whether records wait for an fsync. Fails if the partition can no longer follow in `leader_epoch`.
     fn awaits_flush(self, leader_epoch: LeaderEpoch) -> Result<bool, FollowerError> {
-        drop(self.lock(leader_epoch)?);
-        Ok(self.partition.awaits_flush())
+        Ok(self.partition.awaits_sync(&*self.lock(leader_epoch)?))
     }
 
     /// Truncates the log and the future replica after a fetch at `from`. Marks the checkpoints that may now have too

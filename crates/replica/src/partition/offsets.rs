@@ -23,13 +23,14 @@ impl PublishedOffsets {
     /// `high_watermark` is clamped to the log.
     pub(super) fn new(log: &mut Log, high_watermark: Offset) -> Self {
         let high_watermark = high_watermark.max(log.local_log_start_offset()).min(log.log_end_offset());
+        let written_to = if log.config().is_durable { log.durable_to() } else { log.log_end_offset() };
         Self {
             high_watermark: AtomicOffset::new(high_watermark),
             last_stable_offset: AtomicOffset::new(log.last_stable_offset(high_watermark)),
             log_start: AtomicOffset::new(log.log_start_offset()),
             local_log_start: AtomicOffset::new(log.local_log_start_offset()),
             log_end: AtomicOffset::new(log.log_end_offset()),
-            written_to: AtomicOffset::new(log.log_end_offset()),
+            written_to: AtomicOffset::new(written_to),
             recent_from: AtomicOffset::new(log.recent_from()),
         }
     }

@@ -294,8 +294,8 @@ impl Partition {
     ///
     /// - [`Leader::high_watermark_limit`], below which every awaited follower has the records. While the ISR is
     ///   smaller than `min.insync.replicas`, that limit holds the high watermark still.
-    /// - The end of the records that wait for no fsync on this broker. That is the log end offset, unless an append
-    ///   has reached `flush.messages`.
+    /// - The end of the records that wait for no fsync on this broker. In a topic that is not durable, that is the log
+    ///   end offset.
     ///
     /// For example, an append of the offsets 100 to 104 in epoch 7 gets the ticket (7, 105). Its status is `None` at
     /// the high watermark 103, and `Ok` at 105. Once the partition is in epoch 8 the status is an error at any high

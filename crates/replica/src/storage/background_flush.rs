@@ -1,4 +1,5 @@
-//! The flush after `milena.log.flush.lag.ms`, which also writes the resume points. No request waits for it.
+//! The flushes that no request waits for: those after `milena.log.flush.lag.ms`, and those that free the journal. They
+//! also write the resume points.
 //!
 //! Order: capture a log's point, flush the log, checkpoint the recovery points, write the point. Startup uses a point
 //! only below the recovery point, so the old one stays until the checkpoint vouches for the new one.
@@ -6,6 +7,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use milena_io::background::yield_if_due;
 use milena_log::{Checkpoint, JointFlush, LogError, PendingResumePoint};
@@ -20,6 +22,13 @@ use crate::replicas::Replicas;
 const BUSY_RESUME_BYTES: u64 = 1 << 20;
 /// Limit on the memory of the points in a joint flush. The logs with the least to scan wait for the next one.
 const MAX_PENDING_BYTES: usize = 16 << 20;
+
+/// The time between the writebacks of two logs. Those of thousands at once would delay each round by tens of ms.
+const WRITEBACK_INTERVAL: Duration = Duration::from_millis(1);
+/// The writebacks of all logs end within this time.
+const MAX_WRITEBACK_TIME: Duration = Duration::from_secs(8);
+/// The logs that are written back between two pauses.
+const WRITEBACK_LOGS: usize = 4;
 
 /// A log in a joint flush.
 struct Member {
@@ -37,25 +46,33 @@ impl Storage {
         }
 
         for (directory, due) in self.directories.iter().zip(due).filter(|(directory, _)| !directory.is_offline()) {
-            // `syncfs` also writes the pages of other programs, so it is kept for the case that needs it.
-            if due.len() <= MAX_SEPARATE_FSYNCS || !self.can_flush_jointly(directory) {
-                for partition in &due {
-                    partition.flushes().flush_in_background();
-                }
-            } else if !directory.has_joint_flush.swap(true, Ordering::AcqRel) {
-                let storage = Arc::clone(self);
-                let directory = Arc::clone(directory);
-                self.flusher.run_in_background(directory.id, move || {
-                    storage.flush_jointly(&directory, due);
-                    directory.has_joint_flush.store(false, Ordering::Release);
-                });
+            self.queue_flushes(directory, due);
+        }
+    }
+
+    /// Call once a second. Frees the journals' files, and queues the flushes that this needs.
+    pub(crate) fn tend_journals(self: &Arc<Self>) {
+        for directory in self.online() {
+            if let Some(journal) = self.flusher.journal(directory) {
+                self.queue_flushes(directory, journal.tick());
             }
         }
     }
 
-    /// `syncfs` reports a failure once, so its success means nothing afterwards.
-    pub(super) fn can_flush_jointly(&self, directory: &Directory) -> bool {
-        !directory.unsynced.load(Ordering::Relaxed) && self.disk.syncs_together(directory.path(), &[])
+    fn queue_flushes(self: &Arc<Self>, directory: &Arc<Directory>, due: Vec<Arc<Partition>>) {
+        // `syncfs` also writes the pages of other programs, so it is kept for the case that needs it.
+        if due.len() <= MAX_SEPARATE_FSYNCS || !directory.can_sync_jointly() {
+            for partition in &due {
+                partition.flushes().flush_in_background();
+            }
+        } else if !directory.has_joint_flush.swap(true, Ordering::AcqRel) {
+            let storage = Arc::clone(self);
+            let directory = Arc::clone(directory);
+            self.flusher.run_in_background(directory.id, move || {
+                storage.flush_jointly(&directory, due);
+                directory.has_joint_flush.store(false, Ordering::Release);
+            });
+        }
     }
 
     fn flush_jointly(&self, directory: &Directory, due: Vec<Arc<Partition>>) {
@@ -64,6 +81,7 @@ impl Storage {
             return;
         }
 
+        self.write_back(directory, &due);
         let members = self.begin_joint_flush(directory, due);
         if !self.sync_jointly(directory, members.iter().map(|member| &member.flush)) {
             // Separate fsyncs show which logs are affected.
@@ -81,6 +99,28 @@ impl Storage {
             if let Some(point) = point {
                 self.flusher.resume_points.lock().push((partition, point));
             }
+        }
+    }
+
+    /// Has the journaled batches written a few logs at a time, so that the sync finds little to do.
+    fn write_back(&self, directory: &Directory, due: &[Arc<Partition>]) {
+        let Some(journal) = self.flusher.journal(directory).filter(|_| !self.env.is_simulated()) else { return };
+        let interval = WRITEBACK_INTERVAL.min(MAX_WRITEBACK_TIME.div_f64(due.len() as f64));
+
+        for partitions in due.chunks(WRITEBACK_LOGS) {
+            if self.flusher.is_stopping() || journal.is_half_full() {
+                return;
+            }
+
+            let mut pause = Duration::ZERO;
+            for partition in partitions {
+                let writeback = partition.observe_log().writeback();
+                if let Some(start) = writeback {
+                    start();
+                    pause += interval;
+                }
+            }
+            std::thread::sleep(pause);
         }
     }
 
@@ -118,7 +158,7 @@ impl Storage {
         directory: &Directory,
         flushes: impl Iterator<Item = &'f JointFlush> + Clone,
     ) -> bool {
-        self.sync_members(directory, flushes).is_ok() && self.can_flush_jointly(directory)
+        self.sync_members(directory, flushes).is_ok() && directory.can_sync_jointly()
     }
 
     /// The watchdog does not time these calls, because other programs' writes can prolong them. A hung disk also
@@ -128,12 +168,11 @@ impl Storage {
         directory: &Directory,
         flushes: impl Iterator<Item = &'f JointFlush> + Clone,
     ) -> Result<(), LogError> {
-        let sync = || directory.files.sync_file_system().inspect_err(|error| self.sync_failed(directory.path(), error));
         for flush in flushes.clone() {
             yield_if_due();
             flush.write_epochs()?;
         }
-        sync()?;
+        directory.sync_file_system()?;
 
         // New leader epochs replace the old ones only once they are durable. The renames need a second sync.
         let mut has_renamed = false;
@@ -141,7 +180,7 @@ impl Storage {
             yield_if_due();
             has_renamed |= flush.rename_epochs()?;
         }
-        if has_renamed { sync() } else { Ok(()) }
+        if has_renamed { directory.sync_file_system() } else { Ok(()) }
     }
 
     /// Checkpoints the recovery points and writes the resume points, if any has been flushed since the last call.

@@ -47,7 +47,7 @@ impl Storage {
                 Err(error) if error.is_out_of_files() => {
                     self.created.0.lock().extend(here.into_iter().map(Path::to_owned))
                 }
-                Err(error) => self.sync_failed(directory.path(), &error),
+                Err(error) => directory.sync_failed(&error),
             }
         }
     }

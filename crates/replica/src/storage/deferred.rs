@@ -88,6 +88,7 @@ impl Storage {
         let directory = &self.directories[found_log.directory];
         let opened = self.probe_space(directory).and_then(|()| self.open_log(replica, found_log));
         let (partition, _) = opened.inspect_err(|error| directory.note_error(error))?;
+        self.sync_recovered(std::slice::from_ref(&partition), 1);
 
         // The partition is added before it leaves the deferred replicas, so that no checkpoint misses its offsets.
         replicas.add(vec![Arc::clone(&partition)]);

@@ -75,7 +75,7 @@ impl Storage {
     /// A log that is left out is closed by the shutdown, or is listed again when it next becomes idle.
     fn close_early(&self, directory: &Directory, batch: Vec<Arc<Partition>>) {
         let _guard = self.env.fatal().guard("flusher");
-        if directory.is_offline() || directory.is_near_floor() || !self.can_flush_jointly(directory) {
+        if directory.is_offline() || directory.is_near_floor() || !directory.can_sync_jointly() {
             return;
         }
 

@@ -44,6 +44,7 @@ impl Storage {
             placement: Placement::default(),
             created: Created::default(),
             deferred: DeferredReplicas::default(),
+            unfinished_replays: super::UnfinishedReplays::default(),
             deletions: Deletions::default(),
             stray_sizes: StraySizes::default(),
             topic_ids: TopicIds::default(),
@@ -145,10 +146,12 @@ impl Storage {
         Ok(seen.into_values().min())
     }
 
-    /// Reads and removes the clean-shutdown markers, so that a crash from here on is detected.
+    /// Reads and removes the clean-shutdown markers, so that a crash from here on is detected. Then replays the
+    /// journals.
     pub fn take_clean_markers(&self) {
         for directory in self.online() {
-            let marker = match directory.files.take_clean_marker() {
+            let replay = |marker: Option<_>| self.replay_journal(directory, marker.is_some()).map(|()| marker);
+            let marker = match directory.files.take_clean_marker().and_then(replay) {
                 Ok(marker) => marker,
                 Err(error) => {
                     directory.fail(&error);

@@ -240,6 +240,7 @@ impl Storage {
         }
 
         let (log, _) = Log::open(Arc::clone(&self.disk), path, Arc::clone(config), *params)?;
+        log.rewrite_from(log.flushed_to())?;
         let future = FutureReplica::new(Arc::clone(&self.directories[*directory]), log);
         partition.log_move().align_future(&future)?;
         Ok(future)

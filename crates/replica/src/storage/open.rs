@@ -142,6 +142,7 @@ impl Storage {
         let has_unclean_logs = earlier_logs().any(|log| self.directories[log.directory].clean().is_none());
 
         let mut opened = self.open_parallel(jobs, threads)?;
+        self.sync_recovered(&opened.partitions, threads);
         opened.found = OpenReport { has_earlier_logs, has_unclean_logs, ..opened.found };
         let ms = self.env.monotonic().saturating_sub(begun).as_millis();
         tracing::info!("Loaded {} logs in {ms}ms", opened.found.partitions);
@@ -379,6 +380,8 @@ impl Storage {
             return Err(LogError::Offline { dir: directory.path().to_owned() });
         }
 
+        self.finish_replay(directory, &found_log.path)?;
+
         let disk = Arc::clone(&self.disk);
         let config = Arc::clone(&replica.settings.log);
         let is_replicated = replica.leadership.replicas.len() > 1;
@@ -392,6 +395,7 @@ impl Storage {
             Log::open(disk, &found_log.path, config, found_log.params)?
         };
 
+        log.rewrite_from(log.flushed_to())?;
         if found_log.has_doubtful_start {
             log.keep_segments_below_start()?;
             tracing::warn!(log = %found_log.path.display(), offset = log.log_start_offset().0, "the log starts at an offset that no other file confirms; any earlier segments are quarantined in *.cut files");

@@ -111,6 +111,13 @@ impl Storage {
 
 impl Collector for Storage {
     fn collect(&self, out: &mut Exposition) {
+        for directory in self.online() {
+            let labels = Labels::new("logDirectory", directory.absolute_path().display());
+            let (size, used) = self.flusher.journal(directory).map_or((0, 0), |journal| journal.bytes());
+            out.gauge("milena_log_journal_size_bytes", "The size of the journal's files.").sample(&labels, size);
+            out.gauge("milena_log_journal_used_bytes", "The part that waits for a flush.").sample(&labels, used);
+        }
+
         for report in self.space_reports() {
             let labels = || Labels::new("logDirectory", report.path.display());
             out.gauge("milena_log_directory_floor_bytes", "The free space that producers must leave.")

@@ -55,11 +55,19 @@ fn lock(disk: &SimDisk, broken: &[&str]) -> Result<Storage, LogError> {
 /// Opens partitions of `t`, each assigned to a directory. Returns the open ones, with their directories and end
 /// offsets, and the offline ones.
 fn open(storage: &Storage, partitions: &[(i32, Uuid)]) -> (Vec<(i32, usize, i64)>, Vec<i32>) {
+    open_with(storage, partitions, &[])
+}
+
+fn open_with(
+    storage: &Storage,
+    partitions: &[(i32, Uuid)],
+    configs: &[(&'static str, &'static str)],
+) -> (Vec<(i32, usize, i64)>, Vec<i32>) {
     storage.scan_log_dirs().unwrap();
     storage.take_clean_markers();
     let topic = Arc::new(TopicIdentity { name: "t".into(), id: id(1) });
     let requested = |&(index, directory)| {
-        let (topic, settings) = (Arc::clone(&topic), settings(&[]));
+        let (topic, settings) = (Arc::clone(&topic), settings(configs));
         AssignedReplica { topic, index, leadership: led_by(1, 0, &[1]), settings, directory }
     };
     let opened = storage.open_all(partitions.iter().map(requested).collect(), 2).unwrap();
@@ -419,4 +427,26 @@ fn two_directories_are_given_back_when_a_third_is_another_process() {
     assert!(matches!(lock(&disk, &[]), Err(LogError::Locked { .. })));
     drop(held);
     assert!(lock(&disk, &[]).is_ok());
+}
+
+/// A retry of the record would be acknowledged at once.
+#[test]
+fn a_start_after_a_kill_or_a_failed_fsync_syncs_the_records_that_it_has_found() {
+    for (seed, has_failed) in (0..8).zip([false, true].into_iter().cycle()) {
+        let node = Node::with_seed(seed);
+        node.storage.sync_created();
+        if has_failed {
+            let fault = Fault { kind: FaultKind::Io, on: StepKind::Sync, path_contains: "t-0/0".into(), times: 1 };
+            node.disk.fail(fault);
+            node.partition(0).flush(true).unwrap_err();
+        }
+        let directory = node.partition(0).directory().id;
+        let Node { disk, storage, replicas } = node;
+        drop((storage, replicas));
+
+        let durable = [("flush.messages", "1")];
+        assert_eq!(open_with(&lock(&disk, &[]).unwrap(), &[(0, directory)], &durable).0, [(0, 0, 1)]);
+        disk.restart();
+        assert_eq!(open(&lock(&disk, &[]).unwrap(), &[(0, directory)]).0, [(0, 0, 1)], "seed {seed}");
+    }
 }

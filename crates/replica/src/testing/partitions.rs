@@ -77,7 +77,10 @@ pub fn tiered_settings(overrides: &[(&'static str, &'static str)]) -> Arc<Partit
 }
 
 fn settings_on(broker: &Settings, overrides: &[(&'static str, &'static str)]) -> Arc<PartitionSettings> {
-    let config = BrokerConfig::load(broker).unwrap();
+    // An append is committed at once, unless a test asks for a durable topic.
+    let mut broker = broker.clone();
+    broker.override_flag(&format!("log.flush.interval.messages={}", i64::MAX)).unwrap();
+    let config = BrokerConfig::load(&broker).unwrap();
     let records = overrides.iter().map(|&(name, value)| topic_config("t", name, value));
     PartitionSettings::of_topic(&config, &image(records), "t")
 }

@@ -70,18 +70,22 @@ impl Log {
     pub fn begin_joint_flush(&mut self, with_epochs: bool) -> Result<Option<JointFlush>> {
         self.writable()?;
 
-        let is_local = self.is_on_parent_file_system.unwrap_or_else(|| self.is_on_file_system_of(self.files.parent()));
-        self.is_on_parent_file_system = Some(is_local);
-        if !is_local || self.finished_segments().iter().any(|segment| !segment.indexes_synced) {
+        if !self.is_on_parent_file_system() || self.finished_segments().iter().any(|segment| !segment.indexes_synced) {
             return Ok(None);
         }
 
-        let mut flush = self.new_flush(self.log_end_offset);
+        let mut flush = self.new_flush(self.end_boundary());
         let skips_epochs = !with_epochs && flush.epochs.is_some();
         if skips_epochs {
             flush.epochs = None;
         }
         Ok(Some(JointFlush { flush, skips_epochs }))
+    }
+
+    /// Whether a sync of the log directory's file system covers this log.
+    pub fn is_on_parent_file_system(&mut self) -> bool {
+        let is_local = self.is_on_parent_file_system.unwrap_or_else(|| self.is_on_file_system_of(self.files.parent()));
+        *self.is_on_parent_file_system.insert(is_local)
     }
 
     /// Records a completed joint flush, unless the log has been truncated, replaced or poisoned meanwhile. Returns
@@ -91,12 +95,13 @@ impl Log {
             return false;
         }
 
-        self.flushes.complete_batches(&joint.flush.scope);
+        self.flushes.complete_jointly(&joint.flush.scope);
         joint.skips_epochs || self.flushed(joint.flush)
     }
 
-    /// Whether a power loss could take records that a flush can still save.
+    /// Whether the log has records that no flush has covered, and a flush can still succeed. The journal or a sync in
+    /// place may have made them durable.
     pub fn has_unsynced_records(&self) -> bool {
-        self.flushes.durable_to() < self.log_end_offset && self.check_open().is_ok()
+        self.flushes.synced_to() < self.log_end_offset && self.check_open().is_ok()
     }
 }

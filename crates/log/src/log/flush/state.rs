@@ -16,8 +16,18 @@
 //! ```
 //!
 //! Flush 3 must not count, because the offsets 7..12 may have other records by then.
+//!
+//! Three offsets say how far the batches have come, and each is at most the next:
+//!
+//! | offset | raised by | vouches for |
+//! |---|---|---|
+//! | flushed to | a flush | the batches and their epochs, so the recovery point may follow |
+//! | synced to | also a joint flush without epochs | the batches in their segments, so the journal may drop them |
+//! | durable to | also a sync in place, and the journal | that they survive a power loss, so they may be acknowledged |
 
 use milena_types::Offset;
+
+use crate::resume::Boundary;
 
 /// Counts the changes that are not records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -36,7 +46,7 @@ pub(super) struct FlushScope {
     pub(super) generation: u64,
     /// Orders the flushes of a log.
     pub(super) number: u64,
-    pub(super) end_offset: Offset,
+    pub(super) end: Boundary,
     changes: Changes,
     /// The changes that were durable before it.
     synced: Changes,
@@ -63,10 +73,16 @@ pub(in crate::log) struct FlushState {
     flushed_to: Offset,
     /// The batches below are durable after a joint flush, but their epochs may not be checkpointed.
     synced_to: Offset,
+    /// The batches before it survive a power loss. So does the name of its segment, if that is known.
+    durable: Boundary,
+    /// The size of the batches that were journaled since a flush or a sync began.
+    journaled_bytes: u64,
     generation: u64,
     names: u64,
     parent: u64,
     synced: Changes,
+    /// The value of `names` that is durable. Unlike `synced`, it also follows the syncs that write no epochs.
+    durable_names: u64,
     /// Value of `names` at the last segment removal.
     removed: u64,
     /// Number of flushes begun.
@@ -76,10 +92,13 @@ pub(in crate::log) struct FlushState {
 }
 
 impl FlushState {
-    pub(in crate::log) fn new(flushed_to: Offset) -> Self {
+    pub(in crate::log) fn new(flushed: Boundary) -> Self {
         Self {
-            flushed_to,
+            flushed_to: flushed.next_offset,
             synced_to: Offset::ZERO,
+            durable: flushed,
+            journaled_bytes: 0,
+            durable_names: 0,
             generation: 0,
             names: 0,
             parent: 0,
@@ -96,9 +115,24 @@ impl FlushState {
         self.flushed_to
     }
 
-    /// The batches below this offset survive a power loss.
-    pub(in crate::log) fn durable_to(&self) -> Offset {
+    /// A flush has covered the batches below this offset.
+    pub(in crate::log) fn synced_to(&self) -> Offset {
         self.flushed_to.max(self.synced_to)
+    }
+
+    /// The end of the batches that survive a power loss.
+    #[inline]
+    pub(in crate::log) fn durable_end(&self) -> Boundary {
+        self.durable
+    }
+
+    pub(in crate::log) fn journaled_bytes(&self) -> u64 {
+        self.journaled_bytes
+    }
+
+    /// Whether the directory survives a power loss, with at least this [version](Self::names_version) of its names.
+    pub(in crate::log) fn has_names(&self, version: u64) -> bool {
+        version <= self.durable_names && !self.has_unsynced_parent()
     }
 
     /// Changes whenever work that has begun without the log's lock becomes invalid, as by a truncation.
@@ -171,17 +205,22 @@ impl FlushState {
     pub(in crate::log) fn truncated_to(&mut self, end: Offset) {
         self.flushed_to = self.flushed_to.min(end);
         self.rewriting_from(end);
+        if end < self.durable.next_offset {
+            self.durable = Boundary::unlocated(end);
+        }
     }
 
     /// The log is empty, in a new segment at `offset`.
     pub(in crate::log) fn restarted_at(&mut self, offset: Offset) {
         self.flushed_to = offset;
+        self.durable = Boundary::unlocated(offset);
         self.names_changed();
     }
 
     /// Everything is durable.
     pub(in crate::log) fn closed(&mut self, end: Offset, epochs: u64) {
         self.flushed_to = end;
+        self.durable = Boundary::unlocated(end);
         self.synced = self.changes(epochs);
     }
 
@@ -191,10 +230,18 @@ impl FlushState {
         self.generation
     }
 
-    pub(super) fn begin(&mut self, end_offset: Offset, epochs: u64) -> FlushScope {
+    pub(super) fn begin(&mut self, end: Boundary, epochs: u64) -> FlushScope {
         self.begun += 1;
+        self.journaled_bytes = 0;
         let changes = self.changes(epochs);
-        FlushScope { generation: self.generation, number: self.begun, end_offset, changes, synced: self.synced }
+        FlushScope { generation: self.generation, number: self.begun, end, changes, synced: self.synced }
+    }
+
+    /// The scope of a sync in place, which leaves the epochs out.
+    pub(super) fn begin_batches(&mut self, end: Boundary) -> FlushScope {
+        let mut scope = self.begin(end, self.synced.epochs);
+        scope.synced.names = self.durable_names;
+        scope
     }
 
     /// Flushes complete in any order.
@@ -207,15 +254,36 @@ impl FlushState {
             self.begun
         );
 
-        self.flushed_to = self.flushed_to.max(scope.end_offset);
+        self.complete_batches(scope);
+        self.flushed_to = self.flushed_to.max(scope.end.next_offset);
         self.synced.names = self.synced.names.max(scope.changes.names);
-        self.synced.parent = self.synced.parent.max(scope.changes.parent);
         self.synced.epochs = self.synced.epochs.max(scope.changes.epochs);
     }
 
     /// A joint flush has made the batches durable, whether or not it has written their epochs.
+    pub(super) fn complete_jointly(&mut self, scope: &FlushScope) {
+        self.complete_batches(scope);
+        self.synced_to = self.synced_to.max(scope.end.next_offset);
+    }
+
+    /// The batches are durable in their segments, with the names that lead to them.
     pub(super) fn complete_batches(&mut self, scope: &FlushScope) {
-        self.synced_to = self.synced_to.max(scope.end_offset);
+        self.advance_durable(scope.end);
+        self.durable_names = self.durable_names.max(scope.changes.names);
+        self.synced.parent = self.synced.parent.max(scope.changes.parent);
+    }
+
+    /// The journal has the `bytes` before `end`.
+    pub(in crate::log) fn complete_entry(&mut self, end: Boundary, bytes: u64) {
+        self.advance_durable(end);
+        self.journaled_bytes += bytes;
+    }
+
+    /// The end of a segment has the same offset as the start of the next, which is the later boundary.
+    fn advance_durable(&mut self, end: Boundary) {
+        if (end.next_offset, end.segment) > (self.durable.next_offset, self.durable.segment) {
+            self.durable = end;
+        }
     }
 }
 
@@ -223,13 +291,17 @@ impl FlushState {
 mod tests {
     use super::*;
 
+    fn at(offset: i64) -> Boundary {
+        Boundary::unlocated(Offset(offset))
+    }
+
     #[test]
     fn a_flush_covers_only_the_changes_before_it_and_may_complete_late() {
-        let mut state = FlushState::new(Offset(0));
+        let mut state = FlushState::new(at(0));
         state.parent_changed();
-        let first = state.begin(Offset(5), 0);
+        let first = state.begin(at(5), 0);
         state.segments_removed();
-        let second = state.begin(Offset(9), 1);
+        let second = state.begin(at(9), 1);
         assert_eq!([first.has_parent(), first.has_names(), first.has_epochs()], [true, false, false]);
         state.complete(&first);
         assert!(!state.has_unsynced_parent() && state.has_unsynced_removal() && state.has_unsynced_epochs(1));
@@ -240,13 +312,14 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_lowers_both_durable_offsets() {
-        let mut state = FlushState::new(Offset(5));
-        let joint = state.begin(Offset(9), 1);
-        state.complete_batches(&joint);
+    fn a_truncation_lowers_all_durable_offsets() {
+        let mut state = FlushState::new(at(5));
+        let joint = state.begin(at(9), 1);
+        state.complete_jointly(&joint);
         for (end, flushed_to) in [(9, 5), (7, 5), (3, 3)] {
             state.truncated_to(Offset(end));
-            assert_eq!([state.durable_to(), state.flushed_to()], [Offset(end), Offset(flushed_to)]);
+            let offsets = [state.durable_end().next_offset, state.synced_to(), state.flushed_to()];
+            assert_eq!(offsets, [end, end, flushed_to].map(Offset));
         }
     }
 }

@@ -5,6 +5,7 @@ use milena_types::Offset;
 
 use super::Loader;
 use crate::error::{IoContext, Result};
+use crate::journal::tag::Tag;
 use crate::names::{
     CLEANED, COMPACTION_TRACKED, DELETED, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, offset_before,
     segment_offset,
@@ -20,6 +21,7 @@ pub(super) struct DirContents {
     /// Base offsets of segments with a transaction index.
     pub(super) aborting: Vec<Offset>,
     pub(super) snapshots: Vec<Offset>,
+    pub(super) tag: Option<Tag>,
 }
 
 impl Loader {
@@ -102,7 +104,7 @@ impl Loader {
 
     /// Builds the segments from file names and sizes. Deletes orphaned index files.
     pub(super) fn load_segments(&self, entries: &[Entry]) -> Result<DirContents> {
-        let mut found = DirContents::default();
+        let mut found = DirContents { tag: Tag::all_in(entries).next(), ..DirContents::default() };
         let has = |name: &str| entries.binary_search_by(|entry| entry.name.as_str().cmp(name)).is_ok();
 
         for Entry { name, .. } in entries {
@@ -130,8 +132,10 @@ impl Loader {
     }
 }
 
-/// Whether a file may be a leftover of a deletion or a compaction. [`COMPACTION_TRACKED`] is none: it has such
-/// a suffix so that Kafka and earlier releases remove it.
+/// Whether a file may be a leftover of a deletion or a compaction. [`COMPACTION_TRACKED`] and a [`Tag`] are none:
+/// they have such a suffix so that Kafka and earlier releases remove them.
 fn is_temporary(entry: &Entry) -> bool {
-    entry.name != COMPACTION_TRACKED && [DELETED, CLEANED, SWAP].iter().any(|suffix| entry.name.ends_with(suffix))
+    [DELETED, CLEANED, SWAP].iter().any(|suffix| entry.name.ends_with(suffix))
+        && entry.name != COMPACTION_TRACKED
+        && Tag::parse(&entry.name).is_none()
 }

@@ -175,6 +175,7 @@ impl Log {
 
         // The CRC does not cover the epoch, so the header can be corrected in place.
         if Some(epoch) != batch.leader_epoch {
+            self.stop_journaling()?;
             file.write_at(&epoch.0.to_be_bytes(), batch.position + LEADER_EPOCH_AT as u64).context("writing", &path)?;
             file.sync_data().context("syncing", &path).inspect_err(|_| self.poison())?;
         }

@@ -1,17 +1,18 @@
 use std::path::PathBuf;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicI64, AtomicUsize};
 use std::time::Duration;
 
 use milena_io::{Disk, Fault, FaultKind, FileExt, Rng, SimClock, SimDisk, SimRng, StepKind};
-use milena_log::OpenParams;
+use milena_log::{OpenParams, TxnMarker, journal_files, replay};
 use milena_protocol::{ErrorCode, Uuid};
-use milena_records::{Batch, BatchBuilder, batches};
+use milena_records::{Batch, BatchBuilder, EndTransaction, batches};
 use milena_runtime::{Env, Fatal};
 use milena_types::{LeaderEpoch, Offset};
 
 use super::*;
-use crate::partition::Flusher;
-use crate::partition::{CommitTicket, TopicIdentity};
+use crate::directory::Directory;
+use crate::partition::{AppendBatch, CommitTicket, Flusher, TopicIdentity};
+use crate::settings::PartitionSettings;
 use crate::testing::partitions::{NODE, directory, led_by, settings};
 
 const PARAMS: OpenParams = OpenParams {
@@ -26,6 +27,7 @@ const PARAMS: OpenParams = OpenParams {
 struct World {
     disk: SimDisk,
     clock: Arc<SimClock>,
+    directory: Arc<Directory>,
     flusher: Arc<Flusher>,
     env: Env,
 }
@@ -37,13 +39,13 @@ impl World {
         let disk = SimDisk::new(seed);
         let clock = Arc::new(SimClock::new(0));
         let env = Env::threaded(clock.clone(), Arc::new(disk.clone()));
-        Self { disk, clock, flusher: Arc::new(Flusher::new(&env)), env }
+        Self { directory: directory(&Arc::new(disk.clone())), disk, clock, flusher: Arc::new(Flusher::new(&env)), env }
     }
 
     fn partition(&self, index: i32, overrides: &[(&'static str, &'static str)]) -> Arc<Partition> {
         let settings = settings(overrides);
         let disk = Arc::new(self.disk.clone());
-        let directory = directory(&disk);
+        let directory = Arc::clone(&self.directory);
         let (log, _) = Log::open(disk, &dir(index), Arc::clone(&settings.log), PARAMS).unwrap();
         let topic = Arc::new(TopicIdentity { name: "t".into(), id: Uuid::ZERO });
         let partition = Partition::new(topic, index, directory, (log, Offset(0)), NODE, settings, &self.flusher);
@@ -51,9 +53,25 @@ impl World {
         Arc::new(partition)
     }
 
+    /// Durable partitions with one record each, whose next appends go to the journal.
+    fn journaling<const COUNT: usize>(&self) -> [Arc<Partition>; COUNT] {
+        let partitions = std::array::from_fn(|index| self.partition(index as i32, &[("flush.messages", "1")]));
+        for partition in &partitions {
+            assert_eq!(outcome(partition, append(partition)), Ok(()));
+        }
+        let journal = self.flusher.journal(&self.directory).unwrap();
+        milena_testkit::wait::wait_until("the journal's files", || journal.bytes() == (2 << 20, 0));
+        partitions
+    }
+
     /// Waits until `syncs` fsyncs are blocked.
     fn until_held(&self, syncs: usize) {
         milena_testkit::wait::wait_until("the fsyncs", || self.disk.held(StepKind::Sync) >= syncs);
+    }
+
+    /// The number of groups and headers that the journal's files have got.
+    fn journal_writes(&self) -> usize {
+        self.disk.trace().iter().filter(|step| step.contains("Sync ") && step.contains(".milena-journal-")).count()
     }
 
     /// The number of fsyncs of files whose names end with `suffix`.
@@ -98,44 +116,142 @@ fn a_flush_is_urgent_if_a_setting_demands_it_or_the_roll_queue_lags() {
     assert!(world.partition(1, &[("flush.ms", "5")]).is_flush_urgent());
     let partition = world.partition(2, &[]);
     let is_urgent_after = |seconds| {
-        partition.flushes().take_roll_flush(Duration::from_secs(seconds));
+        partition.flushes().note_queue_time(Duration::from_secs(seconds));
         partition.is_flush_urgent()
     };
     assert_eq!([0, 6, 1].map(is_urgent_after), [false, true, false]);
 }
 
 #[test]
-fn appends_during_an_fsync_share_one_more() {
+fn appends_during_a_round_share_one_more() {
     let world = World::new(0);
-    world.flusher.set_threads(4);
-    let partition = world.partition(0, &[("flush.messages", "1")]);
+    let partitions = world.journaling::<3>();
+    let before = (world.journal_writes(), world.syncs(".log"));
     world.disk.hold(StepKind::Sync);
-    let first = append(&partition);
+    let first = append(&partitions[0]);
     world.until_held(1);
-    let ends: Vec<i64> = (0..15).map(|_| append(&partition)).collect();
-    let last = ends[14];
-    assert_eq!((partition.commit_status(ticket(first)), partition.commit_status(ticket(last))), (None, None));
-    assert_eq!(partition.high_watermark(), Offset(0), "consumers wait too, as in Kafka");
+    let ends = partitions.each_ref().map(|partition| (0..5).map(|_| append(partition)).last().unwrap());
+    assert_eq!((partitions[0].commit_status(ticket(first)), partitions[0].write_status(ticket(first))), (None, None));
+    assert_eq!(partitions[0].high_watermark(), Offset(1), "consumers wait too");
+
     world.disk.release(StepKind::Sync);
-    assert_eq!(outcome(&partition, last), Ok(()));
-    assert_eq!((partition.high_watermark(), world.syncs(".log")), (Offset(16), 2));
+    for (partition, end) in partitions.iter().zip(ends) {
+        assert_eq!(outcome(partition, end), Ok(()));
+    }
+    assert_eq!((world.journal_writes(), world.syncs(".log")), (before.0 + 2, before.1));
 }
 
 #[test]
-fn the_append_that_reaches_flush_messages_waits_and_those_before_it_do_not() {
+fn the_appends_of_one_request_share_a_round() {
     let world = World::new(0);
-    let partition = world.partition(0, &[("flush.messages", "3")]);
-    world.disk.hold(StepKind::Sync);
-    let ends: Vec<i64> = (0..2).map(|_| append(&partition)).collect();
-    assert!(ends.iter().all(|&end| partition.commit_status(ticket(end)) == Some(Ok(()))));
-    let third = append(&partition);
-    assert_eq!((partition.commit_status(ticket(third)), partition.high_watermark()), (None, Offset(2)));
-    let fourth = append(&partition);
-    assert_eq!(partition.commit_status(ticket(fourth)), None, "it comes behind the third");
-    world.disk.release(StepKind::Sync);
-    assert_eq!(outcome(&partition, fourth), Ok(()));
-    world.flusher.stop();
-    assert_eq!(world.syncs(".log"), 1);
+    let partitions = world.journaling::<8>();
+    let before = world.journal_writes();
+    let appends = AppendBatch::begin();
+    let ends = partitions.each_ref().map(append);
+    drop(appends);
+
+    for (partition, end) in partitions.iter().zip(ends) {
+        assert_eq!(outcome(partition, end), Ok(()));
+    }
+    assert_eq!(world.journal_writes(), before + 1);
+}
+
+#[test]
+fn a_large_append_is_synced_in_place_without_its_epochs() {
+    let world = World::new(0);
+    let [partition] = world.journaling();
+    let before = world.disk.trace().len();
+    partition.append_as_leader(&mut [&mut batch(1, 200_000)], &[], 0).unwrap();
+    assert_eq!(outcome(&partition, 2), Ok(()));
+
+    let syncs = Vec::from_iter(world.disk.trace().split_off(before).into_iter().filter(|step| step.contains("Sync")));
+    assert!(matches!(&syncs[..], [only] if only.ends_with("0.log")), "{syncs:?}");
+    assert_eq!(partition.log().recovery_point(), Offset(0));
+}
+
+#[test]
+fn the_first_appends_of_many_partitions_share_a_sync_of_the_file_system() {
+    let world = World::new(0);
+    let partitions = Vec::from_iter((0..50).map(|index| world.partition(index, &[("flush.messages", "1")])));
+    let appends = AppendBatch::begin();
+    let ends = Vec::from_iter(partitions.iter().map(append));
+    drop(appends);
+
+    for (partition, end) in partitions.iter().zip(ends) {
+        assert_eq!(outcome(partition, end), Ok(()));
+    }
+    let joint_syncs = world.disk.trace().iter().filter(|step| step.contains("SyncFileSystem")).count();
+    assert_eq!((joint_syncs, world.syncs(".log")), (1, 0));
+}
+
+#[test]
+fn any_bound_of_records_or_time_syncs_every_append() {
+    const NEVER: &str = "9223372036854775807";
+    for (messages, ms, waits) in
+        [("1", NEVER, true), ("1000", NEVER, true), (NEVER, "60000", true), (NEVER, NEVER, false)]
+    {
+        let world = World::new(0);
+        let partition = world.partition(0, &[("flush.messages", messages), ("flush.ms", ms)]);
+        world.disk.hold(StepKind::Sync);
+        let end = append(&partition);
+        assert_eq!(partition.commit_status(ticket(end)).is_none(), waits, "{messages} records, {ms} ms");
+        world.disk.release(StepKind::Sync);
+    }
+}
+
+#[test]
+fn a_marker_is_synced_in_a_topic_that_has_opted_out_unless_the_transactions_have_too() {
+    for syncs_markers in [true, false] {
+        let world = World::new(0);
+        let partition = world.partition(0, &[]);
+        partition.set_settings(Arc::new(PartitionSettings { syncs_markers, ..(*settings(&[])).clone() }));
+        world.disk.hold(StepKind::Sync);
+        let end = EndTransaction { committed: true, coordinator_epoch: 0 };
+        let marker =
+            TxnMarker { producer_id: 7, producer_epoch: 0, end, transaction_version: 1, log_append_time: false };
+        let ticket = partition.append_marker(&marker, None, 0).unwrap().unwrap();
+        assert_eq!(partition.commit_status(ticket).is_none(), syncs_markers);
+        world.disk.release(StepKind::Sync);
+        assert_eq!(outcome(&partition, 1), Ok(()));
+    }
+}
+
+#[test]
+fn a_file_of_the_journal_is_freed_by_a_flush_and_removed_before_its_records_are_two_minutes_old() {
+    let world = World::new(0);
+    let [partition] = world.journaling();
+    let journal = world.flusher.journal(&world.directory).unwrap();
+    let record = batch(77, 500);
+    partition.append_as_leader(&mut [&mut record.clone()], &[], 0).unwrap();
+    assert_eq!(outcome(&partition, 2), Ok(()));
+    let has_record = || {
+        let files = journal_files(&world.disk, "/".as_ref()).unwrap();
+        let mut contents = files.iter().filter_map(|(_, path)| world.disk.read(path, u64::MAX).ok());
+        contents.any(|bytes| bytes.windows(500).any(|window| window == [77; 500]))
+    };
+
+    let due = [19, 1].map(|seconds| {
+        world.clock.advance(Duration::from_secs(seconds));
+        journal.tick().len()
+    });
+    assert_eq!(due, [0, 1]);
+    partition.flush(true).unwrap();
+    milena_testkit::wait::wait_until("a free file", || journal.tick().is_empty() && journal.bytes().1 == 0);
+    assert!(has_record());
+
+    world.clock.advance(Duration::from_secs(55));
+    milena_testkit::wait::wait_until("its removal", || journal.tick().is_empty() && !has_record());
+}
+
+#[test]
+fn a_failed_write_of_the_journal_fails_the_directory_unless_it_has_only_found_no_space() {
+    for (kind, expected) in [(FaultKind::Io, Err(ErrorCode::KAFKA_STORAGE_ERROR)), (FaultKind::NoSpace, Ok(()))] {
+        let world = World::new(0);
+        let [partition] = world.journaling();
+        world.disk.fail(Fault { kind, on: StepKind::Write, path_contains: ".milena-journal-".into(), times: 1 });
+        assert_eq!(outcome(&partition, append(&partition)), expected);
+        assert_eq!(world.directory.is_offline(), expected.is_err());
+    }
 }
 
 #[test]
@@ -161,6 +277,8 @@ fn a_failed_fsync_acknowledges_nothing_and_ends_all_writes() {
     assert_eq!(outcome(&partition, acknowledged), Ok(()));
     let fault = Fault { kind: FaultKind::Io, on: StepKind::Sync, path_contains: ".log".into(), times: 1 };
     world.disk.fail(fault);
+    // After a roll, the log is synced in place.
+    partition.log_mut().roll(0).unwrap();
     let lost = append(&partition);
     assert_eq!(outcome(&partition, lost), Err(ErrorCode::KAFKA_STORAGE_ERROR));
     assert!(partition.append_as_leader(&mut [&mut batch(1, 10)], &[], 0).is_err());
@@ -187,52 +305,6 @@ fn new_settings_hold_from_the_next_append_on() {
 }
 
 #[test]
-fn flush_ms_counts_from_the_last_flush_and_is_seen_by_the_timer_only() {
-    let world = World::new(0);
-    let [timed, other] = [("flush.ms", "100"), ("flush.ms", "9223372036854775807")].map(|it| [it]);
-    let (timed, other) = (world.partition(0, &timed), world.partition(1, &other));
-    let flushed = || [timed.log().flushed_to(), other.log().flushed_to()];
-    for partition in [&timed, &other] {
-        assert_eq!(outcome(partition, append(partition)), Ok(()));
-    }
-    world.clock.advance(Duration::from_millis(99));
-    world.flusher.tick();
-    world.clock.advance(Duration::from_millis(1));
-    assert_eq!(flushed(), [0, 0].map(Offset));
-    world.flusher.tick();
-    other.set_settings(settings(&[("flush.ms", "50")]));
-    milena_testkit::wait::wait_until("the flush", || flushed() == [1, 0].map(Offset));
-    world.flusher.tick();
-    world.flusher.stop();
-    assert_eq!((flushed(), world.syncs(".log")), ([1, 1].map(Offset), 2));
-}
-
-#[test]
-fn flush_ms_holds_when_the_clock_goes_back() {
-    let world = World::new(0);
-    let partition = world.partition(0, &[("flush.ms", "100")]);
-    append(&partition);
-    world.clock.set_now_ms(-3_600_000);
-    world.clock.advance(Duration::from_millis(100));
-    world.flusher.tick();
-    world.flusher.stop();
-    assert_eq!(partition.log().flushed_to(), Offset(1));
-}
-
-#[test]
-fn an_idle_partition_is_not_checked_for_flush_ms() {
-    let world = World::new(0);
-    let partition = world.partition(0, &[("flush.ms", "1")]);
-    assert_eq!(Arc::strong_count(&partition), 1);
-    append(&partition);
-    assert_eq!(Arc::strong_count(&partition), 2, "the timer looks after it");
-    world.clock.advance(Duration::from_millis(5));
-    world.flusher.tick();
-    world.flusher.stop();
-    assert_eq!(Arc::strong_count(&partition), 1);
-}
-
-#[test]
 fn a_roll_is_flushed_without_anyone_waiting() {
     let world = World::new(0);
     let partition = world.partition(0, &[("segment.bytes", "1048576")]);
@@ -254,20 +326,19 @@ fn a_roll_is_flushed_without_anyone_waiting() {
 fn rolls_are_flushed_one_by_one_and_do_not_delay_awaited_flushes() {
     let world = World::new(0);
     world.flusher.set_threads(2);
-    let settings = [("segment.bytes", "1048576"), ("flush.messages", "3")];
-    let partitions = [0, 1, 2].map(|index| world.partition(index, &settings));
-    world.disk.hold(StepKind::Sync);
-    for partition in partitions.iter().flat_map(|partition| [partition; 2]) {
+    let rolling = [0, 1].map(|index| world.partition(index, &[("segment.bytes", "1048576")]));
+    let durable = world.partition(2, &[("flush.messages", "1")]);
+    world.disk.hold_where(StepKind::Sync, "t-0");
+    for partition in rolling.iter().flat_map(|partition| [partition; 2]) {
         partition.append_as_leader(&mut [&mut batch(1, 700_000)], &[], 0).unwrap();
     }
-    let end = append(&partitions[2]);
-    world.until_held(2);
-    let begun = partitions.each_ref().map(|partition| !partition.log().needs_flush());
+    milena_testkit::wait::wait_until("the first flush", || !rolling[0].log().needs_flush());
+    assert_eq!(outcome(&durable, append(&durable)), Ok(()));
+    assert!(rolling[1].log().needs_flush());
+
     world.disk.release(StepKind::Sync);
-    assert_eq!(begun, [true, false, true]);
-    assert_eq!(outcome(&partitions[2], end), Ok(()));
     world.flusher.stop();
-    assert_eq!(partitions.map(|partition| partition.log().flushed_to()), [1, 1, 3].map(Offset));
+    assert_eq!(rolling.map(|partition| partition.log().flushed_to()), [1, 1].map(Offset));
 }
 
 #[test]
@@ -306,10 +377,9 @@ fn lose_power(seed: u64) {
     let mut rng = SimRng::new(seed);
     let world = World::new(seed);
     world.flusher.set_threads(2);
-    let overrides = [("flush.messages", if seed.is_multiple_of(3) { "4" } else { "1" }), ("segment.bytes", "1048576")];
+    let overrides = [("flush.messages", "1"), ("segment.bytes", "1048576")];
     let partitions: Vec<_> = (0..PARTITIONS as i32).map(|index| world.partition(index, &overrides)).collect();
     world.disk.crash_at(Some(world.disk.steps() + 1 + rng.below(200)));
-    let every = overrides[0].1 == "1";
     let (acknowledged, points) = (parking_lot::Mutex::new(Vec::new()), [const { AtomicI64::new(0) }; PARTITIONS]);
     let number = AtomicUsize::new(0);
     std::thread::scope(|scope| {
@@ -324,9 +394,7 @@ fn lose_power(seed: u64) {
                     if outcome(&partitions[at], (appended.last_offset + 1).0).is_err() {
                         return;
                     }
-                    if every {
-                        acknowledged.lock().push((at, bytes));
-                    }
+                    acknowledged.lock().push((at, bytes));
                     points[at].fetch_max(partitions[at].log().recovery_point().0, Ordering::Relaxed);
                 }
             });
@@ -334,6 +402,7 @@ fn lose_power(seed: u64) {
     });
     world.flusher.stop();
     world.disk.restart();
+    replay(&world.directory.files, u64::MAX).unwrap();
     let acknowledged = acknowledged.into_inner();
     for (at, point) in points.into_iter().enumerate() {
         let params = OpenParams { recovery_point: Offset(point.into_inner()), ..PARAMS };
@@ -352,7 +421,7 @@ fn lose_power(seed: u64) {
 }
 
 #[test]
-fn records_acknowledged_with_flush_messages_1_survive_every_power_loss() {
+fn acknowledged_records_survive_every_power_loss() {
     for seed in 0..60 * milena_testkit::rounds() {
         lose_power(seed);
     }
@@ -392,9 +461,10 @@ fn a_panic_in_a_flush_ends_the_node() {
 
 #[test]
 fn a_flush_that_finds_no_descriptor_is_retried() {
-    for (on, path) in [(StepKind::Create, "leader-epoch"), (StepKind::SyncDir, "t-0"), (StepKind::Sync, ".log")] {
+    for (on, path) in [(StepKind::Sync, "partition.metadata"), (StepKind::SyncDir, "t-0"), (StepKind::Sync, ".log")] {
         let world = World::new(0);
         let partition = world.partition(0, &[("flush.messages", "1")]);
+        milena_log::write_topic_id_unsynced(&world.disk, &dir(0), "VUK78uoJyllVz-GqkcCBCA").unwrap();
         world.disk.fail(Fault { kind: FaultKind::OutOfFiles, on, path_contains: path.into(), times: 3 });
         let end = append(&partition);
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
@@ -407,7 +477,7 @@ fn a_flush_that_finds_no_descriptor_is_retried() {
             world.disk.trace().into_iter().filter(|step| step.contains(&format!("{on:?} ")) && step.contains(path));
         assert!(tries.count() > 3, "{on:?}");
         assert_eq!(
-            (partition.commit_status(ticket(end)), partition.log().flushed_to()),
+            (partition.commit_status(ticket(end)), partition.log().durable_to()),
             (Some(Ok(())), Offset(end)),
             "{on:?}"
         );

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use milena_log::{Appended, ProducerAppendError, VerificationGuard};
 use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, reused};
-use milena_replica::partition::{AppendError, CommitTicket, Partition};
+use milena_replica::partition::{AppendBatch, AppendError, CommitTicket, Partition};
 use milena_replica::settings::PartitionSettings;
 
 use super::plan::{Plan, ProducePart};
@@ -56,6 +56,7 @@ pub(super) fn append(
     // The batches of a partition become neighbours, and stay in the order of their requests.
     due.sort_unstable_by_key(|batch| (parts[batch.part].partition_key(), batch.part));
 
+    let _appends = AppendBatch::begin();
     plan.append_cost = Validator::with(|validator| {
         validator.begin(budget, received, parts.iter().map(|part| part.rejected.len()).sum());
 

@@ -22,7 +22,7 @@
 //! | The partition is removed from this broker. | its `retired_error` |
 //!
 //! For example, a batch with the offsets 100 to 104 has the ticket 105. It is answered when the last follower that is
-//! in the ISR, or about to join it, fetches from 105. With `flush.messages`, it also waits for the leader's fsync,
+//! in the ISR, or about to join it, fetches from 105. In a durable topic, it also waits for the leader's sync,
 //! which the timeout does not cover. An error does not remove the batch from the log, so it may still be committed.
 //!
 //! Two kinds of batches do not wait here. One is committed by its own append, as on a single replica. The other
