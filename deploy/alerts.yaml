@@ -146,6 +146,13 @@ groups:
         annotations:
           summary: '{{ $labels.logDirectory }} on {{ $labels.instance }} has less than 10% free space.'
           runbook: docs/troubleshoot/alerts.md#milenadiskalmostfull
+      - alert: MilenaSlowSyncs
+        expr: rate(milena_log_sync_seconds_sum[5m]) / rate(milena_log_sync_seconds_count[5m]) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A sync takes {{ $value | humanizeDuration }} on {{ $labels.instance }}, and every write waits for one.'
+          runbook: docs/troubleshoot/alerts.md#milenaslowsyncs
       - alert: MilenaDiskFillsUp
         expr: milena_log_directory_time_left_seconds / 3600 < 24
         for: 30m

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod coordinators;
+mod durability;
 mod lateness;
 mod memory;
 mod mirrors;

@@ -3,6 +3,7 @@
 //! [`log`] and [`metadata_shell`] inspect the files of a node, and [`restore`] brings a cluster back from its bucket.
 
 pub mod holder;
+pub mod journal;
 pub mod log;
 pub mod metadata_shell;
 pub mod restore;

@@ -20,6 +20,7 @@ use milena_operations::abbreviate;
 use milena_operations::doctor::{Findings, Level, PATHS_CHECK, check_disk_space};
 use milena_remote::settings::Settings;
 use milena_storage_tools::holder::holder;
+use milena_storage_tools::journal;
 use milena_storage_tools::stored_configs::with_stored_configs;
 use rustix::fs::{Access, access, statvfs};
 use rustix::process::{Resource, getrlimit};
@@ -147,6 +148,9 @@ fn directories(info: Info, has_file: bool, findings: &mut Findings) {
             }
         }
         last_shutdown(&dir, &location, findings);
+        if let Some(message) = journal::awaits_replay(&dir) {
+            findings.add(Level::Note, "journal", message, journal::ADVICE);
+        }
         dangling_links(&dir, findings);
         let cut = cut_files(&dir);
         if !cut.is_empty() {

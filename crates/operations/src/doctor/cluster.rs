@@ -187,6 +187,7 @@ async fn data(
     };
     let mut of_memory = Findings::default();
     let mut of_producers = Findings::default();
+    let mut of_durability = Findings::default();
     let (factors, (has_share_groups, mirrors), open, relays, moves, ..) = tokio::join!(
         replication_factors(admin, &brokers),
         groups,
@@ -200,11 +201,12 @@ async fn data(
         settings::check_acls(admin, &mut of_acls),
         Box::pin(super::policies::check(admin, &brokers, topics, &mut of_policies)),
         Box::pin(super::producers::check(admin, topics, reports, &mut of_producers)),
+        Box::pin(super::durability::check(admin, topics, &mut of_durability)),
         log_dirs(admin, &brokers, reports, findings),
     );
     partitions(topics, &moves, findings);
     unreplicated(topics, registered, findings);
-    findings.append([of_throttles, of_writes, of_producers]);
+    findings.append([of_durability, of_throttles, of_writes, of_producers]);
     internal_topics(topics, registered, &factors, has_share_groups, findings);
     coordinators::hanging_transactions(&open, &mirrors, &mut of_transactions);
     findings.append([of_transactions, of_groups, of_settings, of_memory, of_policies, of_acls, of_mirrors]);

@@ -9,13 +9,15 @@ mod producer_state;
 mod records;
 mod remote;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
-use milena_cli::output::RecordOutput;
+use milena_cli::output::{RecordOutput, warn};
+
+use crate::journal::{self, awaits_replay};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -82,6 +84,12 @@ impl Arguments {
 
 /// Prints the files, then the inconsistencies found in them.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
+    let segments = arguments.all_files().into_iter().filter(|file| file.ends_with(".log"));
+    let log_dirs = segments.filter_map(|file| Some(std::path::absolute(file).ok()?.parent()?.parent()?.to_owned()));
+    for message in BTreeSet::from_iter(log_dirs).iter().filter_map(|dir| awaits_replay(dir)) {
+        warn(&format!("{message}. {}", journal::ADVICE));
+    }
+
     let mut out = BufWriter::with_capacity(64 << 10, RecordOutput);
     let mut findings = Findings::default();
     let dumped = arguments.all_files().into_iter().try_for_each(|file| dump(file, arguments, &mut out, &mut findings));

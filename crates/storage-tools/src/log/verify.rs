@@ -2,6 +2,7 @@
 
 mod remote;
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -20,6 +21,7 @@ use serde_json::{Value, json};
 
 use super::bar;
 use crate::holder;
+use crate::journal::{self, awaits_replay};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -66,11 +68,21 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut reporter =
         Reporter { format: arguments.at.format(), bar: bar(total), problems: 0, notes: 0, findings: Vec::new() };
     let mut verified = Verified::default();
+    let mut replays = BTreeSet::new();
     for target in &targets {
         if target.condition == BrokerCondition::Running && reporter.format != Format::Json {
             let dir = target.log_dir().display();
             reporter
                 .line(format_args!("a broker is running on {dir}: writes in progress are not reported as problems"));
+        }
+        if awaits_replay(target.log_dir()).is_some() && replays.insert(target.log_dir()) {
+            let description = format!("has a journal that the next start replays. {}", journal::ADVICE);
+            reporter.found(Finding {
+                path: target.log_dir().to_owned(),
+                position: None,
+                is_problem: false,
+                description,
+            });
         }
         verified += target.verify(&disk, &mut reporter)?;
     }
