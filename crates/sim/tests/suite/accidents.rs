@@ -24,7 +24,7 @@ use milena_sim::{Simulation, run_traced};
 use milena_testkit::{each_seed, seeds, seeds_from};
 
 use crate::cluster::operations::await_voters;
-use crate::cluster::{LOG_DIRS, flush_lag_ms};
+use crate::cluster::{LOG_DIRS, NO_SYNCS, flush_lag_ms};
 use crate::topology::{Node, Quorum, Topology};
 use crate::{relay, tiered};
 use drills::{DRILLS, Drill, Layout};
@@ -111,7 +111,7 @@ impl<'a> Accidents<'a> {
             format!("offsets.topic.replication.factor={replicas}"),
             format!("transaction.state.log.min.isr={min_isr}"),
             format!("transaction.state.log.replication.factor={replicas}"),
-            sim.pick(&["", "", "", "", "", "log.flush.interval.messages=1"]).to_owned(),
+            sim.pick(&["", "", "", NO_SYNCS, NO_SYNCS, NO_SYNCS]).to_owned(),
             sim.pick(&["", "", TRIMMED_METADATA]).to_owned(),
             if is_tiered { tiered::PROPERTIES } else { "" }.to_owned(),
             overrides.to_owned(),

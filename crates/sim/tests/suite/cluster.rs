@@ -54,6 +54,9 @@ pub(crate) const PROPERTIES: &str = "\
 /// As in [`PROPERTIES`].
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
 
+/// Kafka's default, with which no write waits for a sync.
+pub(crate) const NO_SYNCS: &str = "log.flush.interval.messages=9223372036854775807";
+
 /// With the short lag most crashes find a resume point, and with the default most records are unflushed.
 pub(crate) fn flush_lag_ms(seed: u64) -> &'static str {
     if seed % 7 < 3 { "1000" } else { "30000" }
@@ -89,21 +92,23 @@ impl<'a> Cluster<'a> {
         let release = if quorum == Quorum::Static { sim.pick(&["3.9", "4.4"]) } else { "4.4" };
         let topology = Topology { release, ..Topology::new(nodes, brokers, controllers, quorum) };
         let protocol = if release == "3.9" { "classic" } else { sim.pick(&["classic", "consumer", "consumer"]) };
-        let (fsync, log_dirs) = (sim.random_below(4) == 0, LOG_DIRS[..sim.pick(&[1, 1, 2])].join(","));
+        let (fsync, log_dirs) = (sim.random_below(4) != 0, LOG_DIRS[..sim.pick(&[1, 1, 2])].join(","));
         let has_fast_failover = sim.pick(&[true, true, true, false]);
         // With the longer session and lag, silent brokers are replaced before their timeouts.
         let session = Duration::from_millis(sim.pick(&[1500, 3500]));
         let varied = [
             ("log.dirs", &*log_dirs),
-            ("log.flush.interval.messages", if fsync { "1" } else { "9223372036854775807" }),
             ("milena.log.flush.lag.ms", flush_lag_ms(seed)),
             ("milena.fast.failover.enable", &has_fast_failover.to_string()),
             ("broker.session.timeout.ms", &session.as_millis().to_string()),
             ("replica.lag.time.max.ms", sim.pick(&["1000", "3000"])),
             ("controller.quorum.fetch.max.bytes", sim.pick(&["1", "1048576"])),
         ];
-        sim.record(format_args!("{protocol} groups, {varied:?}"));
+        sim.record(format_args!("{protocol} groups, fsync: {fsync}, {varied:?}"));
         let mut properties = PROPERTIES.to_owned() + share::PROPERTIES;
+        if !fsync {
+            writeln!(properties, "{NO_SYNCS}").unwrap();
+        }
         SETTINGS.iter().chain(&varied).for_each(|(key, value)| writeln!(properties, "{key}={value}").unwrap());
         if !tiered_topics.is_empty() {
             properties += tiered::PROPERTIES;
@@ -242,7 +247,7 @@ fn a_cluster_loses_nothing_under_faults_and_its_replicas_are_identical() {
 /// The history has the acknowledged records, the transactions, and the offsets that a copying group has committed.
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
-fn with_an_fsync_for_each_write_a_power_loss_of_all_nodes_loses_nothing() {
+fn a_power_loss_of_all_nodes_loses_nothing() {
     each_seed(8, |seed| {
         run(seed, |sim| {
             let mut cluster = Cluster::start(sim, seed, &[], "log.flush.interval.messages=1\n");

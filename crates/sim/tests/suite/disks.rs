@@ -18,7 +18,6 @@ const SECOND: Duration = Duration::from_secs(1);
 /// No follower leaves the ISR for its lag.
 const PROPERTIES: &str =
     "log.dirs=/data\nmetadata.log.dir=/metadata\nmilena.log.stall.timeout.ms=4000\nreplica.lag.time.max.ms=600000\n";
-const FSYNC: &str = "log.flush.interval.messages=1";
 
 /// Runs a test on three brokers and a controller. Broker 1 leads the topic `t`, which has one record.
 fn with_cluster(properties: &str, test: impl FnOnce(&mut Simulation) + Send) {
@@ -90,7 +89,7 @@ fn start(sim: &mut Simulation, node: Node) {
 #[test]
 fn a_leader_or_follower_with_a_hung_fsync_leaves_the_isr_until_it_returns() {
     for node in ["node-1", "node-3"] {
-        with_cluster(FSYNC, |sim| {
+        with_cluster("", |sim| {
             sim.hang_fsyncs(node, Some("t-0"));
             assert!(write(sim, "t"));
             await_isr(sim, "t", 2);
@@ -102,7 +101,7 @@ fn a_leader_or_follower_with_a_hung_fsync_leaves_the_isr_until_it_returns() {
 
 #[test]
 fn a_replica_that_was_given_up_returns_after_a_restart() {
-    with_cluster(FSYNC, |sim| {
+    with_cluster("", |sim| {
         sim.hang_fsyncs("node-1", Some(""));
         assert!(write(sim, "t"));
         sim.crash_node_now("node-1", Crash::Kill);
@@ -113,7 +112,7 @@ fn a_replica_that_was_given_up_returns_after_a_restart() {
 
 #[test]
 fn a_stall_of_all_disks_ends_by_itself() {
-    with_cluster(FSYNC, |sim| {
+    with_cluster("", |sim| {
         BROKERS.iter().for_each(|node| sim.hang_fsyncs(node, Some("")));
         assert!(!write(sim, "t"));
         await_isr(sim, "t", 1);
@@ -125,7 +124,7 @@ fn a_stall_of_all_disks_ends_by_itself() {
 
 #[test]
 fn a_replica_that_was_given_up_is_elected_when_its_successor_fails() {
-    with_cluster(FSYNC, |sim| {
+    with_cluster("", |sim| {
         sim.stop_node("node-1");
         sim.hang_fsyncs("node-2", Some(""));
         assert!(!write(sim, "t"));
@@ -140,7 +139,7 @@ fn a_replica_that_was_given_up_is_elected_when_its_successor_fails() {
 #[test]
 fn a_pause_of_the_process_during_an_fsync_is_no_stall() {
     // With the default session, the pause alone would move the leadership.
-    with_cluster(&format!("{FSYNC}\nbroker.session.timeout.ms=9001"), |sim| {
+    with_cluster("broker.session.timeout.ms=9001", |sim| {
         sim.hang_fsyncs("node-1", Some(""));
         sim.spawn("producer", async |clients| {
             let producer = clients.build(Client::builder()).producer().build().unwrap();

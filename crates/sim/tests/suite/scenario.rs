@@ -2,13 +2,14 @@
 
 use milena_sim::{Crash, LinkFault, Simulation};
 
+use crate::cluster::NO_SYNCS;
 use crate::load::{CLIENT_HOSTS, Load, SETTINGS, pause};
 use crate::workload;
 
 const NODE: &str = "node-1";
 
 pub(crate) struct Scenario {
-    /// Whether the node fsyncs records before it acknowledges them (`flush.messages=1`).
+    /// Whether the node fsyncs records before it acknowledges them, as by default.
     pub(crate) fsync: bool,
     /// The worst crash that the node suffers. Every run ends with one.
     pub(crate) crash: Crash,
@@ -17,8 +18,8 @@ pub(crate) struct Scenario {
 
 impl Scenario {
     pub(crate) fn run(&self, sim: &mut Simulation) {
-        let flush = self.fsync.then_some(("log.flush.interval.messages", "1"));
-        sim.add_node(NODE, &SETTINGS.into_iter().chain(flush).collect::<Vec<_>>());
+        let opt_out = NO_SYNCS.split_once('=').filter(|_| !self.fsync);
+        sim.add_node(NODE, &SETTINGS.into_iter().chain(opt_out).collect::<Vec<_>>());
         sim.start_node(NODE);
         sim.await_running(NODE);
         sim.block_on(workload::create_topics);

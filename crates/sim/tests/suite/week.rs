@@ -1,4 +1,4 @@
-//! An ordinary week: the shipped defaults, no damage, and only events that Apache Kafka survives without harm.
+//! An ordinary week: the shipped defaults, no damage, and only events that Apache Kafka survives without harm, and power losses.
 //!
 //! The seed switches [features](features::ALL) on, and chooses one [event](events::ALL) for each day. Each evening the
 //! cluster must be as it was in the morning, and report nothing. A day lasts until then, which is some seconds. A week

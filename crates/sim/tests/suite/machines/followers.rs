@@ -5,6 +5,7 @@ use milena_client::admin::CommittedOffset;
 use milena_objects::Faults;
 
 use super::*;
+use crate::cluster::NO_SYNCS;
 
 /// Leaves only the leaders' part of fast failover.
 const LONG_SESSION: &str = "broker.session.timeout.ms=60000\n";
@@ -191,16 +192,16 @@ fn waiting_for_the_relays_store_makes_no_follower_slow_or_silent() {
 
 #[test]
 fn a_follower_whose_fsync_hangs_leaves_the_isr_of_a_relayed_topic() {
-    with_relay("log.flush.interval.messages=1", |cluster, [_, hung, _], writes| {
+    with_relay("", |cluster, [_, hung, _], writes| {
         cluster.sim.hang_fsyncs(hung, Some("t-0"));
         let pause = writes.longest_pause(cluster.sim, 5 * SECOND);
         assert!((SECOND..5 * SECOND / 2).contains(&pause), "{pause:?}");
     });
 }
 
-/// Two topics on the same brokers, of which `synced` has `flush.messages=1`. `test` gets the leader and a follower.
+/// Two topics on the same brokers, of which only `synced` waits for syncs. `test` gets the leader and a follower.
 fn with_synced_topic(test: impl Fn(&mut Machines<'_>, Node, Node) + Sync) {
-    on_three(LONG_SESSION, |cluster| {
+    on_three(&format!("{LONG_SESSION}{NO_SYNCS}"), |cluster| {
         let nodes = cluster.brokers::<3>();
         let (assignments, configs) = (vec![nodes.map(id).to_vec()], vec![("flush.messages".into(), "1".into())]);
         let topics = vec![NewTopic { assignments, configs, ..NewTopic::named("synced") }];

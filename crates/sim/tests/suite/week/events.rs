@@ -1,13 +1,15 @@
-//! The event of a day. Kafka's timeouts outlast every fault here, so on Kafka only the operator changes leaders and ISRs.
+//! The event of a day. Kafka's timeouts outlast every fault here but the power loss, so on Kafka only the operator
+//! changes leaders and ISRs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_client::TopicPartition;
-use milena_sim::{CONTROLLER_PORT, LinkFault, PORT, Simulation};
+use milena_sim::{CONTROLLER_PORT, Crash, LinkFault, PORT, Simulation};
 use tokio::time::Instant;
 
 use super::{SECOND, Week};
+use crate::cluster::NO_SYNCS;
 use crate::load::pause;
 use crate::topology::{Node, active_controller, id};
 
@@ -39,6 +41,7 @@ pub(super) const ALL: &[Event] = &[
     Event { name: "a full link", weight: 20, is_planned: false, run: full_link },
     Event { name: "a pause after a night", weight: 1, is_planned: false, run: night },
     Event { name: "a restart", weight: 35, is_planned: true, run: restart },
+    Event { name: "a power loss", weight: 30, is_planned: true, run: power_loss },
     Event { name: "moves", weight: 35, is_planned: true, run: moves },
 ];
 
@@ -230,6 +233,27 @@ fn restart(week: &mut Week<'_>) {
         week.await_full_isr();
         week.while_stopped(node, |_| {});
     }
+    week.elect_preferred_leaders();
+}
+
+/// All nodes at once. Kafka would lose records here, and so would brokers that have opted out of the syncs.
+fn power_loss(week: &mut Week<'_>) {
+    let crash = if week.properties.contains(NO_SYNCS) { Crash::Kill } else { Crash::PowerLoss };
+    let nodes = week.topology.nodes;
+    week.victims.extend(nodes);
+    week.work_for(2 * SECOND);
+    week.await_tasks();
+
+    week.change_leaders(|week| {
+        // The first node is in the middle of a disk operation.
+        let first = week.sim.pick(nodes);
+        week.sim.crash_node(first, crash);
+        nodes.iter().filter(|node| **node != first).for_each(|node| week.sim.crash_node_now(node, crash));
+
+        nodes.iter().for_each(|node| week.sim.start_node(node));
+        nodes.iter().for_each(|node| week.sim.await_running(node));
+        week.await_full_isr();
+    });
     week.elect_preferred_leaders();
 }
 

@@ -15,6 +15,7 @@ use milena_client::Acks;
 
 use super::Week;
 use super::events::Event;
+use crate::cluster::NO_SYNCS;
 use crate::relay;
 pub(super) use stream::Stream;
 
@@ -69,6 +70,7 @@ const RESTORED_STATE: &str = "authorizer.class.name=org.apache.kafka.metadata.au
 pub(super) const ALL: &[Switch] = &[
     Switch { name: "small internal topics", percent: 95, properties: SMALL_INTERNAL_TOPICS, start: |_| Box::new(()) },
     Switch { name: "frequent maintenance", percent: 80, properties: FREQUENT_MAINTENANCE, start: |_| Box::new(()) },
+    Switch { name: "no syncs", percent: 15, properties: &[NO_SYNCS], start: |_| Box::new(()) },
     Switch { name: "acks=all", percent: 70, properties: &[], start: |week| stream::start(week, "acks-all", Acks::All) },
     Switch { name: "acks=1", percent: 30, properties: &[], start: |week| stream::start(week, "acks-1", Acks::Leader) },
     Switch { name: "acks=0", percent: 25, properties: &[], start: |week| stream::start(week, "acks-0", Acks::None) },
