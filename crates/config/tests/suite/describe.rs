@@ -59,6 +59,12 @@ fn line(entry: &Entry) -> String {
     .join("\t")
 }
 
+/// Milena syncs each write unless a topic opts out.
+fn with_our_default(line: &str) -> String {
+    let is_changed = line.contains("log.flush.interval.messages=");
+    if is_changed { line.replace(&i64::MAX.to_string(), "1") } else { line.to_owned() }
+}
+
 fn check(data: &str) {
     let mut node = Node { statics: String::new(), dynamic: DynamicConfig::default(), overrides: Overrides::default() };
     for section in data.split('@').filter(|s| !s.is_empty()) {
@@ -74,7 +80,7 @@ fn check(data: &str) {
                 let mut got: Vec<String> =
                     node.describe(resource).iter().filter(|e| !e.name.starts_with("milena.")).map(line).collect();
                 got.sort();
-                let mut expected: Vec<String> = lines.iter().map(|l| (*l).to_owned()).collect();
+                let mut expected: Vec<String> = lines.iter().map(|l| with_our_default(l)).collect();
                 expected.sort();
                 let missing: Vec<_> = expected.iter().filter(|l| !got.contains(l)).collect();
                 let extra: Vec<_> = got.iter().filter(|l| !expected.contains(l)).collect();

@@ -37,6 +37,14 @@ pub(super) fn of(id: &str) -> Option<Difference> {
     all().find(|d| matches(d.id, id))
 }
 
+/// A recorded response of Kafka, with the defaults that Milena has changed.
+pub(super) fn with_our_defaults(response: &str) -> String {
+    ["flush.messages", "log.flush.interval.messages"].iter().fold(response.to_owned(), |response, name| {
+        let entry = |value: i64| format!(r#""name":"{name}","value":"{value}""#);
+        response.replace(&entry(i64::MAX), &entry(1))
+    })
+}
+
 fn matches(pattern: &str, id: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == id, |start| id.starts_with(start))
 }

@@ -124,7 +124,8 @@ pub fn replay(server: &Server, only: &[String]) -> Result<Vec<Compared>> {
     let mut all = Vec::new();
     for ((id, ours), theirs) in responses.into_iter().zip(recorded) {
         if only.is_empty() || only.iter().any(|prefix| id.starts_with(prefix)) {
-            let theirs = serde_json::from_str(&theirs).with_context(|| format!("the recording of {id}"))?;
+            let theirs = serde_json::from_str(&differences::with_our_defaults(&theirs))
+                .with_context(|| format!("the recording of {id}"))?;
             all.push(Compared { known: differences::of(&id), id, theirs, ours });
         }
     }

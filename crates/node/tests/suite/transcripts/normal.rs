@@ -30,7 +30,11 @@ impl Normal {
     fn walk(&mut self, key: &str, value: &Value) -> Value {
         match value {
             Value::Object(object) => {
-                let walked: Map<_, _> = object.iter().map(|(k, v)| (k.clone(), self.walk(k, v))).collect();
+                let mut walked: Map<_, _> = object.iter().map(|(k, v)| (k.clone(), self.walk(k, v))).collect();
+                // Kafka has another default.
+                if value["name"] == "flush.messages" && value["value"] == i64::MAX.to_string() {
+                    walked["value"] = "1".into();
+                }
                 Value::Object(walked)
             }
             Value::Array(all) => Value::Array(all.iter().map(|v| self.walk(key, v)).collect()),
