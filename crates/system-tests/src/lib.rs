@@ -16,11 +16,13 @@ mod kerberos;
 mod kubernetes;
 mod languages;
 mod lints;
+pub mod loop_disk;
 mod memory;
 mod mirror;
 pub mod monitoring;
 pub mod packages;
 mod policies;
+mod power;
 mod protocol;
 pub mod relay;
 mod sandbox;
@@ -47,6 +49,7 @@ pub fn tests() -> Vec<Test> {
         protocol::tests,
         files::tests,
         cluster::recovery::tests,
+        power::tests,
         compat::tests,
         tiered::tests,
         relay::tests,

@@ -51,6 +51,7 @@ pub enum Tool {
     Kerberos,
     Kubernetes,
     Librdkafka,
+    LoopDisks,
     Maturin,
     Maven,
     MdBook,
@@ -178,6 +179,9 @@ impl Tool {
             }
             Self::Kubernetes => ("Kubernetes", Cache("kubernetes", Conda(KUBERNETES_PACKAGES))),
             Self::Librdkafka => ("librdkafka", System("librdkafka-dev", "test -f /usr/include/librdkafka/rdkafka.h")),
+            Self::LoopDisks => {
+                ("ext4 and XFS", System("e2fsprogs xfsprogs", "command -v mkfs.ext4 && command -v mkfs.xfs"))
+            }
             // Zig compiles the C libraries for any architecture, and links against the symbols of an old glibc.
             Self::Maturin => ("maturin and Zig", Cache("maturin", Pip("maturin==1.17.3 ziglang==0.15.2"))),
             Self::Maven => ("Maven", System("maven", "command -v mvn")),
