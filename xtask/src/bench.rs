@@ -30,6 +30,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 use milena_system_tests::cargo::{cargo, target_dir};
+use milena_system_tests::loop_disk::Model;
 use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::tool::Tool;
@@ -117,9 +118,12 @@ pub(crate) struct Args {
     /// The longest warm-up of a JVM for one cell, in seconds
     #[arg(long, default_value_t = 600, alias = "mirror-warm-limit")]
     warm_limit: u64,
-    /// Adds this many milliseconds to each fsync of the compared servers, like a cloud's network disk. It needs strace
-    #[arg(long, conflicts_with_all = ["clients", "tiered", "mirror", "relay", "readme"])]
-    fsync_delay_ms: Option<u32>,
+    /// With `--cluster`: gives each node ext4 on a loop device of this kind, and counts its journal's thread. It needs root
+    #[arg(long, requires = "cluster")]
+    disk: Option<Model>,
+    /// Whether both servers sync each write. By default each does as it is shipped: only Milena does
+    #[arg(long)]
+    syncs: Option<bool>,
     /// Where the data directories go
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -268,16 +272,13 @@ fn server_options(args: &Args, name: &str, dir: &Path) -> Result<Options> {
 
 /// The options that all compared servers share. The server runs under `wrapper`.
 fn as_compared(args: &Args, kind: Kind, wrapper: &[&str]) -> Options {
-    // With -D the server stays the child, and with --seccomp-bpf only the delayed calls stop it.
-    let strace = args.fsync_delay_ms.map_or_else(String::new, |ms| {
-        let calls = "fsync,fdatasync";
-        format!("strace -D -f --seccomp-bpf -o /dev/null -e trace={calls} -e inject={calls}:delay_enter={ms}ms")
-    });
-    let wrapper = Vec::from_iter(wrapper.iter().copied().chain(strace.split_whitespace()));
-
     // Files are deleted during the run that wrote them, or right after it, and not during a later run.
-    let options = Options::new(kind).under(&wrapper).production(1024, JVM).set("log.segment.delete.delay.ms", "100");
-    options.set("log.retention.check.interval.ms", "5000").set("log.initial.task.delay.ms", "5000")
+    let options = Options::new(kind).under(wrapper).production(1024, JVM).set("log.segment.delete.delay.ms", "100");
+    let options = options.set("log.retention.check.interval.ms", "5000").set("log.initial.task.delay.ms", "5000");
+    match args.syncs {
+        Some(syncs) => options.set("log.flush.interval.messages", &if syncs { 1 } else { i64::MAX }.to_string()),
+        None => options,
+    }
 }
 
 /// `compare.py run`, without its servers and cells.

@@ -28,7 +28,7 @@ use super::warm_up::{MINUTE_S, until_warm, without_jit};
 use super::{Args, JVM, field, kbench, milena, named_cells, open_out, temp_dir};
 use cells::{CELLS, Cell, Load};
 use operations::OPERATIONS;
-use side::{Side, start, start_with};
+use side::{OnDisks, Side, start};
 
 /// The topic that a cell copies.
 const FILLED_TOPIC: &str = "kbench-filled";
@@ -125,7 +125,7 @@ pub(super) fn run(args: &Args) -> Result<()> {
             let dir = temp.path().join(name);
             bench.sides.push(match name {
                 "floor" => Box::new(Floor::start(&bench.kbench, &dir, 3)?),
-                _ => Box::new(start_with(args, name, &dir, |node| {
+                _ => Box::new(OnDisks::start(args, name, &dir, |node| {
                     node.production(1024, &[JVM, &[warm_up::COMPILERS]].concat())
                 })?),
             });

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
+use milena_system_tests::loop_disk::LoopDisk;
 use milena_testkit::client::RawClient;
 use milena_testkit::cluster::{Cluster, Quorum};
 use milena_testkit::server::{Kind, Options};
@@ -13,6 +14,9 @@ use serde_json::json;
 use crate::bench::floor::Floor;
 use crate::bench::{Args, as_compared, milena};
 use crate::setup;
+
+/// The size of each disk of `--disk`. Its image is sparse.
+const DISK_BYTES: u64 = 16 << 30;
 
 pub(super) trait Side {
     /// The name in `--servers`.
@@ -48,6 +52,42 @@ impl Side for Cluster {
 
     fn log_tails(&self) -> String {
         self.running_brokers().map(|broker| broker.log_tail(5)).collect::<Vec<_>>().join("\n")
+    }
+}
+
+/// A cluster with the disks of `--disk`, if any.
+pub(super) struct OnDisks {
+    cluster: Cluster,
+    journal_threads: Vec<u32>,
+    _disks: Vec<LoopDisk>,
+}
+
+impl OnDisks {
+    /// As [`start_with`].
+    pub(super) fn start(args: &Args, name: &str, dir: &Path, edit: impl Fn(Options) -> Options) -> Result<Self> {
+        let mount =
+            |model| (1..=3).map(move |id| LoopDisk::mount(&dir.join(format!("{id}/data")), "ext4", model, DISK_BYTES));
+        let disks: Vec<_> = args.disk.into_iter().flat_map(mount).collect::<Result<_>>()?;
+        let journal_threads = disks.iter().map(LoopDisk::journal_thread).collect::<Result<_>>()?;
+        Ok(Self { cluster: start_with(args, name, dir, edit)?, journal_threads, _disks: disks })
+    }
+}
+
+impl Side for OnDisks {
+    fn name(&self) -> &'static str {
+        self.cluster.name()
+    }
+
+    fn addr(&self) -> SocketAddr {
+        self.cluster.addr()
+    }
+
+    fn pids(&self) -> Vec<u32> {
+        [self.cluster.pids(), self.journal_threads.clone()].concat()
+    }
+
+    fn log_tails(&self) -> String {
+        self.cluster.log_tails()
     }
 }
 
