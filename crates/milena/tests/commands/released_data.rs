@@ -1,7 +1,7 @@
-//! Data directories of format version 1 keep opening. Commit 55147d1 wrote those in `tests/data/format-1`: `stopped` after a clean
-//! shutdown, `killed` as a copy of the running broker's files, and `static` with `controller.quorum.voters`.
-//! Never regenerate them; add directories for later releases.
+//! The data directories and buckets of all releases keep opening. Each format is an archive in `tests/data`, which the page
+//! beside it describes. Never regenerate one; add another for a later release.
 
+mod archive;
 mod format_3;
 mod format_4;
 mod format_5;
@@ -9,12 +9,8 @@ mod secured;
 
 use std::path::Path;
 
+pub(super) use self::archive::copy_fixture;
 use super::*;
-
-pub(super) fn copy_fixture(name: &str, to: &Path) {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(name);
-    assert!(Command::new("cp").arg("-R").arg(source).arg(to).status().unwrap().success());
-}
 
 fn free_address() -> String {
     format!("127.0.0.1:{}", milena_testkit::ports::free())

@@ -1,4 +1,4 @@
-//! The directories and the bucket that commit 5100c318 wrote. `tests/data/format-3/README.md` describes them.
+//! The directories and the bucket that commit 5100c318 wrote. `tests/data/format-3.md` describes them.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The directories and the bucket that commit 40413cad wrote. `tests/data/format-4/README.md` describes them.
+//! The directories and the bucket that commit 40413cad wrote. `tests/data/format-4.md` describes them.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The directories and the bucket that commit 365c4c78 wrote. `tests/data/format-5/README.md` describes them.
+//! The directories and the bucket that commit 365c4c78 wrote. `tests/data/format-5.md` describes them.
 
 use std::fs;
 use std::path::PathBuf;

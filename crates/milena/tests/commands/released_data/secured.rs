@@ -1,4 +1,4 @@
-//! The files that commit 7897e2d3 wrote. `tests/data/format-1/secured/README.md` describes them.
+//! The files that commit 7897e2d3 wrote. `tests/data/format-1.md` describes them.
 
 use std::fs;
 use std::path::PathBuf;
