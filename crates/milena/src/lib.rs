@@ -17,3 +17,7 @@ struct ClientManual;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/reference/client.md")]
 struct ClientReference;
+
+#[cfg(doctest)]
+#[doc = include_str!("../tests/data/manual/rust.md")]
+struct ReleasedManual;

@@ -1,8 +1,10 @@
-//! Generates the references of the settings and the commands from their definitions.
+//! Generates the references of the settings and the commands from their definitions, and checks that released command
+//! lines still fit those.
 
 use std::fmt::Write;
 
 use clap::{Arg, Command};
+use milena_cli::command_line;
 use milena_testkit::generated::{assert_current, cell};
 
 const HEAD: &str = "\
@@ -36,6 +38,26 @@ fn the_reference_has_every_command_and_option() {
         write_command(&mut page, command, None);
     }
     assert_current("docs/reference/commands.md", &page);
+}
+
+/// The file has the words of each command line in the manual of the previous release, with values for the placeholders.
+#[test]
+fn the_command_lines_of_the_released_manual_are_accepted() {
+    let lines = Vec::from_iter(include_str!("../tests/data/manual/commands.jsonl").lines());
+    let mut definition = crate::definition();
+
+    let mut rejected = Vec::new();
+    for line in &lines {
+        let words: Vec<String> = serde_json::from_str(line).unwrap();
+        let words = command_line::command_first(words.into_iter().map(Into::into).collect());
+        // Clap returns the help and the version as errors too.
+        if let Err(error) = definition.try_get_matches_from_mut(words)
+            && error.use_stderr()
+        {
+            rejected.push(format!("{line}\n{error}"));
+        }
+    }
+    assert!(!lines.is_empty() && rejected.is_empty(), "{}", rejected.join("\n"));
 }
 
 fn write_command(page: &mut String, command: &Command, parent: Option<&Command>) {

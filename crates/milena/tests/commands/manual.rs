@@ -81,13 +81,31 @@ impl Reader {
 
 #[test]
 fn the_quick_start_of_the_readme_works() {
-    let output = Reader::follow(&["README.md"]);
+    check_quick_start("README.md");
+}
+
+#[test]
+fn the_quick_start_of_the_previous_release_works() {
+    check_quick_start("crates/milena/tests/data/manual/quick-start.md");
+}
+
+fn check_quick_start(page: &str) {
+    let output = Reader::follow(&[page]);
     assert!(output.contains("\n9\n10\norders\n"), "{output}");
 }
 
 #[test]
 fn the_commands_of_the_start_pages_work() {
-    let output = Reader::follow(&["docs/start/install.md", "docs/start/from-kafka.md"]);
+    check_start_pages(&["docs/start/install.md", "docs/start/from-kafka.md"]);
+}
+
+#[test]
+fn the_start_pages_of_the_previous_release_work() {
+    check_start_pages(&["crates/milena/tests/data/manual/start-pages.md"]);
+}
+
+fn check_start_pages(pages: &[&str]) {
+    let output = Reader::follow(pages);
     assert!(output.contains("\n9\n10\n"), "{output}");
 
     let settings: Vec<_> = output.lines().filter(|line| line.contains(" settings ")).collect();
