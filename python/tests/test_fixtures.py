@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, Producer
 
-from milena import Broker, Cluster, MilenaError
+from milena import Broker, Cluster, MilenaError, find_binary
 
 
 def produce(cluster, value):
@@ -26,6 +26,10 @@ def consume(cluster, count):
     with Consumer(config) as consumer:
         consumer.subscribe(["orders"])
         return [message.value() for message in consumer.consume(count, 60)]
+
+
+def running(cluster):
+    return [node.id for node in cluster.nodes.values() if node.pid is not None]
 
 
 def is_running(pid):
@@ -45,6 +49,62 @@ def test_a_broker_keeps_its_records_and_its_address(milena_broker):
     milena_broker.restart()
     assert consume(milena_broker, 2) == [b"a", b"b"]
     assert milena_broker.nodes[1].log.count("not stopped in order") == 1
+
+
+def test_a_variable_selects_the_binary(monkeypatch, tmp_path):
+    assert find_binary().is_file()
+
+    chosen = tmp_path / "chosen"
+    chosen.symlink_to(find_binary())
+    monkeypatch.setenv("MILENA_BINARY", str(chosen))
+    assert find_binary() == chosen
+
+
+@pytest.mark.parametrize("through_node", [False, True])
+def test_a_broker_stops_and_starts_with_its_records_and_address(milena_broker, through_node):
+    node = milena_broker.nodes[1]
+    subject = node if through_node else milena_broker
+    address = node.address
+    milena_broker.run("topic", "create", "orders")
+    milena_broker.run("produce", "orders", input="apples\n")
+
+    for end, is_clean in [(subject.stop, True), (subject.kill, False)]:
+        end()
+        assert node.pid is None
+        assert (node.data_dir / ".kafka_cleanshutdown").exists() == is_clean
+        subject.start()
+
+    pid = node.pid
+    subject.restart()
+    assert node.pid not in (None, pid)
+    assert node.address == address
+    assert consume(milena_broker, 1) == [b"apples"]
+
+
+def test_a_with_block_ends_the_nodes_and_deletes_their_data(tmp_path):
+    with Cluster(nodes=2, settings={"broker.rack": "east"}, parent_dir=tmp_path) as cluster:
+        assert running(cluster) == [1, 2]
+        assert cluster.nodes[2].data_dir.is_relative_to(tmp_path.resolve())
+
+    assert running(cluster) == []
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_close_does_the_same():
+    broker = Broker()
+    broker.close()
+
+    assert running(broker) == []
+    assert not broker.nodes[1].data_dir.exists()
+
+
+def test_failures_have_their_types_and_name_the_cause(milena_broker, tmp_path):
+    with pytest.raises(MilenaError, match="missing"):
+        milena_broker.run("topic", "describe", "missing")
+    with pytest.raises(MilenaError, match="num.partitions"):
+        Broker(settings={"num.partitions": "wrong"}, parent_dir=tmp_path)
+    with pytest.raises(ValueError, match="nodes"):
+        Cluster(0)
 
 
 def test_a_cluster_survives_the_loss_of_a_node_and_of_all(milena_cluster):

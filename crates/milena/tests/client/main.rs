@@ -8,6 +8,5 @@ mod consumer;
 mod groups;
 mod producer;
 mod read;
-mod released_api;
 mod share;
 mod transactions;
