@@ -39,6 +39,9 @@ use milena_testkit::system;
 
 pub use test::{Build, Part, Test};
 
+/// The commit of 0.1.3. Clusters, the chart and the manifest are upgraded from it, and from no older release.
+const PREVIOUS_RELEASE: &str = "af5b212f7f497a3a98784877cfbe2ee1e0929623";
+
 /// All tests. The long subjects come first, so that a run does not end with one of them.
 pub fn tests() -> Vec<Test> {
     let subjects = [

@@ -17,7 +17,7 @@ pub enum Part {
     Default,
     /// Faults and accidents in clusters of Milena and Kafka
     Clusters,
-    /// Kafka's files, tools and clients, and upgrades from earlier releases
+    /// Kafka's files, tools and clients, and the upgrade from the previous release
     Compatibility,
     /// The optimized builds, their instruction counts, and each way to install and deploy them
     Packages,

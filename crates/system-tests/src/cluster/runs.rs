@@ -9,27 +9,17 @@ use super::Implementation::{self, Kafka, Milena, Previous};
 use super::scenarios::{self, ACCIDENTS, MACHINES, Plan};
 use super::{Implementations, Layout, Network, Programs};
 use crate::Part::{self, Clusters, Compatibility, Default};
-use crate::{Build, Test};
-
-/// The released commits that have clusters. The first neither compares nor repairs logs.
-const RELEASES: [&str; 4] = [
-    "7897e2d338d9cfa1088dd19fe54cc14eeb54ee10",
-    "5100c318da6b4e57b8502433096eceba47544384",
-    "40413cadb0a698ea5b9d56decb44ac3ae33c2b40",
-    "365c4c78d6667d99da05d771775d042ba407be4e",
-];
+use crate::{Build, PREVIOUS_RELEASE, Test};
 
 pub(crate) fn tests() -> Vec<Test> {
     let mut tests = Vec::new();
     for run in RUNS {
         tests.push(Test::new(format!("cluster/{}", run.name), run.part, &run.tools(), |it| run.start(it, None)));
     }
-    for commit in RELEASES {
-        for run in UPGRADES {
-            let name = format!("upgrade/{commit:.8}/{}", run.name);
-            let previous = Build::Commit(commit);
-            tests.push(Test::new(name, run.part, &run.tools(), move |it| run.start(it, Some(previous))).on(previous));
-        }
+    for run in UPGRADES {
+        let name = format!("upgrade/{}", run.name);
+        let previous = Build::Commit(PREVIOUS_RELEASE);
+        tests.push(Test::new(name, run.part, &run.tools(), move |it| run.start(it, Some(previous))).on(previous));
     }
     tests
 }
@@ -166,7 +156,7 @@ const RUNS: &[Run] = &[
     run("mixed-outages", Clusters, Static, &[Milena], KAFKA_LAST).only(&[ACCIDENTS]).in_namespaces(),
 ];
 
-/// A cluster of an earlier build is upgraded under load and rolled back, and that build starts on repaired files.
+/// A cluster of the previous release is upgraded under load and rolled back, and that build starts on repaired files.
 const UPGRADES: &[Run] = &[
     run("roll", Compatibility, Dynamic, COMBINED, &[Previous; 3]).only(&["roll"]),
     run("takeover", Compatibility, Static, COMBINED, &[Milena; 3]).only(&[

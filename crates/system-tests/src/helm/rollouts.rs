@@ -8,27 +8,26 @@ use milena_testkit::cache;
 use milena_testkit::system;
 
 use super::release::Release;
-use crate::expect_failure;
 use crate::kubernetes::cluster::EXPECTS_CRASH;
-
-const RELEASED: &str = "5100c318da6b4e57b8502433096eceba47544384";
-/// The last release whose jobs sign in their main container.
-const WITHOUT_SIGNER: &str = "40413cadb0a698ea5b9d56decb44ac3ae33c2b40";
+use crate::{PREVIOUS_RELEASE, expect_failure};
 
 /// No change stops a pod while another is down or unreachable, and an upgrade repairs pods that are down.
 pub(super) fn rollouts(release: &Release<'_>) -> Result<()> {
     let Release { sandbox, cluster } = release;
-    unpack(release, RELEASED)?;
-    release.helm("install shop deploy/helm/milena --set minReadySeconds=1")?;
+    unpack(release)?;
+    // The upgrade must then take the StatefulSet over from Kubernetes' own rolling update.
+    release.helm("install shop deploy/helm/milena --set minReadySeconds=1,rollout.enabled=false")?;
     release.log_in_as_admin("shop.kafka.svc:9092")?;
     release.await_nodes(&[0, 1, 2], &[0, 1, 2])?;
     let kept =
         || cluster.kubectl("get sts,pvc,service,secret -l app.kubernetes.io/instance -o jsonpath={..metadata.uid}");
     let before = kept()?;
     sandbox.under_load(|| {
+        // The tag changes the pods, also while the two charts have the same version.
+        let upgrade = "upgrade shop chart --reuse-values --set rollout.enabled=true,image.tag=next";
         // Kubernetes still takes this pod for ready.
         cluster.without_machine(&cluster.machine_of("shop-broker-1")?, || {
-            stalls_at(release, 1, "terminating", || release.start_helm("upgrade shop chart --reuse-values"))
+            stalls_at(release, 1, "terminating", || release.start_helm(upgrade))
         })?;
         finish(release, "shop-broker", "shop-rollout")?;
 
@@ -66,7 +65,9 @@ pub(super) fn manifest(release: &Release<'_>) -> Result<()> {
         let manifest = format!("sed 's/minReadySeconds: 30/minReadySeconds: 5/' {file}");
         sandbox.shell(&format!("{manifest} | kubectl apply --warnings-as-errors -f -"))
     };
-    unpack(release, RELEASED)?;
+    unpack(release)?;
+    // The tag differs from the current one, also before the version is raised.
+    sandbox.shell("sed -i 's/image: milena:.*/image: milena:next/' deploy/kubernetes.yaml")?;
     apply("deploy/kubernetes.yaml")?;
     sandbox.connect_to("milena.kafka.svc:9092")?;
     release.await_nodes(&[0, 1, 2], &[0, 1, 2])?;
@@ -84,7 +85,7 @@ pub(super) fn manifest(release: &Release<'_>) -> Result<()> {
 
 /// The drain before an upgrade or a rollback has the containers of one chart, and the scripts of the other.
 pub(super) fn drains(release: &Release<'_>) -> Result<()> {
-    unpack(release, WITHOUT_SIGNER)?;
+    unpack(release)?;
     release
         .helm("install shop deploy/helm/milena --set minReadySeconds=1,brokers.replicas=2,controllers.replicas=1")?;
     release.log_in_as_admin("shop.kafka.svc:9092")?;
@@ -97,14 +98,14 @@ pub(super) fn drains(release: &Release<'_>) -> Result<()> {
     release.await_nodes(&[0, 1], &[0])
 }
 
-/// Writes the directory `deploy` of a commit.
-fn unpack(release: &Release<'_>, commit: &str) -> Result<()> {
+/// Writes the directory `deploy` of the previous release.
+fn unpack(release: &Release<'_>) -> Result<()> {
     let Release { sandbox, .. } = release;
     let mut git = Command::new("git");
-    git.args(["archive", commit, "deploy", "--output"])
+    git.args(["archive", PREVIOUS_RELEASE, "deploy", "--output"])
         .arg(sandbox.path("deploy.tar"))
         .current_dir(cache::repository());
-    system::run(&mut git).with_context(|| format!("the clone lacks commit {commit}"))?;
+    system::run(&mut git).with_context(|| format!("the clone lacks commit {PREVIOUS_RELEASE}"))?;
     sandbox.run("tar -xf deploy.tar").map(drop)
 }
 

@@ -15,8 +15,8 @@ use crate::sandbox::Sandbox;
 pub(crate) const MACHINES: [&str; 3] = ["machine-1", "machine-2", "machine-3"];
 /// A pod with this annotation may crash.
 pub(crate) const EXPECTS_CRASH: &str = "expects-crash";
-/// Besides the version. All name the image under test, which the released charts thus also run.
-const TAGS: &str = "0.1.0 0.1.1 next";
+/// Besides the version. All name the image under test, which the chart of the previous release thus also runs.
+const TAGS: &str = "0.1.3 next";
 
 pub(crate) struct Cluster<'a> {
     pub(crate) sandbox: &'a Sandbox,
