@@ -1,6 +1,6 @@
-//! The chart's released values are accepted and take effect. Never change a value in `data/chart`.
+//! The values of the previous release's chart are accepted and take effect.
 //!
-//! A release's `values.yaml` is that commit's file, and its other files together set every value that it added to the
+//! `data/chart/released-values.yaml` is that release's `values.yaml`, and the other files together set every value of its
 //! schema. Their comments `#= KIND/NAME has TEXT` and `#= KIND/NAME lacks TEXT` state the effect on an object, or with
 //! `*` on the whole output.
 
@@ -10,34 +10,28 @@ use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::cache;
 
 const TEMPLATE: &str = "template shop . --namespace default";
-
-/// Commits 5100c318, 40413cad and 365c4c78.
-const RELEASES: [Release; 3] = [
-    Release {
-        dir: "crates/system-tests/data/chart",
-        files: &["pods", "features", "cert-manager", "own-certificate", "plaintext"],
-    },
-    Release { dir: "crates/system-tests/data/chart/40413cad", files: &["listeners", "features", "maintenance"] },
-    Release { dir: "crates/system-tests/data/chart/365c4c78", files: &["healing"] },
+/// Relative to the repository, which is three levels above the chart.
+const DIR: &str = "crates/system-tests/data/chart";
+const FILES: [&str; 10] = [
+    "cert-manager",
+    "features",
+    "healing",
+    "listeners",
+    "maintenance",
+    "own-certificate",
+    "plaintext",
+    "pods",
+    "relay",
+    "rest",
 ];
-
-struct Release {
-    /// Relative to the repository, which is three levels above the chart.
-    dir: &'static str,
-    files: &'static [&'static str],
-}
 
 /// `helm` runs in the chart's directory.
 pub(super) fn check(helm: &dyn Fn(&str) -> Result<String>) -> Result<()> {
-    RELEASES.iter().try_for_each(|release| check_release(helm, release))
-}
-
-fn check_release(helm: &dyn Fn(&str) -> Result<String>, Release { dir, files }: &Release) -> Result<()> {
-    let with_old_defaults = format!("{TEMPLATE} -f ../../../{dir}/values.yaml");
+    let with_old_defaults = format!("{TEMPLATE} -f ../../../{DIR}/released-values.yaml");
     helm(&with_old_defaults)?;
 
-    for name in *files {
-        let path = format!("{dir}/{name}.yaml");
+    for name in FILES {
+        let path = format!("{DIR}/{name}.yaml");
         let values = fs::read_to_string(cache::repository().join(&path))?;
         let effects = Vec::from_iter(values.lines().flat_map(|line| line.split("#= ").skip(1)));
         ensure!(!effects.is_empty(), "{path} states no effect");

@@ -129,6 +129,10 @@ registry:
     tlsSecret: ""
     annotations: {}       # with tls.enabled, they must make the ingress controller use HTTPS to the pods
 
+# The REST proxy, on port 8082 of every broker and of the bootstrap service. It has TLS and logins if the brokers do.
+rest:
+  enabled: false
+
 # It also takes the brokers' keys from podAnnotations on.
 console:
   enabled: false
@@ -160,7 +164,7 @@ serviceMonitor:
 # Only the release's pods reach the ports between nodes. The lists have NetworkPolicy peers; an empty one admits everyone.
 networkPolicy:
   enabled: true
-  clients: []             # the listeners for clients, the registry and the console, so include their ingress controller
+  clients: []             # the listeners for clients, the registry, the REST proxy and the console, so include their ingress controller
   metrics: []
 
 # The pod that restarts the nodes after a change, each while all others are in sync. It also takes the brokers' keys from
