@@ -63,8 +63,6 @@ issue_certificate() {
 # Builds the stores from the mounted Secrets. A key store is one file with the key and its chain.
 write_stores() {
   local name
-  # For the pods of chart 0.1.1 and the jobs of a rollback to it, which have no container that only signs.
-  issue_certificate || return
   for name in node external; do
     [[ -d $root/$name ]] || continue
     printf '%s\n' "$(<"$root/$name/tls.key")" "$(<"$root/$name/tls.crt")" | replace "$run/$name.pem"
