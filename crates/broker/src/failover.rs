@@ -104,8 +104,8 @@ struct State {
     exemption: Exemption,
     /// Only the heartbeats of their barrier carry them, because the partitions take writes again after it.
     handovers: Option<(Barrier, Vec<Handover>)>,
-    /// Whether the controller ignores exemptions and barriers, as that of 0.1.1 does.
-    is_controller_old: bool,
+    /// Whether the controller runs Kafka, which knows neither barriers nor handovers.
+    is_controller_kafka: bool,
     /// The epoch of the last known leader of the quorum.
     controller_epoch: Option<LeaderEpoch>,
     is_controller_local: bool,
@@ -128,10 +128,10 @@ impl Failover {
         let has_peers = !rules.probed.is_empty();
 
         self.change(|state| {
-            // A controller that knows no barriers sends -1, which is passed at once. If it has fenced this broker early,
-            // it says so until the broker has applied that.
-            state.is_controller_old = response.barrier_offset < 0;
-            if let Some(barrier) = sent.barrier.filter(|_| !(state.is_controller_old && response.is_fenced)) {
+            // Kafka's response has the barrier -1, which is passed at once. That must not end the wait of a broker that
+            // is fenced, and may not have applied that yet.
+            state.is_controller_kafka = response.barrier_offset < 0;
+            if let Some(barrier) = sent.barrier.filter(|_| !(state.is_controller_kafka && response.is_fenced)) {
                 state.lease.on_barrier(barrier, Offset(response.barrier_offset));
             }
             if sent.gives_up_leaderships {

@@ -72,11 +72,6 @@ impl Failover {
             self.publish(state);
         }
 
-        // During an upgrade, the lease at least limits the writes that a successor can lack.
-        if state.is_controller_old && state.rules.fences_early {
-            return self.has_lease(now) || self.poll_barrier(state, state.lease.next_barrier(), now);
-        }
-
         // The controller on this node is lost with this broker, and its successor believes the peers.
         let skips_silent = !state.is_controller_local || now >= first_at + self.session;
         let is_admitted =
@@ -169,21 +164,17 @@ mod tests {
     }
 
     #[test]
-    fn under_a_controller_that_ignores_the_exemption_writes_need_the_lease() {
+    fn the_response_of_a_kafka_controller_passes_a_barrier_unless_the_broker_is_fenced() {
         let failover = Failover { session: 9 * SECOND, ..Failover::default() };
-        let admits_after_heartbeat = |is_fenced| {
-            let rules = Some(FailoverState { fences_early: true, ..Default::default() });
-            let response = BrokerHeartbeatResponse { failover: rules, is_fenced, ..Default::default() };
+        let barrier = failover.state.lock().lease.next_barrier();
+        assert!(!failover.poll_barrier(&mut failover.state.lock(), barrier, SECOND));
+
+        let has_passed_after_heartbeat = |is_fenced| {
+            let response = BrokerHeartbeatResponse { is_fenced, ..Default::default() };
             failover.on_heartbeat(&failover.report(), &response, SECOND);
-            failover.admit_unreplicated(SECOND)
+            failover.state.lock().lease.has_passed(barrier)
         };
-        failover.on_contact(SECOND);
-        assert_eq!([false, true, false].map(admits_after_heartbeat), [false, false, true]);
-        assert!(!failover.admits_unreplicated());
-        assert_eq!(
-            [2, 3, 11, 12].map(|seconds| failover.admit_unreplicated(seconds * SECOND)),
-            [true, false, false, true]
-        );
+        assert_eq!([true, false].map(has_passed_after_heartbeat), [false, true]);
     }
 
     #[test]

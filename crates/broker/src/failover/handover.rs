@@ -64,7 +64,7 @@ impl Failover {
     async fn hand_over(&self, env: &Env, partitions: &[Arc<Partition>], successor: BrokerId) {
         // Without a controller, the writes would stop for nothing.
         let barrier = self.state.lock().lease.next_barrier();
-        if self.state.lock().is_controller_old || !self.pass(env, barrier).await {
+        if self.state.lock().is_controller_kafka || !self.pass(env, barrier).await {
             return;
         }
 
