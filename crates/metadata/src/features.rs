@@ -73,12 +73,8 @@ pub fn features() -> &'static [Feature] {
 /// controller fails on the level of an unknown feature.
 pub const MIRROR_VERSION: &str = "milena.mirror.version";
 
-/// The level of [`MIRROR_VERSION`] from which a node keeps the old records of a topic that has rejoined with
-/// `--keep-history`.
-pub const KEPT_HISTORY_LEVEL: i16 = 2;
-
-/// The level of [`MIRROR_VERSION`] from which a node saves the remote records that a rejoin gives up.
-pub const REMOTE_CUT_LEVEL: i16 = 3;
+/// The level of [`MIRROR_VERSION`] that a node registers. With a lower one, a controller of 0.1.3 refuses some rejoins.
+const MIRROR_LEVEL: i16 = 3;
 
 /// A node that registers this feature enforces topic policies. Like [`MIRROR_VERSION`], it is never finalized.
 pub const POLICY_VERSION: &str = "milena.policy.version";
@@ -88,7 +84,7 @@ pub const SHARE_BACKOFF_VERSION: &str = "milena.share.backoff.version";
 
 /// The features in a node's registration: [`features`], and Milena's own.
 pub fn registered_features() -> impl Iterator<Item = &'static Feature> + Clone {
-    static MIRRORING: Feature = plain(MIRROR_VERSION, REMOTE_CUT_LEVEL, &[]);
+    static MIRRORING: Feature = plain(MIRROR_VERSION, MIRROR_LEVEL, &[]);
     static POLICIES: Feature = plain(POLICY_VERSION, 1, &[]);
     static BACKOFF: Feature = plain(SHARE_BACKOFF_VERSION, 1, &[]);
     FEATURES.iter().chain([&MIRRORING, &POLICIES, &BACKOFF])

@@ -35,9 +35,8 @@ pub use epoch_step::{may_span_step, stepped_epoch};
 pub use error::ReplayError;
 pub use error_response::{RequestError, error_response};
 pub use features::{
-    ELR_VERSION, Feature, FeatureError, Features, KEPT_HISTORY_LEVEL, KRAFT_VERSION, METADATA_VERSION, MIRROR_VERSION,
-    POLICY_VERSION, REMOTE_CUT_LEVEL, SHARE_BACKOFF_VERSION, bootstrap_features, feature, features,
-    registered_features,
+    ELR_VERSION, Feature, FeatureError, Features, KRAFT_VERSION, METADATA_VERSION, MIRROR_VERSION, POLICY_VERSION,
+    SHARE_BACKOFF_VERSION, bootstrap_features, feature, features, registered_features,
 };
 pub use image::{Image, PRODUCER_ID_STEP, Provenance};
 pub use inline_list::InlineList;

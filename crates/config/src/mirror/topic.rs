@@ -10,7 +10,7 @@ use crate::Overrides;
 
 /// The key of a [`TopicMirror`].
 pub const TOPIC_KEY: &str = "milena.mirror";
-/// Among the configs of a rejoin, the sender's statement that the cuts reach into remote segments. It is not stored.
+/// The commands of 0.1.3 send this among the configs of a rejoin that cuts remote segments. The controller ignores it.
 pub const CUTS_REMOTE_KEY: &str = "milena.mirror.cuts.remote";
 const HALT_PREFIX: &str = "milena.mirror.halt.";
 const REJOIN_POINTS_PREFIX: &str = "milena.mirror.cut.";

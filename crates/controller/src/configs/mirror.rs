@@ -107,10 +107,6 @@ fn decide(
         if !copies_acls(&old) && !copies_acls(&mirror) {
             return Err(stale(format!("Mirror {} does not copy ACLs.", mirror.name)));
         }
-        // A broker of an earlier release does not know of this halt.
-        if mirror.is_source_emptied {
-            return Err(stale(format!("The source of mirror {} was emptied.", mirror.name)));
-        }
         records.extend(copied_acls::replace(view, &mirror, acls, rng)?);
     }
 

@@ -43,14 +43,10 @@ async fn store_chunk(context: &Context, checkpoints: &[Unstored]) -> Result<(), 
         let change = MirrorChange { name: context.name.as_str().into(), topics, ..Default::default() };
         match context.host.change(change).await {
             Err(error) if error.code == ErrorCode::INVALID_UPDATE_VERSION => sleep(STALE_PAUSE).await,
-            Err(error) if error.code != ErrorCode::INVALID_CONFIG => return Err(error),
-            result => {
-                // A controller of an earlier release rejects the key. Copying goes on as it does in that release, unless
-                // the next leader would rely on an outdated checkpoint.
+            Err(error) => return Err(error),
+            Ok(()) => {
                 for (assignment, checkpoint) in current {
-                    if result.is_ok() || !has_own_checkpoint(&image, assignment) {
-                        assignment.progress.lock().checkpoint = Some(checkpoint.clone());
-                    }
+                    assignment.progress.lock().checkpoint = Some(checkpoint.clone());
                 }
                 return Ok(());
             }
@@ -62,11 +58,6 @@ fn is_current(image: &Image, assignment: &Assignment) -> bool {
     let topic = image.topics().get_by_id(assignment.partition.topic.id);
     let partition = topic.and_then(|topic| topic.partition(assignment.partition.index));
     partition.is_some_and(|partition| partition.leader_epoch == assignment.epoch)
-}
-
-fn has_own_checkpoint(image: &Image, Assignment { partition, epoch, .. }: &Assignment) -> bool {
-    let stored = image.configs().topic(&partition.topic.name).and_then(|topic| Checkpoint::of(topic, partition.index));
-    stored.is_some_and(|checkpoint| checkpoint.leader_epoch == *epoch)
 }
 
 fn topic_change<'a>(image: &'a Image, checkpoints: &[&'a Unstored]) -> TopicChange<'a> {

@@ -150,17 +150,12 @@ fn set_configs(
     let mut copied = Vec::new();
     for config in changed {
         if config.name == KEEPS_HISTORY_KEY {
-            if config.value.is_some() {
-                support::check_nodes_keep_history(view.image, view.voters)?;
-            }
             set(configs, KEEPS_HISTORY_KEY, config.value.as_ref().map(|_| "true"));
         } else if let Some(index) = Checkpoint::partition_of(&config.name) {
             let mut checkpoint = checkpoint(topic, index, config)?;
             checkpoint.leader_epoch = new_epoch.unwrap_or(checkpoint.leader_epoch);
             configs.insert(Checkpoint::key(index), checkpoint.to_string());
-        } else if config.name == CUTS_REMOTE_KEY {
-            support::check_nodes_cut_remote(view.image, view.voters)?;
-        } else if config.name != KEEPS_RECORDS_KEY {
+        } else if config.name != KEEPS_RECORDS_KEY && config.name != CUTS_REMOTE_KEY {
             copied.push(config);
         }
     }

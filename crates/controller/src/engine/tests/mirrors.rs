@@ -120,43 +120,12 @@ fn a_broker_without_mirrors_and_a_read_only_topic_exclude_each_other() {
 }
 
 #[test]
-fn a_cut_into_remote_segments_needs_brokers_that_save_them() {
+fn the_statement_of_a_cut_into_remote_segments_is_accepted() {
     let mut cluster = Cluster::with_mirror();
     assert_eq!(cluster.create_copy(1), OK);
-    let cut = |cluster: &mut Cluster| {
-        let configs = vec![CopiedConfig { name: mirror::CUTS_REMOTE_KEY.into(), value: None }];
-        cluster.change_topic(TopicChange { configs, ..cluster.unchanged() })
-    };
-    assert_eq!(cut(&mut cluster).code, OK);
 
-    let mut earlier = cluster.registration(2);
-    let feature = earlier.features.iter_mut().find(|feature| feature.name == milena_metadata::MIRROR_VERSION);
-    feature.unwrap().max_supported_version = milena_metadata::KEPT_HISTORY_LEVEL;
-    cluster.register(&earlier).unwrap();
-    let refusal = cut(&mut cluster);
-    assert!(refusal.to_string().contains("without saving their records: 2. Upgrade"), "{refusal}");
-}
-
-#[test]
-fn a_broker_that_would_delete_a_kept_history_and_such_a_topic_exclude_each_other() {
-    let mut cluster = Cluster::with_mirror();
-    assert_eq!(cluster.create_copy(1), OK);
-    let mut earlier = cluster.registration(2);
-    let feature = earlier.features.iter_mut().find(|feature| feature.name == milena_metadata::MIRROR_VERSION);
-    feature.unwrap().max_supported_version = 1;
-    let set = |cluster: &mut Cluster, value: Option<&'static str>| {
-        let configs = vec![CopiedConfig { name: mirror::KEEPS_HISTORY_KEY.into(), value: value.map(Into::into) }];
-        cluster.change_topic(TopicChange { configs, ..cluster.unchanged() })
-    };
-
-    assert_eq!(set(&mut cluster, Some("true")).code, OK);
-    assert_eq!(cluster.register(&earlier), Err(ErrorCode::UNSUPPORTED_VERSION));
-
-    assert_eq!(set(&mut cluster, None).code, OK);
-    cluster.register(&earlier).unwrap();
-    let refusal = set(&mut cluster, Some("true"));
-    assert_eq!(refusal.code, REFUSED);
-    assert!(refusal.to_string().contains("delete the old records: 2. Upgrade"), "{refusal}");
+    let configs = vec![CopiedConfig { name: mirror::CUTS_REMOTE_KEY.into(), value: None }];
+    assert_eq!(cluster.change_topic(TopicChange { configs, ..cluster.unchanged() }).code, OK);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
 use milena_config::mirror::{
-    CUTS_REMOTE_KEY, Checkpoint, Halt, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Origin, TOPIC_KEY, TopicMirror,
+    Checkpoint, Halt, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Origin, TOPIC_KEY, TopicMirror,
     rejoin_points,
 };
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, PartitionCut, TopicChange};
@@ -391,9 +391,6 @@ impl Rejoined<'_> {
             change.configs.push(CopiedConfig { name: KEEPS_RECORDS_KEY.into(), value: None });
         }
 
-        if plans.iter().any(|plan| plan.cuts_remote) {
-            change.configs.push(CopiedConfig { name: CUTS_REMOTE_KEY.into(), value: None });
-        }
         change.configs.extend(plans.iter().filter_map(|plan| self.checkpoint(plan)));
 
         // The mirror sets the configs only in its next round. Until then, a shorter retention would delete what it copies.

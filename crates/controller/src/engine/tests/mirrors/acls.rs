@@ -88,18 +88,3 @@ fn copied_acls_stay_when_the_copying_ends() {
         assert_eq!(names(&cluster), ["a"]);
     }
 }
-
-#[test]
-fn a_broker_that_does_not_know_of_an_emptied_source_revokes_nothing_until_a_rejoin() {
-    let mut cluster = secured();
-    cluster.join(&cluster.registration(1));
-    assert_eq!(cluster.create_copy(1), OK);
-    assert_eq!(copy(&mut cluster, "m", &[allow("a")]), OK);
-
-    assert_eq!(cluster.change(with_settings(&[("source.emptied", "true")])).code, OK);
-    assert_eq!(copy(&mut cluster, "m", &[]), STALE);
-
-    cluster.go_through(&["copying"]);
-    assert_eq!(copy(&mut cluster, "m", &[]), OK);
-    assert!(names(&cluster).is_empty());
-}
