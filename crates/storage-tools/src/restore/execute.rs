@@ -103,7 +103,6 @@ async fn bring_online(
         let topic = &mut plan.topics[position];
         let restored = async {
             await_leaders(topic, target.admin, &mut progress, &mut last_progress).await?;
-            warn_of_truncated_records(topic, target.admin).await?;
             // The plan of a later run reads no segments, so the leaders tell where the groups' epochs end.
             if topic.action == Action::Resume {
                 let known = topic.warnings.len();
@@ -120,19 +119,6 @@ async fn bring_online(
         }
     }
     progress.end();
-}
-
-/// A broker of an earlier release ignores the histories of a claim.
-async fn warn_of_truncated_records(plan: &mut TopicPlan, admin: &Admin) -> Result<()> {
-    for (index, history) in plan.claim.histories.clone() {
-        let Some((epoch, extent)) = history.latest().zip(plan.extents.get(index as usize)) else { continue };
-        let planned_end = extent.offsets.end;
-        let partition = TopicPartition::new(&*plan.name, index);
-        if offsets::end_of_epoch(admin, &partition, epoch.0).await? > Some(planned_end) {
-            plan.warn(format!("partition {index} has the truncated records from offset {planned_end} on again, because its leader runs an earlier release"));
-        }
-    }
-    Ok(())
 }
 
 async fn settle(plan: &mut TopicPlan, outcomes: Outcomes, bucket: &Bucket, skips_unreadable: bool) -> Result<()> {
