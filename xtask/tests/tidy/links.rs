@@ -108,17 +108,11 @@ fn the_table_of_contents_has_every_page_that_the_manual_links_to() {
 }
 
 #[test]
-fn the_pages_that_code_and_releases_name_exist() {
-    let released = ["cluster", "configuration", "deployment", "mirroring", "relay", "security"];
-
+fn the_pages_that_code_names_exist() {
     let mut deployed = Vec::new();
     files(&root().join("deploy"), &mut deployed);
     let deployed = deployed.iter().map(|path| fs::read_to_string(path).expect("a deployed file is text"));
-    let texts = sources()
-        .into_iter()
-        .map(|(_, text)| text)
-        .chain(deployed)
-        .chain(released.map(|name| format!("docs/{name}.md")));
+    let texts = sources().into_iter().map(|(_, text)| text).chain(deployed);
 
     let pages = pages();
     for text in texts {

@@ -19,8 +19,7 @@ pub(crate) fn check_nodes(image: &Image, voters: &[BrokerId]) -> Result<(), ApiE
     let brokers = image.cluster().brokers().map(|broker| (broker.id, &broker.features));
     let controllers = image.cluster().controllers().map(|controller| (controller.id, &controller.features));
     let nodes = brokers.chain(controllers.filter(|(id, _)| voters.contains(id)));
-    let lacking =
-        nodes.filter(|(_, features)| mirror_level(features) == 0).map(|(id, _)| id).collect::<BTreeSet<_>>();
+    let lacking = nodes.filter(|(_, features)| mirror_level(features) == 0).map(|(id, _)| id).collect::<BTreeSet<_>>();
     if lacking.is_empty() {
         return Ok(());
     }

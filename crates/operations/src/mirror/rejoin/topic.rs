@@ -3,8 +3,7 @@
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
 use milena_config::mirror::{
-    Checkpoint, Halt, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Origin, TOPIC_KEY, TopicMirror,
-    rejoin_points,
+    Checkpoint, Halt, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Origin, TOPIC_KEY, TopicMirror, rejoin_points,
 };
 use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, PartitionCut, TopicChange};
 use milena_types::{LeaderEpoch, Offset};
