@@ -319,7 +319,9 @@ mod tests {
 
     #[test]
     fn a_tls_failure_is_not_reported_as_a_rejected_login() {
-        let failure = Error::Authentication { address: "a:1".into(), reason: "TLS handshake failed: expired".into() };
+        let cause = milena_client::AuthenticationCause::Tls;
+        let failure =
+            Error::Authentication { address: "a:1".into(), cause, reason: "TLS handshake failed: expired".into() };
         for error in [failure.clone(), Error::Transaction { fatal: true, cause: failure.into() }] {
             let text = text(&error.into());
             assert!(

@@ -147,7 +147,9 @@ pub enum Error {
     Authentication {
         /// The broker's address, as `host:port`.
         address: Arc<str>,
-        /// The cause.
+        /// The step that has failed.
+        cause: AuthenticationCause,
+        /// The explanation.
         reason: Arc<str>,
     },
 }
@@ -212,7 +214,7 @@ impl Error {
     }
 
     fn has_cause(&self, cause: AuthenticationCause) -> bool {
-        matches!(self.root(), Self::Authentication { reason, .. } if AuthenticationCause::of(reason) == cause)
+        matches!(self.root(), Self::Authentication { cause: own, .. } if *own == cause)
     }
 
     /// The innermost cause.
@@ -260,7 +262,7 @@ impl Error {
         match error {
             RpcError::Connect { address, source } => Self::Connect { address, source },
             RpcError::Disconnected { address, source } => Self::Disconnected { address, source },
-            RpcError::Authentication { address, reason } => Self::Authentication { address, reason },
+            RpcError::Authentication { address, cause, reason } => Self::Authentication { address, cause, reason },
             RpcError::Timeout { address, after } => Self::timeout(format!("a request to {address}"), after, None),
             RpcError::UnsupportedVersion { api, required, supported } => {
                 Self::UnsupportedVersion { api, wanted: required, served: supported }

@@ -1,6 +1,5 @@
 //! The error type of connections.
 
-use std::fmt;
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -32,7 +31,9 @@ pub enum RpcError {
     Authentication {
         /// The node's address, as `host:port`.
         address: Arc<str>,
-        /// The cause.
+        /// The step that has failed.
+        cause: AuthenticationCause,
+        /// The explanation.
         reason: Arc<str>,
     },
     /// A request timed out, which closes its connection.
@@ -69,7 +70,7 @@ pub enum RpcError {
     Code(ErrorCode),
 }
 
-/// Why an authentication has failed. The client's error has only a text, so each cause begins it with words of its own.
+/// Why an authentication has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AuthenticationCause {
     /// The TLS handshake has failed, so no login was checked.
@@ -81,34 +82,18 @@ pub enum AuthenticationCause {
 }
 
 impl AuthenticationCause {
-    /// The cause of an [`RpcError::Authentication`] with this `reason`.
-    pub fn of(reason: &str) -> Self {
-        [Self::Tls, Self::NoMechanism].into_iter().find(|it| reason.starts_with(it.prefix())).unwrap_or(Self::Rejected)
-    }
-
-    pub(crate) fn error(self, address: &Arc<str>, rest: impl fmt::Display) -> RpcError {
-        RpcError::authentication(address, format_args!("{}{rest}", self.prefix()))
-    }
-
-    const fn prefix(self) -> &'static str {
-        match self {
-            Self::Tls => "TLS handshake failed",
-            Self::NoMechanism => "the listener has ",
-            Self::Rejected => "",
-        }
+    pub(crate) fn error(self, address: &Arc<str>, reason: impl ToString) -> RpcError {
+        RpcError::Authentication { address: Arc::clone(address), cause: self, reason: reason.to_string().into() }
     }
 }
 
 impl RpcError {
-    pub(crate) fn authentication(address: &Arc<str>, reason: impl ToString) -> Self {
-        Self::Authentication { address: Arc::clone(address), reason: reason.to_string().into() }
-    }
-
     /// With TLS 1.3, the alert for a client's certificate arrives in place of the first response.
     pub(crate) fn during_setup(address: &Arc<str>, source: io::Error) -> Self {
         match source.get_ref().and_then(|error| error.downcast_ref::<tokio_rustls::rustls::Error>()) {
             Some(error) => {
-                AuthenticationCause::Tls.error(address, format_args!(": {}", milena_security::explain(error)))
+                let reason = format!("TLS handshake failed: {}", milena_security::explain(error));
+                AuthenticationCause::Tls.error(address, reason)
             }
             None => Self::disconnected(address, source),
         }

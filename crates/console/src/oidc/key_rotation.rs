@@ -62,18 +62,20 @@ async fn retry_while_rejected(attempt: impl AsyncFn() -> Result<()>) -> Result<(
 
 #[cfg(test)]
 mod tests {
+    use milena_client::AuthenticationCause::{NoMechanism, Rejected};
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn only_a_rejected_token_is_retried_and_only_for_the_time_of_a_fetch() {
-        let rejection = |text: &str| {
-            PageError::from(milena_client::Error::Authentication { address: "a:1".into(), reason: text.into() })
+        let rejection = |cause, text: &str| {
+            PageError::from(milena_client::Error::Authentication { address: "a:1".into(), cause, reason: text.into() })
         };
         for (error, accepted_from, expected) in [
-            (rejection("invalid_token"), 0, (true, 0)),
-            (rejection("invalid_token"), 12, (true, 12)),
-            (rejection("invalid_token"), 16, (false, 15)),
-            (rejection("the listener has PLAIN"), 1, (false, 0)),
+            (rejection(Rejected, "invalid_token"), 0, (true, 0)),
+            (rejection(Rejected, "invalid_token"), 12, (true, 12)),
+            (rejection(Rejected, "invalid_token"), 16, (false, 15)),
+            (rejection(NoMechanism, "the listener has PLAIN"), 1, (false, 0)),
             (PageError::timed_out(), 1, (false, 0)),
         ] {
             let start = Instant::now();

@@ -13,7 +13,7 @@ use super::frames::FrameReader;
 use super::negotiation::Endpoint;
 use super::sasl::SaslSession;
 use super::{ConnectionConfig, ExpectedNode, driver};
-use crate::error::RpcError;
+use crate::error::{AuthenticationCause, RpcError};
 use crate::race::{CONNECT_DELAY, first_success};
 use crate::transport::{Addresses, Connector, Resolving, Transport};
 use crate::versions::NodeApiVersions;
@@ -91,7 +91,7 @@ impl Target<'_> {
 
 async fn connect_to_ip(target: &Target<'_>, ip: &str, identity: Option<(&str, i32)>) -> Result<Established, RpcError> {
     let Target { connector, host, port, address, config } = *target;
-    let security = connector.security().map_err(|error| RpcError::authentication(address, error))?;
+    let security = connector.security().map_err(|error| AuthenticationCause::Rejected.error(address, error))?;
     // As in Kafka, the time for the first token does not count towards the setup.
     if let Some(login) = security.login.as_ref().filter(|login| login.needs_first_token()) {
         Box::pin(SaslSession::begin(login, address)).await?;

@@ -77,7 +77,7 @@ impl SaslSession {
         };
         begun.map_err(|error| RpcError::connect(address, error.into()))?.map_err(|error| match error.is_retriable {
             true => RpcError::connect(address, io::Error::other(error)),
-            false => RpcError::authentication(address, error),
+            false => AuthenticationCause::Rejected.error(address, error),
         })
     }
 
@@ -92,12 +92,14 @@ impl SaslSession {
             ErrorCode::NONE => {}
             ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
                 let enabled = response.mechanisms.join(", ");
-                return Err(AuthenticationCause::NoMechanism.error(address, format!("{enabled:?}, not {mechanism}")));
+                return Err(AuthenticationCause::NoMechanism
+                    .error(address, format!("the listener has {enabled:?}, not {mechanism}")));
             }
             // Kafka rejects a second re-authentication within a second. A new connection succeeds.
             code if self.renew_at.is_some() => return Err(lost(io::Error::other(code.name()))),
             code => {
-                return Err(AuthenticationCause::NoMechanism.error(address, format!("no SASL ({})", code.name())));
+                return Err(AuthenticationCause::NoMechanism
+                    .error(address, format!("the listener has no SASL ({})", code.name())));
             }
         }
         let (mut steps, mut message) = Self::begin(&self.login, address).await?;
@@ -114,9 +116,12 @@ impl SaslSession {
                 if may_be_other_principal || reason.contains(MSK_THROTTLED) {
                     return Err(lost(io::Error::other(reason)));
                 }
-                return Err(RpcError::authentication(address, reason));
+                return Err(AuthenticationCause::Rejected.error(address, reason));
             }
-            match steps.step(&response.auth_bytes).map_err(|error| RpcError::authentication(address, error))? {
+            match steps
+                .step(&response.auth_bytes)
+                .map_err(|error| AuthenticationCause::Rejected.error(address, error))?
+            {
                 Some(next) => message = next,
                 None => return Ok(response.session_lifetime_ms),
             }
