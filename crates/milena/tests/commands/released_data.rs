@@ -5,9 +5,13 @@ mod archive;
 mod format_3;
 mod format_4;
 mod format_5;
+mod format_6;
 mod secured;
 
+use std::fs;
 use std::path::Path;
+
+use milena_records::BatchMut;
 
 pub(super) use self::archive::copy_fixture;
 use super::*;
@@ -23,6 +27,28 @@ fn read(server: &Server, arguments: &str) -> String {
     assert!(output.status.success(), "{arguments}: {output:?}");
 
     Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace()).join(" ")
+}
+
+/// Edits the metadata log, because `mirror alter --from` would also replace the released credentials.
+fn replace_stored_address(log_dir: &Path, stored: &str, address: &str) {
+    assert_eq!(address.len(), stored.len(), "the records must keep their sizes");
+    let segment = log_dir.join("__cluster_metadata-0/00000000000000000000.log");
+    let mut bytes = fs::read(&segment).unwrap();
+
+    for start in 0..bytes.len() {
+        if bytes[start..].starts_with(stored.as_bytes()) {
+            bytes[start..start + address.len()].copy_from_slice(address.as_bytes());
+        }
+    }
+
+    let mut remaining = bytes.as_mut_slice();
+    while !remaining.is_empty() {
+        let (mut batch, rest) = BatchMut::split_first(remaining).unwrap();
+        batch.update_crc();
+        remaining = rest;
+    }
+
+    fs::write(segment, bytes).unwrap();
 }
 
 fn server_on_copy_of(name: &str, dir: &Path) -> Server {

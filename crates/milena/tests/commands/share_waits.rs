@@ -19,7 +19,7 @@ fn queue(configs: &str) -> (Server, String) {
 }
 
 /// Returns the offsets and delivery counts of the next records. The worker fails the job at offset 0.
-fn work(server: &Server, count: usize) -> Vec<(i64, i16)> {
+pub(super) fn work(server: &Server, count: usize) -> Vec<(i64, i16)> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let client = Client::builder().bootstrap_servers(&server.addr().to_string()).build().unwrap();

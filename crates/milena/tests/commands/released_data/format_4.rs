@@ -8,7 +8,6 @@ use milena_client::protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use milena_client::{Client, Target, check};
-use milena_records::BatchMut;
 use tempfile::TempDir;
 
 use super::*;
@@ -32,7 +31,7 @@ impl Fixture {
         copy_fixture("format-4", &dir);
 
         let source_address = free_address();
-        replace_stored_address(&dir.join("standby/__cluster_metadata-0").join(FIRST_SEGMENT), &source_address);
+        replace_stored_address(&dir.join("standby"), STORED_ADDRESS, &source_address);
         Self { dir, source_address, _temp: temp }
     }
 
@@ -56,27 +55,6 @@ impl Fixture {
         let arguments = format!("--config server.properties --override {}", overrides.join(" --override "));
         (at(&client), Process::spawn(&self.dir, &arguments).ready())
     }
-}
-
-/// Edits the metadata log, because `mirror alter --from` would also replace the released credentials.
-fn replace_stored_address(segment: &Path, address: &str) {
-    assert_eq!(address.len(), STORED_ADDRESS.len(), "the records must keep their sizes");
-    let mut bytes = fs::read(segment).unwrap();
-
-    for start in 0..bytes.len() {
-        if bytes[start..].starts_with(STORED_ADDRESS.as_bytes()) {
-            bytes[start..start + address.len()].copy_from_slice(address.as_bytes());
-        }
-    }
-
-    let mut remaining = bytes.as_mut_slice();
-    while !remaining.is_empty() {
-        let (mut batch, rest) = BatchMut::split_first(remaining).unwrap();
-        batch.update_crc();
-        remaining = rest;
-    }
-
-    fs::write(segment, bytes).unwrap();
 }
 
 #[tokio::test]
