@@ -126,7 +126,8 @@ async fn send(
     requester: Option<&Requester>,
     channel: &ControllerChannel,
 ) -> Result<Response, ErrorCode> {
-    let request = CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS, validate_only: false };
+    let request =
+        CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS, validate_only: false, ..Default::default() };
     let Some(Requester { session, client_id }) = requester else {
         return channel.create_topics(request).await;
     };

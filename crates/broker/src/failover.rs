@@ -24,10 +24,10 @@ use std::time::Duration;
 
 use milena_config::BrokerConfig;
 use milena_isr::{Barrier, Delay, Followers, Lease, Symptom};
-use milena_protocol::extended::BrokerHeartbeatResponse;
-use milena_protocol::extended::api_versions_request::ProberState;
-use milena_protocol::extended::broker_heartbeat_request::Handover;
-use milena_protocol::extended::broker_heartbeat_response::FailoverState;
+use milena_protocol::messages::BrokerHeartbeatResponse;
+use milena_protocol::messages::api_versions_request::ProberState;
+use milena_protocol::messages::broker_heartbeat_request::Handover;
+use milena_protocol::messages::broker_heartbeat_response::FailoverState;
 use milena_replica::partition::Uncommitted;
 use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use parking_lot::Mutex;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use milena_api::Policies;
 use milena_api::clients::Clients;
 use milena_peers::metadata_cache::MetadataCache;
-use milena_protocol::extended::describe_log_dirs_response::HistorySample;
+use milena_protocol::messages::describe_log_dirs_response::HistorySample;
 use milena_replica::metrics::Traffic;
 use milena_replica::storage::Storage;
 use milena_runtime::Task;

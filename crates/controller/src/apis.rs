@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use milena_io::Rng;
 use milena_metadata::error_response;
-use milena_protocol::messages::{AlterPartitionReassignmentsRequest, ElectLeadersRequest};
-use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, extended};
+use milena_protocol::messages::{
+    AlterPartitionReassignmentsRequest, CreateTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
+};
+use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message};
 
 use crate::cluster::sessions::BrokerSessions;
 use crate::cluster::{features, heartbeat, producer_ids, registration, unregister_broker, unregister_controller};
@@ -62,15 +64,16 @@ pub const fn authorizes_resources(key: ApiKey) -> bool {
 const fn guarded_handler(key: ApiKey) -> Option<GuardedHandler> {
     Some(match key {
         ApiKey::CREATE_TOPICS => |view, request, rng, _| {
-            let extended::CreateTopicsRequest { restored, mirrored, .. } = request.decode()?;
-            encode(request, create::create_topics(view, &request.decode()?, &restored, &mirrored, rng))
+            let body: CreateTopicsRequest<'_> = request.decode()?;
+            encode(request, create::create_topics(view, &body, &body.restored, &body.mirrored, rng))
         },
         ApiKey::DELETE_TOPICS => {
             |view, request, _, _| encode(request, delete::delete_topics(view, &request.decode()?, request.version))
         }
         ApiKey::CREATE_PARTITIONS => |view, request, rng, _| {
-            let purpose = create_partitions::Purpose::of(&request.decode()?);
-            encode(request, create_partitions::create_partitions(view, &request.decode()?, purpose, rng))
+            let body = request.decode()?;
+            let purpose = create_partitions::Purpose::of(&body);
+            encode(request, create_partitions::create_partitions(view, &body, purpose, rng))
         },
         ApiKey::ALTER_CONFIGS => |view, request, _, _| encode(request, alter::alter_configs(view, &request.decode()?)),
         ApiKey::INCREMENTAL_ALTER_CONFIGS => {
@@ -97,8 +100,7 @@ pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision
 
     // The change of a mirror comes in a tagged field.
     if request.key == ApiKey::INCREMENTAL_ALTER_CONFIGS
-        && let extended::IncrementalAlterConfigsRequest { mirror: Some(change), resources, validate_only } =
-            request.decode()?
+        && let IncrementalAlterConfigsRequest { mirror: Some(change), resources, validate_only } = request.decode()?
     {
         let mirror = MirrorRequest { change: &change, groups: &resources, validate_only, now_ms: wall_ms };
         let admitted = mirrors::authorize_change(&request.sender.caller, &change, &resources);

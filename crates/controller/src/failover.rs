@@ -69,9 +69,9 @@ use std::time::Duration;
 
 use milena_config::BrokerConfig;
 use milena_metadata::{Broker, Cluster};
-use milena_protocol::extended::BrokerHeartbeatRequest;
-use milena_protocol::extended::broker_heartbeat_request::PeerReport;
-use milena_protocol::extended::broker_heartbeat_response::{FailoverState, ProbedBroker};
+use milena_protocol::messages::BrokerHeartbeatRequest;
+use milena_protocol::messages::broker_heartbeat_request::PeerReport;
+use milena_protocol::messages::broker_heartbeat_response::{FailoverState, ProbedBroker};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 /// The time without a fetch of the metadata log after which a broker may be fenced. It fetches twice a second.

@@ -12,7 +12,7 @@ use milena_config::mirror::TopicMirror;
 use milena_metadata::{
     ApiError, Cluster, ConfigMap, ConfigResource, ConfigResourceType, DelegationToken, Features, Image, Topic,
 };
-use milena_protocol::extended::create_topics_request::RestoredTopic;
+use milena_protocol::messages::create_topics_request::RestoredTopic;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_security::sasl::TokenSecret;
 use milena_types::BrokerId;

@@ -7,7 +7,7 @@ use milena_acl::{Caller, Operation};
 use milena_config::mirror::key;
 use milena_metadata::ConfigResourceType;
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::incremental_alter_configs_request::{AlterConfigsResource, MirrorChange};
+use milena_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, MirrorChange};
 
 use crate::error::{ApiError, truncated};
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use milena_config::Overrides;
 use milena_config::policy::is_retention_default;
 use milena_metadata::{Broker, Cluster, Image, PartitionId};
-use milena_protocol::extended::BrokerHeartbeatRequest;
-use milena_protocol::extended::broker_heartbeat_request::LogReport;
+use milena_protocol::messages::BrokerHeartbeatRequest;
+use milena_protocol::messages::broker_heartbeat_request::LogReport;
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use crate::failover::Failover;

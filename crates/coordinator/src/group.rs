@@ -51,8 +51,9 @@ mod timeouts;
 
 use std::sync::Arc;
 
-use milena_protocol::extended::OffsetCommitValue;
-use milena_protocol::messages::{GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, OffsetCommitKey};
+use milena_protocol::messages::{
+    GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue,
+};
 use milena_protocol::{DecodeError, ErrorCode, Uuid};
 use milena_types::Offset;
 

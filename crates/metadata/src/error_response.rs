@@ -8,7 +8,7 @@ use milena_protocol::messages::alter_partition_reassignments_response::{
 };
 use milena_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use milena_protocol::messages::*;
-use milena_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode, Message, Reader, Uuid, Writer, extended};
+use milena_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode, Message, Reader, Uuid, Writer};
 
 /// Why a controller request gets no response. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -133,10 +133,10 @@ one_result_per_item! {
 }
 
 fn incremental_alter_configs(
-    request: extended::IncrementalAlterConfigsRequest<'_>,
+    request: IncrementalAlterConfigsRequest<'_>,
     error_code: i16,
-) -> extended::IncrementalAlterConfigsResponse<'_> {
-    use extended::incremental_alter_configs_response::{AlterConfigsResourceResponse, MirrorResult};
+) -> IncrementalAlterConfigsResponse<'_> {
+    use incremental_alter_configs_response::{AlterConfigsResourceResponse, MirrorResult};
     let results = request.resources.into_iter().map(|resource| AlterConfigsResourceResponse {
         error_code,
         error_message: None,
@@ -144,7 +144,7 @@ fn incremental_alter_configs(
         resource_name: resource.resource_name,
     });
     let mirror = request.mirror.map(|_| MirrorResult { error_code, ..Default::default() });
-    extended::IncrementalAlterConfigsResponse { responses: results.collect(), mirror, ..Default::default() }
+    IncrementalAlterConfigsResponse { responses: results.collect(), mirror, ..Default::default() }
 }
 
 fn delete_topics(request: DeleteTopicsRequest<'_>, error_code: i16) -> DeleteTopicsResponse<'_> {

@@ -22,7 +22,7 @@ use std::time::Duration;
 use milena_config::mirror::{self, Mirror, TOPIC_KEY};
 use milena_metadata::{ConfigResource, Image};
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, PartitionHalt, TopicChange};
+use milena_protocol::messages::incremental_alter_configs_request::{MirrorChange, PartitionHalt, TopicChange};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 

@@ -21,7 +21,7 @@ use milena_config::BrokerConfig;
 use milena_controller::authorizes_resources;
 use milena_net::{Outgoing, Peer};
 use milena_protocol::messages::{self, DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse};
-use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, api_info, extended, framing};
+use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, api_info, framing};
 use milena_runtime::Env;
 use milena_types::BrokerId;
 
@@ -284,11 +284,7 @@ fn is_from_standby(key: ApiKey, version: i16, frame: &[u8]) -> Result<bool, Deco
         AlterClientQuotasResponse AlterUserScramCredentialsResponse DescribeQuorumResponse UpdateFeaturesResponse
         UnregisterBrokerResponse AllocateProducerIdsResponse AddRaftVoterResponse RemoveRaftVoterResponse
         UnregisterControllerResponse CreateAclsResponse DeleteAclsResponse CreateDelegationTokenResponse
-        RenewDelegationTokenResponse ExpireDelegationTokenResponse
-    }
-    // The result of a mirror's change is a tagged field.
-    if key == ApiKey::INCREMENTAL_ALTER_CONFIGS {
-        extended::IncrementalAlterConfigsResponse::decode(&mut body, version)?.for_each_error_code(&mut visit);
+        RenewDelegationTokenResponse ExpireDelegationTokenResponse IncrementalAlterConfigsResponse
     }
     Ok(found)
 }

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use milena_client::{Admin, Error, Target, check};
-use milena_protocol::extended::DescribeLogDirsRequest;
-use milena_protocol::extended::describe_log_dirs_request::ClientQuery;
-use milena_protocol::extended::describe_log_dirs_response::{ClientReport, ClientRow};
+use milena_protocol::messages::DescribeLogDirsRequest;
+use milena_protocol::messages::describe_log_dirs_request::ClientQuery;
+use milena_protocol::messages::describe_log_dirs_response::{ClientReport, ClientRow};
 use milena_protocol::{ApiKey, ErrorCode};
 use milena_records::Compression;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use milena_client::{Admin, Target};
-use milena_protocol::extended::DescribeLogDirsRequest;
-pub use milena_protocol::extended::describe_log_dirs_response::HistorySample as Totals;
+use milena_protocol::messages::DescribeLogDirsRequest;
+pub use milena_protocol::messages::describe_log_dirs_response::HistorySample as Totals;
 
 /// The totals of the brokers that report them, the newest first.
 #[derive(Debug, Clone, Default)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use milena_client::{Admin, Target};
-use milena_protocol::extended::ListOffsetsRequest;
-use milena_protocol::extended::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use milena_protocol::messages::ListOffsetsRequest;
+use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use tokio::time::Instant;
 
 /// The replica id of a tool. Its search covers the records above the high watermark, where a busy topic's newest one is.

@@ -69,7 +69,7 @@ fn has_leader(admin: &Admin, metadata: &Metadata, partition: &TopicPartition) ->
 /// # Errors
 /// No broker describes its log directories.
 pub async fn sizes(admin: &Admin) -> Result<BTreeMap<TopicPartition, Size>, Error> {
-    read_sizes(admin, &DescribeLogDirsRequest { topics: None }).await
+    read_sizes(admin, &DescribeLogDirsRequest { topics: None, ..Default::default() }).await
 }
 
 /// As [`sizes`], for the partitions of these topics.
@@ -81,7 +81,7 @@ pub async fn sizes_of(admin: &Admin, topics: &[Arc<Topic>]) -> Result<BTreeMap<T
         topic: (&*topic.name).into(),
         partitions: topic.partitions.iter().map(|partition| partition.index).collect(),
     });
-    read_sizes(admin, &DescribeLogDirsRequest { topics: Some(topics.collect()) }).await
+    read_sizes(admin, &DescribeLogDirsRequest { topics: Some(topics.collect()), ..Default::default() }).await
 }
 
 async fn read_sizes(

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use milena_client::admin::{PartitionDescription, TopicDescription};
 use milena_client::{Admin, Error, Target, TopicPartition, check};
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use milena_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use milena_types::Condition;
 
 use crate::abbreviate;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use indicatif::HumanBytes;
 use milena_client::{Admin, Target};
-use milena_protocol::extended::DescribeLogDirsRequest;
-use milena_protocol::extended::describe_log_dirs_request::RelayQuery;
-use milena_protocol::extended::describe_log_dirs_response::RelayReport;
+use milena_protocol::messages::DescribeLogDirsRequest;
+use milena_protocol::messages::describe_log_dirs_request::RelayQuery;
+use milena_protocol::messages::describe_log_dirs_response::RelayReport;
 pub use milena_types::Route;
 
 use crate::abbreviate;

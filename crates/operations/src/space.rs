@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use indicatif::HumanBytes;
-use milena_protocol::extended::describe_log_dirs_response as wire;
+use milena_protocol::messages::describe_log_dirs_response as wire;
 
 use crate::abbreviate;
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, Error, Target, TopicPartition, check};
-use milena_protocol::extended::DescribeLogDirsRequest;
-use milena_protocol::extended::describe_log_dirs_request::RemoteQuery;
-use milena_protocol::extended::describe_log_dirs_response::{BackupReport, RemoteReport};
-pub use milena_protocol::extended::describe_log_dirs_response::{RecoveryPoint, RemoteGap, RemoteSegment};
+use milena_protocol::messages::DescribeLogDirsRequest;
+use milena_protocol::messages::describe_log_dirs_request::RemoteQuery;
+use milena_protocol::messages::describe_log_dirs_response::{BackupReport, RemoteReport};
+pub use milena_protocol::messages::describe_log_dirs_response::{RecoveryPoint, RemoteGap, RemoteSegment};
 
 use crate::{abbreviate, offsets};
 

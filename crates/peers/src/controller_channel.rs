@@ -199,7 +199,12 @@ impl ControllerChannel {
 
     /// Creates a topic with the broker's own rights. An existing one is no error.
     pub async fn create_topic(&self, topic: CreatableTopic<'_>) -> Result<(), ErrorCode> {
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: CREATE_TIMEOUT_MS, validate_only: false };
+        let request = CreateTopicsRequest {
+            topics: vec![topic],
+            timeout_ms: CREATE_TIMEOUT_MS,
+            validate_only: false,
+            ..Default::default()
+        };
         let response = self.create_topics(request).await?;
         let code = response.decode().ok().and_then(|it: CreateTopicsResponse<'_>| Some(it.topics.first()?.error_code));
         match code.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, ErrorCode) {

@@ -30,17 +30,18 @@ pub(super) fn run() {
     for dir in ["schema", "extensions", "data", "codegen"] {
         println!("cargo::rerun-if-changed={dir}");
     }
-    let messages: Vec<_> =
-        list(&root.join("schema")).filter_map(|path| read_definition(&path)).map(Message::parse).collect();
-    let extended: Vec<_> = list(&root.join("extensions")).map(|path| extend(&root.join("schema"), &path)).collect();
-    let write = |name: &str, text: String| fs::write(out.join(name), text).expect("OUT_DIR is writable");
-    for (name, messages) in [("messages.rs", &messages), ("extended.rs", &extended)] {
-        write(name, messages.iter().map(structs::module).collect::<String>() + &structs::reexports(messages));
+    for extension in list(&root.join("extensions")) {
+        let schema = root.join("schema").join(extension.file_name().expect("it was listed"));
+        assert!(schema.exists(), "{} extends no message", extension.display());
     }
+    let messages: Vec<_> = list(&root.join("schema")).filter_map(|path| read_message(&root, &path)).collect();
+
+    let write = |name: &str, text: String| fs::write(out.join(name), text).expect("OUT_DIR is writable");
+    write("messages.rs", messages.iter().map(structs::module).collect::<String>() + &structs::reexports(&messages));
     write("json.rs", messages.iter().map(json::message).collect());
     write("api.rs", tables::apis(&messages, &read(&root.join("data/apis.tsv"))));
     write("error_code.rs", tables::error_codes(&read(&root.join("data/errors.tsv"))));
-    write("request.rs", tables::requests("messages", &messages) + &tables::requests("extended", &extended));
+    write("request.rs", tables::requests(&messages));
     write("metadata_record.rs", tables::metadata_records(&messages));
     write("catalog.rs", tables::catalog(&messages));
     write("coordinator_record.rs", tables::coordinator_records(&messages));
@@ -50,22 +51,20 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// `None` for a message without versions.
-fn read_definition(path: &Path) -> Option<Value> {
-    definition::parse(&read(path)).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
-}
-
 fn read_json(path: &Path) -> Value {
     serde_json::from_str(&read(path)).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The message in `schemas` that has the name of the file `extension`, with that file's fields added.
-fn extend(schemas: &Path, extension: &Path) -> Message {
-    let path = schemas.join(extension.file_name().expect("it was listed"));
-    let mut json = read_definition(&path).expect("an extended message has versions");
-    let fields = json["fields"].as_array_mut().expect("a message has fields");
-    fields.append(read_json(extension).as_array_mut().expect("an extension is a list of fields"));
-    Message::parse(json)
+/// Kafka's definition at `path`, with the fields of the extension that has the same name. `None` for a message without versions.
+fn read_message(root: &Path, path: &Path) -> Option<Message> {
+    let mut json = definition::parse(&read(path)).unwrap_or_else(|error| panic!("{}: {error}", path.display()))?;
+
+    let extension = root.join("extensions").join(path.file_name().expect("it was listed"));
+    if extension.exists() {
+        let fields = json["fields"].as_array_mut().expect("a message has fields");
+        fields.append(read_json(&extension).as_array_mut().expect("an extension is a list of fields"));
+    }
+    Some(Message::parse(json))
 }
 
 fn list(dir: &Path) -> impl Iterator<Item = PathBuf> {

@@ -58,7 +58,7 @@ fn api_info(request: &Message, name: &str, flags: Option<&Vec<&str>>) -> String 
 }
 
 /// `requests! { … }`: every request and its response, with their lifetimes.
-pub(super) fn requests(module: &str, messages: &[Message]) -> String {
+pub(super) fn requests(messages: &[Message]) -> String {
     let response = |request: &Message| {
         let found = messages.iter().find(|m| m.kind == "response" && m.api_key == request.api_key);
         found.unwrap_or_else(|| panic!("{} has no response", request.name))
@@ -66,7 +66,7 @@ pub(super) fn requests(module: &str, messages: &[Message]) -> String {
     let name = |m: &Message, lifetime: &str| format!("{}{}", m.name, if m.root().borrows { lifetime } else { "" });
     let requests = messages.iter().filter(|m| m.kind == "request");
     let lines: String = requests.map(|m| format!("{} {};\n", name(m, " '_"), name(response(m), " 'r"))).collect();
-    format!("requests! {{\n{module}:\n{lines}}}\n")
+    format!("requests! {{\n{lines}}}\n")
 }
 
 /// `error_codes! { … }`: one line per code.

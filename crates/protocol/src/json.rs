@@ -1,5 +1,6 @@
 //! Messages as JSON, under Kafka's names: the field name with its first letter lowered. Bytes are padded base64, ids
-//! unpadded base64url. Fields that the version does not have are left out, as are tagged fields at their default.
+//! unpadded base64url. Fields that the version does not have are left out, as are tagged fields at their default,
+//! and Milena's own.
 
 use std::borrow::Cow;
 

@@ -60,6 +60,9 @@ pub type Str<'a> = std::borrow::Cow<'a, str>;
 ///
 /// Field documentation gives Kafka's type, the versions that have the field, and its default when it is not the type's
 /// zero. A default instance is Kafka's default instance.
+///
+/// A few messages also have Milena's tagged fields from `extensions/*.json`, which Kafka skips. Any release may add a field,
+/// so end a struct literal with `..Default::default()`.
 #[allow(missing_docs, unused_variables, unused_imports, clippy::all, clippy::too_many_lines)]
 pub mod messages {
     /// Imports for the generated code.
@@ -71,13 +74,4 @@ pub mod messages {
         pub(crate) use crate::{DecodeError, EncodeError, Reader, Records, Str, Structs, Uuid, Writer};
     }
     include!(concat!(env!("OUT_DIR"), "/messages.rs"));
-}
-
-/// Kafka's messages with the tagged fields of `extensions/*.json`, which Kafka skips. They are separate types, so that
-/// those in [`messages`] have exactly Kafka's fields. For Milena's own crates: these structs may gain fields.
-#[doc(hidden)]
-#[allow(missing_docs, unused_variables, unused_imports, clippy::all, clippy::too_many_lines)]
-pub mod extended {
-    use crate::messages::rt;
-    include!(concat!(env!("OUT_DIR"), "/extended.rs"));
 }

@@ -4,7 +4,7 @@ use crate::api::ApiKey;
 use crate::error::EncodeError;
 use crate::message::Message;
 use crate::writer::Writer;
-use crate::{extended, framing, messages};
+use crate::{framing, messages};
 
 /// A request type with its response type.
 pub trait Request {
@@ -28,11 +28,11 @@ pub trait Request {
 }
 
 macro_rules! requests {
-    ($module:ident: $($request:ident $($lt:lifetime)? $response:ident $($rt:lifetime)?;)*) => {$(
-        impl Request for $module::$request $(<$lt>)? {
-            const KEY: ApiKey = ApiKey($module::$request::API_KEY.expect("every request has a key"));
+    ($($request:ident $($lt:lifetime)? $response:ident $($rt:lifetime)?;)*) => {$(
+        impl Request for messages::$request $(<$lt>)? {
+            const KEY: ApiKey = ApiKey(messages::$request::API_KEY.expect("every request has a key"));
 
-            type Response<'r> = $module::$response $(<$rt>)?;
+            type Response<'r> = messages::$response $(<$rt>)?;
 
             #[inline]
             fn encode_request(

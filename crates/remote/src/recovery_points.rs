@@ -16,7 +16,7 @@ use milena_log::Log;
 use milena_metadata::PartitionId;
 use milena_metrics::{Collector, Exposition, Labels};
 use milena_peers::metadata_cache::MetadataCache;
-use milena_protocol::extended::describe_log_dirs_response::{LeaderEpochStart, RecoveryPoint};
+use milena_protocol::messages::describe_log_dirs_response::{LeaderEpochStart, RecoveryPoint};
 use milena_records::AnyBatch;
 use milena_replica::partition::{Isolation, Partition};
 use milena_replica::replicas::Replicas;

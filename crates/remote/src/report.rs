@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::describe_log_dirs_request::RemoteQuery;
-use milena_protocol::extended::describe_log_dirs_response::{RemoteGap, RemotePartition, RemoteReport, RemoteSegment};
+use milena_protocol::messages::describe_log_dirs_request::RemoteQuery;
+use milena_protocol::messages::describe_log_dirs_response::{RemoteGap, RemotePartition, RemoteReport, RemoteSegment};
 use milena_replica::partition::Partition;
 use milena_types::Offset;
 use tokio::time::timeout;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_metadata::PartitionId;
-use milena_protocol::extended::broker_heartbeat_request::LogReport;
-use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
+use milena_protocol::messages::broker_heartbeat_request::LogReport;
+use milena_protocol::messages::broker_heartbeat_response::WaitingElection;
 use milena_types::{BrokerId, Offset};
 use parking_lot::Mutex;
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use milena_config::definition::{self, ConfigType};
 use milena_config::secrets::{HIDDEN, redact};
 use milena_metadata::ConfigResourceType;
-use milena_protocol::extended::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use milena_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 use serde_json::{Value, json};
 

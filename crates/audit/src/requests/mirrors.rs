@@ -4,8 +4,8 @@ use milena_config::mirror::{Mirror, State};
 use milena_config::secrets::{HIDDEN, redact};
 use milena_metadata::ConfigResourceType;
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::incremental_alter_configs_request::{CopiedAcl, MirrorChange, TopicChange};
-use milena_protocol::extended::incremental_alter_configs_response::MirrorResult;
+use milena_protocol::messages::incremental_alter_configs_request::{CopiedAcl, MirrorChange, TopicChange};
+use milena_protocol::messages::incremental_alter_configs_response::MirrorResult;
 use serde_json::{Value, json};
 
 use super::{AuditedRequest, MAX_ENTRIES, configs, is_denial};

@@ -128,8 +128,8 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use milena_protocol::extended::BrokerHeartbeatResponse;
-    use milena_protocol::extended::broker_heartbeat_response::FailoverState;
+    use milena_protocol::messages::BrokerHeartbeatResponse;
+    use milena_protocol::messages::broker_heartbeat_response::FailoverState;
     use milena_types::Offset;
 
     use super::*;

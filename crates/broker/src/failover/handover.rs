@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_isr::{Barrier, CommitTicket};
-use milena_protocol::extended::broker_heartbeat_request::Handover;
+use milena_protocol::messages::broker_heartbeat_request::Handover;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_runtime::Env;

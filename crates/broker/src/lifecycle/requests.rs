@@ -8,14 +8,11 @@ use milena_config::Overrides;
 use milena_metadata::{LeaderRecoveryState, Partition, registered_features};
 use milena_peers::controller_channel::{ControllerChannel, check};
 use milena_peers::metadata_cache::MetadataCache;
-use milena_protocol::extended::broker_heartbeat_request::{PeerReport, StaticSetting};
-use milena_protocol::extended::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
-    broker_registration_request,
-};
+use milena_protocol::messages::broker_heartbeat_request::{PeerReport, StaticSetting};
 use milena_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
-    alter_partition_request, assign_replicas_to_dirs_request as assign,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
+    alter_partition_request, assign_replicas_to_dirs_request as assign, broker_registration_request,
 };
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::storage::Storage;

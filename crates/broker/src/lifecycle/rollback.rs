@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use milena_config::mirror::TopicMirror;
 use milena_metadata::{Image, may_span_step};
 use milena_peers::producer_ids::PRODUCER_ID_STEP;
-use milena_protocol::extended::broker_registration_request::LogAhead;
+use milena_protocol::messages::broker_registration_request::LogAhead;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use milena_peers::metadata_cache::MetadataCache;
-use milena_protocol::extended::DescribeLogDirsRequest;
+use milena_protocol::messages::DescribeLogDirsRequest;
 use milena_rpc::{Peer, TcpConnector};
 use milena_runtime::{Env, Task};
 use milena_types::BrokerId;

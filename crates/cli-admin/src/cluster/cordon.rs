@@ -71,7 +71,7 @@ pub(super) async fn cordoned(admin: &Admin, brokers: &[i32]) -> BTreeSet<i32> {
 
 /// Whether none of a broker's working log directories takes new replicas.
 async fn is_cordoned(admin: &Admin, id: i32) -> Result<bool, Error> {
-    let request = DescribeLogDirsRequest { topics: Some(Vec::new()) };
+    let request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
     let read = admin.client().call(Target::Broker(id), &request).read(|response| {
         check(response.error_code, None)?;
         let mut working = response.results.iter().filter(|dir| dir.error_code == ErrorCode::NONE.0).peekable();

@@ -259,7 +259,8 @@ async fn alter_topics(
         resource_name: name.into(),
         configs: change.fields.iter().map(config).collect(),
     });
-    let request = IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only };
+    let request =
+        IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only, ..Default::default() };
     let read = admin.client().call(milena_client::Target::Controller, &request).read(|response| {
         let outcomes = response.responses.iter().map(|it| match check(it.error_code, it.error_message.as_deref()) {
             Err(error) if error.code() == Some(ErrorCode::NOT_CONTROLLER) => Err(error),

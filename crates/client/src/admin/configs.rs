@@ -276,6 +276,7 @@ impl Admin {
                     configs: changes.into_iter().map(alterable).collect(),
                 }],
                 validate_only,
+                ..Default::default()
             };
             let read = self.client.call(target, &request).read(|response| {
                 check_controller(response.responses.iter().map(|outcome| outcome.error_code))?;

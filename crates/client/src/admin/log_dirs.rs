@@ -56,7 +56,7 @@ impl Admin {
     /// # Errors
     /// Never. Errors are returned per broker.
     pub async fn describe_log_dirs(&self, brokers: &[i32]) -> Result<Outcomes<i32, Vec<LogDir>>, Error> {
-        let request = DescribeLogDirsRequest { topics: None };
+        let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
         let mut found = Vec::new();
         for &broker in brokers {
             let read = self.client.call(Target::Broker(broker), &request).read(|response| {

@@ -98,6 +98,7 @@ impl Admin {
             topics: topics.into_iter().map(topic).collect(),
             isolation_level,
             timeout_ms: CONTROLLER_TIMEOUT,
+            ..Default::default()
         };
         let first = specs.iter().map(|(_, spec)| spec.to_request().1).max().unwrap_or(1);
         let call = self.client.call(Target::Broker(leader), &request).versions(first..);

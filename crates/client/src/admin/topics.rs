@@ -286,6 +286,7 @@ impl Admin {
             topics: topics.into_iter().map(creatable).collect(),
             timeout_ms: CONTROLLER_TIMEOUT,
             validate_only,
+            ..Default::default()
         };
         let read = self.client.call(Target::Controller, &request).versions(oldest..).read(|response| {
             check_controller(response.topics.iter().map(|topic| topic.error_code))?;
@@ -345,6 +346,7 @@ impl Admin {
             topics: topics.into_iter().map(topic).collect(),
             timeout_ms: CONTROLLER_TIMEOUT,
             validate_only,
+            ..Default::default()
         };
         let read = self.client.call(Target::Controller, &request).read(|response| {
             check_controller(response.results.iter().map(|topic| topic.error_code))?;

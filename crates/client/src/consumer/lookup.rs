@@ -157,6 +157,7 @@ async fn list_offsets(
         isolation_level,
         topics: by_topic(lookups).into_iter().map(topic).collect(),
         timeout_ms: i32::try_from(client.config().request_timeout.as_millis()).unwrap_or(i32::MAX),
+        ..Default::default()
     };
     let call = client
         .call(Target::Broker(leader), &request)

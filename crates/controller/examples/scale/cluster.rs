@@ -70,7 +70,7 @@ impl Cluster {
         while count < width {
             count = width.min(count + PARTITIONS_PER_REQUEST);
             let topics = vec![CreatePartitionsTopic { name: name.into(), count, assignments: None }];
-            self.send(&CreatePartitionsRequest { topics, timeout_ms: 1, validate_only: false });
+            self.send(&CreatePartitionsRequest { topics, timeout_ms: 1, validate_only: false, ..Default::default() });
         }
     }
 
@@ -88,7 +88,11 @@ impl Cluster {
         });
         let resource_type = ConfigResourceType::BROKER.0;
         let resource = AlterConfigsResource { resource_type, resource_name: "".into(), configs: configs.collect() };
-        self.send(&IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false });
+        self.send(&IncrementalAlterConfigsRequest {
+            resources: vec![resource],
+            validate_only: false,
+            ..Default::default()
+        });
     }
 
     /// Registers a process of a broker, as after an unclean shutdown.

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_metadata::{Broker, Partition, PartitionSet};
-use milena_protocol::extended::broker_heartbeat_request::Handover;
-use milena_protocol::extended::broker_heartbeat_response::StaticPolicyKey;
-use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
-use milena_protocol::extended::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
-use milena_protocol::messages::{BrokerRegistrationChangeRecord, NoOpRecord};
+use milena_protocol::messages::broker_heartbeat_request::Handover;
+use milena_protocol::messages::broker_heartbeat_response::{StaticPolicyKey, WaitingElection};
+use milena_protocol::messages::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationChangeRecord, NoOpRecord,
+};
 use milena_protocol::{ErrorCode, MetadataRecord, Uuid};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 

@@ -4,12 +4,11 @@
 use std::time::Duration;
 
 use milena_metadata::{Broker, KRAFT_VERSION};
-use milena_protocol::extended::BrokerRegistrationRequest;
 use milena_protocol::messages::register_broker_record::{BrokerEndpoint, BrokerFeature};
 use milena_protocol::messages::register_controller_record::{ControllerEndpoint, ControllerFeature};
 use milena_protocol::messages::{
-    BrokerRegistrationResponse, ControllerRegistrationRequest, ControllerRegistrationResponse, RegisterBrokerRecord,
-    RegisterControllerRecord,
+    BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
+    ControllerRegistrationResponse, RegisterBrokerRecord, RegisterControllerRecord,
 };
 use milena_protocol::{ErrorCode, Uuid};
 use milena_types::{BrokerEpoch, BrokerId};

@@ -10,10 +10,11 @@ use milena_config::mirror::{Mirror, PRODUCER_ID_FLOOR_KEY, State, TopicMirror, k
 use milena_io::Rng;
 use milena_metadata::{ConfigResource, Image, PRODUCER_ID_STEP};
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::IncrementalAlterConfigsResponse;
-use milena_protocol::extended::incremental_alter_configs_request::{AlterConfigsResource, MirrorChange};
-use milena_protocol::extended::incremental_alter_configs_response::MirrorResult;
-use milena_protocol::messages::{BeginTransactionRecord, ConfigRecord, EndTransactionRecord};
+use milena_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, MirrorChange};
+use milena_protocol::messages::incremental_alter_configs_response::MirrorResult;
+use milena_protocol::messages::{
+    BeginTransactionRecord, ConfigRecord, EndTransactionRecord, IncrementalAlterConfigsResponse,
+};
 
 use self::protection::Protection;
 use crate::config_records::clear_elr_records;

@@ -251,7 +251,11 @@ impl Cluster {
         }
     }
 
-    fn heartbeat(&mut self, id: i32, edit: impl FnOnce(&mut BrokerHeartbeatRequest<'_>)) -> BrokerHeartbeatResponse {
+    fn heartbeat(
+        &mut self,
+        id: i32,
+        edit: impl FnOnce(&mut BrokerHeartbeatRequest<'_>),
+    ) -> BrokerHeartbeatResponse<'static> {
         let mut request = self.heartbeat_request(id);
         edit(&mut request);
         self.call(&request)
@@ -292,7 +296,7 @@ fn set_config<'a>(
     use incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
     let configs = vec![AlterableConfig { name: key.into(), config_operation: 0, value: Some(value.into()) }];
     let resources = vec![AlterConfigsResource { resource_type: kind.0, resource_name: name.into(), configs }];
-    IncrementalAlterConfigsRequest { resources, validate_only: false }
+    IncrementalAlterConfigsRequest { resources, validate_only: false, ..Default::default() }
 }
 
 fn upgrade(feature: &str, max_version_level: i16) -> UpdateFeaturesRequest<'_> {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use milena_config::mirror::Mirror;
 use milena_metadata::{ApiError, Image};
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::create_topics_request::MirroredTopic;
+use milena_protocol::messages::create_topics_request::MirroredTopic;
 
 use super::{AlterableConfigs, AlterableTopic, CreatableName, GuardedView};
 use crate::mirrors::{about_topic, authorize, support, transition};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use milena_config::mirror::{State, TopicMirror};
 use milena_metadata::{ConfigResourceType, Image, MIRROR_VERSION, mirror_level};
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::BrokerRegistrationRequest;
+use milena_protocol::messages::BrokerRegistrationRequest;
 use milena_types::BrokerId;
 
 use super::refused;

@@ -51,8 +51,8 @@ use std::ops::Range;
 use milena_config::mirror::{EPOCH_LEAD, MAX_GAP, Mirror, Origin, Promotion, RejoinPoint, State, TopicMirror};
 use milena_metadata::{is_internal, stepped_epoch};
 use milena_protocol::Uuid;
-use milena_protocol::extended::create_topics_request::MirroredTopic;
-use milena_protocol::extended::incremental_alter_configs_request::TopicChange;
+use milena_protocol::messages::create_topics_request::MirroredTopic;
+use milena_protocol::messages::incremental_alter_configs_request::TopicChange;
 use milena_types::LeaderEpoch;
 
 use super::{invalid, refused, stale};

@@ -7,7 +7,7 @@ use milena_metadata::{
     Broker, ConfigResource, LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, Partition, PartitionId, PartitionSet,
     Topic, mirror_level, stepped_epoch,
 };
-use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
+use milena_protocol::messages::broker_heartbeat_response::WaitingElection;
 use milena_protocol::messages::{PartitionChangeRecord, PartitionRecord};
 use milena_protocol::{MetadataRecord, Uuid};
 use milena_types::BrokerId;

@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 
 use milena_metadata::{Partition, PartitionId, PartitionSet, may_span_step, stepped_epoch};
-use milena_protocol::extended::BrokerRegistrationRequest;
-use milena_protocol::messages::{PartitionChangeRecord, ProducerIdsRecord};
+use milena_protocol::messages::{BrokerRegistrationRequest, PartitionChangeRecord, ProducerIdsRecord};
 use milena_types::{BrokerId, LeaderEpoch};
 
 use super::change::{id_list, replacement};

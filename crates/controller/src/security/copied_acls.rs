@@ -8,8 +8,8 @@ use milena_acl::{Acl, ResourceType};
 use milena_config::mirror::Mirror;
 use milena_io::Rng;
 use milena_metadata::Image;
-use milena_protocol::extended::incremental_alter_configs_request::CopiedAcl;
 use milena_protocol::messages::RemoveAccessControlEntryRecord;
+use milena_protocol::messages::incremental_alter_configs_request::CopiedAcl;
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::acls::{check_acl, record};

@@ -12,12 +12,11 @@ use milena_config::{Overrides, topic};
 use milena_io::Rng;
 use milena_metadata::{is_internal, validate_topic_name};
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::create_topics_request::{MirroredTopic, RestoredTopic};
-use milena_protocol::extended::create_topics_response::{
+use milena_protocol::messages::CreateTopicsRequest;
+use milena_protocol::messages::create_topics_request::{CreatableTopic, MirroredTopic, RestoredTopic};
+use milena_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse,
 };
-use milena_protocol::messages::CreateTopicsRequest;
-use milena_protocol::messages::create_topics_request::CreatableTopic;
 use milena_types::BrokerId;
 
 use crate::config_records::{MAX_VALUE_LENGTH, value_too_long};

@@ -7,7 +7,7 @@ use milena_metadata::Topic;
 use milena_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
 use milena_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use milena_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
-use milena_protocol::{ErrorCode, Str, extended};
+use milena_protocol::{ErrorCode, Str};
 use milena_types::BrokerId;
 
 use crate::duplicates::Duplicates;
@@ -29,7 +29,7 @@ pub(crate) enum Purpose {
 }
 
 impl Purpose {
-    pub(crate) fn of(request: &extended::CreatePartitionsRequest<'_>) -> Self {
+    pub(crate) fn of(request: &CreatePartitionsRequest<'_>) -> Self {
         match (request.is_mirrored, request.is_restore) {
             (true, _) => Self::Mirror,
             (false, true) => Self::Restore,
@@ -258,7 +258,7 @@ mod tests {
         topics: Vec<CreatePartitionsTopic<'static>>,
         timeout_ms: i32,
     ) -> (GuardedRecords, Vec<(String, i16, String)>) {
-        let request = CreatePartitionsRequest { topics, timeout_ms, validate_only: false };
+        let request = CreatePartitionsRequest { topics, timeout_ms, validate_only: false, ..Default::default() };
         let (records, response) = create_partitions(node.guarded(), &request, Purpose::Plain, &mut SimRng::new(1));
         let summary = |r: CreatePartitionsTopicResult<'_>| {
             (r.name.into_owned(), r.error_code, r.error_message.map(Cow::into_owned).unwrap_or_default())
@@ -277,7 +277,12 @@ mod tests {
             ..Default::default()
         };
         node.commit(&[election.into()]);
-        let request = CreatePartitionsRequest { topics: vec![to("t", 3)], timeout_ms: 1, validate_only: false };
+        let request = CreatePartitionsRequest {
+            topics: vec![to("t", 3)],
+            timeout_ms: 1,
+            validate_only: false,
+            ..Default::default()
+        };
         for (purpose, epoch) in [(Purpose::Plain, 0), (Purpose::Restore, 1)] {
             let (records, _) = create_partitions(node.guarded(), &request, purpose, &mut SimRng::new(1));
             assert!(matches!(&records[0], MetadataRecord::Partition(it) if it.leader_epoch == epoch));
@@ -346,7 +351,7 @@ mod tests {
     #[test]
     fn validate_only_writes_no_records() {
         let topics = vec![to("t", 3)];
-        let request = CreatePartitionsRequest { topics, timeout_ms: 1, validate_only: true };
+        let request = CreatePartitionsRequest { topics, timeout_ms: 1, validate_only: true, ..Default::default() };
         let (records, response) = create_partitions(node().guarded(), &request, Purpose::Plain, &mut SimRng::new(1));
         assert_eq!((records.len(), response.results[0].error_code), (0, 0));
     }

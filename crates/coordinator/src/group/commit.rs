@@ -3,10 +3,9 @@
 //! A commit is one batch, with a record for each partition. The offsets are stored when the batch is replayed (see
 //! `offsets`), and the response is sent when it is committed.
 
-use milena_protocol::extended::OffsetCommitValue;
 use milena_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use milena_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
-use milena_protocol::messages::{OffsetCommitKey, OffsetCommitRequest};
+use milena_protocol::messages::{OffsetCommitKey, OffsetCommitRequest, OffsetCommitValue};
 use milena_protocol::{ErrorCode, Str, Uuid};
 
 use super::api::Reply;

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_protocol::Uuid;
-use milena_protocol::extended::OffsetCommitValue;
+use milena_protocol::messages::OffsetCommitValue;
 use milena_types::Offset;
 
 use super::Metadata;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_config::mirror::key;
-use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, MirrorSetting};
+use milena_protocol::messages::incremental_alter_configs_request::{MirrorChange, MirrorSetting};
 use tokio::time::sleep;
 
 use crate::context::{Context, RELOAD_INTERVAL, SourceError};

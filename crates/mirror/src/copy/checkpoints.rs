@@ -6,7 +6,7 @@ use std::time::Duration;
 use milena_config::mirror::{Checkpoint, TOPIC_KEY};
 use milena_metadata::{ApiError, ConfigResource, Image};
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, MirrorChange, TopicChange};
+use milena_protocol::messages::incremental_alter_configs_request::{CopiedConfig, MirrorChange, TopicChange};
 use tokio::time::{sleep, timeout};
 
 use crate::context::Context;

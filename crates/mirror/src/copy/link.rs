@@ -9,9 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_metadata::PartitionId;
-use milena_protocol::extended::FetchRequest;
-use milena_protocol::extended::fetch_response::PartitionData;
-use milena_protocol::messages::MetadataRequest;
+use milena_protocol::messages::fetch_response::PartitionData;
+use milena_protocol::messages::{FetchRequest, MetadataRequest};
 use milena_protocol::{ApiKey, ErrorCode, Uuid};
 use milena_replica::fetcher::FetchSession;
 use milena_rpc::{NodeApiVersions, Peer, RpcError, decode_response};

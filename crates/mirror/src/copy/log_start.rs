@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_peers::topic_client::{Route, TopicClient};
-use milena_protocol::extended::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
+use milena_protocol::messages::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
 use milena_types::Offset;
 use tokio::sync::Notify;
 use tokio::time::sleep;

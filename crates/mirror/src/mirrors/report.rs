@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use milena_config::mirror::{self, Checkpoint, Mirror, TopicMirror, key};
 use milena_metadata::{Image, Topic, nodes_without_mirroring};
-use milena_protocol::extended::describe_log_dirs_request::MirrorQuery;
-use milena_protocol::extended::describe_log_dirs_response::{
+use milena_protocol::messages::describe_log_dirs_request::MirrorQuery;
+use milena_protocol::messages::describe_log_dirs_response::{
     CopiedPartition, CopiedTopic, MirrorKey, MirrorReport, MirrorStatus, MirrorTopic, OpenTransaction, SyncNotice,
     SyncStatus, SyncedTopic, TopicKey,
 };

@@ -6,8 +6,8 @@ use milena_client::{Error, check};
 use milena_config::Overrides;
 use milena_config::mirror::Mirror;
 use milena_metadata::Acls;
-use milena_protocol::extended::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
-use milena_protocol::extended::incremental_alter_configs_request::{CopiedAcl, MirrorChange};
+use milena_protocol::messages::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
+use milena_protocol::messages::incremental_alter_configs_request::{CopiedAcl, MirrorChange};
 use milena_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 
 use super::emptied;

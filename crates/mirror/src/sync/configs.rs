@@ -9,7 +9,7 @@ use milena_config::mirror::{
 use milena_config::policy::{Policies, QUERY_KEY, Violation};
 use milena_config::topic::effective_value;
 use milena_config::{BrokerConfig, Overrides, definition};
-use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, TopicChange};
+use milena_protocol::messages::incremental_alter_configs_request::{CopiedConfig, TopicChange};
 
 use super::local::Target;
 use super::notices::{Kind, Notices};

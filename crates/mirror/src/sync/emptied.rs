@@ -6,7 +6,7 @@
 
 use milena_config::mirror::{Mirror, key};
 use milena_metadata::ApiError;
-use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, MirrorSetting};
+use milena_protocol::messages::incremental_alter_configs_request::{MirrorChange, MirrorSetting};
 
 use super::local::Target;
 use super::source::{Cluster, Source};

@@ -10,7 +10,7 @@ use milena_config::mirror::{CopiedGroup, GroupUpdate, Mirror};
 use milena_config::{Overrides, group};
 use milena_metadata::{ConfigResource, ConfigResourceType};
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::incremental_alter_configs_request::{
+use milena_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, MirrorChange, MirrorSetting,
 };
 use tokio::time::Instant;

@@ -12,9 +12,9 @@ use futures_util::future::join_all;
 use milena_config::mirror::{Mirror, State};
 use milena_metadata::{ApiError, Configs, Image, Topics};
 use milena_peers::topic_client::{Route, TopicClient};
-use milena_protocol::extended::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
-use milena_protocol::extended::describe_log_dirs_response::CopiedTopic;
-use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, TopicChange};
+use milena_protocol::messages::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
+use milena_protocol::messages::describe_log_dirs_response::CopiedTopic;
+use milena_protocol::messages::incremental_alter_configs_request::{MirrorChange, TopicChange};
 use milena_protocol::{ErrorCode, Request};
 use milena_rpc::{Response, RpcError};
 use milena_types::BrokerId;
@@ -178,7 +178,7 @@ fn add_logs(logs: &mut Logs, view: &View, reported: &[CopiedTopic<'_>]) {
 
 #[cfg(test)]
 mod tests {
-    use milena_protocol::extended::describe_log_dirs_response::CopiedPartition;
+    use milena_protocol::messages::describe_log_dirs_response::CopiedPartition;
 
     use super::*;
     use crate::sync::view::LocalTopic;

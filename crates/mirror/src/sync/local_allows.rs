@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use milena_client::admin::{AclOperation, AclPatternType, AclResourceType};
 use milena_metadata::Acls;
-use milena_protocol::extended::incremental_alter_configs_request::CopiedAcl;
+use milena_protocol::messages::incremental_alter_configs_request::CopiedAcl;
 
 use super::notices::{Kind, Notices};
 

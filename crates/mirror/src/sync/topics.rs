@@ -8,11 +8,11 @@ use milena_metadata::{ApiError, SCHEMAS_TOPIC, is_internal};
 use milena_peers::controller_channel::CREATE_TIMEOUT_MS;
 use milena_peers::schemas_topic;
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
-use milena_protocol::extended::create_topics_request::{
+use milena_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
+use milena_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, MirroredTopic,
 };
-use milena_protocol::extended::{CreatePartitionsResponse, CreateTopicsResponse};
+use milena_protocol::messages::{CreatePartitionsResponse, CreateTopicsResponse};
 
 use super::configs;
 use super::local::Target;

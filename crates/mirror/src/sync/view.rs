@@ -6,7 +6,7 @@ use std::sync::Arc;
 use milena_config::mirror::{Mirror, Origin, State, TOPIC_KEY, TopicMirror, halts, key};
 use milena_metadata::{ConfigMap, ConfigResource, ConfigResourceType, Image};
 use milena_protocol::Uuid;
-use milena_protocol::extended::incremental_alter_configs_request::TopicChange;
+use milena_protocol::messages::incremental_alter_configs_request::TopicChange;
 use milena_types::{BrokerId, LeaderEpoch};
 
 pub(super) type ByTopic<T> = BTreeMap<Arc<str>, T>;

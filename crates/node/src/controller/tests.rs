@@ -116,7 +116,7 @@ fn heartbeat(broker_id: i32, broker_epoch: i64) -> BrokerHeartbeatRequest<'stati
 /// Registers and unfences broker 1, and returns its epoch.
 fn join(driver: &mut Driver, request: &BrokerRegistrationRequest<'_>) -> i64 {
     let epoch = call::<BrokerRegistrationResponse>(driver, request).broker_epoch;
-    call::<BrokerHeartbeatResponse>(driver, &heartbeat(1, epoch));
+    call::<BrokerHeartbeatResponse<'_>>(driver, &heartbeat(1, epoch));
     epoch
 }
 
@@ -296,7 +296,7 @@ fn run_node(disk: &SimDisk, run: u8, acknowledged: &mut Vec<String>) -> Result<(
             .extend(names.into_iter().zip(codes).filter(|(_, code)| *code == ErrorCode::NONE).map(|(name, _)| name));
     }
     for _ in 0..2 {
-        call::<BrokerHeartbeatResponse>(
+        call::<BrokerHeartbeatResponse<'_>>(
             &mut driver,
             &BrokerHeartbeatRequest { want_shut_down: true, ..heartbeat(1, epoch) },
         );

@@ -124,7 +124,7 @@ pub(crate) fn unconfirmed(silent: &BTreeSet<i32>) -> String {
 }
 
 async fn topics_of(admin: &Admin, broker: i32) -> Result<BTreeSet<String>, Error> {
-    let request = DescribeLogDirsRequest { topics: None };
+    let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
     let read = admin.client().call(Target::Broker(broker), &request).once().read(|response| {
         check(response.error_code, None)?;
         let topics = response.results.iter().flat_map(|dir| &dir.topics).filter(|topic| !topic.partitions.is_empty());

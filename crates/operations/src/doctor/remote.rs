@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use milena_client::admin::{ConfigEntry, ConfigResource, ResourceType, TopicDescription};
 use milena_client::{Admin, Error, Target};
-use milena_protocol::extended::describe_log_dirs_request::RemoteQuery;
+use milena_protocol::messages::describe_log_dirs_request::RemoteQuery;
 
 use super::{Findings, Level};
 use crate::cluster_state::{is_denied, topic_configs};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use milena_client::{Admin, Target};
-use milena_protocol::extended::ListOffsetsRequest;
-use milena_protocol::extended::list_offsets_request::Position;
+use milena_protocol::messages::ListOffsetsRequest;
+use milena_protocol::messages::list_offsets_request::Position;
 
 use super::PartitionLag;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use milena_client::Admin;
 use milena_config::Overrides;
 use milena_config::mirror::TOPIC_KEY;
-use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, MirrorChange, TopicChange};
+use milena_protocol::messages::incremental_alter_configs_request::{CopiedConfig, MirrorChange, TopicChange};
 
 use super::change::{self, of_settings, send};
 use super::configs::{self, NewCopy, Proposal};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use milena_client::{Admin, Target, check};
 use milena_config::mirror::TOPIC_KEY;
 use milena_protocol::Uuid;
-use milena_protocol::extended::incremental_alter_configs_request::{
+use milena_protocol::messages::incremental_alter_configs_request::{
     IncrementalAlterConfigsRequest, MirrorChange, MirrorSetting, TopicChange,
 };
 

@@ -7,7 +7,7 @@ use milena_client::{Admin, Error};
 use milena_config::Overrides;
 use milena_config::mirror::{Adjustment, COPIED_CONFIGS, CopyConfigs, TIMESTAMP_DIFFERENCE};
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
+use milena_protocol::messages::incremental_alter_configs_request::MirrorChange;
 
 use super::change::{of_settings, send};
 use super::{Mirror, MirrorError, Settings, key};

@@ -10,8 +10,8 @@ use milena_client::Admin;
 use milena_client::admin::TopicListing;
 use milena_config::Overrides;
 use milena_config::mirror::TopicMirror;
-use milena_protocol::extended::describe_log_dirs_request::MirrorQuery;
-use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
+use milena_protocol::messages::describe_log_dirs_request::MirrorQuery;
+use milena_protocol::messages::incremental_alter_configs_request::MirrorChange;
 
 use super::change::{of_settings, send};
 use super::configs::{self, NewCopy, Proposal};

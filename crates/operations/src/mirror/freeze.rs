@@ -2,7 +2,7 @@
 
 use milena_client::Admin;
 use milena_client::admin::TopicListing;
-use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
+use milena_protocol::messages::incremental_alter_configs_request::MirrorChange;
 
 use super::change::{self, transition};
 use super::selection::local_topics;

@@ -6,7 +6,7 @@
 mod readiness;
 
 use milena_client::Admin;
-use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, TopicChange};
+use milena_protocol::messages::incremental_alter_configs_request::{MirrorChange, TopicChange};
 use tokio::time::Instant;
 
 use super::change::{of_settings, send, transition};

@@ -15,7 +15,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
 use milena_config::mirror::{Checkpoint, NoticeKind};
-use milena_protocol::extended::incremental_alter_configs_request::{
+use milena_protocol::messages::incremental_alter_configs_request::{
     CopiedConfig, MirrorChange, MirrorSetting, TopicChange,
 };
 

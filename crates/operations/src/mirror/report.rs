@@ -7,8 +7,8 @@ use futures_util::future::join_all;
 use milena_client::{Admin, Error, Target, check};
 use milena_config::Overrides;
 use milena_config::mirror::{Mirror, Origin, State, TopicMirror, halts};
-use milena_protocol::extended::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
-use milena_protocol::extended::describe_log_dirs_response as wire;
+use milena_protocol::messages::describe_log_dirs_request::{DescribeLogDirsRequest, MirrorQuery};
+use milena_protocol::messages::describe_log_dirs_response as wire;
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::notices::{self, Notice};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use milena_protocol::extended::describe_log_dirs_response as wire;
+use milena_protocol::messages::describe_log_dirs_response as wire;
 
 use super::brokers;
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use milena_protocol::extended::{self, list_offsets_request::Position};
-use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use milena_protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, Position,
+};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::replicas::Replicas;
 use milena_rpc::RpcError;
@@ -94,8 +95,7 @@ impl TopicClient {
             partition,
             offset: offset.0,
         });
-        let request =
-            extended::ListOffsetsRequest { replica_id: -1, positions: positions.collect(), ..Default::default() };
+        let request = ListOffsetsRequest { replica_id: -1, positions: positions.collect(), ..Default::default() };
         let response = self.call(broker, &request, MAX_VERSION).await?;
         Ok(response.decode()?.ages_ms.iter().map(|&age| (age >= 0).then_some(age)).collect())
     }

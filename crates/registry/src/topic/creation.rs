@@ -48,7 +48,8 @@ impl SchemasTopic {
             resource_name: SCHEMAS_TOPIC.into(),
             configs: vec![set],
         };
-        let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+        let request =
+            IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false, ..Default::default() };
         let response = self.channel.call(1, request).await?;
         let response: IncrementalAlterConfigsResponse<'_> = response.decode()?;
         response.responses.iter().try_for_each(|result| check(result.error_code))

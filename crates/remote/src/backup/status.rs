@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use milena_io::Clock;
 use milena_metrics::{Collector, Exposition};
-use milena_protocol::extended::describe_log_dirs_response::BackupReport;
+use milena_protocol::messages::describe_log_dirs_response::BackupReport;
 use parking_lot::Mutex;
 
 use super::Loss;

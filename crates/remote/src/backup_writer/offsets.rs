@@ -14,10 +14,11 @@ use milena_peers::controller_channel::check;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, Route, TopicClient};
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::DescribeLogDirsRequest;
 use milena_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use milena_protocol::messages::{DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest};
+use milena_protocol::messages::{
+    DescribeLogDirsRequest, DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest,
+};
 use milena_rpc::RpcError;
 use milena_runtime::Env;
 use milena_types::BrokerId;

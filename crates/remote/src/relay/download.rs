@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, try_join_all};
-use milena_protocol::extended::fetch_response::RelayPointer;
+use milena_protocol::messages::fetch_response::RelayPointer;
 use milena_replica::fetcher::{RelayStore, RelayedRecords};
 use milena_types::{BrokerId, Offset};
 use tokio::sync::OwnedSemaphorePermit;

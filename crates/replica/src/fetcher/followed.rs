@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milena_log::{EpochEnd, FetchedBatches, LogError};
-use milena_protocol::extended::fetch_response::PartitionData;
+use milena_protocol::messages::fetch_response::PartitionData;
 use milena_protocol::{ErrorCode, Records};
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 use rustc_hash::FxHashMap;

@@ -6,10 +6,9 @@ use std::sync::Arc;
 
 use milena_metadata::Endpoint;
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use milena_protocol::extended::{ListOffsetsRequest, ListOffsetsResponse};
-use milena_protocol::messages::OffsetForLeaderEpochRequest;
+use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use milena_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest};
 use milena_rpc::{Peer, RpcError};
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 

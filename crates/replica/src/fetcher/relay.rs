@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 
 use bytes::Bytes;
-use milena_protocol::extended::fetch_response::RelayPointer;
+use milena_protocol::messages::fetch_response::RelayPointer;
 use milena_types::{BrokerId, Offset};
 
 use super::session::PartitionId;

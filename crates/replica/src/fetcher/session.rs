@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use std::collections::hash_map::Entry;
 
 use milena_protocol::Uuid;
-use milena_protocol::extended::FetchRequest;
-use milena_protocol::extended::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use milena_protocol::messages::FetchRequest;
+use milena_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use milena_types::LeaderEpoch;
 use rustc_hash::FxHashMap;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use milena_log::Log;
-use milena_protocol::extended::fetch_response::RelayPointer;
+use milena_protocol::messages::fetch_response::RelayPointer;
 use milena_types::{AtomicOffset, BrokerId, Offset, Route};
 use parking_lot::Mutex;
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use milena_log::{Checkpoint, DirKind, LogError, Recovery, TopicIdMatch, read_file, replace_file};
 use milena_metadata::{Delta, Image, Partition as Registration, PartitionId, PartitionSet, Topic};
 use milena_protocol::Uuid;
-use milena_protocol::extended::broker_heartbeat_request::{EpochStart, LogReport};
+use milena_protocol::messages::broker_heartbeat_request::{EpochStart, LogReport};
 use milena_types::{BrokerId, Condition, Offset};
 use parking_lot::Mutex;
 

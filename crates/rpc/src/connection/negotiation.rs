@@ -116,6 +116,7 @@ impl Endpoint<'_> {
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             cluster_id: self.identity.map(|(cluster_id, _)| cluster_id.into()),
             node_id: self.identity.map_or(-1, |(_, node_id)| node_id),
+            ..Default::default()
         };
         let client_id = self.config.handshake_id.unwrap_or(self.config.client_id);
         let max_response = self.config.max_response;

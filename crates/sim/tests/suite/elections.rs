@@ -7,8 +7,7 @@ use std::time::Duration;
 use milena_client::Record;
 use milena_client::admin::NewTopic;
 use milena_io::{Disk, FileExt, OpenMode};
-use milena_protocol::extended::DescribeLogDirsRequest;
-use milena_protocol::messages::{ElectLeadersRequest, MetadataRequest};
+use milena_protocol::messages::{DescribeLogDirsRequest, ElectLeadersRequest, MetadataRequest};
 use milena_rpc::Peer;
 use milena_sim::{ClientFactory, Crash, PORT, Simulation, run};
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use milena_client::admin::{CommittedOffset, NewTopic, ReplicaMove};
 use milena_client::{Record, TopicPartition};
 use milena_io::{Disk, Fault, FaultKind, FileExt, OpenMode, StepKind};
-use milena_protocol::extended::DescribeLogDirsRequest;
+use milena_protocol::messages::DescribeLogDirsRequest;
 use milena_records::Batch;
 use milena_rpc::Peer;
 use milena_sim::{Crash, PORT, Simulation, run};

@@ -111,7 +111,8 @@ async fn change_configs(clients: &ClientFactory, broker: Node, changes: &Cell<u6
         let config = AlterableConfig { name: "retention.ms".into(), config_operation: 0, value };
         let resource =
             AlterConfigsResource { resource_type: TOPIC_RESOURCE, resource_name: TOPIC.into(), configs: vec![config] };
-        let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+        let request =
+            IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false, ..Default::default() };
 
         if let Ok(response) = peer.call(broker, PORT, &request, 1).await
             && response.decode().unwrap().responses[0].error_code == 0

@@ -17,7 +17,7 @@ use milena_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     alter_configs_response, incremental_alter_configs_response,
 };
-use milena_protocol::{ApiKey, ErrorCode, Message, Reader, Writer, extended};
+use milena_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
 use milena_types::BrokerId;
 
 use super::forwarded::forward_response;
@@ -75,7 +75,7 @@ pub fn merge_config_results(
     response: Option<&[u8]>,
 ) -> Result<Outgoing, RequestError> {
     if let Some(body) = response.filter(|_| outcomes.is_empty()) {
-        return forward_response::<extended::IncrementalAlterConfigsResponse<'_>>(call, body);
+        return forward_response::<IncrementalAlterConfigsResponse<'_>>(call, body);
     }
     let respond = if call.header.key == ApiKey::ALTER_CONFIGS { legacy::respond } else { incremental::respond };
     frame(|out| respond(call, outcomes, response, out))
@@ -126,6 +126,11 @@ macro_rules! steps {
                 let outcomes = decide(&alterations.collect::<Vec<_>>(), request.validate_only);
                 let mut decided = outcomes.iter();
                 request.resources.retain(|_| decided.next().is_some_and(Option::is_none));
+
+                // A mirror's change is dropped. It may reach the controller only with the checks of `mirror::forward`.
+                let $request { resources, validate_only, .. } = request;
+                #[allow(clippy::needless_update, reason = "only the incremental request has another field")]
+                let request = $request { resources, validate_only, ..Default::default() };
                 let mut body = Writer::new();
                 request.encode(&mut body, call.header.version)?;
                 Ok((outcomes, (!request.resources.is_empty()).then(|| body.into_bytes())))
@@ -140,7 +145,7 @@ macro_rules! steps {
                 let request: $request<'_> = call.request()?;
                 let decode = |body| $response::decode(&mut Reader::new(body), call.header.version);
                 let forwarded = forwarded.map(decode).transpose()?;
-                let $response { throttle_time_ms, responses } = forwarded.unwrap_or_default();
+                let $response { throttle_time_ms, responses, .. } = forwarded.unwrap_or_default();
                 let results: HashMap<_, _> =
                     responses.iter().map(|it| ((it.resource_type, &*it.resource_name), it)).collect();
                 let merged = request.resources.into_iter().zip(outcomes).map(|(resource, outcome)| {
@@ -152,7 +157,9 @@ macro_rules! steps {
                     let (error_code, error_message) = (code.0, message);
                     $results::AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
                 });
-                call.respond(out, &$response { throttle_time_ms, responses: merged.collect() })
+                #[allow(clippy::needless_update, reason = "only the incremental response has another field")]
+                let response = $response { throttle_time_ms, responses: merged.collect(), ..Default::default() };
+                call.respond(out, &response)
             }
         }
     };

@@ -15,7 +15,7 @@ use milena_protocol::messages::ApiVersionsRequest;
 use milena_protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use milena_protocol::{ApiKey, ErrorCode, Message, Writer, extended};
+use milena_protocol::{ApiKey, ErrorCode, Message, Writer};
 use milena_rpc::NodeApiVersions;
 use milena_telemetry::is_exported;
 use milena_types::{BrokerId, Offset};
@@ -54,7 +54,7 @@ fn handle(
 
     // A probe names its cluster. Only a broker may report a broker's state.
     if request.cluster_id.is_some()
-        && let Some(prober) = call.request::<extended::ApiVersionsRequest<'_>>()?.prober
+        && let Some(prober) = request.prober
         && call.session.principal.is_some()
         && call.session.caller.may_on_cluster(Operation::ClusterAction)
     {
@@ -179,6 +179,7 @@ mod tests {
             client_software_version: "1.0".into(),
             cluster_id: cluster.map(Cow::Borrowed),
             node_id,
+            ..Default::default()
         }
     }
 

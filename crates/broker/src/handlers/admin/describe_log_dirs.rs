@@ -20,10 +20,10 @@ use milena_io::Disk;
 use milena_log::Log;
 use milena_mirror::Mirrors;
 use milena_net::Outgoing;
-use milena_protocol::extended::describe_log_dirs_request::{
+use milena_protocol::messages::describe_log_dirs_request::{
     DescribableLogDirTopic, DescribeLogDirsRequest, MirrorQuery, RemoteQuery,
 };
-use milena_protocol::extended::describe_log_dirs_response::{
+use milena_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use milena_protocol::{ApiKey, ErrorCode};

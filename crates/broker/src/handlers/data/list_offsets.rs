@@ -15,8 +15,8 @@ use milena_acl::Operation;
 use milena_api::{defer, frame};
 use milena_log::{Log, LogError, LogView, TimestampOffset};
 use milena_net::{Outgoing, Replies};
-use milena_protocol::extended::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
-use milena_protocol::extended::list_offsets_response::{
+use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
+use milena_protocol::messages::list_offsets_response::{
     CompactedLog, ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 use milena_protocol::{ApiKey, ErrorCode};

@@ -36,7 +36,7 @@ fn incremental_of(resources: &[(i8, &'static str, Edits)]) -> IncrementalAlterCo
         }
     };
     let resources = resources.iter().map(resource).collect();
-    IncrementalAlterConfigsRequest { resources, validate_only: false }
+    IncrementalAlterConfigsRequest { resources, validate_only: false, ..Default::default() }
 }
 
 fn legacy_of(resources: &[(i8, &'static str, Edits)]) -> AlterConfigsRequest<'static> {
@@ -275,7 +275,8 @@ fn too_many_records_fail_every_resource() {
             value: Some("45000".into()),
         }],
     });
-    let request = IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only: false };
+    let request =
+        IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only: false, ..Default::default() };
     let (records, response) = incremental_alter_configs(node().guarded(), &request);
     assert!(records.is_empty() && response.responses.iter().all(|r| r.error_code == 44));
 }

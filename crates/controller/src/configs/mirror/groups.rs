@@ -4,7 +4,7 @@ use milena_config::alter::Operation;
 use milena_config::mirror::{CopiedGroup, Mirror};
 use milena_config::{Overrides, group};
 use milena_metadata::{ConfigResource, ConfigResourceType};
-use milena_protocol::extended::incremental_alter_configs_request::AlterConfigsResource;
+use milena_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 
 use super::config_record;
 use crate::config_records::{MAX_VALUE_LENGTH, value_too_long};

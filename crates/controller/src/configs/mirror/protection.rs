@@ -2,7 +2,7 @@
 
 use milena_config::mirror::{ConfigOwner, Mirror, Undo};
 use milena_config::{Overrides, definition};
-use milena_protocol::extended::incremental_alter_configs_request::TopicChange;
+use milena_protocol::messages::incremental_alter_configs_request::TopicChange;
 
 use crate::error::ApiError;
 use crate::policies::{ConfigChecks, violated};

@@ -5,7 +5,7 @@ use milena_config::secrets::redact;
 use milena_config::{Overrides, topic};
 use milena_metadata::{Image, validate_topic_name};
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, MirrorSetting};
+use milena_protocol::messages::incremental_alter_configs_request::{MirrorChange, MirrorSetting};
 
 use super::set;
 use crate::error::{ApiError, config_error, truncated};

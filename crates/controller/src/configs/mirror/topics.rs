@@ -9,10 +9,10 @@ use milena_config::mirror::{
 };
 use milena_config::{Overrides, topic};
 use milena_metadata::{ConfigResource, SCHEMAS_TOPIC, Topic};
-use milena_protocol::extended::incremental_alter_configs_request::{
+use milena_protocol::messages::ConfigRecord;
+use milena_protocol::messages::incremental_alter_configs_request::{
     CopiedConfig, PartitionCut, PartitionHalt, TopicChange,
 };
-use milena_protocol::messages::ConfigRecord;
 use milena_types::{LeaderEpoch, Offset};
 
 use super::protection::Protection;

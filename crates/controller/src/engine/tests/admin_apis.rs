@@ -47,7 +47,7 @@ fn delete_topics_works_in_every_version() {
 fn create_partitions_works_in_every_version() {
     let request = |count| {
         let topic = create_partitions_request::CreatePartitionsTopic { name: "a".into(), count, assignments: None };
-        CreatePartitionsRequest { topics: vec![topic], timeout_ms: 1, validate_only: false }
+        CreatePartitionsRequest { topics: vec![topic], timeout_ms: 1, validate_only: false, ..Default::default() }
     };
     let code = |response: &CreatePartitionsResponse<'_>| response.results[0].error_code;
     check_every_version(0..=3, |_| request(4), (3, 0), code);
@@ -111,7 +111,7 @@ fn inter_node_apis_report_errors_at_the_top_level_in_every_version() {
     let stale = (0, ErrorCode::STALE_BROKER_EPOCH.0);
     check!(ControllerRegistrationRequest, ControllerRegistrationResponse<'_>, (1, 0));
     check!(BrokerRegistrationRequest, BrokerRegistrationResponse, (0, ErrorCode::INCONSISTENT_CLUSTER_ID.0));
-    check!(BrokerHeartbeatRequest, BrokerHeartbeatResponse, stale);
+    check!(BrokerHeartbeatRequest, BrokerHeartbeatResponse<'_>, stale);
     check!(AlterPartitionRequest, AlterPartitionResponse<'_>, stale);
     check!(AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, stale);
     check!(AllocateProducerIdsRequest, AllocateProducerIdsResponse, stale);

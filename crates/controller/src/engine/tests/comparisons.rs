@@ -1,7 +1,6 @@
 //! Elections after a crash of all replicas, which are on the brokers 2, 3 and 4.
 
-use milena_protocol::extended;
-use milena_protocol::extended::broker_heartbeat_request::EpochStart;
+use milena_protocol::messages::broker_heartbeat_request::EpochStart;
 
 use super::*;
 use crate::reports::ReplicaLog;
@@ -37,7 +36,7 @@ impl Cluster {
     /// Returns the leader, or else the awaited brokers. Without a log, the broker is still opening its logs.
     fn report(&mut self, broker_id: i32, log: Option<ReplicaLog>) -> Result<i32, Vec<i32>> {
         let leader_epoch = self.partition().leader_epoch.0;
-        let request = extended::BrokerHeartbeatRequest {
+        let request = BrokerHeartbeatRequest {
             broker_id,
             broker_epoch: self.broker(broker_id).epoch.0,
             current_metadata_offset: self.committed.high_watermark.0 - 1,
@@ -45,7 +44,7 @@ impl Cluster {
             logs: Some(Vec::from_iter(log.map(|log| ReplicaLog { topic_id: self.topic_id(), leader_epoch, ..log }))),
             ..Default::default()
         };
-        let response: extended::BrokerHeartbeatResponse<'_> = self.call(&request);
+        let response: BrokerHeartbeatResponse<'_> = self.call(&request);
         let awaited = response.elections.unwrap().iter().flat_map(|it| it.awaited.to_vec()).collect();
         self.partition().leader.map(|leader| leader.0).ok_or(awaited)
     }
@@ -232,19 +231,19 @@ fn an_unclean_election_passes_over_a_dead_broker_that_is_not_fenced_yet() {
 }
 
 /// The registration of a restarted broker, with the extensions of `report`.
-fn register_with(cluster: &mut Cluster, id: i32, report: extended::BrokerRegistrationRequest<'_>) {
-    let plain = BrokerRegistrationRequest { incarnation_id: uuid(101), ..cluster.registration(id) };
-    let request = extended::BrokerRegistrationRequest {
+fn register_with(cluster: &mut Cluster, id: i32, report: BrokerRegistrationRequest<'_>) {
+    let request = BrokerRegistrationRequest {
+        incarnation_id: uuid(101),
         is_rolled_back: report.is_rolled_back,
         logs_ahead: report.logs_ahead,
         next_producer_id: report.next_producer_id,
-        ..decoded(encoded(&plain, 4).body.to_vec(), 4)
+        ..cluster.registration(id)
     };
     assert_eq!(cluster.call::<_, BrokerRegistrationResponse>(&request).error_code, 0);
 }
 
-fn rolled_back() -> extended::BrokerRegistrationRequest<'static> {
-    extended::BrokerRegistrationRequest { is_rolled_back: true, ..Default::default() }
+fn rolled_back() -> BrokerRegistrationRequest<'static> {
+    BrokerRegistrationRequest { is_rolled_back: true, ..Default::default() }
 }
 
 #[test]
@@ -276,8 +275,8 @@ fn epochs_and_producer_ids_skip_those_in_use_and_are_never_exhausted() {
     {
         let mut cluster = Cluster::new().crashed(&[2, 3, 4]);
         let topic_id = cluster.topic_id();
-        let logs_ahead = vec![extended::broker_registration_request::LogAhead { topic_id, partition: 0, leader_epoch }];
-        let report = extended::BrokerRegistrationRequest { logs_ahead, next_producer_id, ..Default::default() };
+        let logs_ahead = vec![broker_registration_request::LogAhead { topic_id, partition: 0, leader_epoch }];
+        let report = BrokerRegistrationRequest { logs_ahead, next_producer_id, ..Default::default() };
         (0..2).for_each(|_| register_with(&mut cluster, 2, report.clone()));
         assert_eq!((cluster.partition().leader_epoch.0, cluster.committed.image.next_producer_id()), expected);
     }
@@ -289,8 +288,8 @@ fn after_a_rollback_a_partition_continues_a_step_above_the_steps_that_were_lost(
         let mut cluster = Cluster::new().crashed(&[2, 3, 4]);
         register_with(&mut cluster, 2, rolled_back());
         let topic_id = cluster.topic_id();
-        let logs_ahead = vec![extended::broker_registration_request::LogAhead { topic_id, partition: 0, leader_epoch }];
-        let report = extended::BrokerRegistrationRequest { logs_ahead, ..rolled_back() };
+        let logs_ahead = vec![broker_registration_request::LogAhead { topic_id, partition: 0, leader_epoch }];
+        let report = BrokerRegistrationRequest { logs_ahead, ..rolled_back() };
         (0..2).for_each(|_| register_with(&mut cluster, 2, report.clone()));
         assert_eq!(cluster.partition().leader_epoch.0, expected);
     }

@@ -1,7 +1,6 @@
 //! Broker 2 leads a partition on the brokers 1 to 3, and becomes silent or slow. Broker 1 shares the controller's process.
 
-use milena_protocol::extended;
-use milena_protocol::extended::broker_heartbeat_request::{Handover, PeerReport};
+use milena_protocol::messages::broker_heartbeat_request::{Handover, PeerReport};
 
 use super::reassignments::reassign;
 use super::*;
@@ -28,13 +27,13 @@ impl Cluster {
         &mut self,
         id: i32,
         finding: PeerReport,
-        edit: impl FnOnce(&mut extended::BrokerHeartbeatRequest<'_>),
-    ) -> extended::BrokerHeartbeatResponse<'static> {
+        edit: impl FnOnce(&mut BrokerHeartbeatRequest<'_>),
+    ) -> BrokerHeartbeatResponse<'static> {
         let BrokerHeartbeatRequest { broker_epoch, current_metadata_offset, .. } = self.heartbeat_request(id);
         let finding =
             PeerReport { broker_id: 2, broker_epoch: self.broker(2).epoch.0, is_replaceable: true, ..finding };
         let peers = Some(Vec::from_iter((id != 2).then_some(finding)));
-        let mut request = extended::BrokerHeartbeatRequest {
+        let mut request = BrokerHeartbeatRequest {
             broker_id: id,
             broker_epoch,
             current_metadata_offset,

@@ -7,9 +7,8 @@ mod topics;
 
 use milena_config::Overrides;
 use milena_config::mirror::{self, Mirror};
-use milena_protocol::extended;
-use milena_protocol::extended::create_topics_request::MirroredTopic;
-use milena_protocol::extended::incremental_alter_configs_request::{
+use milena_protocol::messages::create_topics_request::MirroredTopic;
+use milena_protocol::messages::incremental_alter_configs_request::{
     CopiedConfig, MirrorChange, MirrorSetting, TopicChange,
 };
 
@@ -34,8 +33,8 @@ fn deletion() -> MirrorChange<'static> {
     MirrorChange { is_deleted: true, ..with_settings(&[]) }
 }
 
-fn request(change: MirrorChange<'_>) -> extended::IncrementalAlterConfigsRequest<'_> {
-    extended::IncrementalAlterConfigsRequest { mirror: Some(change), ..Default::default() }
+fn request(change: MirrorChange<'_>) -> IncrementalAlterConfigsRequest<'_> {
+    IncrementalAlterConfigsRequest { mirror: Some(change), ..Default::default() }
 }
 
 impl Cluster {
@@ -50,7 +49,7 @@ impl Cluster {
     /// Also checks that a failed change writes nothing, and that a successful one reports its offset.
     fn change(&mut self, change: MirrorChange<'_>) -> ApiError {
         self.written.clear();
-        let response: extended::IncrementalAlterConfigsResponse<'_> = self.call(&request(change));
+        let response: IncrementalAlterConfigsResponse<'_> = self.call(&request(change));
         let result = response.mirror.expect("the change is echoed");
         if !self.written.is_empty() {
             assert_eq!((result.error_code, result.metadata_end_offset), (0, self.committed.high_watermark.0));
@@ -80,12 +79,10 @@ impl Cluster {
 
     /// The source's highest leader epoch is 7.
     fn create_copy(&mut self, num_partitions: i32) -> ErrorCode {
-        use extended::create_topics_request::CreatableTopic;
         let topic = CreatableTopic { name: "a".into(), num_partitions, replication_factor: 1, ..Default::default() };
         let mirrored = MirroredTopic { name: "a".into(), mirror: "m".into(), source_epoch: 7, ..Default::default() };
-        let request =
-            extended::CreateTopicsRequest { topics: vec![topic], mirrored: vec![mirrored], ..Default::default() };
-        let response: extended::CreateTopicsResponse<'_> = self.call(&request);
+        let request = CreateTopicsRequest { topics: vec![topic], mirrored: vec![mirrored], ..Default::default() };
+        let response: CreateTopicsResponse<'_> = self.call(&request);
         assert!(response.is_mirrored);
         ErrorCode(response.topics[0].error_code)
     }

@@ -2,8 +2,6 @@
 
 mod sequences;
 
-use milena_protocol::extended;
-
 use super::*;
 use crate::error::ApiError;
 
@@ -54,7 +52,11 @@ impl Cluster {
             configs: edits.split_whitespace().map(edit).collect(),
         });
         let [validated, made]: [IncrementalAlterConfigsResponse<'_>; 2] = [true, false].map(|validate_only| {
-            self.call(&IncrementalAlterConfigsRequest { resources: resources.clone().collect(), validate_only })
+            self.call(&IncrementalAlterConfigsRequest {
+                resources: resources.clone().collect(),
+                validate_only,
+                ..Default::default()
+            })
         });
         assert_eq!(validated, made);
         made.responses.iter().map(|it| ErrorCode(it.error_code)).collect()
@@ -83,8 +85,12 @@ impl Cluster {
         use create_partitions_request::CreatePartitionsTopic;
         let topics =
             topics.iter().map(|&(name, count)| CreatePartitionsTopic { name: name.into(), count, assignments: None });
-        let response: CreatePartitionsResponse<'_> =
-            self.call(&CreatePartitionsRequest { topics: topics.collect(), timeout_ms: 1, validate_only: false });
+        let response: CreatePartitionsResponse<'_> = self.call(&CreatePartitionsRequest {
+            topics: topics.collect(),
+            timeout_ms: 1,
+            validate_only: false,
+            ..Default::default()
+        });
         response.results.iter().map(|it| ErrorCode(it.error_code)).collect()
     }
 
@@ -241,12 +247,12 @@ fn internal_and_restored_topics_are_protected_but_not_bounded() {
     }
     assert_eq!(cluster.edit_configs(&[("_schemas", "cleanup.policy=compact")]), [OK]);
 
-    use extended::create_topics_request::{CreatableTopic, RestoredTopic};
+    use create_topics_request::RestoredTopic;
     let topics =
         vec![CreatableTopic { name: "r".into(), num_partitions: 2, replication_factor: 1, ..Default::default() }];
     let restored = vec![RestoredTopic { name: "r".into(), topic_id: uuid(7), leader_epoch: 1, next_producer_id: 0 }];
-    let response: extended::CreateTopicsResponse<'_> =
-        cluster.call(&extended::CreateTopicsRequest { topics, restored, ..Default::default() });
+    let response: CreateTopicsResponse<'_> =
+        cluster.call(&CreateTopicsRequest { topics, restored, ..Default::default() });
     assert_eq!(response.topics[0].error_code, 0);
     assert_eq!(cluster.remove(None, uuid(7)).code, REFUSED);
 }
@@ -278,6 +284,7 @@ fn the_defaults_of_many_brokers_share_one_scan_of_the_topics() {
     let request = IncrementalAlterConfigsRequest {
         resources: requests.flat_map(|it| it.resources).collect(),
         validate_only: true,
+        ..Default::default()
     };
     let (response, work): (IncrementalAlterConfigsResponse<'_>, _) = cluster.measure(&request);
     assert!(response.responses.iter().all(|it| it.error_code == 0));

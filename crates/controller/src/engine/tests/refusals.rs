@@ -1,7 +1,7 @@
 //! Broker 2 refuses connections, and may be alive. Broker 1 shares the controller's process.
 
 use milena_metadata::OFFSETS_TOPIC;
-use milena_protocol::extended::broker_heartbeat_request::PeerReport;
+use milena_protocol::messages::broker_heartbeat_request::PeerReport;
 
 use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use milena_protocol::extended::BrokerHeartbeatRequest;
-use milena_protocol::extended::broker_heartbeat_request::EpochStart;
+use milena_protocol::messages::BrokerHeartbeatRequest;
+use milena_protocol::messages::broker_heartbeat_request::EpochStart;
 use milena_types::Offset;
 
 use super::*;

@@ -30,6 +30,7 @@ fn a_commit_is_one_batch_with_a_record_for_each_partition() {
         commit_timestamp: 1_000_000,
         expire_timestamp: -1,
         topic_id: Uuid::ONE,
+        ..Default::default()
     };
     assert_eq!(record.value.unwrap()[..2], [0, 4]);
     assert_eq!(OffsetCommitValue::decode(&mut Reader::new(&record.value.unwrap()[2..]), 4), Ok(value));

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::PathBuf;
 
-use milena_client::protocol::extended::ListOffsetsRequest;
-use milena_client::protocol::extended::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use milena_client::protocol::messages::ListOffsetsRequest;
+use milena_client::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_client::{Client, Target, check};
 use tempfile::TempDir;
 

@@ -1,7 +1,7 @@
 //! What a broker that is no super user may ask its leader.
 
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 
 use super::mirrors::call;
 use super::{Secured, login};

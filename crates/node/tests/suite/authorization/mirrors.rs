@@ -1,9 +1,11 @@
 //! The rights for changes of mirrors, and their audit lines. The mirror is paused, so it never contacts its source.
 
-use milena_protocol::extended::create_partitions_request::CreatePartitionsTopic;
-use milena_protocol::extended::create_topics_request::{CreatableTopic, MirroredTopic};
-use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, MirrorSetting, TopicChange};
-use milena_protocol::extended::{CreatePartitionsRequest, CreateTopicsRequest, IncrementalAlterConfigsRequest};
+use milena_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use milena_protocol::messages::create_topics_request::{CreatableTopic, MirroredTopic};
+use milena_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, MirrorChange, MirrorSetting, TopicChange,
+};
+use milena_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, IncrementalAlterConfigsRequest};
 use milena_protocol::{ErrorCode, Message, Request, Writer, framing};
 use milena_testkit::client::RawClient;
 use serde_json::{Value, json};
@@ -85,6 +87,18 @@ fn only_a_broker_names_further_addresses_that_get_the_secrets() {
         server.grant(acls);
         assert_eq!(change(&mut login(server.controller, "alice"), addresses()), expected, "{acls}");
     }
+}
+
+#[test]
+fn a_broker_does_not_forward_a_change_that_comes_beside_resources() {
+    let (_node, server) = Secured::start(&[]);
+    let mut admin = server.admin();
+    create_topic(&mut admin, "t", 1, &[]);
+
+    // The controller would reject this change, because the mirror does not exist.
+    let mirror = Some(MirrorChange { name: "missing".into(), ..Default::default() });
+    let resources = vec![AlterConfigsResource { resource_type: 2, resource_name: "t".into(), configs: Vec::new() }];
+    assert_eq!(call(&mut admin, &IncrementalAlterConfigsRequest { resources, mirror, validate_only: false }), OK);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use milena_client::{Admin, TopicPartition};
 use milena_config::mirror::{
     Checkpoint, Halt, KEEPS_HISTORY_KEY, KEEPS_RECORDS_KEY, Origin, TOPIC_KEY, TopicMirror, rejoin_points,
 };
-use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, PartitionCut, TopicChange};
+use milena_protocol::messages::incremental_alter_configs_request::{CopiedConfig, PartitionCut, TopicChange};
 use milena_types::{LeaderEpoch, Offset};
 
 use super::history::{History, longer_limits, stricter_config};

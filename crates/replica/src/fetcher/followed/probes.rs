@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::fetch_response::PartitionData;
+use milena_protocol::messages::fetch_response::PartitionData;
 use milena_types::Offset;
 
 use super::{FollowedPartitions, PartitionError, Round};

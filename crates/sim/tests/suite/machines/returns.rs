@@ -21,7 +21,7 @@ impl Machines<'_> {
         self.sim.block_on(async move |clients| {
             let configs = vec![AlterableConfig { name: name.into(), config_operation: 0, value: Some(value.into()) }];
             let resources = vec![AlterConfigsResource { resource_type, resource_name: resource.into(), configs }];
-            let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+            let request = IncrementalAlterConfigsRequest { resources, validate_only: false, ..Default::default() };
             let mut peer = Peer::new(clients.connector(), "admin".to_owned(), 30 * SECOND);
             let response = peer.call(node, PORT, &request, 1).await.unwrap();
             assert_eq!(response.decode().unwrap().responses[0].error_code, 0);

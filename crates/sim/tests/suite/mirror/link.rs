@@ -6,8 +6,8 @@ use std::time::Duration;
 use milena_client::{Client, Error, Target};
 use milena_config::Overrides;
 use milena_config::mirror::{self, State, TopicMirror};
-use milena_protocol::extended::DescribeLogDirsRequest;
-use milena_protocol::extended::describe_log_dirs_request::MirrorQuery;
+use milena_protocol::messages::DescribeLogDirsRequest;
+use milena_protocol::messages::describe_log_dirs_request::MirrorQuery;
 use milena_sim::{LinkFault, Simulation};
 
 use super::await_value;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use milena_io::{Disk, FileExt, OpenMode};
-use milena_protocol::extended::DescribeLogDirsRequest;
+use milena_protocol::messages::DescribeLogDirsRequest;
 use milena_records::batches;
 use milena_rpc::Peer;
 use milena_sim::{ClientFactory, ClientHost, Crash, PORT, Simulation};

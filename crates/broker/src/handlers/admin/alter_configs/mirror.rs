@@ -6,7 +6,7 @@ use milena_acl::Operation;
 use milena_api::{Call, RequestError};
 use milena_config::mirror::key;
 use milena_metadata::error_response;
-use milena_protocol::extended::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+use milena_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use milena_protocol::{ApiKey, ErrorCode, Message, Reader};
 use milena_types::Offset;
 use tokio::time::timeout;

@@ -7,8 +7,8 @@ use milena_api::clients::{Activity, Identity, RETENTION, Usage, cut};
 use milena_api::{Call, RequestError};
 use milena_net::Outgoing;
 use milena_protocol::ApiKey;
-use milena_protocol::extended::describe_log_dirs_request::ClientQuery;
-use milena_protocol::extended::describe_log_dirs_response::{ClientReport, ClientRow, DescribeLogDirsResponse};
+use milena_protocol::messages::describe_log_dirs_request::ClientQuery;
+use milena_protocol::messages::describe_log_dirs_response::{ClientReport, ClientRow, DescribeLogDirsResponse};
 use milena_records::layout::{CODEC_MASK, TRANSACTIONAL_BIT};
 
 use crate::handlers::services::Reporters;

@@ -2,7 +2,7 @@
 //! brokers, the traffic and the directories' growth. It reads no disk and takes no log's lock.
 
 use milena_peers::metadata_cache::MetadataCache;
-use milena_protocol::extended::describe_log_dirs_response::{
+use milena_protocol::messages::describe_log_dirs_response::{
     BrokerTraffic, DescribeLogDirsResponse, DirectorySpace, GrowingTopic, LeaderlessLog, PathWarning, ReplicaCondition,
     SickBroker,
 };

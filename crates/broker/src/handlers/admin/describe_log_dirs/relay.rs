@@ -3,7 +3,7 @@
 use milena_api::{Call, RequestError};
 use milena_config::effect::RACK_AWARE_SELECTOR;
 use milena_net::Outgoing;
-use milena_protocol::extended::describe_log_dirs_response::{DescribeLogDirsResponse, RelayReport, RelayTopic};
+use milena_protocol::messages::describe_log_dirs_response::{DescribeLogDirsResponse, RelayReport, RelayTopic};
 use milena_replica::replicas::{HostedTopic, Topics};
 use milena_types::Route;
 

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use milena_acl::Operation;
 use milena_log::EpochEnd;
-use milena_protocol::extended::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use milena_protocol::{ApiKey, ErrorCode, Uuid, reused};
 use milena_remote::read::RemoteReads;
 use parking_lot::{Mutex, MutexGuard};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use milena_log::{AbortedTxn, EpochEnd, LogError, Slice};
-use milena_protocol::extended::fetch_response::RelayPointer;
+use milena_protocol::messages::fetch_response::RelayPointer;
 use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, reused};
 use milena_replica::fetcher::RelayMode;

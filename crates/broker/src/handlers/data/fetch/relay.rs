@@ -1,6 +1,6 @@
 //! The pointers of a response to a relay fetcher, and the count of the bytes that cross racks.
 
-use milena_protocol::extended::fetch_response::RelayPointer;
+use milena_protocol::messages::fetch_response::RelayPointer;
 use milena_replica::fetcher::RelayMode;
 use milena_replica::partition::FULL_OBJECT_BYTES;
 use milena_types::Route;

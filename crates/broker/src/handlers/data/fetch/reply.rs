@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use milena_io::FileExt;
 use milena_log::{AbortedTxn, Slice, TailBudget};
 use milena_net::{FileOwner, FileRange, Outgoing};
-use milena_protocol::extended::fetch_request::FetchRequest;
-use milena_protocol::extended::fetch_response::{
+use milena_protocol::messages::fetch_request::FetchRequest;
+use milena_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
     PartitionData, RelayPointer,
 };

@@ -1,5 +1,5 @@
 use milena_io::{SimDisk, StepKind};
-use milena_protocol::extended::list_offsets_request::ListOffsetsTopic;
+use milena_protocol::messages::list_offsets_request::ListOffsetsTopic;
 use std::sync::Arc;
 
 use super::*;

@@ -7,8 +7,8 @@ use milena_acl::Operation;
 use milena_api::{Call, defer, frame, write_response};
 use milena_net::Replies;
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
-use milena_protocol::extended::{ListOffsetsRequest, ListOffsetsResponse};
+use milena_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use milena_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use milena_types::Offset;
 
 use super::{State, failed};

@@ -1,6 +1,6 @@
 use milena_acl::Acl;
 use milena_config::effect::STANDARD_AUTHORIZER;
-use milena_protocol::extended::incremental_alter_configs_request::CopiedAcl;
+use milena_protocol::messages::incremental_alter_configs_request::CopiedAcl;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Plain config changes on a copy.
 
-use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, PartitionHalt};
+use milena_protocol::messages::incremental_alter_configs_request::{CopiedConfig, PartitionHalt};
 
 use super::*;
 

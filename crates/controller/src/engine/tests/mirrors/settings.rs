@@ -90,8 +90,8 @@ fn a_mirror_ends_only_with_all_its_topics() {
 #[test]
 fn a_validation_writes_nothing() {
     let mut cluster = Cluster::new();
-    let request = extended::IncrementalAlterConfigsRequest { validate_only: true, ..request(creation("m", &[])) };
-    let response: extended::IncrementalAlterConfigsResponse<'_> = cluster.call(&request);
+    let request = IncrementalAlterConfigsRequest { validate_only: true, ..request(creation("m", &[])) };
+    let response: IncrementalAlterConfigsResponse<'_> = cluster.call(&request);
     assert_eq!(response.mirror.unwrap().error_code, 0);
     assert!(cluster.written.is_empty());
 }

@@ -1,4 +1,4 @@
-use milena_protocol::extended::incremental_alter_configs_request::{CopiedConfig, PartitionCut, PartitionHalt};
+use milena_protocol::messages::incremental_alter_configs_request::{CopiedConfig, PartitionCut, PartitionHalt};
 use milena_types::LeaderEpoch;
 
 use super::*;
@@ -14,7 +14,7 @@ fn epochs(cluster: &Cluster) -> Vec<i32> {
 }
 
 fn add_partition(cluster: &mut Cluster, is_mirrored: bool) -> ErrorCode {
-    use extended::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
+    use create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
     let count = i32::try_from(epochs(cluster).len()).unwrap() + 1;
     let topics = vec![CreatePartitionsTopic { name: "a".into(), count, assignments: None }];
     let response: CreatePartitionsResponse<'_> =
