@@ -199,7 +199,8 @@ pub trait File: Send + Sync + std::fmt::Debug {
     /// Truncates or zero-extends the file. Also frees space that [`allocate`](File::allocate) reserved past the end.
     fn truncate(&self, len: u64) -> io::Result<()>;
 
-    /// Reserves space for `position..position + len` without changing the length. `Unsupported` where the file system cannot.
+    /// Reserves space for `position..position + len` without changing the length. `Unsupported` where the file system cannot,
+    /// or might not give the unused part back.
     fn allocate(&self, position: u64, len: u64) -> io::Result<()>;
 
     /// Sets the modification time, ms since 1970.

@@ -12,7 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use milena_io::{Disk, FileExt, OpenMode, Rng, SimRng};
+use milena_io::{Disk, File, FileExt, OpenMode, Rng, SimRng};
 use milena_runtime::Env;
 
 use crate::floor::{floor, reserve_bytes};
@@ -22,6 +22,8 @@ const FILE_NAME: &str = ".milena-reserve";
 const MAX_SIMULATED_BYTES: u64 = 16 << 10;
 /// The file is filled once this many times its size are free.
 const REFILL_FACTOR: u64 = 4;
+/// The smallest part of the file that is written on its own. Each part costs an fsync.
+const MIN_EXTENT_BYTES: u64 = 128 << 10;
 
 /// The reserve of one directory.
 #[derive(Debug, Clone)]
@@ -86,13 +88,25 @@ impl Reserve {
     fn fill(&self, bytes: u64) -> io::Result<()> {
         let file = self.disk.open(&self.path(), OpenMode::Create)?;
         match file.allocate(0, bytes) {
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                // A file system may compress zeros.
-                let mut noise = vec![0; bytes as usize];
-                SimRng::new(0).fill(&mut noise);
-                file.write_at(&noise, 0)
-            }
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => write_by_halves(&*file, bytes),
             allocated => allocated.and_then(|()| file.truncate(bytes)),
         }
     }
+}
+
+/// Extends a file to `bytes`, which is a power of two. Btrfs frees an extent only as a whole, so an fsync gives each
+/// half that may be released an extent of its own.
+fn write_by_halves(file: &dyn File, bytes: u64) -> io::Result<()> {
+    // A file system may compress zeros.
+    let mut noise = vec![0; bytes as usize];
+    SimRng::new(0).fill(&mut noise);
+
+    let mut start = file.len()?;
+    while start < bytes {
+        let end = (start + 1).next_power_of_two().max(MIN_EXTENT_BYTES).min(bytes);
+        file.write_at(&noise[start as usize..end as usize], start)?;
+        file.sync_data()?;
+        start = end;
+    }
+    Ok(())
 }

@@ -29,6 +29,9 @@ const SYNCFS_FILE_SYSTEMS: [u32; 7] = [EXT4, XFS, BTRFS, F2FS, ZFS, OVERLAYFS, T
 /// Those on which it also reports failed writes. overlayfs does not pass on the writeback errors of its upper file system, and
 /// many releases of ZFS report success for a suspended pool.
 const ERROR_REPORTING_FILE_SYSTEMS: [u32; 5] = [EXT4, XFS, BTRFS, F2FS, TMPFS];
+/// Those on which a truncation frees the unused part of a reservation. Btrfs frees an extent only as a whole, and any
+/// other file system may copy on write or be stacked on one that does.
+const RESERVING_FILE_SYSTEMS: [u32; 4] = [EXT4, XFS, F2FS, TMPFS];
 /// The first version of Linux whose `syncfs` reports a failed writeback.
 const ERROR_REPORTING_KERNEL: (u32, u32) = (5, 8);
 
@@ -95,6 +98,10 @@ pub(super) fn open_direct(path: &Path) -> io::Result<File> {
 }
 
 pub(super) fn allocate(file: &File, position: u64, len: u64) -> io::Result<()> {
+    if !RESERVING_FILE_SYSTEMS.contains(&(rustix::fs::fstatfs(file)?.f_type as u32)) {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+
     match retry_on_intr(|| rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, position, len)) {
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::Unsupported.into()),
         result => Ok(result?),
@@ -169,6 +176,14 @@ mod tests {
         for release in ["5.7.19", "5.4.0-150-generic", "4.18.0-553.el8_10.x86_64", "3.10.0", "6", "", "unknown-6.1"] {
             assert!(!syncfs_reports_errors(release, EXT4), "{release}");
         }
+    }
+
+    #[test]
+    fn nothing_is_reserved_on_a_file_system_that_is_not_known_to_free_it() {
+        // Only root can mount Btrfs, so procfs stands in. A call of `fallocate` would fail with EBADF here.
+        let file = File::open("/proc/self/stat").unwrap();
+        assert_eq!(allocate(&file, 0, 1).unwrap_err().kind(), io::ErrorKind::Unsupported);
+        assert!([BTRFS, ZFS, OVERLAYFS].iter().all(|magic| !RESERVING_FILE_SYSTEMS.contains(magic)));
     }
 
     #[test]

@@ -57,3 +57,18 @@ fn a_write_is_repeated_once_if_space_was_freed_after_it_failed() {
         assert_eq!((file.write_at(b"x", 0).is_ok(), reserve.held()), (times == 1, 1024));
     }
 }
+
+#[test]
+fn without_reservations_each_half_is_written_and_fsynced_on_its_own() {
+    let (disk, reserve) = reserve();
+    let file = disk.open(&reserve.path(), OpenMode::Create).unwrap();
+    for (held, halves) in [(0, 4), (512 << 10, 1)] {
+        file.truncate(held).unwrap();
+        let before = disk.trace().len();
+        write_by_halves(&*file, 1 << 20).unwrap();
+
+        let steps = disk.trace().split_off(before);
+        let kinds = Vec::from_iter(steps.iter().map(|step| step.split_whitespace().nth(1).unwrap()));
+        assert_eq!((kinds, reserve.held()), (["Write", "Sync"].repeat(halves), 1 << 20), "{held}");
+    }
+}
