@@ -16,7 +16,7 @@ use crate::index::{Index, OffsetEntry, TimeEntry};
 use crate::names::PartitionFiles;
 use crate::producers::{ProducerBatch, Producers};
 use crate::resume::Prefix;
-use crate::scan::{Header, Hole, Step, Walk, Window, check_batch, end_transaction};
+use crate::scan::{Header, Hole, Step, Walk, Window, check_batch, end_transaction, peek_base_offset};
 use crate::segment::{Indexes, Segment};
 
 /// The result of recovering a segment.
@@ -158,7 +158,15 @@ pub(crate) fn rebuild(
             tolerance.judge(step, segment.size, &rebuilt)
         } else {
             let batch = check_batch(&mut window, rebuilt.valid, segment.size).context("reading", &path)?;
-            batch.and_then(|batch| check_offsets(batch, base, rebuilt.next_offset)).map(Step::Batch)
+            match batch.and_then(|batch| check_offsets(batch, base, rebuilt.next_offset)) {
+                Ok(batch)
+                    if has_jumped(&mut window, &batch, rebuilt.next_offset, segment.size)
+                        .context("reading", &path)? =>
+                {
+                    Err(format!("base offset {} where {} is next", batch.base_offset, rebuilt.next_offset))
+                }
+                batch => batch.map(Step::Batch),
+            }
         };
 
         let batch = match step {
@@ -215,6 +223,13 @@ fn check_offsets(batch: Header, base: Offset, min: Offset) -> std::result::Resul
         return Err(format!("last offset {} is too far from the segment's base", batch.last_offset));
     }
     Ok(batch)
+}
+
+/// Whether a batch begins above `min`, although its successor continues as if it began there. The CRC does not cover the
+/// base offset.
+fn has_jumped(window: &mut Window<'_>, batch: &Header, min: Offset, size: u64) -> std::io::Result<bool> {
+    let end_without_gap = min + (batch.last_offset - batch.base_offset + 1);
+    Ok(batch.base_offset > min && peek_base_offset(window, batch.end(), size)? == Some(end_without_gap))
 }
 
 /// The size and the end offset of the segment's leading valid batches below `limit`.

@@ -184,6 +184,16 @@ fn truncated_data_is_saved_if_a_valid_batch_follows_the_corruption() {
 }
 
 #[test]
+fn recovery_ends_before_a_batch_whose_base_offset_has_jumped_forwards() {
+    let disk = disk(1);
+    let bytes = closed(&disk);
+    disk.flip_bit(&dir().join("00000000000000000050.log"), 161 + 6, 0);
+    let (log, recovery) = open(&disk, &small(), false, 60);
+    assert_eq!((recovery.truncated_at, recovery.kept.len()), (Some(Offset(52)), 1));
+    assert_eq!(read_from(&log, 0, 500), bytes[..26 * 161]);
+}
+
+#[test]
 fn data_full_of_false_headers_is_saved_with_bounded_checksum_work() {
     let disk = disk(1);
     let sound = file_after_close();
