@@ -22,7 +22,7 @@ pub enum DamageKind {
     Missing,
     /// As `Missing`, found by recovery above the recovery point. The leader epochs of the range are unknown.
     Torn,
-    /// An intact batch whose leader epoch contradicts the epoch checkpoint or its neighbours. Consumers read it.
+    /// An intact batch whose leader epoch contradicts the epoch checkpoint or its neighbours.
     Disputed,
     /// A gap that compaction may have left.
     Doubtful,
@@ -48,6 +48,11 @@ impl DamageKind {
         (Self::Restored, "restored"),
         (Self::Lost, "lost"),
     ];
+
+    /// The kind of a new hole. That of a sole replica is lost at once, so that no reader waits for a repair.
+    pub(crate) fn of_hole(is_sole: bool) -> Self {
+        if is_sole { Self::Lost } else { Self::Missing }
+    }
 
     /// Whether the log is known to need records from another replica.
     pub fn needs_records(self) -> bool {

@@ -85,6 +85,7 @@ pub use log::{
     ExportCheck, LocalSegment, ProducerReplay, RemoteState, SegmentBuilder, SegmentExport, export_segment,
     repair_snapshot,
 };
+pub use log::{ReadCheck, ReadVerdict};
 pub use missing::first_missing_offset;
 pub use names::{DirKind, PartitionDirName};
 pub use partition_metadata::{

@@ -48,6 +48,7 @@ mod timestamps;
 mod transactions;
 mod truncate;
 mod unread;
+mod verified;
 mod view;
 
 use std::path::Path;
@@ -84,8 +85,8 @@ pub use read::{MissingRecords, Slice};
 use recent::Recent;
 pub use remove::Removal;
 pub use repair::{
-    Accepted, BatchCopy, Patch, RepairHost, ScrubCursor, Scrubbed, correct_epochs, may_hold_marker,
-    rebuild_segment_indexes, replay_restored, scrub,
+    Accepted, BatchCopy, Patch, ReadCheck, ReadVerdict, RepairHost, ScrubCursor, Scrubbed, correct_epochs,
+    may_hold_marker, rebuild_segment_indexes, replay_restored, scrub,
 };
 pub use resume::PendingResumePoint;
 pub use retention::DueSegments;

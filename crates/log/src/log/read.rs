@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A fetch of offset 115 with the high watermark at 130 gets the bytes 1000..3000. With a limit of 1500 bytes
-//! it gets 1000..2500, which ends in a partial batch.
+//! it gets 1000..2500, which ends in a partial batch. A range also ends before known damage.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -22,6 +22,7 @@ use super::recent::{End, Recent, Start};
 use super::{Log, LogView, Segment, segment_at};
 use crate::error::{LogError, Result};
 use crate::names::PartitionFiles;
+use crate::scan::Hole;
 
 /// A byte range of one segment file. It starts at a batch boundary, and its last batch may be partial.
 #[derive(Debug, Clone)]
@@ -101,7 +102,7 @@ impl Log {
     }
 
     /// Ages the [recent](Self::recent_from) range: data appended before the previous call stops being recent, however
-    /// little has followed.
+    /// little has followed. Batches that were [verified](Self::begin_read_check) before that call need a new check.
     pub fn age_recent(&mut self) {
         self.recent.age(self.log_end_offset);
     }
@@ -174,7 +175,13 @@ impl Read<'_> {
 
         // A slice covers one segment. The reader gets the next one with its next fetch.
         let Some(BatchLocation { at, start, missing }) = self.find(offset)? else { return self.nothing_from(offset) };
-        let end = self.end_position(at, end_offset)?;
+        let mut end = self.end_position(at, end_offset)?;
+        if let Some(hole) = self.segments[at].holes().iter().find(|hole| hole.bytes.end > start.position) {
+            if hole.bytes.start <= start.position {
+                return Err(self.corrupt(at, hole));
+            }
+            end = end.min(hole.bytes.start);
+        }
         let available = end.saturating_sub(start.position);
 
         // Only the first batch must be whole, so the limit needs no search for a batch boundary.
@@ -203,7 +210,10 @@ impl Read<'_> {
 
         // If the offset is in a gap at the end of its segment, the next batch is in a later segment.
         let first = segment_at(self.segments, offset);
-        for at in first..self.segments.len() {
+        for (at, segment) in self.segments.iter().enumerate().skip(first) {
+            if let Some(hole) = segment.hole_at(offset.max(segment.base_offset)) {
+                return Err(self.corrupt(at, hole));
+            }
             if let Some((start, base_offset)) = self.locate(End::First, at, offset)? {
                 let is_loss = base_offset > offset && !self.compact;
                 let missing = if is_loss { Some(Box::new(self.missing(first, offset, base_offset))) } else { None };
@@ -211,6 +221,12 @@ impl Read<'_> {
             }
         }
         Ok(None)
+    }
+
+    #[cold]
+    fn corrupt(&self, at: usize, hole: &Hole) -> LogError {
+        let path = self.segments[at].path(self.files);
+        LogError::Corrupt { path, position: hole.bytes.start, reason: hole.reason.clone() }
     }
 
     fn missing(&self, at: usize, from: Offset, to: Offset) -> MissingRecords {

@@ -7,6 +7,7 @@ use milena_types::Offset;
 use parking_lot::Mutex;
 
 use super::tail_cache::TailCache;
+use super::verified::Verified;
 
 /// Bounds for the number of batch positions kept. Within them, at most a quarter of the batches are above the high
 /// watermark, so that consumers that trail it find theirs too.
@@ -46,6 +47,8 @@ pub(super) struct Recent {
     by_time: [Offset; 2],
     /// Only while followers fetch small batches.
     pub(super) tail_cache: Option<Box<TailCache>>,
+    /// The older batches that were read lately.
+    pub(super) verified: Verified,
 }
 
 impl Default for Recent {
@@ -58,6 +61,7 @@ impl Default for Recent {
             since: 0,
             by_time: [Offset::MIN; 2],
             tail_cache: None,
+            verified: Verified::default(),
         }
     }
 }
@@ -108,6 +112,7 @@ impl Recent {
     pub(super) fn age(&mut self, log_end: Offset) {
         self.by_time = [self.by_time[1], log_end];
         self.tail_cache = None;
+        self.verified.age();
 
         let old = self.batches.partition_point(|start| start.offset < self.by_time[0]);
         if old > 0 {
@@ -144,6 +149,7 @@ impl Recent {
         self.batches = VecDeque::new();
         self.found = Mutex::default();
         self.tail_cache = None;
+        self.verified = Verified::default();
     }
 }
 

@@ -100,7 +100,7 @@ impl Log {
     }
 
     /// Whether the view is still valid. If so, caches the files and indexes that it loaded. If segments were added or
-    /// removed meanwhile, the view's result or error may be stale.
+    /// removed meanwhile, or a hole was found, the view's result or error may be stale.
     pub fn is_intact(&self, view: &LogView) -> bool {
         let is_unchanged = view.generation == self.flushes.generation() && view.names == self.flushes.names_version();
         if !is_unchanged || view.files.dir != self.files.dir {
@@ -110,6 +110,9 @@ impl Log {
         for old in &view.segments {
             let at = self.segments.binary_search_by_key(&old.base_offset, |segment| segment.base_offset);
             let now = &self.segments[at.expect("segments do not go without a change of names")];
+            if now.holes() != old.holes() {
+                return false;
+            }
             // If the segment has grown, the view's indexes and largest timestamp lack the new batches.
             if now.size == old.size {
                 now.cache_from(old);

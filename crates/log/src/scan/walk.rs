@@ -134,9 +134,13 @@ impl<'w> Walk<'w> {
             return reject(format!("base offset {} where {start} is next", batch.base_offset), position);
         }
 
+        if batch.base_offset == start {
+            return Ok(Ok(batch));
+        }
+
         let Some(next) = peek_header(&mut self.window, batch.end(), self.size)? else { return Ok(Ok(batch)) };
         // Either batch of such a pair may be the damaged one.
-        let overlaps = batch.base_offset > start && (start + 1..=batch.last_offset).contains(&next.base_offset);
+        let overlaps = (start + 1..=batch.last_offset).contains(&next.base_offset);
         if overlaps && check_batch(&mut self.window, next.position, self.size)?.is_ok() {
             // The second is intact if it fits what follows it. It may be the last copy.
             let third = peek_header(&mut self.window, next.end(), self.size)?;

@@ -27,8 +27,13 @@ impl Segment {
         self.holes.iter().find(|hole| hole.offsets.contains(&offset))
     }
 
+    /// The last hole that ends at or below `offset`.
+    pub(crate) fn hole_below(&self, offset: Offset) -> Option<&Hole> {
+        self.holes.iter().rfind(|hole| hole.offsets.end <= offset)
+    }
+
     /// The position after the last hole below `offset`; 0 without one.
     pub(crate) fn after_holes(&self, offset: Offset) -> u64 {
-        self.holes.iter().rfind(|hole| hole.offsets.end <= offset).map_or(0, |hole| hole.bytes.end)
+        self.hole_below(offset).map_or(0, |hole| hole.bytes.end)
     }
 }

@@ -581,3 +581,17 @@ fn batches_that_reach_into_the_next_segment_are_kept_by_a_rewrite() {
     assert_heals(&open_replica(&disk, &config(), true, END), "overlapping segments");
     assert_eq!(milena_log::kept_bytes(&disk, &dir()).unwrap(), 2 * BATCH);
 }
+
+#[test]
+fn a_view_is_outdated_once_a_hole_is_found_in_its_segments() {
+    let disk = disk(1);
+    let (mut log, _) = open(&disk, &config(), true, 0);
+    log.append_copy(&whole(), 0).unwrap();
+    let view = log.view_from(Offset::ZERO);
+    let log = Mutex::new(log);
+
+    disk.flip_bit(&dir().join("00000000000000000000.log"), BATCH + 70, 0);
+    assert!(log.lock().is_intact(&view));
+    scrub_all(&log).unwrap();
+    assert!(!log.lock().is_intact(&view));
+}

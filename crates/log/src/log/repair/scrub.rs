@@ -58,7 +58,7 @@ impl ScrubCursor {
 
     /// Records holes as lost at once if the log `is_sole`, so that no reader waits for a repair.
     pub fn set_sole_replica(&mut self, is_sole: bool) {
-        self.kind = if is_sole { DamageKind::Lost } else { DamageKind::Missing };
+        self.kind = DamageKind::of_hole(is_sole);
     }
 
     /// Also records the offsets between two segments, from `cleaned_to` on, if nothing shows that the log was
@@ -82,15 +82,27 @@ pub struct Scrubbed {
     pub findings: Vec<String>,
 }
 
+/// The damage that a check has found in one segment.
+#[derive(Default)]
+pub(super) struct Flaws {
+    pub(super) holes: Vec<Hole>,
+    pub(super) disputed: Vec<Header>,
+    has_wrong_files: bool,
+}
+
+impl Flaws {
+    pub(super) fn is_empty(&self) -> bool {
+        self.holes.is_empty() && self.disputed.is_empty() && !self.has_wrong_files
+    }
+}
+
 /// What one step has found, before it is recorded in the log.
 struct Checked {
     next: Place,
     /// The offset after the last batch or hole.
     end: Offset,
     bytes: Range<u64>,
-    holes: Vec<Hole>,
-    disputed: Vec<Header>,
-    has_wrong_files: bool,
+    flaws: Flaws,
     /// The offsets of the checked batches, if there was no hole among them.
     intact: Option<Range<Offset>>,
     /// The offsets of adjacent batches that are certainly in their place.
@@ -132,7 +144,7 @@ pub fn scrub(log: &Mutex<Log>, cursor: &mut ScrubCursor) -> Result<Option<Scrubb
     let dense_from = cursor.dense_from.max(log.compacted().rewritten_to);
     if checked.is_dense && !log.config.compact && gap.start >= dense_from && !gap.is_empty() {
         let bytes = checked.bytes.end..checked.bytes.end;
-        checked.holes.push(Hole { offsets: gap, bytes, reason: "the next records are missing".to_owned() });
+        checked.flaws.holes.push(Hole { offsets: gap, bytes, reason: "the next records are missing".to_owned() });
     }
 
     if checked.is_gone {
@@ -144,7 +156,8 @@ pub fn scrub(log: &Mutex<Log>, cursor: &mut ScrubCursor) -> Result<Option<Scrubb
 
     log.forget_outdated(at, cursor.offset(), &checked);
     cursor.place = checked.next;
-    Ok(Some(log.record_check(at, checked, cursor.kind)))
+    let bytes = checked.bytes.end - checked.bytes.start;
+    Ok(Some(Scrubbed { bytes, findings: log.record_flaws(at, checked.flaws, cursor.kind) }))
 }
 
 impl Log {
@@ -158,7 +171,7 @@ impl Log {
             self.forget_outdated(self.segment_at(offset), cursor.offset(), &checked);
             cursor.place = checked.next;
             end = checked.end;
-            self.record_check(self.segment_at(offset), checked, cursor.kind);
+            self.record_flaws(self.segment_at(offset), checked.flaws, cursor.kind);
         }
         Ok(end..view.offsets.end)
     }
@@ -182,8 +195,8 @@ impl Log {
             let Ok(checked) = view.check_file(&**file, cursor.place, &mut cursor.transactions) else { break };
 
             cursor.place = checked.next;
-            let holes = Checked { disputed: Vec::new(), has_wrong_files: false, ..checked };
-            findings.extend(self.record_check(at, holes, cursor.kind).findings);
+            let holes = Flaws { holes: checked.flaws.holes, ..Flaws::default() };
+            findings.extend(self.record_flaws(at, holes, cursor.kind));
         }
         findings
     }
@@ -206,15 +219,16 @@ impl Log {
         }
     }
 
-    /// Records the damage that a step has found in the segment at index `at`. Holes are recorded as `kind`.
-    fn record_check(&mut self, at: usize, checked: Checked, kind: DamageKind) -> Scrubbed {
+    /// Records the damage of the segment at index `at`, and its holes as `kind`. Returns the file and the cause of
+    /// each damage that is new.
+    pub(super) fn record_flaws(&mut self, at: usize, flaws: Flaws, kind: DamageKind) -> Vec<String> {
         let path = self.segments[at].path(&self.files);
         let offsets = self.segments[at].base_offset..self.segment_end(at);
         // A hole without offsets has lost no record, but its bytes must leave the file.
-        let has_wrong_files = checked.has_wrong_files || checked.holes.iter().any(|hole| hole.offsets.is_empty());
+        let has_wrong_files = flaws.has_wrong_files || flaws.holes.iter().any(|hole| hole.offsets.is_empty());
 
         let mut findings = Vec::new();
-        for hole in checked.holes {
+        for hole in flaws.holes {
             let is_needed = hole.offsets.end > self.log_start_offset;
             if is_needed && self.damage.add(hole.offsets.clone(), kind) {
                 findings.push(format!("{} is corrupt at byte {}: {}", path.display(), hole.bytes.start, hole.reason));
@@ -224,7 +238,7 @@ impl Log {
             }
         }
 
-        for Header { base_offset, last_offset, .. } in checked.disputed {
+        for Header { base_offset, last_offset, .. } in flaws.disputed {
             if self.damage.add(base_offset..last_offset + 1, DamageKind::Disputed) {
                 findings.push(format!("{} has an unexpected leader epoch at offset {base_offset}", path.display()));
             }
@@ -235,7 +249,7 @@ impl Log {
             findings.push(format!("{} is removed, or does not match its indexes", path.display()));
         }
 
-        Scrubbed { bytes: checked.bytes.end - checked.bytes.start, findings }
+        findings
     }
 }
 
@@ -250,7 +264,7 @@ impl SegmentView {
             Err(error) if error.is_not_found() => match self.file()? {
                 Some(held) => self
                     .check_file(&*held, cursor, transactions)
-                    .map(|checked| Checked { has_wrong_files: true, ..checked }),
+                    .map(|checked| Checked { flaws: Flaws { has_wrong_files: true, ..checked.flaws }, ..checked }),
                 None => Err(error),
             },
             Err(error) => return Err(error),
@@ -268,9 +282,7 @@ impl SegmentView {
                     next,
                     end: self.offsets.end,
                     bytes: 0..0,
-                    holes: vec![hole],
-                    disputed: Vec::new(),
-                    has_wrong_files: false,
+                    flaws: Flaws { holes: vec![hole], ..Flaws::default() },
                     intact: None,
                     present: Vec::new(),
                     is_dense: false,
@@ -288,7 +300,7 @@ impl SegmentView {
         }
 
         let mut walk = if cursor.is_background { self.walk_in_background(file) } else { self.walk(file) };
-        let first = self.seek(file, &mut walk, cursor)?;
+        let first = self.seek(file, &mut walk, cursor.offset, cursor.previous)?;
         let start = walk.position;
         let from = walk.offsets.start;
         let limit = self.segment.size.min(start + STEP_BYTES);
@@ -337,9 +349,7 @@ impl SegmentView {
             next,
             end: walk.offsets.start,
             bytes: start..walk.position,
-            holes,
-            disputed,
-            has_wrong_files,
+            flaws: Flaws { holes, disputed, has_wrong_files },
             intact,
             present,
             is_dense,
@@ -360,14 +370,20 @@ impl SegmentView {
         runs.filter_map(offsets).collect()
     }
 
-    /// Moves a new walk behind an intact batch below the cursor, if one is known. Returns that batch's position.
-    fn seek(&self, file: &dyn File, walk: &mut Walk<'_>, cursor: Place) -> Result<u64> {
+    /// Moves a new walk behind an intact batch below `offset`: the `previous` one, or else an indexed one. Returns
+    /// that batch's position.
+    pub(super) fn seek(
+        &self,
+        file: &dyn File,
+        walk: &mut Walk<'_>,
+        offset: Offset,
+        previous: Option<Header>,
+    ) -> Result<u64> {
         let indexed = || {
-            let entry =
-                self.segment.indexes(&self.files).ok()?.offsets.floor(&self.files, cursor.offset - 1).ok()??;
+            let entry = self.segment.indexes(&self.files).ok()?.offsets.floor(&self.files, offset - 1).ok()??;
             Some((entry.position, entry.offset))
         };
-        let known = cursor.previous.map(|batch| (batch.position, batch.last_offset)).or_else(indexed);
+        let known = previous.map(|batch| (batch.position, batch.last_offset)).or_else(indexed);
 
         // The position is only a hint, so the batch there must confirm it.
         let size = self.segment.size;
