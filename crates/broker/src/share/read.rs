@@ -26,6 +26,8 @@ const SMALL_BATCH_BYTES: usize = 2 << 10;
 const READ_AHEAD_BYTES: usize = 16 << 10;
 /// Limit on one read from tiered storage. A fetch usually acquires far less than its `max_bytes`.
 const REMOTE_READ_BYTES: usize = 1 << 20;
+/// Limit on one read of local records that are not recent, because all of it is verified.
+const OLD_READ_BYTES: usize = 4 << 20;
 /// The position of the timestamp in a message of format 1.
 const LEGACY_TIMESTAMP_AT: usize = 18;
 
@@ -119,19 +121,23 @@ impl HostedShare {
     pub(crate) fn acquire(self: &Arc<Self>, read: &mut ShareRead, may_block: bool) -> Result<ReadOutcome, ErrorCode> {
         while let Some(wanted) = self.offsets_to_read(read)? {
             let offsets = &wanted.offsets;
-            if !may_block && !self.partition.is_recent(offsets.start) {
+            let is_recent = self.partition.is_recent(offsets.start);
+            if !may_block && !is_recent {
                 return Ok(ReadOutcome::NeedsDisk);
             }
             let ShareRead { max_bytes, has_records, config: ShareGroupConfig { isolation, .. }, .. } = *read;
+            let local_bytes = if is_recent { max_bytes } else { max_bytes.min(OLD_READ_BYTES) };
             let found = match self.context.remote_for(&self.partition, offsets.start) {
                 Some(reader) => {
                     let reads = read.remote.get_or_insert_with(|| Box::new(RemoteReads::new(reader, max_bytes, 1)));
                     reads.read(&self.partition, offsets.start, REMOTE_READ_BYTES, max_bytes, !has_records, isolation)?
                 }
-                None => match self.partition.read(offsets.start, max_bytes, !has_records, isolation) {
+                None => match self.partition.read(offsets.start, local_bytes, !has_records, isolation) {
                     Ok(found) => found,
                     // The local log start offset has just moved.
                     Err(LogError::OffsetOutOfRange { .. }) => return Ok(ReadOutcome::Skipped),
+                    // The damage was logged when it was found.
+                    Err(LogError::Damaged { .. }) => return Err(self.partition.failure_error()),
                     Err(error) => return Err(self.read_error(&error, matches!(error, LogError::Corrupt { .. }))),
                 },
             };

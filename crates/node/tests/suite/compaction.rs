@@ -1,5 +1,6 @@
 //! Compaction on a running broker: what consumers read, the effect of its configs, and the state after a restart.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -10,7 +11,7 @@ use milena_testkit::wait::{wait_for, wait_until};
 use serde_json::{Value, json};
 
 use crate::common::Node;
-use crate::common::requests::{create_topic, delete_topic, fetch_all, produce};
+use crate::common::requests::{create_topic, delete_topic, fetch, fetch_all, produce};
 
 const TIME: i64 = 1_700_000_000_000;
 /// Timeout for background work.
@@ -179,6 +180,13 @@ fn without_the_cleaner_nothing_is_cleaned_and_a_damaged_log_is_left_to_be_read()
     let last = bytes.len() - 1;
     bytes[last] ^= 1;
     std::fs::write(&path, &bytes).unwrap();
+    let segments = || {
+        let files = std::fs::read_dir(path.parent().unwrap()).unwrap().map(|entry| entry.unwrap().path());
+        let logs = files.filter(|file| file.extension().is_some_and(|extension| extension == "log"));
+        BTreeSet::from_iter(logs.map(|file| std::fs::read(file).unwrap()).filter(|bytes| !bytes.is_empty()))
+    };
+    let before = segments();
+    assert_eq!(before.len(), 5);
     node.start_again();
     assert_eq!(records(&mut node.client(), "t").len(), 9);
     node.stop();
@@ -186,7 +194,9 @@ fn without_the_cleaner_nothing_is_cleaned_and_a_damaged_log_is_left_to_be_read()
     node.start_again();
     let mut client = node.client();
     settles(&mut client, "t", CLEAN);
-    assert_eq!(Stored::split(&fetch_all(&mut client, "damaged", 0)).unwrap().len(), 5);
+    let code_at = |offset| fetch(&mut client, "damaged", 0, offset)["errorCode"].as_i64().unwrap();
+    assert_eq!([0, 3, 8].map(code_at), [0, 2, 0], "only the damaged batch gets CORRUPT_MESSAGE");
+    assert_eq!(segments(), before);
     assert!(!cleaner_checkpoint(&node).contains("damaged"));
 }
 

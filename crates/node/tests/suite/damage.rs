@@ -8,7 +8,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use milena_testkit::batch::{Batch, Stored};
 use milena_testkit::client::RawClient;
-use milena_testkit::wait::wait_until;
 use serde_json::json;
 
 use crate::common::requests::{create_topic, fetch, fetch_all, produce};
@@ -106,13 +105,7 @@ impl IntactDirectory {
             Err(error) => return Seen { rejected: Some(error.to_string()), ..Seen::default() },
         };
         let mut client = RawClient::connect(broker.addresses().next().unwrap().1).unwrap();
-        let mut seen = self.served(&mut client, || {
-            // A failed read has its segment checked, which makes the batches after a flipped one readable.
-            if matches!(damage, Damage::Flipped(_)) {
-                let is_finding = |line: &String| line.contains("partition::damage");
-                wait_until("the check of the segment", || messages::about(&data).iter().any(is_finding));
-            }
-        });
+        let mut seen = self.served(&mut client);
         seen.other = fetch_all(&mut client, "other", 0) == self.other;
         let last = batch(self.producer_id, self.now, BATCHES * SEGMENTS - 1);
         let [again, new] = [last, Batch::of(1, self.now)].map(|batch| produce(&mut client, "t", 0, &batch.build()));
@@ -130,7 +123,7 @@ impl IntactDirectory {
     }
 
     /// Reads `t` from start to end, skipping unreadable batches.
-    fn served(&self, client: &mut RawClient, after_rejection: impl Fn()) -> Seen {
+    fn served(&self, client: &mut RawClient) -> Seen {
         let (mut seen, mut next) = (Seen::default(), 0);
         loop {
             let response = fetch(client, "t", 0, next);
@@ -141,7 +134,6 @@ impl IntactDirectory {
             let batches = Stored::split(&bytes).unwrap();
             if response["errorCode"] != 0 {
                 seen.rejections.push((next, response["errorCode"].as_i64().unwrap()));
-                after_rejection();
                 next += RECORDS;
             } else if batches.is_empty() {
                 return seen;
@@ -210,14 +202,17 @@ fn a_damaged_segment_is_logged_and_everything_else_is_served_after_a_clean_stop(
     let intact = IntactDirectory::new();
     let size = intact.batches[0].len();
     // Damage, served batches of the second segment, offsets that fail, and the expected log message.
-    let rows: [(Damage, &[i64], &[i64], &str); 6] = [
+    let rows: [(Damage, &[i64], &[i64], &str); 9] = [
         (Damage::Missing, &[], &[], "from offset 9 to 18"),
         (Damage::Emptied, &[], &[], "from offset 9 to 18"),
         (Damage::CutBehindOne, &[3], &[], "from offset 12 to 18"),
         (Damage::Cut, &[3], &[12, 15], "corrupt at byte"),
         (Damage::Zeroed, &[], &[9, 12, 15], "corrupt at byte 0"),
-        // The length of the second batch.
+        // The base offset, the length, the magic and a record of the second batch.
+        (Damage::Flipped(size + 5), &[3, 5], &[12], "corrupt at byte"),
         (Damage::Flipped(size + 8), &[3, 5], &[12], "corrupt at byte"),
+        (Damage::Flipped(size + 16), &[3, 5], &[12], "corrupt at byte"),
+        (Damage::Flipped(size + 70), &[3, 5], &[12], "corrupt at byte"),
     ];
     for (damage, left, rejected, listed) in rows {
         let file = segment(1, ".log");
@@ -228,10 +223,6 @@ fn a_damaged_segment_is_logged_and_everything_else_is_served_after_a_clean_stop(
         let named = if damage == Damage::Missing { segment(0, ".log") } else { file };
         assert!(seen.tells(&[listed, &named]), "{damage:?}: {:?}", seen.listed);
         assert_eq!((seen.new, seen.again), (END, END - RECORDS), "{damage:?}");
-    }
-    for (at, what) in [(16, "magic"), (70, "checksum")] {
-        let seen = intact.damaged(&segment(1, ".log"), Damage::Flipped(size + at), true);
-        assert_eq!((seen.altered, seen.rejections), (vec![4], vec![]), "its {what} tells the client");
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use milena_log::{Damage, DamageKind, Log, LogError, ScrubCursor, correct_epochs, scrub};
+use milena_log::{Damage, DamageKind, Log, LogError, ReadCheck, ReadVerdict, ScrubCursor, correct_epochs, scrub};
 use milena_types::{BrokerId, Condition, Offset};
 use parking_lot::Mutex;
 
@@ -111,16 +111,43 @@ impl RepairView<'_> {
         }
 
         cursor.set_sole_replica(!self.has_peers());
-        let outlook = if self.has_peers() { "; it will be repaired" } else { "" };
         let scrubbed = scrub(partition.log_mutex(), cursor).inspect_err(|error| partition.note_error(error)).ok()??;
 
-        for finding in &scrubbed.findings {
-            tracing::error!(%partition, "{finding}{outlook}");
-        }
         if !scrubbed.findings.is_empty() {
-            self.report_damage(&mut partition.log_mut());
+            self.report_findings(&scrubbed.findings);
         }
         Some(scrubbed.bytes)
+    }
+
+    /// Runs the check of a read and reports its damage. Returns whether the result of the read is valid.
+    pub(super) fn confirm_read(self, check: ReadCheck) -> Result<bool, LogError> {
+        match check.run(self.partition.log_mutex(), !self.has_peers())? {
+            ReadVerdict::Confirmed => Ok(true),
+            ReadVerdict::Refuted(findings) => {
+                // Also without a new finding, because the check that has made it may not have published it yet.
+                self.report_findings(&findings);
+                Ok(false)
+            }
+        }
+    }
+
+    /// Reports the error of a read from `offset`, and returns the one for the reader.
+    #[cold]
+    pub(super) fn read_error(self, offset: Offset, error: LogError) -> LogError {
+        self.partition.note_error(&error);
+
+        // The reader retries until the range is left to the remote tier.
+        let has_remote_copy = matches!(error, LogError::Corrupt { .. }) && self.partition.log().may_be_copied(offset);
+        if has_remote_copy { LogError::Damaged { offset } } else { error }
+    }
+
+    fn report_findings(self, findings: &[String]) {
+        let partition = self.partition;
+        let outlook = if self.has_peers() { "; it will be repaired" } else { "" };
+        for finding in findings {
+            tracing::error!(%partition, "{finding}{outlook}");
+        }
+        self.report_damage(&mut partition.log_mut());
     }
 
     /// Checks the rest of a segment from `offset` on, but not much more than `max_bytes`.
@@ -221,26 +248,24 @@ impl RepairView<'_> {
     /// [`LogError::Damaged`].
     pub fn check_intact(self, last: Option<Offset>) -> Result<(), LogError> {
         let end = last.map_or(Offset::MAX, |last| last + 1);
-        let offset =
-            if self.has_damage() { self.end_before_damage(Offset::ZERO, end, Isolation::LogEnd)? } else { end };
+        let offset = self.readable_end(Offset::ZERO, end, Isolation::LogEnd)?;
         if offset < end { Err(LogError::Damaged { offset }) } else { Ok(()) }
     }
 
     /// Lowers the `end` of a read to the start of the next damage. Fails if the read begins in that damage, or
     /// needs the transaction markers that it may hide.
+    #[inline]
+    pub(super) fn readable_end(self, offset: Offset, end: Offset, isolation: Isolation) -> Result<Offset, LogError> {
+        if self.has_damage() { self.end_before_damage(offset, end, isolation) } else { Ok(end) }
+    }
+
     #[cold]
-    pub(super) fn end_before_damage(
-        self,
-        offset: Offset,
-        end: Offset,
-        isolation: Isolation,
-    ) -> Result<Offset, LogError> {
+    fn end_before_damage(self, offset: Offset, end: Offset, isolation: Isolation) -> Result<Offset, LogError> {
         let log = self.partition.log();
         // The marker of an earlier record may be among the damaged ones.
         let needs_markers = isolation == Isolation::Committed && log.has_transactions();
         let blocks = |damage: &&Damage| match isolation {
             Isolation::Repair => !damage.kind.is_local(),
-            Isolation::Uncommitted | Isolation::Committed if damage.kind == DamageKind::Disputed => false,
             _ => damage.kind.is_pending() && (needs_markers || !damage.kind.is_local()),
         };
 

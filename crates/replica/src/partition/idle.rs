@@ -45,6 +45,7 @@ impl Partition {
     fn is_settled(&self, log: &Log) -> bool {
         let end = log.log_end_offset();
         log.recent_from() >= end
+            && !log.has_verified_batches()
             && log.config().tiering.is_none()
             && !self.is_retired()
             && self.checkpoints().is_current()

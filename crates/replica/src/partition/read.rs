@@ -1,5 +1,10 @@
 //! Locates the records for a read. Lookups that may touch the disk run on a view of the log, without its lock. A view
 //! does not have all segments, so a miss falls back to the log.
+//!
+//! Recent records were verified on arrival, and are still in memory. Any others are verified before they are returned.
+
+#[cfg(test)]
+mod tests;
 
 use std::ops::Range;
 
@@ -9,6 +14,9 @@ use parking_lot::MutexGuard;
 
 use super::Partition;
 use crate::checks::Check;
+
+/// Limit on the lookups of one read. A lookup is repeated if its check has found damage, which the next one avoids.
+const MAX_LOOKUPS: usize = 4;
 
 /// Which records a reader may see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +40,7 @@ pub struct FetchedSlice {
 }
 
 /// The parameters of a read.
+#[derive(Clone, Copy)]
 struct ReadParams {
     offset: Offset,
     max_bytes: usize,
@@ -57,14 +66,61 @@ impl ReadParams {
         };
         Ok(Some(FetchedSlice { slice, aborted }))
     }
+
+    /// Locates records that are not recent, and verifies them.
+    #[inline(never)]
+    fn find_verified(mut self, partition: &Partition) -> Result<Option<FetchedSlice>, LogError> {
+        let offset = self.offset;
+        for _ in 0..MAX_LOOKUPS {
+            let (found, log) = self.find_on_disk(partition);
+            let slice = match &found {
+                Ok(Some(found)) => Some(&found.slice),
+                // A damaged header can make the first batch seem to lie beyond the end.
+                Ok(None) if self.at_least_one && offset < self.end => None,
+                Err(LogError::Corrupt { .. }) => None,
+                Ok(None) | Err(_) => return found,
+            };
+            let check = log.begin_read_check(offset..self.end, slice);
+            drop(log);
+
+            if partition.repair().confirm_read(check)? {
+                return found;
+            }
+            self.end = partition.repair().readable_end(offset, self.end, self.isolation)?;
+        }
+        Err(LogError::Damaged { offset })
+    }
+
+    /// Also returns the locked log that the result is valid for.
+    fn find_on_disk<'p>(
+        &self,
+        partition: &'p Partition,
+    ) -> (Result<Option<FetchedSlice>, LogError>, MutexGuard<'p, Log>) {
+        let view = |log: &Log| match self.isolation {
+            Isolation::LogEnd | Isolation::Repair | Isolation::Uncommitted => log.view_from(self.offset),
+            Isolation::Committed => log.view_of_committed_from(self.offset),
+        };
+        let (mut found, log) = partition
+            .read_optimistically(view, |view| self.find_in(view, LogView::read, LogView::aborted_transactions));
+
+        if matches!(found, Ok(None)) {
+            found = self.find_in(&*log, Log::read, Log::aborted_transactions);
+        }
+        if let Ok(Some(found)) = &mut found {
+            found.slice.cold = true;
+        }
+        (found, log)
+    }
 }
 
 impl Partition {
     /// Locates the records from `offset` on that are visible under `isolation`; `None` when there are none. Unless they
-    /// are [recent](Self::is_recent), this may block on disk I/O, without the log's lock.
+    /// are [recent](Self::is_recent), this verifies them and blocks on disk I/O, without the log's lock. They end
+    /// before any damage.
     ///
     /// # Errors
-    /// [`LogError::OffsetOutOfRange`] outside of the log.
+    /// [`LogError::OffsetOutOfRange`] outside of the log. In damage, [`LogError::Damaged`] while it may be repaired,
+    /// and otherwise [`LogError::Corrupt`].
     #[inline]
     pub fn read(
         &self,
@@ -89,10 +145,10 @@ impl Partition {
     ) -> Result<Option<FetchedSlice>, LogError> {
         self.check_online()?;
         let repair = self.repair();
-        let end = if repair.has_damage() { repair.end_before_damage(offset, end, isolation)? } else { end };
+        let end = repair.readable_end(offset, end, isolation)?;
 
         let params = ReadParams { offset, max_bytes, end, at_least_one, isolation };
-        let mut found = self.find(&params).inspect_err(|error| self.note_error(error))?;
+        let mut found = self.find(&params).map_err(|error| repair.read_error(offset, error))?;
 
         // The read has skipped offsets. Unless compaction explains the gap, the log may be damaged.
         if let Some(FetchedSlice { slice, .. }) = &mut found
@@ -119,21 +175,7 @@ impl Partition {
         if self.is_recent(params.offset) {
             return params.find_in(&*self.log.lock(), Log::read, Log::aborted_transactions);
         }
-
-        let view = |log: &Log| match params.isolation {
-            Isolation::LogEnd | Isolation::Repair | Isolation::Uncommitted => log.view_from(params.offset),
-            Isolation::Committed => log.view_of_committed_from(params.offset),
-        };
-        let (found, log) =
-            self.read_optimistically(view, |view| params.find_in(view, LogView::read, LogView::aborted_transactions));
-
-        match found? {
-            Some(found) => Ok(Some(found)),
-            None => {
-                let found = params.find_in(&*log, Log::read, Log::aborted_transactions)?;
-                Ok(found.map(|found| FetchedSlice { slice: Slice { cold: true, ..found.slice }, ..found }))
-            }
-        }
+        params.find_verified(self)
     }
 
     /// Locates the records from `offset` up to `end` (exclusive), committed or not; `None` when there are none. May
@@ -142,15 +184,11 @@ impl Partition {
     /// # Errors
     /// [`LogError::OffsetOutOfRange`] outside of the log; a damaged file.
     pub fn read_written(&self, offset: Offset, max_bytes: usize, end: Offset) -> Result<Option<Slice>, LogError> {
-        let repair = self.repair();
-        let end = if repair.has_damage() { repair.end_before_damage(offset, end, Isolation::LogEnd)? } else { end };
+        let isolation = Isolation::LogEnd;
+        let end = self.repair().readable_end(offset, end, isolation)?;
 
-        let (found, log) =
-            self.read_optimistically(|log| log.view_from(offset), |view| view.read(offset, max_bytes, end, true));
-        match found? {
-            Some(slice) => Ok(Some(slice)),
-            None => log.read(offset, max_bytes, end, true),
-        }
+        let found = self.find(&ReadParams { offset, max_bytes, end, at_least_one: true, isolation })?;
+        Ok(found.map(|found| found.slice))
     }
 
     /// Copies a slice from the log's tail cache into a buffer of its length. Returns false if it must be read from its file.

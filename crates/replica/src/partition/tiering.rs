@@ -295,9 +295,7 @@ impl<'a> TieringView<'a> {
     pub fn aborted_between(self, from: Offset, to: Offset) -> Result<(Offset, Vec<AbortedTxn>), LogError> {
         let partition = self.partition;
         partition.check_online()?;
-        if partition.repair().has_damage() {
-            partition.repair().end_before_damage(from, to, Isolation::Committed)?;
-        }
+        partition.repair().readable_end(from, to, Isolation::Committed)?;
 
         let (aborted, log) =
             partition.read_optimistically(|log| log.view_of_aborted_from(from), |view| view.aborted_between(from, to));

@@ -1,6 +1,7 @@
 //! Damaged replicas heal each other, and compaction brings no deleted key back.
 
 mod conditions;
+mod consumers;
 mod gaps;
 mod healing;
 mod small_files;

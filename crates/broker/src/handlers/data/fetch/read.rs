@@ -471,7 +471,7 @@ mod tests {
     use super::*;
     use crate::handlers::data::fetch::sessions::{FetchPartitions, TopicKey};
     use milena_replica::replicas::Replicas;
-    use milena_replica::testing::partitions::{append, topic_on};
+    use milena_replica::testing::partitions::{EPOCH, append, topic_on};
 
     /// Partition `t-0` with offsets 0 to 3. The first three were written before a restart.
     fn partition(disk: &Arc<SimDisk>) -> Arc<Partition> {
@@ -558,7 +558,7 @@ mod tests {
         let disk = Arc::new(SimDisk::new(0));
         {
             let partition = only(&topic_on(&disk, &[&[&[1]]]));
-            let mut builder = BatchBuilder::new().base_offset(10);
+            let mut builder = BatchBuilder::new().base_offset(10).leader_epoch(EPOCH);
             builder.push(2, None, Some(b"value"), &[]);
             let mut log = partition.bare_log();
             log.append_copy(&builder.build().unwrap(), 0).unwrap();
