@@ -2,6 +2,7 @@
 
 mod calls;
 mod free_space;
+mod probe;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,16 +11,17 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use milena_io::Disk;
 use milena_log::{CleanMarker, LogDirectory, LogError, PartitionDir};
 use milena_protocol::Uuid;
-use milena_runtime::{Fatal, FatalErrors};
+use milena_runtime::{Env, Fatal, FatalErrors};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::checks::Checks;
 use crate::conditions::Conditions;
 use crate::marks::MARKS_FILE;
-pub use calls::PendingCalls;
+pub use calls::{PendingCalls, SLOW_SYNC};
 pub use free_space::FreeSpace;
 use free_space::{Gauge, Volumes};
+pub use probe::SyncProbe;
 
 /// One log directory.
 pub struct Directory {
@@ -33,6 +35,8 @@ pub struct Directory {
     holds_metadata: bool,
     /// The writes and fsyncs in progress.
     pub calls: PendingCalls,
+    /// The speed of the disk.
+    pub probe: SyncProbe,
     /// The partitions that [`Storage::scan_log_dirs`](crate::storage::Storage::scan_log_dirs) has found in it,
     /// until they are opened.
     pub(crate) found: Mutex<Vec<PartitionDir>>,
@@ -51,7 +55,7 @@ pub struct Directory {
 
 impl Directory {
     /// Creates a directory that is assumed to be online.
-    pub(crate) fn new(files: LogDirectory, id: Uuid, index: usize, health: &Arc<DirectoryHealth>) -> Self {
+    pub(crate) fn new(env: &Env, files: LogDirectory, id: Uuid, index: usize, health: &Arc<DirectoryHealth>) -> Self {
         let holds_metadata = health.metadata_dir == files.path();
         health.online.fetch_add(1, Ordering::Relaxed);
         Self {
@@ -60,7 +64,8 @@ impl Directory {
             id,
             index,
             holds_metadata,
-            calls: PendingCalls::default(),
+            calls: PendingCalls::new(env.clock()),
+            probe: SyncProbe::new(env),
             found: Mutex::default(),
             cordoned: AtomicBool::new(false),
             partitions: AtomicUsize::new(0),

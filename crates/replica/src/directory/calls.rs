@@ -1,41 +1,74 @@
-//! The writes and fsyncs in progress in a log directory, for the watchdog. Those under a log's lock need no entry,
-//! because the watchdog samples the locks.
+//! The writes and fsyncs in progress in a log directory, for the watchdog and the [probe](super::SyncProbe). Those under
+//! a log's lock need no entry, because the watchdog samples the locks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use milena_io::Clock;
 use parking_lot::Mutex;
 
+/// The time from which a write or an fsync is slow.
+pub const SLOW_SYNC: Duration = Duration::from_millis(250);
+
 /// The calls of one directory, numbered in the order in which they began.
-#[derive(Default)]
-pub struct PendingCalls(Arc<Mutex<Numbers>>);
+pub struct PendingCalls(Arc<Shared>);
+
+struct Shared {
+    clock: Arc<dyn Clock>,
+    calls: Mutex<Calls>,
+}
 
 #[derive(Default)]
-struct Numbers {
+struct Calls {
     next: u64,
-    pending: Vec<u64>,
+    /// Their numbers, and when they began.
+    pending: Vec<(u64, Duration)>,
+    last_slow_ended_at: Option<Duration>,
 }
 
 /// A call is pending until this is dropped.
 #[must_use]
-pub(crate) struct PendingCall(Arc<Mutex<Numbers>>, u64);
+pub(crate) struct PendingCall {
+    shared: Arc<Shared>,
+    number: u64,
+    began_at: Duration,
+}
 
 impl PendingCalls {
+    pub(super) fn new(clock: &Arc<dyn Clock>) -> Self {
+        Self(Arc::new(Shared { clock: Arc::clone(clock), calls: Mutex::default() }))
+    }
+
     pub(crate) fn begin(&self) -> PendingCall {
-        let mut numbers = self.0.lock();
-        let number = numbers.next;
-        numbers.next += 1;
-        numbers.pending.push(number);
-        PendingCall(Arc::clone(&self.0), number)
+        let began_at = self.0.clock.monotonic();
+        let mut calls = self.0.calls.lock();
+        let number = calls.next;
+        calls.next += 1;
+        calls.pending.push((number, began_at));
+        PendingCall { shared: Arc::clone(&self.0), number, began_at }
     }
 
     /// The number of the oldest pending call.
     pub fn oldest(&self) -> Option<u64> {
-        self.0.lock().pending.first().copied()
+        self.0.calls.lock().pending.first().map(|(number, _)| *number)
+    }
+
+    /// Whether a slow call is pending, or has ended within `period`.
+    pub(super) fn was_slow_within(&self, period: Duration) -> bool {
+        let now = self.0.clock.monotonic();
+        let calls = self.0.calls.lock();
+        let is_slow = calls.pending.first().is_some_and(|(_, began_at)| now >= *began_at + SLOW_SYNC);
+        is_slow || calls.last_slow_ended_at.is_some_and(|ended_at| now < ended_at + period)
     }
 }
 
 impl Drop for PendingCall {
     fn drop(&mut self) {
-        self.0.lock().pending.retain(|number| *number != self.1);
+        let now = self.shared.clock.monotonic();
+        let mut calls = self.shared.calls.lock();
+        calls.pending.retain(|(number, _)| *number != self.number);
+        if now >= self.began_at + SLOW_SYNC {
+            calls.last_slow_ended_at = Some(now);
+        }
     }
 }

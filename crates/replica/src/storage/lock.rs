@@ -77,7 +77,7 @@ impl Storage {
                     (LogDirectory::unlocked(Arc::clone(&self.disk), &path), Uuid::ZERO)
                 }
             };
-            self.directories.push(Arc::new(Directory::new(files, id, index, &self.health)));
+            self.directories.push(Arc::new(Directory::new(&self.env, files, id, index, &self.health)));
         }
 
         // Register all directories first, because each failure checks whether any is left online.

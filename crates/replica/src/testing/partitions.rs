@@ -60,7 +60,7 @@ pub fn partition_of(name: &str, last: u8, index: i32) -> Arc<Partition> {
 pub(crate) fn directory(disk: &Arc<SimDisk>) -> Arc<Directory> {
     let root = Path::new("/");
     let files = LogDirectory::unlocked(Arc::<SimDisk>::clone(disk), root);
-    Arc::new(Directory::new(files, id(101), 0, &DirectoryHealth::new(root, &FatalErrors::default())))
+    Arc::new(Directory::new(&Env::real(), files, id(101), 0, &DirectoryHealth::new(root, &FatalErrors::default())))
 }
 
 /// The settings of a topic, with these overrides.
