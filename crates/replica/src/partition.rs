@@ -23,6 +23,7 @@
 mod checkpoints;
 mod compacted;
 mod damage;
+mod drain;
 mod failure;
 mod flush;
 mod flusher;
@@ -75,6 +76,7 @@ pub use checkpoints::CheckpointView;
 pub(crate) use compacted::LeaderCompaction;
 pub use compacted::{CompactionReport, CompactionView};
 pub use damage::RepairView;
+pub use drain::Drain;
 pub use flush::FlushView;
 use flush::Flushes;
 pub use flusher::Flusher;
@@ -220,7 +222,8 @@ impl Partition {
     ) -> Result<(Appended, CommitTicket), AppendError> {
         let bytes = batches.iter().map(|batch| batch.len()).sum();
         let admit = |_: &Log| {
-            if self.role.is_handing_over() {
+            // A drain ends only after the resignation, so in this order an append sees one of the two.
+            if self.role.is_handing_over() || self.role.has_resigned() {
                 return Err(AppendError::NotLeader);
             }
             self.mirror().check_writable()

@@ -3,7 +3,7 @@
 //!
 //! [`Partition::commit_status`] decides whether a write with acks=all may be answered.
 
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicU32, Ordering};
 use std::time::Duration;
 
 use milena_isr::{CommitTicket, Leader, Leadership, Transition};
@@ -32,6 +32,10 @@ pub fn leadership(metadata: &milena_metadata::Partition) -> Leadership {
     }
 }
 
+/// The reasons for which a leader rejects producers: [`Partition::begin_handover`] and [`Drain`](super::Drain).
+const RETURNING: u8 = 1;
+pub(super) const DRAINING: u8 = 2;
+
 /// The readers' copy of a partition's role and ISR.
 pub(super) struct PublishedRole {
     leader_epoch: AtomicI32,
@@ -42,8 +46,10 @@ pub(super) struct PublishedRole {
     high_watermark_limit: AtomicOffset,
     /// See [`Partition::resign`].
     resigned_epoch: AtomicI32,
-    /// See [`Partition::begin_handover`].
-    is_handing_over: AtomicBool,
+    /// A set of [`RETURNING`] and [`DRAINING`], which different threads begin and end.
+    pub(super) handovers: AtomicU8,
+    /// See [`Drain::note_acks_0`](super::Drain::note_acks_0); in seconds.
+    pub(super) acks_0_until: AtomicU32,
     /// See [`Partition::suspend_throttle`]; in seconds.
     unthrottled_until: AtomicU32,
     unthrottled_for: AtomicU32,
@@ -60,7 +66,8 @@ impl PublishedRole {
             is_under_min_isr: AtomicBool::new(false),
             high_watermark_limit: AtomicOffset::new(Offset::MIN),
             resigned_epoch: AtomicI32::new(i32::MIN),
-            is_handing_over: AtomicBool::new(false),
+            handovers: AtomicU8::new(0),
+            acks_0_until: AtomicU32::new(0),
             unthrottled_until: AtomicU32::new(0),
             unthrottled_for: AtomicU32::new(0),
         }
@@ -74,7 +81,13 @@ impl PublishedRole {
     /// The log must be locked.
     #[inline]
     pub(super) fn is_handing_over(&self) -> bool {
-        self.is_handing_over.load(Ordering::Relaxed)
+        self.handovers.load(Ordering::Acquire) != 0
+    }
+
+    /// Whether this broker has [resigned](Partition::resign) in the current leader epoch.
+    #[inline]
+    pub(super) fn has_resigned(&self) -> bool {
+        self.leader_epoch.load(Ordering::Acquire) <= self.resigned_epoch.load(Ordering::Relaxed)
     }
 
     /// How far the ISR lets the high watermark advance. The limit changes only under the log's lock.
@@ -219,14 +232,15 @@ impl Partition {
             self.check_leader_epoch(epoch)?;
         }
 
-        let leads = self.is_leader() && self.leader_epoch().0 > self.role.resigned_epoch.load(Ordering::Relaxed);
+        let leads = self.is_leader() && !self.role.has_resigned();
         if leads { Ok(()) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
     }
 
-    /// Stops serving as the leader of `epoch` or an earlier one, which the controller has ended. Takes no lock,
+    /// Stops serving as the leader of `epoch` or an earlier one, which the controller has ended. Takes no log's lock,
     /// because a stalled disk may keep the new role from being applied.
     pub fn resign(&self, epoch: LeaderEpoch) {
         self.role.resigned_epoch.fetch_max(epoch.0, Ordering::Relaxed);
+        self.waiters.wake();
     }
 
     /// Rejects the writes of producers until [`end_handover`](Self::end_handover), provided that this broker leads and
@@ -237,13 +251,13 @@ impl Partition {
             return None;
         }
 
-        self.role.is_handing_over.store(true, Ordering::Relaxed);
+        self.role.handovers.fetch_or(RETURNING, Ordering::Relaxed);
         Some(CommitTicket { leader_epoch: self.leader_epoch(), end_offset: log.log_end_offset() })
     }
 
     /// Takes writes again whenever this broker leads.
     pub fn end_handover(&self) {
-        self.role.is_handing_over.store(false, Ordering::Relaxed);
+        self.role.handovers.fetch_and(!RETURNING, Ordering::Relaxed);
     }
 
     /// Exempts this replica from the follower's throttle until it has been behind for `max_lag`, because it has left an
@@ -313,7 +327,7 @@ impl Partition {
     ///
     /// 1. KAFKA_STORAGE_ERROR if an fsync has failed.
     /// 2. [`retired_error`](Self::retired_error) if the partition was removed.
-    /// 3. NOT_LEADER_OR_FOLLOWER if the ticket's leader epoch has ended.
+    /// 3. NOT_LEADER_OR_FOLLOWER if the ticket's leader epoch has ended, or this broker has resigned.
     #[inline]
     pub fn commit_status(&self, ticket: CommitTicket) -> Option<Result<(), ErrorCode>> {
         self.status(ticket, self.high_watermark())
@@ -327,6 +341,9 @@ impl Partition {
 
     /// The ticket for the same records in the current leader epoch, if this broker has led ever since they were appended.
     pub fn carry_over(&self, ticket: CommitTicket) -> Option<CommitTicket> {
+        if self.role.has_resigned() {
+            return None;
+        }
         self.state.lock().carry_over(ticket)
     }
 
@@ -339,6 +356,7 @@ impl Partition {
             _ if self.flushes.has_failed() => Some(Err(ErrorCode::KAFKA_STORAGE_ERROR)),
             _ if self.is_retired() => Some(Err(self.retired_error())),
             Some(false) => Some(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)),
+            None if self.role.has_resigned() => Some(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)),
             None => None,
         }
     }
@@ -372,6 +390,19 @@ mod tests {
         partition.apply_leadership(&led_by(1, EPOCH + 2, &[1])).unwrap();
         assert_eq!((partition.commit_status(ticket), partition.high_watermark()), (Some(Err(error)), Offset(2)));
         assert_eq!(partition.commit_status(append(partition, &[3])), Some(Ok(())));
+    }
+
+    #[test]
+    fn a_leader_that_has_resigned_rejects_appends_and_fails_its_tickets() {
+        let replicas = topic(&[&[]]);
+        let topics = replicas.topics();
+        let partition = topics.by_name("t").unwrap().leader(0).unwrap();
+        partition.apply_leadership(&led_by(1, EPOCH, &[1, 2])).unwrap();
+        let ticket = append(partition, &[1]);
+
+        partition.resign(LeaderEpoch(EPOCH));
+        assert_eq!(partition.commit_status(ticket), Some(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)));
+        assert!(matches!(partition.append_as_leader(&mut [], &[], 0), Err(AppendError::NotLeader)));
     }
 
     #[test]
