@@ -28,7 +28,8 @@
 //! | excluded | It has left an ISR early, and stays out of those that can spare it until its probation is over |
 //!
 //! The probation is 10 s of prompt fetches, and doubles with each repeat. A follower that responds to probes gets
-//! 4 s more to become silent while it copies a log, or has yet to fetch in a new leader epoch.
+//! 4 s more to become silent while it copies a log, or has yet to fetch in a new leader epoch. It also gets four times
+//! the [time of the leader's own fsync](Followers::set_own_sync_time), because it fetches only after its own.
 //!
 //! # Example
 //!
@@ -49,6 +50,8 @@ use crate::delay::{Delay, LATE, Lateness, SILENT, Symptom, TICK, ticks};
 /// Extra time for a follower that responds to probes, and has a reason to be late. It may be applying the metadata of a
 /// new leader epoch, or copying a log, whose large responses can drain from the socket's buffer for seconds.
 const GRACE: u32 = ticks(Duration::from_secs(4));
+/// A disk is much slower than another one if it takes this many times as long.
+pub const SLOW_DISK_FACTOR: u32 = 4;
 /// The time of prompt fetches that ends a first exclusion. It doubles with each repeat.
 const FIRST_PROBATION: Duration = Duration::from_secs(10);
 /// The longest probation, in multiples of `replica.lag.time.max.ms`.
@@ -130,7 +133,7 @@ struct Follower {
 
 impl Follower {
     /// Counts a tick. `behind` has an entry for each partition of which this follower lacks records.
-    fn tick<'b>(&mut self, mut behind: impl Iterator<Item = &'b Behind> + Clone) {
+    fn tick<'b>(&mut self, mut behind: impl Iterator<Item = &'b Behind> + Clone, sync_grace: u32) {
         let is_awaited = behind.clone().any(|it| it.is_awaited);
         let is_behind = behind.any(|it| it.has_fetched);
 
@@ -150,7 +153,10 @@ impl Follower {
 
         // A follower has a reason to be late if it is copying a log, or has yet to fetch in a new leader epoch.
         let has_grace = self.is_copying || !(is_behind || is_excluded);
-        self.delay.tick(self.waited.saturating_sub(if has_grace { grace } else { 0 }));
+        let waited = self.waited.saturating_sub(if has_grace { grace } else { 0 });
+
+        // It may also be waiting for a disk that is as slow as the leader's.
+        self.delay.tick(waited.saturating_sub(if self.probed.is_none() { sync_grace } else { 0 }));
 
         self.recovering = if self.is_out_of_touch() { SILENT } else { self.recovering.saturating_sub(1) };
     }
@@ -212,13 +218,17 @@ impl Follower {
 
 /// The brokers that fetch from this one.
 #[derive(Debug, Default)]
-pub struct Followers(BTreeMap<BrokerId, Follower>);
+pub struct Followers {
+    brokers: BTreeMap<BrokerId, Follower>,
+    /// The ticks that a follower may spend in an fsync.
+    sync_grace: u32,
+}
 
 impl Followers {
     /// Records a Fetch of a registered broker, and returns whether it is excluded. A new process starts afresh.
     pub fn on_fetch(&mut self, id: BrokerId, epoch: BrokerEpoch, max_wait: Duration) -> bool {
-        let Some(follower) = self.0.get_mut(&id).filter(|follower| follower.epoch == Some(epoch)) else {
-            self.0.insert(id, Follower { epoch: Some(epoch), ..Follower::default() });
+        let Some(follower) = self.brokers.get_mut(&id).filter(|follower| follower.epoch == Some(epoch)) else {
+            self.brokers.insert(id, Follower { epoch: Some(epoch), ..Follower::default() });
             return self.on_fetch(id, epoch, max_wait);
         };
 
@@ -231,17 +241,22 @@ impl Followers {
 
     /// Whether this process of a broker is kept out of ISRs.
     pub fn is_excluded(&self, id: BrokerId, epoch: BrokerEpoch) -> bool {
-        self.0.get(&id).is_some_and(|follower| follower.epoch == Some(epoch) && follower.exclusion.is_some())
+        self.brokers.get(&id).is_some_and(|follower| follower.epoch == Some(epoch) && follower.exclusion.is_some())
     }
 
     /// Records the response to a Fetch, and whether it has committed records. Returns the flag to set whenever the
     /// follower takes bytes of it.
     pub fn on_response(&mut self, id: BrokerId, is_copying: bool) -> Option<&Arc<AtomicBool>> {
-        let follower = self.0.get_mut(&id)?;
+        let follower = self.brokers.get_mut(&id)?;
         follower.held_for = None;
         // A follower that adds a partition abandons its held Fetch, whose small response may come last.
         follower.is_copying |= is_copying;
         Some(&follower.is_heard)
+    }
+
+    /// Records how long an fsync takes on this broker. A follower's wait counts only beyond [`SLOW_DISK_FACTOR`] times that.
+    pub fn set_own_sync_time(&mut self, time: Duration) {
+        self.sync_grace = ticks(time).saturating_mul(SLOW_DISK_FACTOR);
     }
 
     /// Counts a [`TICK`]. `behind` covers the partitions that have uncommitted records, or had since the last tick.
@@ -249,13 +264,13 @@ impl Followers {
     pub fn tick(&mut self, behind: &[Behind], probed: impl Fn(BrokerId) -> Option<Symptom>) -> Vec<BrokerId> {
         // A follower that has never fetched from this broker can hold up a commit too.
         for follower in behind {
-            self.0.entry(follower.id).or_default();
+            self.brokers.entry(follower.id).or_default();
         }
 
         let mut recovered = Vec::new();
-        for (&id, follower) in &mut self.0 {
+        for (&id, follower) in &mut self.brokers {
             follower.probed = probed(id);
-            follower.tick(behind.iter().filter(|it| it.id == id));
+            follower.tick(behind.iter().filter(|it| it.id == id), self.sync_grace);
             if follower.serve_probation() {
                 recovered.push(id);
             }
@@ -265,13 +280,13 @@ impl Followers {
 
     /// Whether no tick is needed until the next append.
     pub fn is_idle(&self) -> bool {
-        self.0.values().all(|follower| follower.delay.is_clear() && follower.exclusion.is_none())
+        self.brokers.values().all(|follower| follower.delay.is_clear() && follower.exclusion.is_none())
     }
 
     /// The silent and slow followers that are late right now.
     pub fn sick(&self) -> Vec<Sick> {
         let mut sick = Vec::new();
-        for (&id, follower) in &self.0 {
+        for (&id, follower) in &self.brokers {
             if follower.delay.is_late()
                 && let Some(symptom) = follower.symptom()
             {
@@ -288,17 +303,17 @@ impl Followers {
     }
 
     fn ids(&self, selects: impl Fn(&Follower) -> bool) -> Vec<BrokerId> {
-        self.0.iter().filter(|(_, follower)| selects(follower)).map(|(id, _)| *id).collect()
+        self.brokers.iter().filter(|(_, follower)| selects(follower)).map(|(id, _)| *id).collect()
     }
 
     /// How often this process of a broker was late as a follower.
     pub fn lateness(&self, id: BrokerId, epoch: BrokerEpoch) -> Lateness {
-        self.0.get(&id).filter(|it| it.epoch == Some(epoch)).map(|it| it.delay.lateness()).unwrap_or_default()
+        self.brokers.get(&id).filter(|it| it.epoch == Some(epoch)).map(|it| it.delay.lateness()).unwrap_or_default()
     }
 
     /// Keeps a follower out of ISRs. Returns its probation, unless it is excluded already.
     pub fn exclude(&mut self, sick: &Sick, now: Duration, max_lag: Duration) -> Option<Duration> {
-        let follower = self.0.get_mut(&sick.id).filter(|follower| follower.exclusion.is_none())?;
+        let follower = self.brokers.get_mut(&sick.id).filter(|follower| follower.exclusion.is_none())?;
 
         follower.probation = match follower.returned_at {
             Some(returned_at) if now < returned_at + REPEAT_WINDOW => {
@@ -312,7 +327,7 @@ impl Followers {
 
     /// Ends an exclusion.
     pub fn release(&mut self, id: BrokerId, now: Duration) {
-        if let Some(follower) = self.0.get_mut(&id)
+        if let Some(follower) = self.brokers.get_mut(&id)
             && follower.exclusion.take().is_some()
         {
             follower.returned_at = Some(now);
@@ -321,7 +336,7 @@ impl Followers {
 
     /// The followers that are kept out of ISRs.
     pub fn excluded(&self) -> Vec<(BrokerId, Exclusion)> {
-        self.0.iter().filter_map(|(id, follower)| Some((*id, follower.exclusion?))).collect()
+        self.brokers.iter().filter_map(|(id, follower)| Some((*id, follower.exclusion?))).collect()
     }
 }
 

@@ -15,7 +15,7 @@ mod state;
 mod ticket;
 
 pub use delay::{Delay, Lateness, Symptom, TICK};
-pub use followers::{Behind, Exclusion, Followers, Sick};
+pub use followers::{Behind, Exclusion, Followers, SLOW_DISK_FACTOR, Sick};
 pub use leader::{AlterPartitionOutcome, FollowerFetch, IsrProposal, Leader, LogOffsets};
 pub use leadership::Leadership;
 pub use lease::{Barrier, Lease};

@@ -65,6 +65,21 @@ fn a_follower_leaves_only_if_it_alone_is_silent_or_slow() {
 }
 
 #[test]
+fn a_follower_that_responds_to_probes_gets_four_times_the_leaders_fsync() {
+    for (own_ms, periods, probed, leaves) in [
+        (0, [40, 10], None, Some(20)),
+        (500, [40, 10], None, None),
+        (500, [NEVER, 10], None, Some(60)),
+        (500, [NEVER, 10], Some(Silent), Some(5)),
+        (10, [NEVER, 10], None, Some(20)),
+    ] {
+        let mut leader = Leader { probed, ..Leader::default() };
+        leader.followers.set_own_sync_time(Duration::from_millis(own_ms));
+        assert_eq!(leader.run(periods, 1000), leaves, "{own_ms}, {periods:?}, {probed:?}");
+    }
+}
+
+#[test]
 fn a_follower_that_no_commit_waits_for_is_not_timed() {
     let mut leader = Leader { is_idle: true, ..Leader::default() };
     assert_eq!(leader.run([NEVER, 1], 1000), None);
