@@ -22,11 +22,12 @@ use milena_controller::authorizes_resources;
 use milena_net::{Outgoing, Peer};
 use milena_protocol::messages::{self, DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse};
 use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, api_info, framing};
+use milena_raft::{Address, RaftConfig, wire};
 use milena_runtime::Env;
 use milena_types::BrokerId;
 
 use crate::controller::{ControllerError, ControllerHandle, HeartbeatConnections, top_level_error};
-use crate::quorum::{LeaderHandle, Quorum, note_top_level_error};
+use crate::quorum::{Leader, LeaderHandle, Quorum, note_top_level_error};
 use guarded::GuardedController;
 pub(crate) use listener::ControllerListener;
 
@@ -117,6 +118,7 @@ const DESCRIBE_DELEGATION_TOKEN: Api<GuardedController> = Api::per_resource(
 pub(crate) struct ControllerApis {
     controller: ControllerHandle,
     leader: LeaderHandle,
+    raft_config: Arc<RaftConfig>,
     policies: Arc<Policies>,
     node_id: BrokerId,
     cluster_id: Arc<str>,
@@ -133,6 +135,7 @@ impl ControllerApis {
         Self {
             controller,
             leader,
+            raft_config: Arc::clone(&quorum.raft_config),
             policies,
             node_id,
             cluster_id: cluster_id.into(),
@@ -162,6 +165,9 @@ fn routes() -> Vec<Route<ControllerApis>> {
         ApiSpec {
             key: key @ (ApiKey::ALTER_CONFIGS | ApiKey::INCREMENTAL_ALTER_CONFIGS), versions, listener, ..
         } => Api::per_resource(key, versions, listener, Cost::Admin, Handler::Later(configs::alter)).route(),
+        ApiSpec { key: key @ ApiKey::BEGIN_QUORUM_EPOCH, versions, listener, .. } => {
+            Api::new(key, versions, listener, CLUSTER_ACTION, Cost::Size, Handler::Later(begin_quorum_epoch)).route()
+        }
         _ => route,
     });
     let local = [
@@ -235,6 +241,19 @@ fn submit(mut request: OwnedRequest, controller: GuardedController) -> HandlerFu
             request.call().forward_response(out, &body)
         })
     })
+}
+
+/// Shows a new leader to this node's broker at once, and then submits the request like any other.
+fn begin_quorum_epoch(request: OwnedRequest, (apis, controller): (ControllerApis, GuardedController)) -> HandlerFuture {
+    let call = request.call();
+    let decoded = wire::decode_request(call.header.key, call.header.version, call.body, &apis.cluster_id);
+    if let Ok(Ok(milena_raft::Request::BeginQuorumEpoch(begin))) = decoded
+        && begin.leader_id != apis.node_id
+        && let Some(Address { host, port }) = apis.raft_config.address(&begin.endpoints)
+    {
+        apis.leader.announce(Leader { id: begin.leader_id, epoch: begin.epoch, host, port });
+    }
+    submit(request, controller)
 }
 
 fn envelope(request: OwnedRequest, Forwardable(forwardable, policies): Forwardable) -> HandlerFuture {

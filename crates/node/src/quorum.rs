@@ -26,7 +26,7 @@ use milena_config::BrokerConfig;
 use milena_metadata::Update;
 use milena_protocol::{ApiKey, Uuid};
 use milena_quorum::{MetadataLog, QuorumError};
-use milena_raft::Reply;
+use milena_raft::{RaftConfig, Reply};
 use milena_rpc::RpcError;
 use milena_runtime::{Env, Shutdown, Task};
 use milena_types::{BrokerEpoch, BrokerId};
@@ -58,6 +58,7 @@ pub(crate) struct Quorum {
     policies: Arc<Policies>,
     leader: LeaderHandle,
     pub(crate) former_cluster: Arc<FormerCluster>,
+    pub(crate) raft_config: Arc<RaftConfig>,
     /// They end with the task.
     pub(crate) metrics: Weak<QuorumMetrics>,
     is_killed: Arc<AtomicBool>,
@@ -103,7 +104,8 @@ impl Quorum {
         leader.update(driver.log());
         metrics.update(driver.log(), &[]);
         let is_killed = Arc::<AtomicBool>::default();
-        let is_probing = is_listening && driver.log().options().raft.fast_failover;
+        let raft_config = Arc::new(driver.log().options().raft.clone());
+        let is_probing = is_listening && raft_config.fast_failover;
         let task = QuorumTask {
             env: env.clone(),
             hosts: Hosts::new(listener.clone()),
@@ -131,7 +133,10 @@ impl Quorum {
         let task = if is_alone { env.spawn(name, run) } else { env.spawn_networked(name, run) };
         let task = task.map_err(ControllerTaskError::Thread)?;
         let metrics = Arc::downgrade(&metrics);
-        Ok((Self { task, controller, progress, policies, leader, former_cluster, metrics, is_killed }, updates))
+        Ok((
+            Self { task, controller, progress, policies, leader, former_cluster, raft_config, metrics, is_killed },
+            updates,
+        ))
     }
 
     /// A handle for sending requests to the controller in this process.
@@ -302,6 +307,9 @@ impl QuorumTask {
         }
         if let Some(epoch) = self.leader.update(self.driver.log()) {
             self.publisher.progress.on_leader(epoch);
+        }
+        if self.queues.raft.is_empty() {
+            self.leader.forget_announced();
         }
         self.leader.set_lacks_majority(self.unreachable.lacks_majority(self.driver.log()));
         self.security.follow(self.driver.log(), &output.updates);

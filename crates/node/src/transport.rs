@@ -36,14 +36,12 @@ impl ActiveController {
 
     /// Waits for a leader for which `accepts` holds.
     async fn await_leader(&self, accepts: impl Fn(&Leader) -> bool) -> Leader {
-        let mut current = self.leader.current();
-        loop {
-            match current {
-                Some(leader) if accepts(&leader) => return leader,
-                seen => current = self.leader.changed(seen.as_ref()).await,
-            }
-        }
+        self.leader.until(|handle| newest(handle).filter(&accepts)).await
     }
+}
+
+fn newest(handle: &LeaderHandle) -> Option<Leader> {
+    handle.announced().or_else(|| handle.current())
 }
 
 impl ControllerTransport for ActiveController {
@@ -52,7 +50,12 @@ impl ControllerTransport for ActiveController {
             let known = timeout(MAX_LEADER_WAIT, self.await_leader(|_| true)).await;
             let leader = known.map_err(|_| ErrorCode::NOT_CONTROLLER)?;
             if leader.id == self.node_id {
-                return self.local.send(frame).await;
+                return tokio::select! {
+                    biased;
+                    response = self.local.send(frame) => response,
+                    // A deposed controller responds only when its disk lets it.
+                    _ = self.leader.until(LeaderHandle::announced) => Err(ErrorCode::NOT_CONTROLLER),
+                };
             }
             tokio::select! {
                 biased;
@@ -64,7 +67,7 @@ impl ControllerTransport for ActiveController {
     }
 
     fn api_versions(&self) -> Option<Arc<NodeApiVersions>> {
-        let is_local = self.leader.current().is_some_and(|leader| leader.id == self.node_id);
+        let is_local = newest(&self.leader).is_some_and(|leader| leader.id == self.node_id);
         self.peer.api_versions().filter(|_| !is_local)
     }
 

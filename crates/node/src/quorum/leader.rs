@@ -26,6 +26,10 @@ pub(crate) struct LeaderHandle(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     leader: Mutex<Option<Leader>>,
+    /// The sender of a BeginQuorumEpoch that the quorum's task may not have handled yet.
+    announced: Mutex<Option<Leader>>,
+    /// Announcements up to this epoch are out of date.
+    epoch: AtomicI32,
     /// A voter returns to its last leader after each pre-vote that it loses.
     logged_epoch: AtomicI32,
     lacks_majority: AtomicBool,
@@ -39,13 +43,35 @@ impl LeaderHandle {
         self.lock().clone()
     }
 
-    /// Returns the current leader as soon as it differs from `seen`.
-    pub(crate) async fn changed(&self, seen: Option<&Leader>) -> Option<Leader> {
+    /// A leader of a later epoch than the quorum's task knows. The task fsyncs several times before it follows a new
+    /// leader. On a slow disk that outlasts the session of this node's broker, whose heartbeats must not wait for it.
+    pub(crate) fn announced(&self) -> Option<Leader> {
+        self.lock_announced().clone().filter(|leader| leader.epoch.0 > self.0.epoch.load(Ordering::Relaxed))
+    }
+
+    /// Records the sender of a BeginQuorumEpoch, before the request is queued.
+    pub(crate) fn announce(&self, leader: Leader) {
+        let mut announced = self.lock_announced();
+        if announced.as_ref().is_none_or(|last| last.epoch < leader.epoch) {
+            *announced = Some(leader);
+            drop(announced);
+            self.0.changed.notify_waiters();
+        }
+    }
+
+    /// Call when the task has handled all Raft requests, because it may have rejected the announcement.
+    pub(super) fn forget_announced(&self) {
+        if self.lock_announced().take().is_some() {
+            self.0.changed.notify_waiters();
+        }
+    }
+
+    /// Returns once `find` has a result. It is called after each change of the current or the announced leader.
+    pub(crate) async fn until<T>(&self, find: impl Fn(&Self) -> Option<T>) -> T {
         loop {
             let changed = self.0.changed.notified();
-            let current = self.current();
-            if current.as_ref() != seen {
-                return current;
+            if let Some(found) = find(self) {
+                return found;
             }
             changed.await;
         }
@@ -74,6 +100,8 @@ impl LeaderHandle {
         let CurrentLeader { epoch, id, address } = log.engine().current_leader();
         let leader = id.zip(address).map(|(id, Address { host, port })| Leader { id, epoch, host, port });
         let before = std::mem::replace(&mut *self.lock(), leader.clone());
+        // While this node knows no leader of its epoch, the announcement of one still counts.
+        self.0.epoch.store(if leader.is_some() { epoch.0 } else { epoch.0 - 1 }, Ordering::Relaxed);
         if before == leader {
             return None;
         }
@@ -88,6 +116,10 @@ impl LeaderHandle {
 
     fn lock(&self) -> MutexGuard<'_, Option<Leader>> {
         self.0.leader.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lock_announced(&self) -> MutexGuard<'_, Option<Leader>> {
+        self.0.announced.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
