@@ -66,7 +66,7 @@ groups:
           summary: '{{ $value }} replicas on {{ $labels.instance }} lack committed records that no replica had. Run milena doctor.'
           runbook: docs/troubleshoot/alerts.md#milenarecordslost
       - alert: MilenaReplicasBlocked
-        expr: milena_replica_conditions{condition=~"stalled|disk-full|unreachable"} > 0
+        expr: milena_replica_conditions{condition=~"stalled|slow-disk|disk-full|unreachable"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:

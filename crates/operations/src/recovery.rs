@@ -61,6 +61,7 @@ impl ReplicaCondition {
                 Condition::Incomplete
                 | Condition::Damaged
                 | Condition::Stalled
+                | Condition::SlowDisk
                 | Condition::DiskFull
                 | Condition::Unreachable,
             ) => Impact::Unhealthy,
@@ -211,6 +212,7 @@ impl Reports {
             let label = match all[0].condition() {
                 Some(Condition::Lost) => "COMMITTED RECORDS WERE LOST".to_owned(),
                 Some(Condition::Kept) => "replicas with quarantined records".to_owned(),
+                Some(Condition::SlowDisk) => "replicas on a slow disk".to_owned(),
                 Some(Condition::DiskFull) => "replicas on a full disk".to_owned(),
                 Some(Condition::AwaitsSpace) => "replicas that wait for disk space".to_owned(),
                 Some(Condition::FutureTimestamp) => "replicas whose retention waits for a future timestamp".to_owned(),

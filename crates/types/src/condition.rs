@@ -9,6 +9,8 @@ pub enum Condition {
     Damaged,
     /// A write or an fsync that the replica depends on does not return.
     Stalled,
+    /// Its appends wait for a disk that is much slower than those of the other replicas.
+    SlowDisk,
     /// The replica can't be created or appended to for lack of space.
     DiskFull,
     /// A repair, a copy, a move or a compaction waits for free space. The replica keeps its role.
@@ -31,10 +33,11 @@ pub enum Condition {
 
 impl Condition {
     /// All conditions.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Incomplete,
         Self::Damaged,
         Self::Stalled,
+        Self::SlowDisk,
         Self::DiskFull,
         Self::AwaitsSpace,
         Self::FutureTimestamp,
@@ -52,6 +55,7 @@ impl Condition {
             Self::Incomplete => "incomplete",
             Self::Damaged => "damaged",
             Self::Stalled => "stalled",
+            Self::SlowDisk => "slow-disk",
             Self::DiskFull => "disk-full",
             Self::AwaitsSpace => "awaits-space",
             Self::FutureTimestamp => "future-timestamp",

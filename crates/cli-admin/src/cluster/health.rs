@@ -278,7 +278,8 @@ mod tests {
             assert_eq!(health.problems.len() + health.notices.len(), 1, "{kind}");
             Health { healthy: health.problems.is_empty(), ..health }.status()
         };
-        assert_eq!(["incomplete", "damaged", "stalled", "disk-full", "unreachable"].map(shown), ["unhealthy"; 5]);
+        let faults = ["incomplete", "damaged", "stalled", "slow-disk", "disk-full", "unreachable"];
+        assert_eq!(faults.map(shown), ["unhealthy"; 6]);
         assert_eq!(["awaits-space", "kept", "repaired", "novel"].map(shown), ["healthy"; 4]);
         assert_eq!(shown("lost"), "available, but RECORDS WERE LOST");
     }

@@ -43,6 +43,10 @@ fn advice(condition: Option<Condition>) -> &'static str {
         Some(Condition::Stalled) => {
             "A write or an fsync does not return. Check the disk. They return by themselves when it responds."
         }
+        Some(Condition::SlowDisk) => {
+            "The disk is much slower than those of the other replicas. Check it, and the limits of its volume. The replicas \
+             leave the ISRs that can spare them, and return by themselves when it has recovered."
+        }
         Some(Condition::DiskFull) => "Free space on that broker's disk. They then return by themselves.",
         Some(Condition::AwaitsSpace) => {
             "Free space on that broker's disk, enlarge it, or lower milena.log.min.free.bytes. The work then resumes by itself."
