@@ -5,12 +5,14 @@
 //! |---|---|
 //! | `followers` | taking silent and slow followers out of ISRs |
 //! | `probes` | timing the other brokers, and telling them this one's state |
+//! | `disks` | exchanging the times of the disks |
 //! | `exemption` | when this broker must not be replaced early |
 //! | `lease` | waiting until this broker knows that it still leads |
 //! | `absences` | which brokers have left ISRs and leaderships |
 //! | `handover` | returning those leaderships |
 
 mod absences;
+mod disks;
 mod exemption;
 mod followers;
 mod handover;
@@ -34,8 +36,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use absences::Absences;
+pub(crate) use disks::{PeerSyncTimes, syncs_appends};
 use exemption::Exemption;
 pub(crate) use followers::can_spare;
+pub(crate) use handover::MAX_DRAIN;
 pub(crate) use lease::{Doubt, POLL_INTERVAL, Resolution};
 
 /// One process of a broker.
@@ -92,6 +96,8 @@ pub(crate) struct Failover {
 struct State {
     /// From the last heartbeat. All are off under Kafka's controller.
     rules: FailoverState,
+    /// When its response arrived.
+    heartbeat_at: Duration,
     /// The waits for the probed brokers; `None` until one has responded.
     probes: BTreeMap<Registration, Option<Delay>>,
     /// The last probe of each registered broker.
@@ -142,6 +148,7 @@ impl Failover {
             state.was_unfenced |= !response.is_fenced;
             state.is_reached |= !response.is_fenced && !rules.is_unreached;
             state.rules = rules;
+            state.heartbeat_at = now;
         });
         if has_peers {
             self.rules_received.notify_one();

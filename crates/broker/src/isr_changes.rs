@@ -16,6 +16,7 @@ use milena_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, a
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
+use milena_replica::storage::Storage;
 use milena_runtime::{Env, Task};
 use milena_types::{BrokerEpoch, BrokerId, PartitionEpoch};
 use parking_lot::Mutex;
@@ -59,12 +60,14 @@ impl IsrChanges {
     /// # Errors
     /// When no thread can be started.
     pub(crate) fn start(
-        env: &Env,
+        storage: &Arc<Storage>,
         channel: &Arc<ControllerChannel>,
         metadata: &Arc<MetadataCache>,
         replicas: &Arc<Replicas>,
         failover: Arc<Failover>,
     ) -> io::Result<(Arc<Self>, Task)> {
+        let env = storage.env();
+        let storage = Arc::clone(storage);
         let changes = Arc::<Self>::default();
         let shared =
             (Arc::clone(&changes), env.clone(), Arc::clone(channel), Arc::clone(metadata), Arc::clone(replicas));
@@ -76,7 +79,7 @@ impl IsrChanges {
                     changes.send_proposals(channel),
                     changes.check_lag(env, metadata, replicas, &failover),
                     failover.watch_followers(env, metadata, |partition| changes.submit(partition)),
-                    failover.probe_peers(env, metadata),
+                    failover.probe_peers(env, metadata, &storage),
                     failover.return_leaderships(env, replicas),
                 )
             };

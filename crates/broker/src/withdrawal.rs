@@ -4,8 +4,10 @@
 //! Each round compares the replicas' conditions with the newest committed metadata, so it also corrects a report that
 //! was late or has raced with another. It waits neither for a log's lock nor for the `metadata` thread.
 
+mod handover;
 mod peer_space;
 mod policy;
+mod slow_disks;
 #[cfg(test)]
 mod tests;
 mod watchdog;
@@ -20,17 +22,19 @@ use milena_metadata::{Image, PartitionId, PartitionSet, Topic, directory_lost, d
 use milena_peers::controller_channel::ControllerChannel;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::{ErrorCode, Uuid};
-use milena_replica::partition::Partition;
+use milena_replica::partition::{Drain, Partition};
 use milena_replica::replicas::Replicas;
 use milena_replica::settings::PartitionSettings;
 use milena_replica::storage::Storage;
 use milena_types::Condition;
 use tokio::sync::Notify;
 
+use crate::failover::Failover;
 use crate::lifecycle::{MAX_PARTITIONS, assign_directories};
 use crate::log_progress::LogProgress;
 use peer_space::PeerSpace;
 use policy::{Cause, History, Replica};
+use slow_disks::SlowDisks;
 use watchdog::Watchdog;
 
 /// The longest time between two rounds.
@@ -44,6 +48,7 @@ const CAUSES: [(Condition, Cause); 3] =
 /// The components that a withdrawal involves.
 pub(crate) struct Withdrawal {
     pub channel: Arc<ControllerChannel>,
+    pub failover: Arc<Failover>,
     pub metadata: Arc<MetadataCache>,
     pub progress: Arc<LogProgress>,
     pub replicas: Arc<Replicas>,
@@ -51,6 +56,7 @@ pub(crate) struct Withdrawal {
 }
 
 /// A directory to report.
+#[derive(Clone, Copy)]
 struct Report<'i> {
     topic: &'i Topic,
     index: i32,
@@ -63,6 +69,9 @@ struct Report<'i> {
 #[derive(Default)]
 struct State {
     watchdog: Watchdog,
+    disks: SlowDisks,
+    /// The leaderships on a slow disk that have moved, until the visible image shows that.
+    handed_over: BTreeSet<PartitionId>,
     peers: PeerSpace,
     histories: BTreeMap<PartitionId, History>,
     /// The broker asks to be fenced until it is. Every controller elects for leaderless partitions when it unfences one.
@@ -79,6 +88,8 @@ impl Withdrawal {
             loop {
                 tokio::time::sleep(interval).await;
                 state.borrow_mut().watchdog.sample(self, interval);
+                state.borrow_mut().disks.sample(self, interval);
+                self.name_successors(&mut state.borrow_mut());
                 sampled.notify_one();
             }
         };
@@ -98,11 +109,24 @@ impl Withdrawal {
         let reports = self.plan(&image, &mut state.borrow_mut());
         state.borrow_mut().peers.poll_wanted(self.storage.env(), &self.metadata);
         self.channel.wants_fence.store(self.wants_fence(&image, &state.borrow()), Ordering::Relaxed);
-        for reports in reports.chunks(MAX_PARTITIONS) {
-            let replicas: Vec<_> = reports.iter().map(|it| (it.directory, it.topic.id, it.index)).collect();
-            assign_directories(&self.channel, &replicas).await?;
-            reports.iter().for_each(|report| self.accepted(report, &mut state.borrow_mut()));
+
+        let needs_drain = |report: &Report<'_>| report.cause == Some(Cause::SlowDisk) && report.replica.leads();
+        let handovers = Vec::from_iter(reports.iter().copied().filter(needs_drain).take(MAX_PARTITIONS));
+        if !handovers.is_empty() {
+            // This takes time, so the next round plans the other reports again.
+            return self.hand_over(&handovers, state).await;
         }
+
+        for reports in reports.chunks(MAX_PARTITIONS) {
+            self.send(reports, state).await?;
+        }
+        Ok(())
+    }
+
+    async fn send(&self, reports: &[Report<'_>], state: &RefCell<State>) -> Result<(), ErrorCode> {
+        let replicas: Vec<_> = reports.iter().map(|it| (it.directory, it.topic.id, it.index)).collect();
+        assign_directories(&self.channel, &replicas).await?;
+        reports.iter().for_each(|report| self.accepted(report, &mut state.borrow_mut()));
         Ok(())
     }
 
@@ -128,7 +152,10 @@ impl Withdrawal {
         let affects_all = is_any_full || state.watchdog.blocks_all;
         let set = if affects_all { PartitionSet::OnBroker(self.metadata.node.id) } else { PartitionSet::Degraded };
         let listed = image.topics().partitions_in(set).map(|(topic, index, _)| (topic.id, index));
-        let is_fault = |condition| condition == Condition::Unreachable || CAUSES.iter().any(|(it, _)| *it == condition);
+        let is_fault = |condition| {
+            matches!(condition, Condition::Unreachable | Condition::SlowDisk)
+                || CAUSES.iter().any(|(it, _)| *it == condition)
+        };
         let known = state.histories.keys().chain(&state.watchdog.blocked).copied();
         listed.chain(known).chain(self.storage.conditions().replicas_with(is_fault)).collect()
     }
@@ -160,6 +187,7 @@ impl Withdrawal {
             let cause = if is_unreachable { Some(Cause::Unreachable) } else { self.cause(id, &state.watchdog) };
             let is_relieved = is_any_full && self.check_relief(id, &replica, &mut state.peers);
             let cause = cause.or(is_relieved.then_some(Cause::BelowFloor));
+            let cause = cause.or(self.is_disk_too_slow(id, &replica, &state.disks).then_some(Cause::SlowDisk));
             if history.needs_election(&replica, cause != Some(Cause::Blocked), now) {
                 tracing::warn!(topic = %topic.name, index, "this broker has itself fenced briefly, so that the controller elects a leader");
                 state.wants_election = true;
@@ -188,6 +216,14 @@ impl Withdrawal {
             return Some(Cause::Blocked);
         }
         CAUSES.into_iter().find(|(condition, _)| self.storage.conditions().has(id, *condition)).map(|(_, cause)| cause)
+    }
+
+    /// Whether the replica should leave its ISR, or stay out of it, because of a slow disk.
+    fn is_disk_too_slow(&self, id: PartitionId, replica: &Replica<'_>, disks: &SlowDisks) -> bool {
+        // The writes that such a producer sends until it has found the successor would be lost.
+        let must_lead = || replica.leads() && self.replica(id).is_ok_and(|it| Drain::would_lose_writes(&it));
+        self.storage.conditions().has(id, Condition::SlowDisk)
+            && (replica.is_lost() || (disks.slowest.contains(&id) && !must_lead()))
     }
 
     /// Whether the replica's directory is full, and another replica is known to have space.

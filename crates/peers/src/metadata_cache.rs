@@ -54,6 +54,13 @@ impl MetadataCache {
         self.image.load()
     }
 
+    /// The metadata that tells clients where leaders and coordinators are: the image, or its
+    /// [forecast](Published::set_forecast).
+    pub fn routing_image(&self) -> Guard<Arc<Published>> {
+        let image = self.image.load();
+        image.forecast.load_full().map_or(image, Guard::from_inner)
+    }
+
     /// The broker's settings, dynamic ones included.
     #[inline]
     pub fn config(&self) -> Guard<Arc<BrokerConfig>> {

@@ -6,12 +6,13 @@ use std::time::Duration;
 use milena_isr::{Behind, Sick, TICK};
 use milena_metadata::Cluster;
 use milena_peers::metadata_cache::MetadataCache;
+use milena_replica::directory::Directory;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_runtime::Env;
 use milena_types::BrokerId;
 
-use super::Failover;
+use super::{Failover, syncs_appends};
 
 /// Kafka's default `replica.lag.time.max.ms`. An operator who raises it wants to wait for followers.
 const DEFAULT_MAX_LAG: Duration = Duration::from_secs(30);
@@ -34,6 +35,7 @@ impl Failover {
     pub(crate) async fn watch_followers(&self, env: &Env, metadata: &MetadataCache, submit: impl Fn(&Arc<Partition>)) {
         let mut partitions = Vec::new();
         let mut behind = Vec::new();
+        let mut directories = Vec::new();
         loop {
             let is_idle = partitions.is_empty() && self.followers.lock().is_idle();
             partitions.clear();
@@ -47,6 +49,7 @@ impl Failover {
             let shrinks_early = max_lag <= DEFAULT_MAX_LAG && self.state.lock().rules.shrinks_early;
             if shrinks_early {
                 partitions.iter().for_each(|partition| partition.find_behind(&mut behind));
+                self.time_own_syncs(&partitions, &mut directories);
             }
             for sick in self.tick(&behind, env.monotonic()) {
                 if behind.iter().any(|it| it.id == sick.id && it.is_awaited) {
@@ -54,6 +57,24 @@ impl Failover {
                 }
             }
         }
+    }
+
+    /// Gives the followers the time that this broker's disks take for `partitions`. Without any, `directories` keeps
+    /// those of the last ones, because an excluded follower is still timed after the commit.
+    fn time_own_syncs(&self, partitions: &[Arc<Partition>], directories: &mut Vec<Arc<Directory>>) {
+        if !partitions.is_empty() {
+            directories.clear();
+        }
+        for partition in partitions.iter().filter(|partition| syncs_appends(partition)) {
+            let directory = partition.directory();
+            if !directories.iter().any(|known| Arc::ptr_eq(known, &directory)) {
+                directory.run_probe(false);
+                directories.push(Arc::clone(&directory));
+            }
+        }
+
+        let time = directories.iter().map(|directory| directory.probe.peak()).max();
+        self.followers.lock().set_own_sync_time(time.unwrap_or_default());
     }
 
     fn tick(&self, behind: &[Behind], now: Duration) -> Vec<Sick> {

@@ -20,7 +20,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time that it takes to find a broker slow. It is also the pause between two attempts.
 const WELL_FOR: Duration = Duration::from_secs(10);
 /// Limit on the wait for the followers, during which producers are turned away.
-const MAX_DRAIN: Duration = Duration::from_secs(2);
+pub(crate) const MAX_DRAIN: Duration = Duration::from_secs(2);
 /// Limit on the partitions of one heartbeat.
 const MAX_HANDOVERS: usize = 1000;
 

@@ -12,6 +12,7 @@ use milena_metadata::Cluster;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::ApiVersionsRequest;
 use milena_protocol::messages::api_versions_request::ProberState;
+use milena_replica::storage::Storage;
 use milena_rpc::{Peer, RpcError};
 use milena_runtime::Env;
 use milena_types::{BrokerEpoch, BrokerId};
@@ -52,10 +53,20 @@ impl Failover {
     }
 
     /// Starts the `probes` thread once there is another broker, and keeps it until this future is dropped.
-    pub(crate) async fn probe_peers(self: &Arc<Self>, env: &Env, metadata: &Arc<MetadataCache>) {
+    pub(crate) async fn probe_peers(
+        self: &Arc<Self>,
+        env: &Env,
+        metadata: &Arc<MetadataCache>,
+        storage: &Arc<Storage>,
+    ) {
         loop {
             self.rules_received.notified().await;
-            let prober = Prober { failover: Arc::clone(self), env: env.clone(), metadata: Arc::clone(metadata) };
+            let prober = Prober {
+                failover: Arc::clone(self),
+                env: env.clone(),
+                metadata: Arc::clone(metadata),
+                storage: Arc::clone(storage),
+            };
             match env
                 .spawn_networked("probes", |shutdown| async move { _ = shutdown.unless_requested(prober.run()).await })
             {
@@ -73,6 +84,7 @@ struct Prober {
     failover: Arc<Failover>,
     env: Env,
     metadata: Arc<MetadataCache>,
+    storage: Arc<Storage>,
 }
 
 impl Prober {
@@ -191,12 +203,14 @@ impl Prober {
             broker_epoch: BrokerEpoch::to_wire(self.metadata.image().cluster().broker(id).map(|own| own.epoch)),
             is_replaceable: state.report.is_replaceable,
             has_returned: state.exemption.has_returned(),
+            ..Default::default()
         }
     }
 
     async fn responds(&self, peer: &mut Peer, broker @ (id, _): Registration) -> bool {
         let Some(endpoint) = self.metadata.inter_broker_endpoint(id) else { return false };
-        let own = self.state_for(broker);
+        let mut own = self.state_for(broker);
+        self.failover.add_sync_times(&self.storage, &mut own);
         let is_exempt = !own.is_replaceable;
         let request = ApiVersionsRequest {
             client_software_name: "milena".into(),

@@ -42,6 +42,11 @@ impl GuardedMetadata {
         GuardedImage { image: self.0.image(), caller }
     }
 
+    /// See [`MetadataCache::routing_image`].
+    pub(crate) fn routing_image<'c>(&self, caller: &'c Caller) -> GuardedImage<'c> {
+        GuardedImage { image: self.0.routing_image(), caller }
+    }
+
     /// The id of `_schemas` if it belongs to the registry on this node. A client without the right to `operation` is left
     /// to the controller's check.
     pub(crate) fn protected_topic(

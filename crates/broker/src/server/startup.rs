@@ -154,12 +154,12 @@ fn start_lifecycle(
         replicas: Arc::clone(&replicas),
         publisher: publisher.clone(),
         recovered: Arc::clone(&pending.publisher.recovered),
-        failover,
+        failover: Arc::clone(&failover),
     };
     let (lifecycle, run_lifecycle) = driver.prepare();
 
-    let withdrawal =
-        Withdrawal { channel, metadata, progress: Arc::clone(&pending.handlers.progress), replicas, storage };
+    let progress = Arc::clone(&pending.handlers.progress);
+    let withdrawal = Withdrawal { channel, failover, metadata, progress, replicas, storage };
     let auto_topics = Arc::clone(&pending.handlers.auto_topics);
     let producer_ids = producer_ids.clone();
     let task = env.spawn("lifecycle", |shutdown| async move {
@@ -259,7 +259,7 @@ async fn unfence(components: &Components, publisher: &PublisherHandle) -> Result
 
 fn start_log_tasks(components: &mut Components, policies: &Arc<Policies>) -> Result<LogWork, BrokerError> {
     let Components { core, log_tasks, .. } = components;
-    let BrokerCore { env, storage, replicas, metadata, channel, failover } = &*core;
+    let BrokerCore { storage, replicas, metadata, channel, failover, .. } = &*core;
     let live_config = metadata.live_config();
 
     storage.resume_moves(replicas);
@@ -273,7 +273,7 @@ fn start_log_tasks(components: &mut Components, policies: &Arc<Policies>) -> Res
     let image = Box::new(move || Image::clone(&cache.image()));
     log_tasks.push(milena_replica::repair::start(storage, replicas, live_config, image)?);
 
-    let (isr_changes, task) = IsrChanges::start(env, channel, metadata, replicas, Arc::clone(failover))?;
+    let (isr_changes, task) = IsrChanges::start(storage, channel, metadata, replicas, Arc::clone(failover))?;
     log_tasks.push(task);
 
     let history = History::new(storage, metadata, policies);

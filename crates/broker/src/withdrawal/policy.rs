@@ -3,9 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use milena_isr::SLOW_DISK_FACTOR;
 use milena_metadata::{Cluster, Partition, directory_lost};
 use milena_protocol::Uuid;
+use milena_replica::directory::SLOW_SYNC;
 use milena_types::{BrokerId, LeaderEpoch, PartitionEpoch};
+
+use crate::failover::PeerSyncTimes;
 
 /// The time between two withdrawals from a partition for the same cause. It doubles up to the maximum, because the
 /// successors may have the same fault.
@@ -26,6 +30,8 @@ pub(super) enum Cause {
     Slow,
     /// Its directory rejects producers, and that of another in-sync replica does not.
     BelowFloor,
+    /// Its writes wait for a disk that is much slower than those of the other replicas.
+    SlowDisk,
 }
 
 /// A log directory of another broker.
@@ -88,6 +94,20 @@ impl Replica<'_> {
         })
     }
 
+    /// Whether a write that takes `own` on this replica's disk is slow, and much faster on every other in-sync replica.
+    pub(super) fn has_slowest_disk(&self, own: Duration, peers: &PeerSyncTimes) -> bool {
+        let time_of = |id: &BrokerId| {
+            let directories = peers.get(id)?;
+            let assigned = directories.iter().find(|(it, _)| Some(*it) == self.partition.directory_of(*id));
+            assigned.or(directories.iter().max_by_key(|(_, time)| *time)).map(|(_, time)| *time)
+        };
+
+        let mut others = self.partition.isr.iter().filter(|id| **id != self.broker).peekable();
+        own >= SLOW_SYNC
+            && others.peek().is_some()
+            && others.all(|id| time_of(id).is_some_and(|time| own >= time * SLOW_DISK_FACTOR))
+    }
+
     pub(super) fn should_be_lost(&self, cause: Cause, min_isr: usize) -> bool {
         let in_sync = self.successors(&self.partition.isr).len();
         let is_spare = in_sync >= min_isr.max(1);
@@ -96,6 +116,10 @@ impl Replica<'_> {
             // Reports of several replicas have raced, or the successor has failed.
             _ if self.partition.leader.is_none() => false,
             Cause::Unreachable => self.leads(),
+            // It serves, so the rest must be as safe as after the early removal of a follower.
+            Cause::SlowDisk => {
+                self.cluster.can_spare(&self.partition.isr, self.broker, min_isr) && in_sync >= min_isr.max(2)
+            }
             Cause::Slow if self.leads() => is_spare,
             _ if self.leads() => in_sync > 0,
             // It still replicates, so it stays in the ISR, and rejoins one that needs it.

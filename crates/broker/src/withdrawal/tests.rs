@@ -25,6 +25,7 @@ impl Node {
         let image = image((1..=3).map(|id| broker(id, false)).chain(topic("t", 1, &[&[1, 2, 3], &[1, 2, 3], &[1]])));
         let withdrawal = Withdrawal {
             channel: ControllerChannel::new(Scripted::new(|_| Ok(AssignReplicasToDirsResponse::default())), NODE),
+            failover: Arc::default(),
             metadata: MetadataCache::for_test(image.clone(), &[]),
             progress: Arc::default(),
             replicas: Arc::new(partitions::topic(&[&[], &[], &[]])),

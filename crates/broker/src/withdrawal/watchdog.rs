@@ -9,6 +9,7 @@ use milena_replica::partition::Partition;
 use milena_types::Condition;
 
 use super::Withdrawal;
+use crate::failover::syncs_appends;
 
 /// Something that is busy, with a measure of its progress. It is stalled if every sample of a timeout finds the same.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -100,7 +101,7 @@ impl Activity {
     fn blocks(self, partition: &Partition) -> bool {
         match self {
             Self::Log(id, _) => id == partition.id(),
-            _ => self.affects(partition) && partition.settings().log.is_durable,
+            _ => self.affects(partition) && syncs_appends(partition),
         }
     }
 

@@ -94,7 +94,8 @@ fn rebalances_expired_members_and_deleted_groups_are_logged_in_escaped_lines() {
 fn transaction_timeouts_and_deleted_segments_are_logged() {
     let server = broker("info");
     ready::all_transactions(&mut server.client().unwrap()).unwrap();
-    let producer = call(&server, "InitProducerId", 4, &json!({"transactionalId": "x", "transactionTimeoutMs": 1}));
+    let request = json!({"transactionalId": "x", "transactionTimeoutMs": 1});
+    let producer = ready::producer(&mut server.client().unwrap(), 4, &request).unwrap();
     let request = json!({"transactionalId": "x", "producerId": producer["producerId"], "groupId": "g"});
     ready::all_groups(&mut server.client().unwrap()).unwrap();
     call(&server, "AddOffsetsToTxn", 3, &request);
@@ -147,7 +148,8 @@ fn levels_change_at_run_time() {
     call(&server, "Produce", 5, &produce_request("t", -1));
     logged(&server, &["api=Produce version=5"]);
     let position = format!("segment=00000000000000000000.log position={}", 2 * Batch::of(3, 1000).build().len());
-    let steps = ["appending to", &position, "first_offset=6 next_offset=9", "offset=9", "last_offset=8"];
+    // The high watermark waits for the sync.
+    let steps = ["appending to", &position, "first_offset=6 next_offset=9", "offset=6", "last_offset=8"];
     let log = server.log();
     let lines: Vec<_> = log.lines().filter(|line| line.contains("TRACE") && line.contains("partition=t-0")).collect();
     assert!(lines.len() == steps.len() && lines.iter().zip(steps).all(|(line, step)| line.contains(step)), "{log}");

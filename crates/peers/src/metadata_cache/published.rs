@@ -4,6 +4,7 @@
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
+use arc_swap::ArcSwapOption;
 use milena_metadata::{Image, Topic};
 use milena_protocol::messages::ApiVersionsResponse;
 use milena_protocol::{EncodeError, Message, Uuid};
@@ -19,6 +20,8 @@ pub struct Published {
     image: Image,
     /// The level of `kraft.version`, which is not part of the image.
     pub kraft_version: i16,
+    /// See [`set_forecast`](Self::set_forecast).
+    pub(super) forecast: ArcSwapOption<Published>,
     encoded: Mutex<Encoded>,
     /// The ApiVersions response body, by version.
     api_versions: [OnceLock<Box<[u8]>>; ApiVersionsResponse::MAX_VERSION as usize + 1],
@@ -38,6 +41,12 @@ impl Published {
     /// An image without cached responses.
     pub fn new(image: Image, kraft_version: i16) -> Self {
         Self { image, kraft_version, ..Self::default() }
+    }
+
+    /// Sets a copy of this image that has the successors of this broker, for elections that the controller has
+    /// committed and this broker has yet to read. It only [directs clients](super::MetadataCache::routing_image).
+    pub fn set_forecast(&self, image: Image) {
+        self.forecast.store(Some(Arc::new(Self::new(image, self.kraft_version))));
     }
 
     /// The encoded partitions of a topic in this image, for one listener and version. Calls `encode` on a cache miss.

@@ -8,6 +8,7 @@ mod idle;
 mod leaders;
 mod neighbours;
 mod returns;
+mod slow_disks;
 mod unreplicated;
 
 use std::cell::RefCell;

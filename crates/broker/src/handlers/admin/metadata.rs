@@ -92,7 +92,7 @@ fn handle(call: &Call<'_>, (metadata, auto_topics): &State, out: &mut Outgoing) 
     if are_unaddressed(topics, version) {
         return call.respond(out, &rejected(topics));
     }
-    let image = metadata.image(&call.session.caller);
+    let image = metadata.routing_image(&call.session.caller);
     let mut requested = Requested::of(&request, version, &image);
     if request.allow_auto_topic_creation && metadata.config().auto_create_topics_enable() {
         auto_topics.create(requested.creatable(image.caller), call, &metadata.config());

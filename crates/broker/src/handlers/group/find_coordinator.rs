@@ -50,7 +50,7 @@ fn topic_of(key_type: i8) -> Option<&'static str> {
 
 fn handle(call: &Call<'_>, (metadata, auto_topics): &State, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: FindCoordinatorRequest<'_> = call.request()?;
-    let image = metadata.image(&call.session.caller);
+    let image = metadata.routing_image(&call.session.caller);
     let finder = Finder { image: &image, view: ClusterView::new(image.cluster(), &call.session.peer.listener) };
     let response = finder.response(&request, call.header.version);
     let mut is_awaited = false;

@@ -52,6 +52,48 @@ fn each_cause_withdraws_a_replica_only_if_enough_others_can_serve() {
 }
 
 #[test]
+fn a_disk_is_the_slowest_from_250_ms_and_four_times_the_time_of_every_other_in_sync_replica() {
+    // The times of the brokers 2 and 3, by the number of the directory. Their replicas are in 102 and 103.
+    type Times = &'static [(u8, u64)];
+    let rows: [(u64, &[i32], Times, Times, bool); 11] = [
+        (250, &[1, 2, 3], &[(102, 1)], &[(103, 62)], true),
+        (249, &[1, 2, 3], &[(102, 1)], &[(103, 1)], false),
+        (2000, &[1, 2, 3], &[(102, 500)], &[(103, 500)], true),
+        (2000, &[1, 2, 3], &[(102, 1)], &[(103, 501)], false),
+        (2000, &[1, 2, 3], &[(102, 2000)], &[(103, 2000)], false),
+        (2000, &[1, 2, 3], &[(102, 1)], &[], false),
+        (2000, &[1, 2], &[(102, 1)], &[(103, 2000)], true),
+        (2000, &[1], &[(102, 1)], &[(103, 1)], false),
+        (2000, &[1, 2], &[(102, 1), (7, 2000)], &[], true),
+        (2000, &[1, 2], &[(7, 1), (8, 2000)], &[], false),
+        (2000, &[1, 2, 4], &[(102, 1)], &[(103, 1)], false),
+    ];
+    for (own, isr, second, third, is_slowest) in rows {
+        let times = |times: Times| Vec::from_iter(times.iter().map(|&(it, ms)| (id(it), Duration::from_millis(ms))));
+        let peers = [(BrokerId(2), times(second)), (BrokerId(3), times(third))].into();
+        let found = replica(&state(1, isr, &[], false)).has_slowest_disk(Duration::from_millis(own), &peers);
+        assert_eq!(found, is_slowest, "{own} ms in {isr:?} beside {peers:?}");
+    }
+}
+
+#[test]
+fn a_replica_on_a_slow_disk_is_lost_only_while_its_isr_can_spare_it() {
+    for (leader, isr, min_isr, is_lost) in [
+        (1, &[1, 2, 3][..], 2, true),
+        (1, &[1, 2, 3], 3, false),
+        (1, &[1, 2], 1, false),
+        (1, &[1, 2, 4], 1, false),
+        (2, &[1, 2, 3], 2, true),
+        (2, &[2, 3], 2, true),
+        (2, &[2], 1, false),
+        (-1, &[], 1, false),
+    ] {
+        let found = replica(&state(leader, isr, &[], false)).should_be_lost(SlowDisk, min_isr);
+        assert_eq!(found, is_lost, "leader {leader} of {isr:?}, min ISR {min_isr}");
+    }
+}
+
+#[test]
 fn a_lost_replica_is_relieved_while_its_successors_directory_has_half_a_floor_to_spare() {
     let image = state(2, &[2], &[], true);
     let directory = |number, free| PeerDirectory { id: id(number), free, floor: 100, is_full: false };

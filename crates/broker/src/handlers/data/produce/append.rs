@@ -6,7 +6,7 @@ use std::sync::Arc;
 use milena_log::{Appended, ProducerAppendError, VerificationGuard};
 use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, reused};
-use milena_replica::partition::{AppendBatch, AppendError, CommitTicket, Partition};
+use milena_replica::partition::{AppendBatch, AppendError, CommitTicket, Drain, Partition};
 use milena_replica::settings::PartitionSettings;
 
 use super::plan::{Plan, ProducePart};
@@ -124,6 +124,10 @@ fn append_group(
     let good = check_records(group, &partition.settings(), parts, now_ms, validator, registry);
     if good.is_empty() {
         return;
+    }
+
+    if good.iter().any(|batch| !parts[batch.part].awaits_isr && !parts[batch.part].awaits_leader) {
+        Drain::note_acks_0(&partition);
     }
 
     // The append time is taken under a guard that lasts until the write, so that the log's timestamps stay in
