@@ -50,6 +50,8 @@ pub struct Replayed {
 #[derive(Default)]
 struct Target {
     tags: Vec<Tag>,
+    /// The tag that entries have. In a repeated replay, any other belongs to a log that has been opened since.
+    replayed_tag: Option<Tag>,
     /// By base offset; `None` for a segment that is gone.
     segments: BTreeMap<Offset, Option<Overwrite>>,
 }
@@ -102,8 +104,9 @@ impl Replay<'_> {
         }
 
         let target = self.targets.get_mut(entry.name).expect("it was inserted above");
-        let counts = target.tags.iter().any(|tag| tag.id == entry.tag && tag.first_segment <= entry.segment);
-        if !counts || self.report.waiting.contains(entry.name) {
+        let Some(tag) = target.tags.iter().find(|tag| tag.id == entry.tag) else { return Ok(()) };
+        target.replayed_tag = Some(*tag);
+        if entry.segment < tag.first_segment || self.report.waiting.contains(entry.name) {
             return Ok(());
         }
 
@@ -146,14 +149,11 @@ impl Replay<'_> {
     fn remove_tags(&self) -> Result<()> {
         let disk = self.directory.disk();
         for (name, target) in &self.targets {
-            if target.tags.is_empty() || self.report.waiting.contains(name) {
-                continue;
-            }
+            let Some(tag) = target.replayed_tag.filter(|_| !self.report.waiting.contains(name)) else { continue };
 
             let dir = self.directory.path().join(name);
-            for path in target.tags.iter().map(|tag| dir.join(tag.name())) {
-                disk.remove_file(&path).context("removing", &path)?;
-            }
+            let path = dir.join(tag.name());
+            disk.remove_file(&path).context("removing", &path)?;
             disk.sync_dir(&dir).context("syncing", &dir)?;
         }
         Ok(())

@@ -88,6 +88,16 @@ pub(crate) fn small() -> LogConfig {
 }
 
 pub(crate) fn open(disk: &SimDisk, config: &LogConfig, clean: bool, recovery_point: i64) -> (Log, Recovery) {
+    open_at(disk, &dir(), config, clean, recovery_point)
+}
+
+pub(crate) fn open_at(
+    disk: &SimDisk,
+    dir: &Path,
+    config: &LogConfig,
+    clean: bool,
+    recovery_point: i64,
+) -> (Log, Recovery) {
     let params = OpenParams {
         clean,
         recovery_point: Offset(recovery_point),
@@ -95,7 +105,7 @@ pub(crate) fn open(disk: &SimDisk, config: &LogConfig, clean: bool, recovery_poi
         cleaned_to: Offset(0),
         now_ms: 0,
     };
-    Log::open(Arc::new(disk.clone()), &dir(), Arc::new(config.clone()), params).unwrap()
+    Log::open(Arc::new(disk.clone()), dir, Arc::new(config.clone()), params).unwrap()
 }
 
 pub(crate) fn append(log: &mut Log, bytes: Vec<u8>) -> i64 {

@@ -11,7 +11,7 @@ use milena_log::{
 use milena_testkit::rounds;
 use milena_types::{LeaderEpoch, Offset};
 
-use crate::common::{append, batch, dir, disk, names, open, placed, read_from};
+use crate::common::{append, batch, dir, disk, names, open, open_at, placed, read_from};
 
 const FILE_BYTES: u64 = 32 << 10;
 
@@ -34,7 +34,11 @@ pub(crate) struct Journal {
 
 impl Journal {
     pub(crate) fn new(disk: &SimDisk) -> Self {
-        let file = JournalFile::create(disk, root(), 0, FILE_BYTES, 7).unwrap();
+        Self::numbered(disk, 0)
+    }
+
+    fn numbered(disk: &SimDisk, number: u64) -> Self {
+        let file = JournalFile::create(disk, root(), number, FILE_BYTES, 7).unwrap();
         Self { file, mark: None, rng: SimRng::new(0), entries: 0 }
     }
 
@@ -222,6 +226,24 @@ fn a_partition_without_space_waits_and_the_journal_stays() {
 
     assert!(replay_on(&disk).unwrap().waiting.is_empty());
     assert_eq!(read_from(&open(&disk, &config(), false, 0).0, 0, 999), written);
+}
+
+#[test]
+fn a_replay_that_still_waits_leaves_the_new_tag_of_an_open_log() {
+    let (disk, _) = crashed();
+    let mut waiting = open_at(&disk, &root().join("t-1"), &config(), true, 0).0;
+    let mut journal = Journal::numbered(&disk, 1);
+    for number in 0..2 {
+        append(&mut waiting, batch(1, 100, number));
+        journal.sync(&mut waiting).unwrap();
+    }
+    disk.fail(Fault { kind: FaultKind::NoSpace, on: StepKind::Write, path_contains: "t-1".into(), times: 2 });
+    assert_eq!(Vec::from_iter(replay_on(&disk).unwrap().waiting), ["t-1"]);
+
+    let mut log = open(&disk, &config(), false, 0).0;
+    log.create_tag(|| 1).unwrap();
+    assert_eq!(Vec::from_iter(replay_on(&disk).unwrap().waiting), ["t-1"]);
+    assert!(disk.metadata(&dir().join("journal-0000000000000001-0.deleted")).unwrap().is_some());
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_log::{LogError, Replayed, journal_files, remove_journal, replay};
 use parking_lot::Mutex;
@@ -12,6 +13,9 @@ use parking_lot::Mutex;
 use super::{MAX_SEPARATE_FSYNCS, Storage};
 use crate::directory::Directory;
 use crate::partition::{Partition, sync_jointly};
+
+/// Each attempt reads the whole journal, and thousands of partitions may wait for it.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The replays that have run out of space, by the index of their directory.
 #[derive(Default)]
@@ -24,6 +28,7 @@ struct Unfinished {
     end: u64,
     /// The names of the partitions.
     waiting: BTreeSet<String>,
+    retry_at: Duration,
 }
 
 impl Storage {
@@ -52,7 +57,8 @@ impl Storage {
         if waiting.is_empty() {
             unfinished.remove(&directory.index);
         } else {
-            unfinished.insert(directory.index, Unfinished { end, waiting });
+            let retry_at = self.env.monotonic() + RETRY_INTERVAL;
+            unfinished.insert(directory.index, Unfinished { end, waiting, retry_at });
         }
         Ok(())
     }
@@ -62,17 +68,19 @@ impl Storage {
     /// # Errors
     /// One that [is a full disk](LogError::is_disk_full), if the log must go on waiting.
     pub(super) fn finish_replay(&self, directory: &Directory, path: &Path) -> Result<(), LogError> {
-        let waits_below = |unfinished: &ByDirectory| {
-            let Unfinished { end, waiting } = unfinished.get(&directory.index)?;
-            waiting.contains(path.file_name()?.to_str()?).then_some(*end)
+        let awaited = |unfinished: &ByDirectory| {
+            let Unfinished { end, waiting, retry_at } = unfinished.get(&directory.index)?;
+            waiting.contains(path.file_name()?.to_str()?).then_some((*end, *retry_at))
         };
 
         // The lock is held throughout, because logs are opened in parallel.
         let mut unfinished = self.unfinished_replays.0.lock();
-        if let Some(end) = waits_below(&unfinished) {
+        if let Some((end, retry_at)) = awaited(&unfinished)
+            && self.env.monotonic() >= retry_at
+        {
             self.replay_below(directory, end, &mut unfinished)?;
         }
-        if waits_below(&unfinished).is_some() {
+        if awaited(&unfinished).is_some() {
             let source = io::ErrorKind::StorageFull.into();
             return Err(LogError::Io { operation: "replaying the journal to", path: path.to_owned(), source });
         }
