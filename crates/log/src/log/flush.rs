@@ -296,6 +296,7 @@ impl Log {
         }
 
         self.flushes.complete(&flush.scope);
+        self.restore_tag();
         for segment in &mut self.segments {
             if flush.finished.binary_search(&segment.base_offset).is_ok() {
                 segment.flushed();

@@ -110,6 +110,23 @@ impl Log {
         self.has_tag(mark.tag) && self.flushes.synced_to() < mark.end_offset
     }
 
+    /// Creates the tag again if somebody has removed it for its suffix, as to free space. The log is unchanged, so
+    /// its entries still hold.
+    pub(super) fn restore_tag(&mut self) {
+        let Some(tag) = self.journaling.as_ref().filter(|_| self.check_open().is_ok()).map(|it| it.tag) else { return };
+        let path = self.files.dir.join(tag.name());
+        if !matches!(self.files.disk.metadata(&path), Ok(None)) {
+            return;
+        }
+
+        self.flushes.names_changed();
+        let is_created = self.files.disk.open(&path, OpenMode::Create).is_ok();
+        if let Some(journaling) = &mut self.journaling {
+            // Without the file, the log is synced in place.
+            journaling.names_version = if is_created { self.flushes.names_version() } else { u64::MAX };
+        }
+    }
+
     fn has_tag(&self, id: u64) -> bool {
         self.journaling.as_ref().is_some_and(|it| it.tag.id == id)
     }

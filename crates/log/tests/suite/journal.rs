@@ -247,6 +247,25 @@ fn a_replay_that_still_waits_leaves_the_new_tag_of_an_open_log() {
 }
 
 #[test]
+fn a_flush_restores_a_tag_that_was_removed_for_its_suffix() {
+    let disk = disk(0);
+    let mut log = open(&disk, &config(), true, 0).0;
+    let mut journal = Journal::new(&disk);
+    log.create_tag(|| 1).unwrap();
+    append(&mut log, batch(1, 100, 0));
+    journal.sync(&mut log).unwrap();
+    disk.remove_file(&dir().join("journal-0000000000000001-0.deleted")).unwrap();
+    log.flush().unwrap();
+
+    for number in 1..3 {
+        append(&mut log, batch(1, 100, number));
+        journal.sync(&mut log).unwrap();
+    }
+    disk.restart();
+    assert_eq!((journal.entries, replay_on(&disk).unwrap().logs), (1, 1));
+}
+
+#[test]
 fn a_log_whose_flush_has_failed_needs_its_entries() {
     let disk = disk(0);
     let mut log = open(&disk, &config(), true, 0).0;

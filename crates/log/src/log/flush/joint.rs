@@ -96,7 +96,11 @@ impl Log {
         }
 
         self.flushes.complete_jointly(&joint.flush.scope);
-        joint.skips_epochs || self.flushed(joint.flush)
+        if !joint.skips_epochs {
+            return self.flushed(joint.flush);
+        }
+        self.restore_tag();
+        true
     }
 
     /// Whether the log has records that no flush has covered, and a flush can still succeed. The journal or a sync in
