@@ -251,8 +251,8 @@ impl Syncer {
         let written = self.directory.check_online().and_then(|()| slot.write(&mut round.group));
         match &written {
             Ok(()) => self.journal.put_back(slot),
-            // An overwrite needs new space on Btrfs and ZFS.
-            Err(error) if error.is_out_of_space() => self.journal.seal(slot),
+            // An overwrite needs new space on Btrfs and ZFS, and a file without direct writes may have to be reopened.
+            Err(error) if error.is_out_of_space() || error.is_out_of_files() => self.journal.seal(slot),
             // The write cannot be retried, and the file must stay for the next start.
             Err(error) => self.directory.fail(error),
         }
