@@ -20,6 +20,8 @@ enum Activity {
     MetadataLog(u64),
     /// The index of a log directory, with its oldest pending call.
     Directory(usize, u64),
+    /// The same, with its oldest sync that writes wait for.
+    Sync(usize, u64),
     /// The `metadata` thread, with the offset at which it lags behind the log.
     Publisher(i64),
 }
@@ -80,8 +82,10 @@ fn activities(broker: &Withdrawal) -> Vec<Activity> {
     let locked = active.iter().filter(|partition| partition.is_log_locked());
     let mut found: Vec<_> = locked.map(|it| Activity::Log(it.id(), it.log_end_offset().0)).collect();
     found.extend(broker.progress.current_poll().map(Activity::MetadataLog));
-    let directories = broker.storage.directories().iter();
-    found.extend(directories.filter_map(|it| Some(Activity::Directory(it.index(), it.calls.oldest()?))));
+    for directory in broker.storage.directories() {
+        found.extend(directory.calls.oldest().map(|call| Activity::Directory(directory.index(), call)));
+        found.extend(directory.calls.oldest_awaited().map(|call| Activity::Sync(directory.index(), call)));
+    }
     let applied = broker.metadata.image().provenance().end_offset();
     let committed = broker.progress.image().provenance().end_offset();
     found.extend((applied < committed).then_some(Activity::Publisher(applied.0)));
@@ -93,7 +97,7 @@ impl Activity {
         match self {
             // The reactors take a leader's lock.
             Self::Log(id, _) => broker.replica(id).is_ok_and(|partition| partition.is_leader()),
-            Self::Directory(..) => false,
+            Self::Directory(..) | Self::Sync(..) => false,
             Self::MetadataLog(_) | Self::Publisher(_) => true,
         }
     }
@@ -101,19 +105,22 @@ impl Activity {
     fn blocks(self, partition: &Partition) -> bool {
         match self {
             Self::Log(id, _) => id == partition.id(),
+            Self::Directory(..) => false,
             _ => self.affects(partition) && syncs_appends(partition),
         }
     }
 
     /// One locked log stops the checkpoints and the retention of all.
     fn affects(self, partition: &Partition) -> bool {
-        !matches!(self, Self::Directory(index, _) if index != partition.directory().index())
+        !matches!(self, Self::Directory(index, _) | Self::Sync(index, _) if index != partition.directory().index())
     }
 
     fn describe(self, broker: &Withdrawal) -> String {
         let place = match self {
             Self::Log(id, _) => broker.replica(id).map_or_else(|_| "a removed log".to_owned(), |it| it.to_string()),
-            Self::Directory(index, _) => broker.storage.directories()[index].path().display().to_string(),
+            Self::Directory(index, _) | Self::Sync(index, _) => {
+                broker.storage.directories()[index].path().display().to_string()
+            }
             Self::MetadataLog(_) | Self::Publisher(_) => "the metadata log".to_owned(),
         };
         format!("a write or fsync in {place} does not return")

@@ -196,7 +196,8 @@ impl Flusher {
 
 /// The simulator's counterpart of a thread that is blocked in an fsync.
 async fn run_after_hang(partition: Arc<Partition>, job: fn(&Arc<Partition>)) {
-    let _call = partition.directory().calls.begin();
+    let calls = &partition.directory().calls;
+    let _call = if partition.awaits_sync(&partition.log()) { calls.begin_awaited() } else { calls.begin() };
     while partition.flusher.is_hung(partition.log().dir()) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

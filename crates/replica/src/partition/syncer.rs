@@ -139,7 +139,7 @@ impl Syncer {
         while let Some(mut round) = self.take_queued(idle) {
             self.capture(&mut round);
             if !round.entries.is_empty() {
-                let call = self.directory.calls.begin();
+                let call = self.directory.calls.begin_awaited();
                 let began = self.env.monotonic();
                 let written = self.write(&mut round);
                 let time = self.env.monotonic() - began;
@@ -161,7 +161,7 @@ impl Syncer {
             let Some(mut round) = self.take_queued(idle) else { return };
             self.capture(&mut round);
             if !round.entries.is_empty() {
-                let call = self.directory.calls.begin();
+                let call = self.directory.calls.begin_awaited();
                 let began = self.env.monotonic();
                 step().await;
                 while disk.is_hung(self.directory.path()) {

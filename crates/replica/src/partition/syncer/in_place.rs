@@ -101,7 +101,7 @@ impl FlushView<'_> {
 
         // The fsyncs run without the log's lock, so appends continue.
         let synced = begun.and_then(|sync| {
-            let _call = partition.directory().calls.begin();
+            let _call = partition.directory().calls.begin_awaited();
             let began = partition.flusher.monotonic();
             sync.sync()?;
             let time = partition.flusher.monotonic() - began;
