@@ -297,7 +297,11 @@ fn a_cluster_that_has_lost_a_topic_neither_copies_nor_deletes_it() {
     assert!(store.files("owners").is_empty());
     old.kill().unwrap();
     run(&new, &store.restore("--topic t --force --execute"));
-    let objects = store.files("/t-");
+    // A cluster's random id may begin like the topic's prefix.
+    let topic_files = || {
+        BTreeSet::from_iter(store.files("/t-").into_iter().filter(|it| !it.starts_with(store.0.path().join("+milena"))))
+    };
+    let objects = topic_files();
 
     old.start().unwrap();
     write(&old, "t", "de");
@@ -307,7 +311,7 @@ fn a_cluster_that_has_lost_a_topic_neither_copies_nor_deletes_it() {
     run(&old, "topic delete kept");
     wait_until("the deletion of its own topic", || store.files("/kept-").is_empty());
     old.stop().unwrap();
-    assert_eq!(store.files("/t-"), objects);
+    assert_eq!(topic_files(), objects);
     assert_eq!(read(&new, "t --from beginning -e"), "ab");
     run(&new, "topic delete t");
     wait_until("the deletion by the owner", || store.files("/t-").is_disjoint(&objects));
