@@ -210,12 +210,6 @@ impl TopicConfig {
         Self::from_values(definition::topic().iter().map(|d| (d.name, value(d))).collect::<BTreeMap<_, _>>())
     }
 
-    /// Whether each append is synced before it is acknowledged. That meets any bound that `flush.messages` or `flush.ms`
-    /// can set, so only Kafka's defaults of both, which set none, opt out.
-    pub fn is_durable(&self) -> bool {
-        self.flush_messages < i64::MAX || self.flush_ms < i64::MAX
-    }
-
     /// `local.retention.ms`, or `retention.ms` in place of -2.
     pub fn effective_local_retention_ms(&self) -> i64 {
         if self.local_retention_ms == -2 { self.retention_ms } else { self.local_retention_ms }

@@ -140,7 +140,7 @@ impl PartitionSettings {
         let overrides = overrides_of(topic);
         let config = TopicConfig::new(broker, overrides);
         let syncs_markers =
-            config.is_durable() || TopicConfig::new(broker, overrides_of(TRANSACTIONS_TOPIC)).is_durable();
+            is_durable(&config) || is_durable(&TopicConfig::new(broker, overrides_of(TRANSACTIONS_TOPIC)));
 
         Arc::new(Self {
             log: Arc::new(log_config(broker, &config, topic)),
@@ -244,6 +244,12 @@ fn tiering_config(config: &TopicConfig) -> TieringConfig {
     }
 }
 
+/// Whether each append is synced before it is acknowledged. That meets any bound that `flush.messages` or `flush.ms`
+/// can set, so only Kafka's defaults of both, which set none, opt out.
+fn is_durable(config: &TopicConfig) -> bool {
+    config.flush_messages < i64::MAX || config.flush_ms < i64::MAX
+}
+
 fn log_config(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> LogConfig {
     let tiered = config.remote_storage_enable && !is_internal(topic) && topic != REMOTE_METADATA_TOPIC;
     let has_tiering = tiered && broker.remote_log_storage_system_enable() && !config.cleanup_policy.compact;
@@ -257,7 +263,7 @@ fn log_config(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> LogCo
         index_interval_bytes: u64::try_from(config.index_interval_bytes).unwrap_or(0),
         compact: config.cleanup_policy.compact,
         // A power loss must not bring back a segment whose objects are deleted.
-        is_durable: config.is_durable() || topic == REMOTE_METADATA_TOPIC,
+        is_durable: is_durable(config) || topic == REMOTE_METADATA_TOPIC,
         delete: config.cleanup_policy.delete,
         tiered,
         was_tiered: config.remote_log_delete_on_disable,
