@@ -16,9 +16,9 @@ use tokio::sync::Notify;
 use super::coordinator::{CommitTimeout, CoordinatorEngine, Perform};
 use super::{MarkerWriter, Shared};
 
-/// How long a read-only request waits for a commit, in ms. Kafka has no setting for this, because its reads do not
-/// wait.
-const READ_TIMEOUT_MS: i32 = 5_000;
+/// How long a request waits for a commit at least, in ms. Kafka has no setting for this, because its reads do not
+/// wait, and its writes wait for no disk.
+const MIN_TIMEOUT_MS: i32 = 5_000;
 
 impl CoordinatorEngine for Transactions {
     const TOPIC: &'static str = "__transaction_state";
@@ -48,7 +48,7 @@ impl CoordinatorEngine for Transactions {
     }
 
     fn commit_timeout(&self, request: &Request<'_>, _: &BrokerConfig) -> CommitTimeout {
-        let ms = self.write_timeout_ms(request).unwrap_or(READ_TIMEOUT_MS);
+        let ms = self.write_timeout_ms(request).unwrap_or(0).max(MIN_TIMEOUT_MS);
         CommitTimeout { ms, error: ErrorCode::COORDINATOR_NOT_AVAILABLE }
     }
 

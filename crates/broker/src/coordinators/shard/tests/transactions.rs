@@ -11,11 +11,11 @@ use super::{CoordinatorResponse, World, get, waits};
 const PRODUCER: Producer = Producer { id: 7, epoch: 0 };
 
 impl World<Transactions> {
-    /// The transactional id `x` has a timeout of 700 ms.
+    /// The transactional id `x` has a timeout of 7 s.
     fn initialized() -> (Self, mpsc::Receiver<Effect>) {
         let (send, effects) = mpsc::sync_channel(1);
         let world = Self::with(&[], Arc::new(move |_, effect| drop(send.try_send(effect))));
-        assert_eq!(get(world.init("x", 700)), Ok(Reply::Producer(Ok(PRODUCER))));
+        assert_eq!(get(world.init("x", 7_000)), Ok(Reply::Producer(Ok(PRODUCER))));
         (world, effects)
     }
 
@@ -55,14 +55,14 @@ impl World<Transactions> {
 }
 
 #[test]
-fn a_producer_waits_for_its_own_transaction_timeout() {
+fn a_producer_waits_for_its_own_transaction_timeout_but_at_least_five_seconds() {
     let (world, _) = World::initialized();
     world.stall();
-    let (patient, hasty) = (world.init("x", 900), world.init("y", 200));
-    world.times_out_in(200, hasty);
-    world.times_out_in(700, patient);
+    let (patient, hasty) = (world.init("x", 12_000), world.init("y", 1));
+    world.times_out_in(5_000, hasty);
+    world.times_out_in(7_000, patient);
     assert_eq!(world.synced(), "Empty");
-    assert_eq!(get(world.init("x", 900)), Ok(Reply::Producer(Ok(Producer { epoch: 2, ..PRODUCER }))));
+    assert_eq!(get(world.init("x", 12_000)), Ok(Reply::Producer(Ok(Producer { epoch: 2, ..PRODUCER }))));
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn a_successor_waits_for_the_timeout_of_the_transaction_that_it_aborts() {
     let (world, _) = World::initialized();
     world.add();
     world.stall();
-    world.times_out_in(700, world.init("x", 900));
+    world.times_out_in(7_000, world.init("x", 12_000));
     assert_eq!(world.synced(), "PrepareAbort");
 }
 
@@ -78,7 +78,7 @@ fn a_successor_waits_for_the_timeout_of_the_transaction_that_it_aborts() {
 fn a_partition_whose_adding_timed_out_belongs_to_the_transaction_after_the_fsync() {
     let (world, _) = World::initialized();
     world.stall();
-    world.times_out_in(700, world.add());
+    world.times_out_in(7_000, world.add());
     world.times_out_in(5_000, world.verify());
     assert_eq!(get(world.add()), Ok(Reply::Done(Err(ErrorCode::CONCURRENT_TRANSACTIONS))));
     assert_eq!(world.synced(), "Ongoing");
@@ -90,7 +90,7 @@ fn an_end_txn_that_timed_out_gets_its_markers_after_the_fsync() {
     let (world, effects) = World::initialized();
     world.add();
     world.stall();
-    world.times_out_in(700, world.end(true));
+    world.times_out_in(7_000, world.end(true));
     world.advance(60_000);
     assert_eq!(get(world.end(false)), Ok(Reply::Producer(Err(ErrorCode::CONCURRENT_TRANSACTIONS))));
     assert_eq!(effects.try_recv().ok(), None);
