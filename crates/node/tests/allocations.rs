@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 use common::requests::create_topic;
-use common::{NO_CHECKPOINTS, Node};
+use common::{NO_CHECKPOINTS, NO_SYNCS, Node};
 
 #[global_allocator]
 static MEMORY: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
@@ -61,7 +61,8 @@ impl Line {
     /// Connects to a new node that has the topic `t` with ten partitions.
     fn new() -> Self {
         let alone = alone();
-        let node = Node::start_with(&[["num.network.threads=1", NO_CHECKPOINTS], NO_HEARTBEATS].concat());
+        let node =
+            Node::start_with(&[&["num.network.threads=1", NO_CHECKPOINTS, NO_SYNCS][..], &NO_HEARTBEATS].concat());
         create_topic(&mut node.client(), "t", 10, &[]);
         let stream = TcpStream::connect(node.address()).unwrap();
         stream.set_nodelay(true).unwrap();

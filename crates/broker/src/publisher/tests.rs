@@ -45,7 +45,9 @@ impl Cluster {
         let env = Env::threaded(Arc::new(SimClock::new(0)), Arc::new(disk.clone()));
         let directories = vec![(PathBuf::from(DIR), Ok(id(101)))];
         let storage = Arc::new(Storage::lock(&env, NODE, directories, Path::new("/metadata")).unwrap());
-        let (metadata, replicas) = (MetadataCache::for_test(image([]), &[]), Arc::default());
+        // Each append is then committed at once.
+        let no_syncs = format!("log.flush.interval.messages={}", i64::MAX);
+        let (metadata, replicas) = (MetadataCache::for_test(image([]), &[&no_syncs]), Arc::default());
         let producer_ids = ProducerIds::new(ControllerChannel::new(Arc::new(Unreachable), NODE));
         let coordinators = Coordinators::new(
             &env,

@@ -51,6 +51,7 @@ fn start(dir: &Path, id: i32, controller_port: u16) -> Node {
         &format!("controller.quorum.voters=1@127.0.0.1:{controller_port}"),
         "num.network.threads=1",
         NO_CHECKPOINTS,
+        common::NO_SYNCS,
         "log.initial.task.delay.ms=3600000",
         "metadata.max.idle.interval.ms=0",
         "broker.session.timeout.ms=3600000",

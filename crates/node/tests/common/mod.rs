@@ -187,6 +187,8 @@ fn format_directories(dirs: &[PathBuf]) {
 
 /// A checkpoint allocates and replaces a file, which disturbs tests that count allocations or read a live directory.
 pub const NO_CHECKPOINTS: &str = "replica.high.watermark.checkpoint.interval.ms=3600000";
+/// So does the journal.
+pub const NO_SYNCS: &str = "log.flush.interval.messages=9223372036854775807";
 
 /// A field of a process's status file, in bytes.
 pub fn memory(status: &str, line: &str) -> u64 {

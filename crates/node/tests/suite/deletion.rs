@@ -99,7 +99,7 @@ fn a_limit_that_is_set_while_a_topic_is_in_use_takes_effect() {
     produce_six(&mut client);
     set(&mut client, "retention.ms", "1000");
     wait_until("retention", || earliest(&mut client) >= 6);
-    wait_until("the removal of the files", || files(&node, ".deleted") == 0);
+    wait_until("the removal of the files", || files(&node, ".log.deleted") + files(&node, "index.deleted") == 0);
     assert_eq!(files(&node, ".log"), 1);
     set(&mut client, "cleanup.policy", "");
     produce_six(&mut client);

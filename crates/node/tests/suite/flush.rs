@@ -1,4 +1,4 @@
-//! Topics with `flush.messages`, as clients see them.
+//! The syncs, as clients see them.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ fn responses_that_wait_for_an_fsync_are_sent_in_request_order() {
     let node = Node::start();
     let mut client = node.client();
     create_topic(&mut client, "flushed", 1, &[("flush.messages", "1")]);
-    create_topic(&mut client, "plain", 1, &[]);
+    create_topic(&mut client, "plain", 1, &[("flush.messages", "9223372036854775807")]);
     let sent: Vec<_> = (0..60).map(|at| (at, ["flushed", "plain"][at % 2], [1, -1, 0][at % 3])).collect();
     let frames: Vec<u8> = sent.iter().flat_map(|&(at, topic, acks)| produce_frame(at as i32, topic, acks)).collect();
     client.send_bytes(&frames).unwrap();

@@ -9,8 +9,8 @@ use milena_testkit::client::RawClient;
 use milena_testkit::wait::wait_until;
 use serde_json::{Value, json};
 
-use crate::common::Node;
 use crate::common::requests::{create_topic, fetch_all, produce};
+use crate::common::{NO_SYNCS, Node};
 
 const LONG_AGO: i64 = 1_700_000_000_000;
 const WEEK: i64 = 7 * 24 * 3600 * 1000;
@@ -65,6 +65,11 @@ impl Used {
         names
     }
 
+    /// A log gets the journal's tag with its first sync.
+    fn is_synced(&mut self) -> bool {
+        self.files(".deleted").iter().any(|name| name.starts_with("journal-"))
+    }
+
     fn segments(&self) -> usize {
         self.files(".log").len()
     }
@@ -80,13 +85,6 @@ impl Used {
         let partition = json!({"partitionIndex": 0, "timestamp": -2});
         let body = json!({"replicaId": -1, "topics": [{"name": self.name, "partitions": [partition]}]});
         self.client.call("ListOffsets", 7, &body).unwrap()["topics"][0]["partitions"][0]["offset"].as_i64().unwrap()
-    }
-
-    /// The topic's offset in a checkpoint file.
-    fn checkpointed(&self, file: &str) -> i64 {
-        let text = std::fs::read_to_string(self.dir.with_file_name(file)).unwrap_or_default();
-        let line = text.lines().find_map(|line| line.strip_prefix(&format!("{} 0 ", self.name)));
-        line.map_or(0, |offset| offset.parse().unwrap())
     }
 
     /// The last stored batch: its attributes and its size.
@@ -265,15 +263,9 @@ const KEPT: &[Row] = &[
         broker: "log.flush.interval.messages",
         value: "2",
         with: &[],
-        shows: |used| used.checkpointed("recovery-point-offset-checkpoint") > 0,
+        shows: Used::is_synced,
     },
-    Row {
-        topic: "flush.ms",
-        broker: "log.flush.interval.ms",
-        value: "1",
-        with: &[],
-        shows: |used| used.checkpointed("recovery-point-offset-checkpoint") > 0,
-    },
+    Row { topic: "flush.ms", broker: "log.flush.interval.ms", value: "1", with: &[], shows: Used::is_synced },
     Row {
         topic: "retention.ms",
         broker: "log.retention.ms",
@@ -370,9 +362,7 @@ fn busy() -> Node {
         "log.initial.task.delay.ms=0",
         "log.retention.check.interval.ms=10",
         "log.retention.ms=-1",
-        "log.flush.offset.checkpoint.interval.ms=10",
-        "log.flush.scheduler.interval.ms=10",
-        "log.flush.interval.ms=9223372036854775807",
+        NO_SYNCS,
     ])
 }
 

@@ -125,7 +125,8 @@ fn a_directory_that_another_process_serves_is_rejected_and_still_served() {
     format_directory(&data);
     let process = Process::start_with(&data, NO_CHECKPOINTS);
     let mut client = process.client();
-    create_topic(&mut client, "t", 1, &[]);
+    // The journal's files would be created in the background.
+    create_topic(&mut client, "t", 1, &[("flush.messages", "9223372036854775807")]);
     produce(&mut client, "t", 0, &Batch::of(3, 1_700_000_000_000).build());
     for may_format in [false, true] {
         let message = rejected(root.path(), &data, ANYWHERE, &[], may_format);

@@ -74,16 +74,18 @@ fn read_committed_fetches_wait_for_the_marker_and_list_aborted_transactions() {
     assert_eq!(send(&mut client, 12, first, 0, 0), 0);
     assert_eq!(view(&mut client, 0, 0), (1, 0, vec![], false));
     let second = producer(&end(&mut client, first, false));
+    assert_eq!(await_completion(&mut client, "x"), "CompleteAbort");
     assert_eq!(view(&mut client, 0, 0), (2, 2, vec![0], true));
     assert_eq!(send(&mut client, 12, second, 0, 0), 0);
     producer(&end(&mut client, second, true));
+    assert_eq!(await_completion(&mut client, "x"), "CompleteCommit");
     assert_eq!(view(&mut client, 0, 2), (4, 4, vec![], true));
     assert_eq!(send(&mut client, 12, first, 1, 0), 47, "its epoch is over");
 }
 
 #[test]
 fn a_transactions_first_batch_waits_for_the_coordinators_fsync() {
-    let node = Node::start_with(&["log.flush.interval.messages=1"]);
+    let node = Node::start();
     let mut client = node.client();
     create_topic(&mut client, "t", 2, &[]);
     let producer = init(&mut client);
@@ -135,14 +137,18 @@ fn a_transaction_continues_after_a_kill_and_its_decision_is_carried_out() {
     let node = Node::on(dir);
     let mut client = node.client();
     ready::all_transactions(&mut client).unwrap();
-    assert_eq!(state(&mut client), "CompleteCommit");
-    assert_eq!([0, 1].map(|partition| view(&mut client, partition, 0)), [(2, 2, vec![], true), (2, 2, vec![], true)]);
+    assert_eq!(await_completion(&mut client, "x"), "CompleteCommit");
+    for partition in [0, 1] {
+        // The marker is written again if the kill came between it and the completion.
+        let (end, stable_end, aborted, has_records) = view(&mut client, partition, 0);
+        assert!((2..=3).contains(&end) && stable_end == end && aborted.is_empty() && has_records, "{end} {stable_end}");
+    }
     assert_eq!(producer(&end(&mut client, first, true)), second, "the same end again");
 }
 
 #[test]
-fn where_every_record_is_flushed_a_transaction_is_complete_when_its_markers_are() {
-    let node = Node::start_with(&["log.flush.interval.messages=1"]);
+fn a_transaction_is_complete_when_its_markers_are() {
+    let node = Node::start();
     let mut client = node.client();
     create_topic(&mut client, "t", 1, &[]);
     let first = init(&mut client);

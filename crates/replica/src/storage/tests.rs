@@ -434,6 +434,7 @@ fn two_directories_are_given_back_when_a_third_is_another_process() {
 fn a_start_after_a_kill_or_a_failed_fsync_syncs_the_records_that_it_has_found() {
     for (seed, has_failed) in (0..8).zip([false, true].into_iter().cycle()) {
         let node = Node::with_seed(seed);
+        node.disk.sync_dir(Path::new("/")).unwrap();
         node.storage.sync_created();
         if has_failed {
             let fault = Fault { kind: FaultKind::Io, on: StepKind::Sync, path_contains: "t-0/0".into(), times: 1 };

@@ -58,7 +58,7 @@ fn measure(bench: &Bench<'_>, server: &Server, number: u32) -> Result<[Value; 2]
 
     filled.delete_local_segments()?;
     let dir = server.data_dir().join(format!("{}-0", filled.topic.name));
-    let is_deleted = |entry: fs::DirEntry| entry.path().extension().is_some_and(|extension| extension == "deleted");
+    let is_deleted = |entry: fs::DirEntry| entry.file_name().to_string_lossy().ends_with(".log.deleted");
     poll("the removal of the local files", || Ok(fs::read_dir(&dir)?.flatten().any(is_deleted)), |any| !any)?;
     rustix::fs::sync();
     let mut runs = [copy, bench.read(server, &filled, 1)?];
