@@ -180,9 +180,11 @@ impl Network {
 
     /// The host's packets in flight are lost, which includes those that close its connections.
     pub(crate) fn power_off(&mut self, name: &str) {
-        let host = self.id(name);
-        self.hosts[host].has_power = false;
-        self.sockets.iter_mut().filter(|socket| socket.host == host).for_each(|socket| socket.in_flight.clear());
+        // Several client hosts may have the same name.
+        for (id, host) in self.hosts.iter_mut().enumerate().filter(|(_, host)| host.name == name) {
+            host.has_power = false;
+            self.sockets.iter_mut().filter(|socket| socket.host == id).for_each(|socket| socket.in_flight.clear());
+        }
     }
 
     pub(crate) fn power_on(&mut self, name: &str) {

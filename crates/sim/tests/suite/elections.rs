@@ -11,6 +11,7 @@ use milena_protocol::messages::{DescribeLogDirsRequest, ElectLeadersRequest, Met
 use milena_rpc::Peer;
 use milena_sim::{ClientFactory, Crash, PORT, Simulation, run};
 
+use crate::cluster::NO_SYNCS;
 use crate::cluster::replicas::read;
 use crate::topology::{NODES, Node, Quorum, Topology, node};
 use crate::watcher::Watcher;
@@ -26,7 +27,8 @@ fn start(sim: &mut Simulation, replicas: &'static [i32], min_isr: u32) {
 }
 
 fn start_in(sim: &mut Simulation, topology: Topology, replicas: &'static [i32], min_isr: u32) {
-    topology.start(sim, "log.dirs=/data\n");
+    // The journal would restore the records that these tests take.
+    topology.start(sim, &format!("log.dirs=/data\n{NO_SYNCS}"));
     sim.block_on(async move |clients| {
         let configs = vec![("min.insync.replicas".to_owned(), min_isr.to_string())];
         let topic = NewTopic { assignments: vec![replicas.to_vec()], configs, ..NewTopic::named("t") };

@@ -54,6 +54,7 @@ struct Week<'a> {
     partitions: Partitions,
     /// The nodes that today's event has hit.
     victims: Vec<Node>,
+    has_lost_power: bool,
     /// The clients that must finish today.
     tasks: Vec<ClientHost<()>>,
 }
@@ -80,6 +81,7 @@ impl<'a> Week<'a> {
             newly_tiered: None,
             partitions: Partitions::new(),
             victims: Vec::new(),
+            has_lost_power: false,
             tasks: Vec::new(),
         };
         week.await_full_isr();

@@ -5,6 +5,7 @@ use milena_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 
 use super::small_files::overwrite;
 use super::*;
+use crate::cluster::NO_SYNCS;
 
 /// Longer than the delay of the scrubber and the rounds of a repair.
 const A_WHILE: Duration = Duration::from_secs(30);
@@ -110,7 +111,8 @@ fn fetch(sim: &mut Simulation, fetch_offset: i64) {
 #[test]
 fn a_single_node_reports_the_records_that_it_starts_without() {
     run(0, |sim| {
-        start_single_node(sim, "", &[]);
+        // The journal would restore the record.
+        start_single_node(sim, NO_SYNCS, &[]);
         sim.crash_node_now(NODES[0], Crash::Kill);
         flip(sim, NODES[0], 12, RECORD);
         sim.start_node(NODES[0]);

@@ -40,6 +40,9 @@ impl Week<'_> {
 
         for warning in take_warnings() {
             let line = format!("{} {}", warning.message, warning.fields.join(" "));
+            if self.follows_power_loss(&line) {
+                continue;
+            }
             if reports_second_copy(&warning.message) {
                 self.report(Harm::SecondCopy, &line);
             } else if warning.is_error || reports_damage(&warning.message) {
@@ -58,6 +61,7 @@ impl Week<'_> {
         for finding in findings {
             let is_harmless = match finding.level {
                 Level::Ok => true,
+                Level::Note if self.follows_power_loss(&finding.message) => true,
                 // Those of replicas are about repairs and `*.cut` files.
                 Level::Note => finding.check != "replicas",
                 Level::Warning => self.is_true(&finding),
@@ -70,6 +74,13 @@ impl Week<'_> {
                 );
             }
         }
+    }
+
+    /// Whether a power loss explains a report. No replica then vouches for its log, in case its disk has ignored a
+    /// flush, and the unsynced end of a metadata log can have a hole.
+    fn follows_power_loss(&self, report: &str) -> bool {
+        let is_election = report.to_lowercase().starts_with("unclean leader election");
+        self.has_lost_power && (is_election || report.contains("/__cluster_metadata-0/"))
     }
 
     /// Whether a warning describes a backlog of today, or a node that today's event has hit and that has not recovered.
@@ -101,7 +112,8 @@ impl Week<'_> {
     /// Reads the disks' operations, so it also finds a file that has since been deleted with its replica.
     pub(super) fn check_files(&self) {
         for node in self.topology.nodes {
-            if let Some(step) = self.sim.disk(node).trace().iter().find(|step| step.contains(".cut")) {
+            let is_harm = |step: &&String| step.contains(".cut") && !self.follows_power_loss(step);
+            if let Some(step) = self.sim.disk(node).trace().iter().find(is_harm) {
                 self.report(Harm::CutFile, &format!("{node}: {step}"));
             }
         }

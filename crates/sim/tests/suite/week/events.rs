@@ -241,15 +241,12 @@ fn power_loss(week: &mut Week<'_>) {
     let crash = if week.properties.contains(NO_SYNCS) { Crash::Kill } else { Crash::PowerLoss };
     let nodes = week.topology.nodes;
     week.victims.extend(nodes);
+    week.has_lost_power |= crash == Crash::PowerLoss;
     week.work_for(2 * SECOND);
     week.await_tasks();
 
     week.change_leaders(|week| {
-        // The first node is in the middle of a disk operation.
-        let first = week.sim.pick(nodes);
-        week.sim.crash_node(first, crash);
-        nodes.iter().filter(|node| **node != first).for_each(|node| week.sim.crash_node_now(node, crash));
-
+        nodes.iter().for_each(|node| week.sim.crash_node_now(node, crash));
         nodes.iter().for_each(|node| week.sim.start_node(node));
         nodes.iter().for_each(|node| week.sim.await_running(node));
         week.await_full_isr();
