@@ -10,6 +10,7 @@ const CHART: &str = "target/performance.svg";
 
 pub(super) fn run(mut args: Args) -> Result<()> {
     "milena,kafka".clone_into(&mut args.servers);
+    args.syncs = Some(false);
     for (is_cluster, cells, out) in [(true, CLUSTER_CELLS, CLUSTER_RUNS), (false, ONE_NODE_CELLS, RUNS)] {
         args.cluster = is_cluster;
         args.cells = Some(cells.to_owned());
