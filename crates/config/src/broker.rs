@@ -344,7 +344,7 @@ impl BrokerConfig {
 
     /// Longest time in ms that a record stays unflushed: `log.flush.interval.ms`, else the flush scheduler's interval.
     pub fn log_flush_interval_ms(&self) -> i64 {
-        self.integer("log.flush.interval.ms").unwrap_or_else(|| self.log_flush_scheduler_interval_ms())
+        self.integer("log.flush.interval.ms").or(self.integer("log.flush.scheduler.interval.ms")).unwrap_or(i64::MAX)
     }
 
     fn ms_or_hours(&self, ms: &str, hours: &str) -> i64 {

@@ -136,12 +136,13 @@ fn batch(records: i64, value: usize) -> Vec<u8> {
     Batch::new(TIME, (0..records).map(record).collect()).with(Codec::None).build()
 }
 
-/// One reactor, and no background activity.
+/// One reactor, and neither syncs nor background activity.
 fn quiet(options: Options) -> Options {
     options
         .set("num.network.threads", "1")
         .set("log.initial.task.delay.ms", "3600000")
         .set("milena.log.flush.lag.ms", "0")
+        .set("log.flush.interval.messages", &i64::MAX.to_string())
 }
 
 /// Starts a single node with the topics that its turns use.

@@ -15,11 +15,14 @@ use milena_testkit::wait::poll;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// The failing calls: writes, fsyncs, reads, and zero-copy sends.
-const CALLS: [&str; 4] = ["pwrite64,pwritev,pwritev2", "fsync,fdatasync", READS, SENDS];
+const CALLS: [&str; 4] = ["pwrite64,pwritev,pwritev2", SYNCS, READS, SENDS];
+const SYNCS: &str = "fsync,fdatasync";
 const READS: &str = "pread64,preadv,preadv2";
 const SENDS: &str = "sendfile";
 /// A record size, in bytes, that is sent with `sendfile` instead of being copied.
 const SENT_FROM_FILE: usize = 40 << 10;
+/// A record size that is synced in its segment instead of the journal.
+const SYNCED_IN_PLACE: usize = 200 << 10;
 const PARTITIONS: i32 = 4;
 const KAFKA_STORAGE_ERROR: i64 = 56;
 
@@ -37,7 +40,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 fn fail(options: &Options, dir: &Path, calls: &str) -> Result<()> {
     let (first, second) = (dir.join("data"), dir.join("data-b"));
     let dirs = format!("{},{}", first.display(), second.display());
-    let mut server = options.clone().dir(dir).set("log.dirs", &dirs).set("log.flush.interval.messages", "1").start()?;
+    let mut server = options.clone().dir(dir).set("log.dirs", &dirs).start()?;
     let mut client = server.client()?;
     super::create(&mut client, super::TOPIC, PARTITIONS)?;
     for partition in 0..PARTITIONS {
@@ -51,12 +54,12 @@ fn fail(options: &Options, dir: &Path, calls: &str) -> Result<()> {
     let response = match calls {
         READS => fetch(&mut client, broken)?.0,
         SENDS => fetch_after_a_cut(&server, broken)?,
-        _ => write(&mut client, broken)?,
+        _ => write(&mut client, broken, calls)?,
     };
     if response != KAFKA_STORAGE_ERROR {
         bail!("the failing disk returned error code {response}");
     }
-    let response = write(&mut server.client()?, intact)?;
+    let response = write(&mut server.client()?, intact, "")?;
     if response != 0 {
         bail!("a write to the healthy disk returned error code {response}");
     }
@@ -76,8 +79,12 @@ fn fail(options: &Options, dir: &Path, calls: &str) -> Result<()> {
 }
 
 fn batch(calls: &str) -> Result<Vec<u8>> {
-    let long = || vec![Record::text(0, 0, "key", &"x".repeat(SENT_FROM_FILE))];
-    let batch = if calls == SENDS { Batch::new(super::now()?, long()) } else { Batch::of(10, super::now()?) };
+    let long = |bytes| vec![Record::text(0, 0, "key", &"x".repeat(bytes))];
+    let batch = match calls {
+        SENDS => Batch::new(super::now()?, long(SENT_FROM_FILE)),
+        SYNCS => Batch::new(super::now()?, long(SYNCED_IN_PLACE)),
+        _ => Batch::of(10, super::now()?),
+    };
     Ok(batch.build())
 }
 
@@ -115,8 +122,8 @@ fn detach(mut strace: Child) -> Result<()> {
 }
 
 /// Writes a batch and returns the error code.
-fn write(client: &mut RawClient, partition: i32) -> Result<i64> {
-    let response = Produce::new(super::TOPIC, partition, &batch("")?).call(client, 9)?;
+fn write(client: &mut RawClient, partition: i32, calls: &str) -> Result<i64> {
+    let response = Produce::new(super::TOPIC, partition, &batch(calls)?).call(client, 9)?;
     response["errorCode"].as_i64().with_context(|| response.to_string())
 }
 
