@@ -1,13 +1,15 @@
 //! The contract between the logs and a disk. Every implementation passes the one conformance suite in `tests/suite/conformance.rs`.
 //! Sockets and the clock are elsewhere.
 
+mod durable;
+
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::durable::DurableFile;
+pub use durable::{BLOCK_BYTES, BlockBuffer, Blocks, DurableFile};
 
 /// How [`Disk::open`] opens a file. Nothing is ever truncated by opening.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,6 @@
 pub mod background;
 pub mod clock;
 pub mod disk;
-mod durable;
 pub mod objects;
 pub mod platform;
 mod real;
@@ -15,9 +14,9 @@ mod sim;
 
 pub use clock::{Clock, RealClock, SimClock};
 pub use disk::{
-    Disk, DiskLock, Entry, File, FileExt, FileOwner, Metadata, OpenMode, Space, is_disk_failure, is_out_of_files,
+    BLOCK_BYTES, BlockBuffer, Blocks, Disk, DiskLock, DurableFile, Entry, File, FileExt, FileOwner, Metadata, OpenMode,
+    Space, is_disk_failure, is_out_of_files,
 };
-pub use durable::{BLOCK_BYTES, BlockBuffer, Blocks, DurableFile};
 pub use real::{RealDisk, close_idle_file, open_files_limit};
 pub use rng::{RealRng, Rng, SimRng};
 pub use sim::{Fault, FaultKind, SimDisk, StepKind};

@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
+use crate::disk::{Blocks, DurableFile};
 use crate::disk::{Disk, DiskLock, Entry, File, Metadata, OpenMode, Space};
-use crate::durable::{Blocks, DurableFile};
 use crate::{background, platform};
 use cache::{CachedFile, evicting};
 pub use cache::{close_idle_file, open_files_limit};

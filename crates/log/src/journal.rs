@@ -10,16 +10,14 @@
 //!
 //! An *entry* says that a segment has certain bytes at a position. It counts only while the partition's directory has
 //! the entry's [tag](tag). A log removes its tag before it changes bytes that it may have journaled, so under one tag
-//! a position has one content. [`replay`] can therefore write the entries in any order, and any number of times.
+//! a position has one content. [`replay`](crate::replay()) can therefore write the entries in any order, and any number of times.
 //!
 //! The caller decides when to write a [`Group`], and [recycles](JournalFile::recycle) a file once no log
 //! [needs](crate::Log::needs_journal) its entries.
 
 mod file;
-mod format;
-mod replay;
+pub(crate) mod format;
 pub(crate) mod tag;
 
 pub use file::{JournalFile, journal_files, remove_journal};
 pub use format::{Group, JournalEntry, JournalMark};
-pub use replay::{Replayed, replay};

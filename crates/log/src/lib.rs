@@ -48,6 +48,8 @@ mod properties;
 mod rebuild;
 /// Segment recovery: validates each batch and rebuilds the indexes.
 mod recover;
+/// The replay of a journal after a crash.
+mod replay;
 /// The state at which recovery resumes.
 mod resume;
 /// Scans batch headers without reading the records.
@@ -68,7 +70,7 @@ pub use damage::{Damage, DamageKind};
 pub use directory::{Checkpoint, CheckpointOffsets, CleanMarker, LogDirectory, PartitionDir};
 pub use epochs::{EpochEnd, EpochEntry};
 pub use error::{LogError, Result};
-pub use journal::{Group, JournalEntry, JournalFile, JournalMark, Replayed, journal_files, remove_journal, replay};
+pub use journal::{Group, JournalEntry, JournalFile, JournalMark, journal_files, remove_journal};
 pub use kept::{KeptFile, copy_kept_file, kept_bytes, kept_offsets, remove_all_but_kept, uncopied_kept_file};
 pub use log::{
     Accepted, BatchCopy, Patch, RepairHost, ReplicaParams, ScrubCursor, Scrubbed, correct_epochs, may_hold_marker,
@@ -94,6 +96,7 @@ pub use partition_metadata::{
 pub use producers::{ProducerAppendError, ProducerState, ProducerTable, VerificationGuard, VerificationStart};
 pub use properties::MetaProperties;
 pub use rebuild::{RebuildReport, RebuiltIndex, UnreadableSegment, rebuild_indexes};
+pub use replay::{Replayed, replay};
 pub use text::counted;
 pub use text::{read_file, replace_file};
 pub use verify::{

@@ -128,24 +128,24 @@ impl Group {
 
 /// An entry that was read from a file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct StoredEntry<'f> {
-    pub(super) tag: u64,
-    pub(super) segment: Offset,
-    pub(super) position: u64,
-    pub(super) name: &'f str,
-    pub(super) bytes: &'f [u8],
+pub(crate) struct StoredEntry<'f> {
+    pub(crate) tag: u64,
+    pub(crate) segment: Offset,
+    pub(crate) position: u64,
+    pub(crate) name: &'f str,
+    pub(crate) bytes: &'f [u8],
 }
 
 /// What a file holds.
 #[derive(Debug, Default)]
-pub(super) struct Contents<'f> {
-    pub(super) entries: Vec<StoredEntry<'f>>,
+pub(crate) struct Contents<'f> {
+    pub(crate) entries: Vec<StoredEntry<'f>>,
     /// The invalid bytes before valid groups. One group is written at a time, so only the last can be torn.
-    pub(super) damage: Vec<Range<usize>>,
+    pub(crate) damage: Vec<Range<usize>>,
 }
 
 impl<'f> Contents<'f> {
-    pub(super) fn parse(file: &'f [u8]) -> Self {
+    pub(crate) fn parse(file: &'f [u8]) -> Self {
         let mut contents = Self::default();
         // The salt is taken also from a header that is damaged elsewhere.
         let Some(salt) = file.get(8..GROUP_HEADER_BYTES) else { return contents };

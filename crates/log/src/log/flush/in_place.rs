@@ -81,8 +81,9 @@ impl Log {
             return Ok(());
         }
 
-        // Each clone closes its files again.
-        for segment in self.segments[self.segment_at(offset)..].iter().cloned() {
+        for segment in &self.segments[self.segment_at(offset)..] {
+            // The clone closes its files again.
+            let segment = segment.clone();
             let start = match segment.locate(&self.files, offset) {
                 Ok(Some(batch)) if segment.holes().is_empty() => batch.position,
                 Ok(None) => continue,

@@ -32,7 +32,7 @@ impl Normal {
             Value::Object(object) => {
                 let mut walked: Map<_, _> = object.iter().map(|(k, v)| (k.clone(), self.walk(k, v))).collect();
                 // Kafka has another default.
-                if value["name"] == "flush.messages" && value["value"] == i64::MAX.to_string() {
+                if value["name"] == "flush.messages" && value["value"] == "9223372036854775807" {
                     walked["value"] = "1".into();
                 }
                 Value::Object(walked)

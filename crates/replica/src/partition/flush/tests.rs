@@ -130,7 +130,7 @@ fn appends_during_a_round_share_one_more() {
     world.disk.hold(StepKind::Sync);
     let first = append(&partitions[0]);
     world.until_held(1);
-    let ends = partitions.each_ref().map(|partition| (0..5).map(|_| append(partition)).last().unwrap());
+    let ends = partitions.each_ref().map(|partition| (0..5).map(|_| append(partition)).max().unwrap());
     assert_eq!((partitions[0].commit_status(ticket(first)), partitions[0].write_status(ticket(first))), (None, None));
     assert_eq!(partitions[0].high_watermark(), Offset(1), "consumers wait too");
 

@@ -16,11 +16,11 @@ use std::path::{Path, PathBuf};
 
 use milena_types::Offset;
 
-use super::format::{Contents, StoredEntry};
-use super::tag::Tag;
-use super::{journal_files, remove_journal};
 use crate::directory::LogDirectory;
 use crate::error::{IoContext, Result};
+use crate::journal::format::{Contents, StoredEntry};
+use crate::journal::tag::Tag;
+use crate::journal::{journal_files, remove_journal};
 use crate::names::{LOG, PartitionDirName, segment_name};
 use crate::overwrite::Overwrite;
 

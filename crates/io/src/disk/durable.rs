@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::disk::{File, FileExt};
+use super::{File, FileExt};
 
 /// The unit of a [`DurableFile`], bytes. It is a multiple of the sector size of every common device.
 pub const BLOCK_BYTES: usize = 4096;
