@@ -1,6 +1,6 @@
 //! Numbered records and committed offsets, and the check of how many have survived.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
@@ -38,10 +38,20 @@ pub(super) struct SyncPoint {
 }
 
 impl SyncPoint {
-    /// Removes the later records and offset commits from the files, as if they had not been fsynced.
+    /// Removes the later records and offset commits from the files, as if the disk had ignored its flushes.
     pub(super) fn lose_tail(&self) -> Result<()> {
-        let mut sizes = self.segment_sizes.iter();
-        Ok(sizes.try_for_each(|(path, size)| File::options().write(true).open(path)?.set_len(*size))?)
+        for (path, size) in &self.segment_sizes {
+            File::options().write(true).open(path)?.set_len(*size)?;
+
+            // Without its tag, the journal does not restore them.
+            for entry in fs::read_dir(path.parent().context("a segment has a directory")?)? {
+                let entry = entry?;
+                if entry.file_name().to_string_lossy().starts_with("journal-") {
+                    fs::remove_file(entry.path())?;
+                }
+            }
+        }
+        Ok(())
     }
 }
 
