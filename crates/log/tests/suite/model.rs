@@ -200,6 +200,7 @@ fn start(disk: &SimDisk, preallocate: bool) -> Result<(LogDirectory, Log, Recove
     let log_start_offset = checkpointed(Checkpoint::LogStart)?;
     let params = OpenParams { clean, recovery_point, log_start_offset, cleaned_to: Offset(0), now_ms: 0 };
     let (log, recovery) = Log::open(Arc::new(disk.clone()), &dir(), Arc::new(config(preallocate)), params)?;
+    log.rewrite_from(log.flushed_to())?;
     Ok((directory, log, recovery, clean))
 }
 
