@@ -11,7 +11,7 @@ use milena_testkit::wait::wait_until;
 use milena_testkit::wire::from_base64;
 use serde_json::{Value, json};
 
-use crate::common::requests::{create_topic, fetch, fetch_all, produce};
+use crate::common::requests::{await_completion, create_topic, fetch, fetch_all, produce};
 use crate::common::{TempDir, config};
 use crate::share_partitions::{REJECT, ShareMember, acquired, initialize};
 use crate::transactions;
@@ -168,6 +168,7 @@ fn remote_records_are_aborted_by_a_marker_in_either_tier() {
     let producer = transactions::init(&mut tiered.client);
     assert_eq!(transactions::send(&mut tiered.client, 12, producer, 0, 0), 0);
     transactions::end(&mut tiered.client, producer, false);
+    await_completion(&mut tiered.client, "x");
     for (timestamps, end) in [(&[][..], 2), (&[1], 3)] {
         tiered.fill(0, timestamps);
         assert_eq!(transactions::view(&mut tiered.client, 0, 0), (end, end, vec![0], true));
