@@ -141,7 +141,8 @@ impl Site {
 
         thread::scope(|scope| {
             for (addr, partitions) in leaders.iter().cycle().take(WRITERS * leaders.len()) {
-                let (progress, random) = (&progress, self.random.fork());
+                let progress = &progress;
+                let random = self.random.fork();
                 scope.spawn(move || write(*addr, partitions, random, progress));
             }
 
