@@ -207,6 +207,7 @@ impl Publisher {
             let Some(topic) = image.topics().get_by_id(*id) else { continue };
             added.extend(self.update_topic(image, topic, changed, false));
         }
+        self.storage.flusher().tag_in_background(&added);
         self.replicas.add(added);
         self.storage.checkpoint_cuts(&self.replicas, changed_partitions(delta));
     }

@@ -61,20 +61,24 @@ impl Log {
         Ok(())
     }
 
+    /// Whether the tag and the active segment's file are durable. A replay needs them, and writes nothing but batches.
+    pub fn can_journal(&self) -> bool {
+        let segment = self.active().base_offset;
+        let is_usable = |it: &Journaling| it.tag.first_segment <= segment && self.flushes.has_names(it.names_version);
+        self.journaling.as_deref().is_some_and(is_usable) && self.flushes.durable_end().segment == segment
+    }
+
     /// The entry for all batches that are not durable. `None` if they must be [synced in place](Self::begin_sync).
     pub fn begin_entry(&mut self) -> Option<JournalEntry> {
-        self.writable().ok()?;
+        if self.writable().is_err() || !self.can_journal() {
+            return None;
+        }
+
         let start = self.flushes.durable_end();
         let end = self.end_boundary();
         let file = Arc::clone(self.active().file(&self.files).ok()?);
 
-        // A replay needs the tag and the segment's file, and writes nothing but batches.
         let journaling = self.journaling.as_mut()?;
-        let has_tag = journaling.tag.first_segment <= end.segment && self.flushes.has_names(journaling.names_version);
-        if !has_tag || start.segment != end.segment {
-            return None;
-        }
-
         if journaling.name.is_none() {
             journaling.name = Some(Path::new(self.files.dir.file_name()?).into());
         }

@@ -18,6 +18,7 @@ mod batch;
 mod in_place;
 mod journal;
 mod limits;
+mod tags;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -143,6 +143,7 @@ impl Storage {
 
         let mut opened = self.open_parallel(jobs, threads)?;
         self.sync_recovered(&opened.partitions, threads);
+        self.flusher.tag_in_background(&opened.partitions);
         opened.found = OpenReport { has_earlier_logs, has_unclean_logs, ..opened.found };
         let ms = self.env.monotonic().saturating_sub(begun).as_millis();
         tracing::info!("Loaded {} logs in {ms}ms", opened.found.partitions);

@@ -185,6 +185,24 @@ fn the_first_appends_of_many_partitions_share_a_sync_of_the_file_system() {
 }
 
 #[test]
+fn many_new_logs_are_tagged_together_so_that_their_first_appends_need_no_fsync() {
+    let world = World::new(0);
+    let partitions = Vec::from_iter((0..50).map(|index| world.partition(index, &[("flush.messages", "1")])));
+    world.flusher.tag_in_background(&partitions);
+    milena_testkit::wait::wait_until("the tags", || partitions.iter().all(|it| it.log().can_journal()));
+
+    let journal = Arc::clone(&world.flusher.syncer(&world.directory).journal);
+    milena_testkit::wait::wait_until("the journal's files", || {
+        journal.tick().is_empty() && journal.bytes().0 > 1 << 20
+    });
+    for partition in &partitions {
+        assert_eq!(outcome(partition, append(partition)), Ok(()));
+    }
+    let joint_syncs = world.disk.trace().iter().filter(|step| step.contains("SyncFileSystem")).count();
+    assert_eq!((joint_syncs, world.syncs(".log")), (1, 0));
+}
+
+#[test]
 fn any_bound_of_records_or_time_syncs_every_append() {
     const NEVER: &str = "9223372036854775807";
     for (messages, ms, waits) in
@@ -244,8 +262,9 @@ fn a_file_of_the_journal_is_freed_by_a_flush_and_removed_before_its_records_are_
 }
 
 #[test]
-fn a_failed_write_of_the_journal_fails_the_directory_unless_it_has_only_found_no_space() {
-    for (kind, expected) in [(FaultKind::Io, Err(ErrorCode::KAFKA_STORAGE_ERROR)), (FaultKind::NoSpace, Ok(()))] {
+fn a_failed_write_of_the_journal_fails_the_directory_unless_it_has_only_found_no_space_or_descriptor() {
+    let failed = Err(ErrorCode::KAFKA_STORAGE_ERROR);
+    for (kind, expected) in [(FaultKind::Io, failed), (FaultKind::NoSpace, Ok(())), (FaultKind::OutOfFiles, Ok(()))] {
         let world = World::new(0);
         let [partition] = world.journaling();
         world.disk.fail(Fault { kind, on: StepKind::Write, path_contains: ".milena-journal-".into(), times: 1 });

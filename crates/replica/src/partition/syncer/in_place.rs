@@ -1,5 +1,5 @@
-//! Syncs logs in their own segments, on the flusher threads. A backlog shares one sync of the file system, as after
-//! the first write to each partition of a wide topic.
+//! Syncs logs in their own segments, on the flusher threads. A backlog shares one sync of the file system, as when
+//! the partitions of a wide topic roll together.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -62,18 +62,7 @@ pub(crate) fn sync_jointly(directory: &Arc<Directory>, partitions: Vec<Arc<Parti
     let Some(flusher) = partitions.first().map(|partition| Arc::clone(&partition.flusher)) else { return partitions };
     let _guard = flusher.env.fatal().guard("flusher");
 
-    let mut separate = Vec::new();
-    let mut members = Vec::new();
-    for partition in partitions {
-        let mut log = partition.log.lock();
-        let is_here = Arc::ptr_eq(&partition.directory(), directory) && log.is_on_parent_file_system();
-        let begun = (is_here && !flusher.is_hung(log.dir())).then(|| partition.flushes().begin_sync(&mut log));
-        drop(log);
-        match begun {
-            Some(Ok(sync)) => members.push((partition, sync)),
-            _ => separate.push(partition),
-        }
-    }
+    let (members, mut separate) = begin_jointly(directory, partitions);
     if members.is_empty() {
         return separate;
     }
@@ -91,6 +80,27 @@ pub(crate) fn sync_jointly(directory: &Arc<Directory>, partitions: Vec<Arc<Parti
         partition.flushes().complete_sync(sync);
     }
     separate
+}
+
+/// Begins the syncs of the partitions that a sync of the directory's file system covers. Returns them, and the others.
+pub(super) fn begin_jointly(
+    directory: &Arc<Directory>,
+    partitions: Vec<Arc<Partition>>,
+) -> (Vec<(Arc<Partition>, InPlaceSync)>, Vec<Arc<Partition>>) {
+    let mut members = Vec::new();
+    let mut others = Vec::new();
+    for partition in partitions {
+        let mut log = partition.log.lock();
+        let is_here = Arc::ptr_eq(&partition.directory(), directory) && log.is_on_parent_file_system();
+        let is_hung = partition.flusher.is_hung(log.dir());
+        let begun = (is_here && !is_hung).then(|| partition.flushes().begin_sync(&mut log));
+        drop(log);
+        match begun {
+            Some(Ok(sync)) => members.push((partition, sync)),
+            _ => others.push(partition),
+        }
+    }
+    (members, others)
 }
 
 impl FlushView<'_> {
