@@ -299,7 +299,7 @@ impl Scheduler {
 
         if !lag.is_zero() && self.last_flush.is_none_or(|last| now - last >= lag) {
             self.last_flush = Some(now);
-            self.storage.flush_in_background(&self.replicas);
+            self.storage.flush_in_background(&self.replicas, lag);
         }
     }
 

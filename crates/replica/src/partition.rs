@@ -92,7 +92,7 @@ pub use signal::Signal;
 pub use space::SpaceView;
 pub use stranded::StrandedFile;
 pub use syncer::AppendBatch;
-pub(crate) use syncer::sync_jointly;
+pub(crate) use syncer::{Journal, sync_jointly};
 pub use tiering::{TieredLog, TieringError, TieringView};
 pub use traffic::TrafficView;
 pub use uncommitted::Uncommitted;

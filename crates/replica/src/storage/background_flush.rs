@@ -14,7 +14,7 @@ use milena_log::{Checkpoint, JointFlush, LogError, PendingResumePoint};
 
 use super::{MAX_SEPARATE_FSYNCS, Storage};
 use crate::directory::Directory;
-use crate::partition::Partition;
+use crate::partition::{Journal, Partition};
 use crate::replicas::Replicas;
 
 /// Among many logs, one that is being written gets a resume point after this many bytes. Reading them takes about as
@@ -38,11 +38,16 @@ struct Member {
 }
 
 impl Storage {
-    /// Queues the flushes of all logs that need one.
-    pub(crate) fn flush_in_background(self: &Arc<Self>, replicas: &Replicas) {
+    /// Queues the flushes of all logs that need one. Call every `lag`.
+    pub(crate) fn flush_in_background(self: &Arc<Self>, replicas: &Replicas, lag: Duration) {
         let mut due = vec![Vec::new(); self.directories.len()];
-        for partition in replicas.active().iter().filter(|it| it.needs_background_flush(&it.log())) {
-            due[partition.directory().index()].push(Arc::clone(partition));
+        for partition in replicas.active().iter() {
+            // Where the journal has a log flushed in time, a second flush would write thousands of files again.
+            let log = partition.log();
+            let is_journaled = log.config().is_durable && log.journaled_bytes() > 0 && log.has_unsynced_records();
+            if partition.needs_background_flush(&log) && !(is_journaled && lag > Journal::FLUSH_AFTER) {
+                due[partition.directory().index()].push(Arc::clone(partition));
+            }
         }
 
         for (directory, due) in self.directories.iter().zip(due).filter(|(directory, _)| !directory.is_offline()) {

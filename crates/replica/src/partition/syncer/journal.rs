@@ -24,8 +24,6 @@ use crate::directory::{Directory, FreeSpace};
 use crate::floor::PREPARATION_FLOORS;
 use crate::partition::Partition;
 
-/// Linux starts its own writeback after 30 s, and does not pace it.
-const FLUSH_AFTER: Duration = Duration::from_secs(20);
 /// Together with one more use of the file and the flush that ends it, this stays below two minutes.
 const REMOVE_AFTER: Duration = Duration::from_secs(75);
 /// One file takes the entries while the logs of the other are flushed.
@@ -137,6 +135,9 @@ fn max_bytes(limits: &Limits, space: Option<FreeSpace>) -> u64 {
 }
 
 impl Journal {
+    /// Linux starts its own writeback after 30 s, and does not pace it.
+    pub(crate) const FLUSH_AFTER: Duration = Duration::from_secs(20);
+
     pub(super) fn new(env: &Env, directory: &Arc<Directory>, preparers: &ThreadPool, limits: Limits) -> Self {
         let directory = Arc::clone(directory);
         Self { env: env.clone(), directory, preparers: preparers.clone(), limits, files: Mutex::default() }
@@ -163,7 +164,7 @@ impl Journal {
         if slot.logs.is_empty() {
             self.files.lock().ready.push(slot);
         } else if slot.file.free_bytes() < self.limits.min_free_bytes()
-            || slot.is_older(FLUSH_AFTER, self.env.monotonic())
+            || slot.is_older(Self::FLUSH_AFTER, self.env.monotonic())
         {
             self.seal(slot);
         } else {
@@ -198,14 +199,14 @@ impl Journal {
     /// Call once a second. Returns the partitions that the caller must have flushed.
     pub(crate) fn tick(self: &Arc<Self>) -> Vec<Arc<Partition>> {
         let now = self.env.monotonic();
-        let old = self.files.lock().current.take_if(|slot| slot.is_older(FLUSH_AFTER, now));
+        let old = self.files.lock().current.take_if(|slot| slot.is_older(Self::FLUSH_AFTER, now));
         if let Some(slot) = old {
             self.seal(slot);
         }
 
         let is_half_full = self.is_half_full();
         let files = self.files.lock();
-        let is_due = is_half_full || files.sealed.iter().any(|slot| slot.is_older(FLUSH_AFTER, now));
+        let is_due = is_half_full || files.sealed.iter().any(|slot| slot.is_older(Self::FLUSH_AFTER, now));
         // The later marks of a log replace its earlier ones.
         let sealed = files.sealed.iter().filter(|_| is_due).flat_map(|slot| &slot.logs);
         let logs = BTreeMap::from_iter(sealed.map(|(sequence, log)| (*sequence, log.clone())));

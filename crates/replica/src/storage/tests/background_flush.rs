@@ -1,10 +1,13 @@
 //! The flush at a bounded lag: its cost, its failures, and the start after it.
 
+use std::time::Duration;
+
 use super::*;
 
 const FEW: i32 = 3;
 const MANY: i32 = MAX_SEPARATE_FSYNCS as i32 + 1;
 const LARGE: usize = 1 << 20;
+const LAG: Duration = Duration::from_secs(30);
 const POINT: &str = "/b/t-0/resume-point-checkpoint";
 
 /// Partitions of `t` in `/b`. Each has an unflushed record, and the first also a large one before it.
@@ -37,7 +40,7 @@ impl Broker {
     /// Runs a whole background flush, and returns its steps.
     fn flush(&self) -> Vec<String> {
         let before = self.disk.trace().len();
-        self.storage.flush_in_background(&self.replicas);
+        self.storage.flush_in_background(&self.replicas, LAG);
         self.await_background();
         self.storage.write_resume_points(&self.replicas);
         self.disk.trace().split_off(before)
@@ -174,10 +177,34 @@ fn a_point_that_finds_no_space_is_written_by_the_next_flush() {
 }
 
 #[test]
+fn a_journaled_log_is_left_to_the_journal_unless_the_lag_is_shorter() {
+    let broker = Broker::new(1, 0);
+    let partition = Arc::clone(broker.replicas.topics().partitions().next().unwrap());
+    let mut log = partition.log_mut();
+    log.set_config(Arc::clone(&settings(&[("flush.messages", "1")]).log));
+    log.create_tag(|| 1).unwrap();
+    log.flush().unwrap();
+
+    let mut builder = BatchBuilder::new();
+    builder.push(0, None, None, &[]);
+    log.append(&mut [&mut builder.build().unwrap()], &[], partition.leader_epoch(), 0).unwrap();
+    let entry = log.begin_entry().unwrap();
+    log.journaled(&entry);
+    drop(log);
+
+    let is_flushed = [30, 10].map(|seconds| {
+        broker.storage.flush_in_background(&broker.replicas, Duration::from_secs(seconds));
+        broker.await_background();
+        !partition.log().has_unsynced_records()
+    });
+    assert_eq!(is_flushed, [false, true]);
+}
+
+#[test]
 fn a_hung_fsync_is_visible_to_the_watchdog_and_holds_no_lock() {
     let broker = Broker::new(FEW, 0);
     broker.disk.hold_where(StepKind::Sync, "/b/t-0/");
-    broker.storage.flush_in_background(&broker.replicas);
+    broker.storage.flush_in_background(&broker.replicas, LAG);
     milena_testkit::wait::wait_until("the fsync", || broker.disk.held(StepKind::Sync) > 0);
     assert!(broker.storage.directories()[1].calls.oldest().is_some());
     assert!(broker.replicas.topics().partitions().all(|partition| !partition.log_mutex().is_locked()));
