@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use milena_io::{Disk, FileExt, Metadata, OpenMode, RealDisk, SimDisk, platform};
+use milena_io::{BLOCK_BYTES, BlockBuffer, Disk, FileExt, Metadata, OpenMode, RealDisk, SimDisk, platform};
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 
@@ -37,6 +37,21 @@ fn each_open_mode_opens_creates_or_fails() {
         assert!(disk.open(&path, OpenMode::Read).unwrap().write_at(b"x", 0).is_err());
         assert_eq!(kind(disk.open(&base.join("no/f"), OpenMode::Create)), Some(ErrorKind::NotFound));
         disk.open(&base.join("g"), OpenMode::CreateNew).unwrap();
+    });
+}
+
+#[test]
+fn a_durable_file_is_new_and_takes_whole_blocks_at_any_block() {
+    on_both(|disk, base| {
+        let path = base.join("f");
+        let file = disk.create_durable(&path).unwrap();
+        assert_eq!(kind(disk.create_durable(&path)), Some(ErrorKind::AlreadyExists));
+
+        let mut buffer = BlockBuffer::zeroed(BLOCK_BYTES);
+        buffer.bytes_mut()[..3].copy_from_slice(b"abc");
+        file.write_blocks(buffer.blocks(3), BLOCK_BYTES as u64).unwrap();
+        let expected = [&[0; BLOCK_BYTES][..], b"abc", &[0; BLOCK_BYTES - 3]].concat();
+        assert_eq!(disk.read(&path, u64::MAX).unwrap(), expected);
     });
 }
 
