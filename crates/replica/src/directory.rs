@@ -48,6 +48,8 @@ pub struct Directory {
     pub(crate) unsynced: AtomicBool,
     /// A joint flush is queued or running.
     pub(crate) has_joint_flush: AtomicBool,
+    /// Held from a sync of the file system until its failure is recorded, which the next sync would not report again.
+    joint_sync: Mutex<()>,
     offline: AtomicBool,
     gauge: Gauge,
     pub(crate) health: Arc<DirectoryHealth>,
@@ -71,6 +73,7 @@ impl Directory {
             partitions: AtomicUsize::new(0),
             unsynced: AtomicBool::new(false),
             has_joint_flush: AtomicBool::new(false),
+            joint_sync: Mutex::new(()),
             offline: AtomicBool::new(false),
             gauge: Gauge::default(),
             health: Arc::clone(health),
@@ -131,6 +134,7 @@ impl Directory {
     }
 
     pub(crate) fn sync_file_system(&self) -> Result<(), LogError> {
+        let _serial = self.joint_sync.lock();
         self.files.sync_file_system().inspect_err(|error| self.sync_failed(error))
     }
 

@@ -58,7 +58,7 @@ impl Storage {
 
         // The broker has just created them, so none is a link.
         if many && self.disk.syncs_together(root, &[]) {
-            return directory.files.sync_file_system();
+            return directory.sync_file_system();
         }
 
         for path in partitions {

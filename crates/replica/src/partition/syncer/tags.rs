@@ -45,7 +45,7 @@ fn tag_jointly(directory: &Arc<Directory>, partitions: Vec<Arc<Partition>>) {
     if members.is_empty() || directory.sync_file_system().is_err() || !directory.can_sync_jointly() {
         return;
     }
-    for (partition, sync) in members {
-        partition.log.lock().synced(&sync);
+    for (partition, sync) in members.iter().filter(|(partition, _)| partition.check_online().is_ok()) {
+        partition.log.lock().synced(sync);
     }
 }
