@@ -43,7 +43,7 @@ impl Withdrawal {
         state.borrow_mut().disks.has_resigned = true;
         self.failover.revoke_lease();
         let outcome = timeout(self.metadata.config().broker_session_timeout(), async {
-            // A request that has failed may still be carried out, so the writes must not resume after an error.
+            // A request that has failed may still be carried out, so the writes resume only after a session.
             while self.send(&drained, state).await.is_err() {
                 sleep(RETRY_BACKOFF).await;
             }
