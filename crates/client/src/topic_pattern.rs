@@ -29,7 +29,8 @@ impl TopicPattern {
     /// # Errors
     /// [`Error::Config`] if it is valid in neither syntax.
     pub fn new(text: &str) -> Result<Self, Error> {
-        let syntax = match Regex::new(&format!("^(?:{text})$")) {
+        // The text is compiled alone first, because the group around it would make `a)|(b` valid.
+        let syntax = match Regex::new(text).and_then(|_| Regex::new(&format!("^(?:{text})$"))) {
             Ok(regex) => Syntax::Rust(regex),
             Err(error) => {
                 let reason = format!("`{text}` is not a valid regular expression: {error}");
@@ -84,7 +85,9 @@ mod tests {
 
     #[test]
     fn a_pattern_that_is_valid_in_neither_syntax_is_named() {
-        let error = TopicPattern::new("a(").unwrap_err().to_string();
-        assert!(error.contains("`a(` is not a valid regular expression"), "{error}");
+        for pattern in ["a(", "p)|(zzz"] {
+            let error = TopicPattern::new(pattern).unwrap_err().to_string();
+            assert!(error.contains(&format!("`{pattern}` is not a valid regular expression")), "{error}");
+        }
     }
 }
