@@ -6,7 +6,7 @@ use milena_client::{Client, Error, Target, TopicPartition, check};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use milena_protocol::messages::fetch_response::AbortedTransaction;
-use milena_records::{AnyBatch, Batch, Decompressor, EndTransaction, Record, any_batches};
+use milena_records::{AnyBatch, Batch, BatchError, Decompressor, EndTransaction, Record, any_batches};
 
 /// Limit on the records of one batch.
 pub const MAX_DECOMPRESSED_BYTES: usize = 32 << 20;
@@ -19,6 +19,13 @@ const VERSIONS: Range<i16> = 4..13;
 pub struct Unreadable {
     offset: i64,
     cause: String,
+}
+
+impl Unreadable {
+    /// For the batch that holds `offset`.
+    pub fn at(offset: i64, cause: impl std::fmt::Display) -> Self {
+        Self { offset, cause: cause.to_string() }
+    }
 }
 
 /// How a `read_committed` consumer treats a record.
@@ -125,15 +132,39 @@ impl Fetched {
     /// Visits the records in `range` until `visit` breaks. Returns the offset to continue from, which is above the start.
     ///
     /// # Errors
-    /// That of `visit`, or an unreadable batch.
+    /// That of `visit`, or an unreadable batch. One with a wrong checksum ends a visit that has begun before it.
     pub fn visit<E: From<Unreadable>>(
+        self,
+        range: Range<i64>,
+        visit: &mut dyn FnMut(&StoredRecord<'_>) -> Result<ControlFlow<()>, E>,
+    ) -> Result<i64, E> {
+        self.visit_if(|batch| batch.verify_crc(), range, visit)
+    }
+
+    /// As [`visit`](Self::visit), but whatever the checksums are. The caller must show a wrong one.
+    ///
+    /// # Errors
+    /// As for `visit`.
+    pub fn visit_unverified<E: From<Unreadable>>(
+        self,
+        range: Range<i64>,
+        visit: &mut dyn FnMut(&StoredRecord<'_>) -> Result<ControlFlow<()>, E>,
+    ) -> Result<i64, E> {
+        // The conversion of an old format would hide its checksum.
+        self.visit_if(|batch| if batch.as_batch().is_some() { Ok(()) } else { batch.verify_crc() }, range, visit)
+    }
+
+    fn visit_if<E: From<Unreadable>>(
         mut self,
+        verify: fn(&AnyBatch<'_>) -> Result<(), BatchError>,
         range: Range<i64>,
         visit: &mut dyn FnMut(&StoredRecord<'_>) -> Result<ControlFlow<()>, E>,
     ) -> Result<i64, E> {
         let (bytes, mut next) = (std::mem::take(&mut self.bytes), range.start);
         let mut decompressor = Decompressor::new(MAX_DECOMPRESSED_BYTES);
         for stored in any_batches(&bytes) {
+            let stored = stored.and_then(|batch| verify(&batch).map(|()| batch));
+
             // The size limit may have cut the last batch.
             if next >= range.end || (stored.is_err() && next > range.start) {
                 break;
@@ -182,5 +213,41 @@ impl Fetched {
 }
 
 fn unreadable<E: std::fmt::Display>(offset: i64) -> impl Fn(E) -> Unreadable {
-    move |error| Unreadable { offset, cause: error.to_string() }
+    move |error| Unreadable::at(offset, error)
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_records::BatchBuilder;
+
+    use super::*;
+
+    /// The response to a fetch from `start`. Each batch has one record, and the one at offset 1 is damaged.
+    fn damaged(start: i64) -> Fetched {
+        let batch = |offset| {
+            let mut builder = BatchBuilder::new();
+            builder.set_base_offset(offset);
+            builder.push(0, None, Some(b"amount=100"), &[]);
+            let mut bytes = builder.build().unwrap();
+            if offset == 1 {
+                let hundreds = bytes.len() - 4;
+                bytes[hundreds] = b'9';
+            }
+            bytes
+        };
+        Fetched { bytes: (start..3).flat_map(batch).collect(), aborted: Vec::new(), last_stable: 3 }
+    }
+
+    #[test]
+    fn a_visit_ends_before_a_wrong_checksum_and_fails_if_it_begins_there() {
+        let visit = |start| {
+            let mut offsets = Vec::new();
+            let next = damaged(start).visit::<Unreadable>(start..3, &mut |stored| {
+                offsets.push(stored.offset);
+                Ok(ControlFlow::Continue(()))
+            });
+            (offsets, next.map_err(|error| error.offset))
+        };
+        assert_eq!([0, 1, 2].map(visit), [(vec![0], Ok(1)), (vec![], Err(1)), (vec![2], Ok(3))]);
+    }
 }

@@ -6,7 +6,7 @@ use askama::Template;
 use milena_client::Topic;
 use milena_client::admin::OffsetSpec;
 use milena_http::Response;
-use milena_operations::batches::{Fetched, StoredRecord, Visibility, fetch};
+use milena_operations::batches::{Fetched, StoredRecord, Unreadable, Visibility, fetch};
 use milena_records::{Batch, EndTransaction, layout};
 use milena_schema::Part;
 
@@ -83,9 +83,13 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
     let offset = cx.params.required_number("offset")?;
     let fetched = fetch(cx.client(), &at, offset, MAX_FETCH_BYTES).await?;
     if let Some(part) = [Part::Key, Part::Value].into_iter().find(|it| cx.params.is("raw", it.name())) {
-        let read =
-            move || first(fetched, offset, |it| (it.offset, bytes_of(&it.record, part).unwrap_or_default().to_vec()));
-        let (offset, bytes) = blocking(read).await?;
+        // Unlike the page, a download cannot show a wrong checksum.
+        let raw = move |it: &StoredRecord<'_>| {
+            let checked = it.batch.map_or(Ok(()), |batch| batch.verify_crc());
+            checked.map(|()| (it.offset, bytes_of(&it.record, part).unwrap_or_default().to_vec()))
+        };
+        let read = blocking(move || first(fetched, offset, raw)).await?;
+        let (offset, bytes) = read.map_err(|error| Unreadable::at(offset, error))?;
         return download(&format!("{at}-{offset}.{}", part.name()), "application/octet-stream", bytes.into());
     }
     let record = blocking(move || first(fetched, offset, |stored| details(&query, stored))).await?;
@@ -111,7 +115,7 @@ pub(crate) async fn previous(cx: &Context) -> Result<Response> {
 /// Reads the first record from `offset` on. Compaction may have removed the one at the offset itself.
 fn first<T>(fetched: Fetched, offset: i64, read: impl Fn(&StoredRecord<'_>) -> T) -> Result<T> {
     let mut found = None;
-    fetched.visit::<PageError>(offset..i64::MAX, &mut |stored| {
+    fetched.visit_unverified::<PageError>(offset..i64::MAX, &mut |stored| {
         found = Some(read(stored));
         Ok(ControlFlow::Break(()))
     })?;
