@@ -3,7 +3,7 @@
 use milena_acl::Operation;
 use milena_config::mirror::State;
 use milena_io::Rng;
-use milena_metadata::Topic;
+use milena_metadata::{Topic, is_internal};
 use milena_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
 use milena_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use milena_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
@@ -136,6 +136,14 @@ fn grow(
             format!("The topic {name} currently has {present} partition(s); {count} would not be an increase.")
         };
         return Err(ApiError::new(ErrorCode::INVALID_PARTITIONS, message));
+    }
+
+    if is_internal(&topic.name) {
+        let message = format!(
+            "Topic {} cannot get more partitions: their number decides where a coordinator finds its stored state.",
+            topic.name
+        );
+        return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message));
     }
 
     let additional = match &request.assignments {
@@ -300,6 +308,16 @@ mod tests {
         assert_eq!(records.iter().map(index).collect::<Vec<_>>(), [2, 3]);
         node.commit(&records);
         assert_eq!(node.image.topics().get("t").unwrap().partitions.len(), 4);
+    }
+
+    #[test]
+    fn the_topic_of_a_coordinator_does_not_grow() {
+        for name in ["__consumer_offsets", "__transaction_state", "__share_group_state"] {
+            let mut node = node();
+            node.commit(&create_topics(node.guarded(), &create_request(name, -1), &[], &[], &mut SimRng::new(3)).0);
+            let (records, responses) = decide_on(&node, vec![to(name, 4)], 1);
+            assert_eq!((records.len(), responses[0].1), (0, ErrorCode::POLICY_VIOLATION.0), "{name}");
+        }
     }
 
     #[test]
