@@ -275,6 +275,11 @@ impl Failover {
         self.of(broker).is_some_and(|process| process.fenced_at.is_some())
     }
 
+    /// Whether the broker has refused a connection, and is unfenced only until its lease has run out.
+    pub(crate) fn is_being_replaced(&self, broker: &Broker) -> bool {
+        !broker.fenced && self.of(broker).is_some_and(|process| process.fenced_at == Some(Offset::MAX))
+    }
+
     /// Whether the broker may be replaced in addition to those that are already: all must be in one rack, and be
     /// fewer than half of the cluster. More failures at once are more likely those of the network, or of this
     /// controller.

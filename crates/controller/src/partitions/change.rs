@@ -430,6 +430,8 @@ impl<'a> PartitionChangeBuilder<'a> {
         let is_active = match self.broker_change {
             Some(BrokerChange::Unfenced(changed)) if changed == id => true,
             Some(BrokerChange::Leaving(changed) | BrokerChange::UncleanShutdown(changed)) if changed == id => false,
+            // It keeps its coordinators until its lease has run out, and gets nothing else.
+            _ if self.view.reports.failover.is_being_replaced(broker) && self.partition.leader != Some(id) => false,
             _ => broker.is_active() && !self.awaits_heartbeat(broker),
         };
 
@@ -472,24 +474,24 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     /// The topic's `min.insync.replicas`, at most its replication factor.
     pub(crate) fn min_isr(&self) -> usize {
-        let configured =
-            topic_config(self.view, self.topic, MIN_INSYNC_REPLICAS).and_then(|text| text.trim().parse().ok());
+        // All brokers share the cluster's value, so it precedes this controller's own.
+        let of_cluster = || self.view.image.configs().value(&ConfigResource::default_broker(), MIN_INSYNC_REPLICAS);
+        let configured = topic_config(self.view, self.topic, MIN_INSYNC_REPLICAS).or_else(of_cluster);
+        let configured = configured.and_then(|text| text.trim().parse().ok());
         let configured = configured.unwrap_or(self.view.config.min_insync_replicas());
         usize::try_from(configured).unwrap_or(1).min(self.target_replicas().len())
     }
 }
 
-/// The topic's `unclean.leader.election.enable`.
+/// The topic's `unclean.leader.election.enable`, or else this controller's.
 pub(crate) fn allows_unclean_election(view: View<'_>, topic: &Topic) -> bool {
     let configured = topic_config(view, topic, "unclean.leader.election.enable");
     configured.map_or(view.config.unclean_leader_election_enable(), |value| value.trim().eq_ignore_ascii_case("true"))
 }
 
-/// The topic's dynamic config value, falling back to the cluster-wide default.
+/// The topic's own value of a config.
 fn topic_config<'a>(view: View<'a>, topic: &Topic, name: &str) -> Option<&'a str> {
-    let configs = view.image.configs();
-    let of_topic = configs.topic(&topic.name).and_then(|values| values.get(name)).map(String::as_str);
-    of_topic.or_else(|| configs.value(&ConfigResource::default_broker(), name))
+    view.image.configs().topic(&topic.name)?.get(name).map(String::as_str)
 }
 
 /// A list of brokers for a record or response.

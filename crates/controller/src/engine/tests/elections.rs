@@ -77,6 +77,23 @@ fn a_leaderless_partition_gets_an_unclean_leader_once_its_topic_allows_one() {
     );
 }
 
+#[test]
+fn the_controllers_own_setting_of_unclean_elections_precedes_the_clusters() {
+    for (own, of_cluster, leader) in [("false", "true", None), ("true", "false", Some(BrokerId(2)))] {
+        let mut cluster = Cluster::with_brokers(2);
+        for (name, value) in [("1", own), ("", of_cluster)] {
+            let request = set_config(ConfigResourceType::BROKER, name, "unclean.leader.election.enable", value);
+            let response: IncrementalAlterConfigsResponse<'_> = cluster.call(&request);
+            assert_eq!(response.responses[0].error_code, 0);
+        }
+
+        cluster.alter_isr(&[1]);
+        fence(&mut cluster, 1);
+        keep_alive(&mut cluster, &[2], CHECK_INTERVAL);
+        assert_eq!(cluster.partition().leader, leader);
+    }
+}
+
 /// Three fenced brokers, of which 2 and 3 are eligible to lead.
 fn with_eligible_replicas() -> Cluster {
     let mut cluster = Cluster::with_brokers(3);

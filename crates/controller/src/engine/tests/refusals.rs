@@ -183,6 +183,20 @@ fn after_a_refusal_an_unclean_election_waits_for_the_session() {
 }
 
 #[test]
+fn a_broker_that_waits_for_its_lease_wins_no_election() {
+    for election_type in [0, 1] {
+        let mut cluster = Cluster::coordinated_by_2();
+        assert_eq!(cluster.alter_isr(&[2]).error_code, 0);
+        assert!(!cluster.is_fenced_at_refusal());
+
+        let request = ElectLeadersRequest { election_type, topic_partitions: None, timeout_ms: 1000 };
+        let _: ElectLeadersResponse<'_> = cluster.call(&request);
+        let (leader, coordinator, _) = cluster.leaders();
+        assert_eq!((leader == 2, coordinator), (false, 2), "election type {election_type}");
+    }
+}
+
+#[test]
 fn a_refusal_takes_an_isr_below_its_minimum_only_if_the_broker_leads() {
     for (replicas, is_fenced) in [(&[3, 2][..], false), (&[2, 3], true), (&[3, 2, 1], true)] {
         let mut cluster = Cluster::of_three();
