@@ -23,6 +23,8 @@ pub(crate) struct HostedShare {
     pub partition: Arc<Partition>,
     /// The leader epoch in which the state is read and written.
     pub(super) leader_epoch: LeaderEpoch,
+    /// The high watermark before the group's first response from this partition. A new group starts there by default.
+    pub(super) latest: Offset,
     pub(super) context: Arc<ShareContext>,
     pub(super) group_changed: Arc<Notify>,
     /// Wakes the background task.
@@ -86,6 +88,7 @@ impl HostedShare {
             key,
             partition: Arc::clone(partition),
             leader_epoch,
+            latest: partition.high_watermark(),
             context: Arc::clone(context),
             group_changed: Arc::clone(group_changed),
             work_due: Notify::new(),

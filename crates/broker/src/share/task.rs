@@ -115,9 +115,9 @@ async fn load(share: &HostedShare) -> Result<SharePartition, ShareError> {
 }
 
 /// Applies `share.auto.offset.reset`.
-async fn initial_offset(HostedShare { key, partition, context, .. }: &HostedShare) -> Result<Offset, ShareError> {
+async fn initial_offset(share: &HostedShare) -> Result<Offset, ShareError> {
+    let HostedShare { ref key, ref partition, ref context, latest, .. } = *share;
     let strategy = context.group_values(&key.group).get(SHARE_AUTO_OFFSET_RESET);
-    let latest = partition.high_watermark();
     let Some(age_ms) = offset_reset_duration_ms(&strategy) else {
         return Ok(if strategy == "earliest" { context.earliest_offset(partition) } else { latest });
     };

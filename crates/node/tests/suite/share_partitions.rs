@@ -176,6 +176,25 @@ fn the_latest_offset_is_chosen_once() {
 }
 
 #[test]
+fn the_latest_offset_is_that_of_the_first_fetch() {
+    let queue = Queue::start(&[]);
+    initialize(&mut queue.node.client(), &queue.topic_id, -1);
+    let mut member = queue.member("a");
+    let mut first = member.next_request();
+    first["maxWaitMs"] = 0.into();
+    first["minBytes"] = 0.into();
+
+    // The state may still be loading when the records arrive.
+    let batch = Batch::of(2, 0).build();
+    member.client.call("ShareFetch", 2, &first).unwrap();
+    assert_eq!(produce(&mut member.client, "t", 0, &batch)["errorCode"], 0);
+    let summary =
+        || call_coordinator(&mut queue.node.client(), "ReadShareGroupStateSummary", &queue.topic_id, &json!({}));
+    wait_until("a start offset", || summary()["startOffset"] != -1);
+    assert_eq!(summary()["startOffset"], 0);
+}
+
+#[test]
 fn released_records_that_compaction_has_removed_are_skipped() {
     let queue = Queue::start(&[
         "log.cleanup.policy=compact",
