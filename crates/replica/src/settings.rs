@@ -253,10 +253,12 @@ fn is_durable(config: &TopicConfig) -> bool {
 fn log_config(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> LogConfig {
     let tiered = config.remote_storage_enable && !is_internal(topic) && topic != REMOTE_METADATA_TOPIC;
     let has_tiering = tiered && broker.remote_log_storage_system_enable() && !config.cleanup_policy.compact;
+    // Compaction cannot reach the active segment.
+    let max_lag_ms = if config.cleanup_policy.compact { config.max_compaction_lag_ms } else { i64::MAX };
 
     LogConfig {
         segment_bytes: u64::try_from(config.segment_bytes).unwrap_or(0),
-        segment_ms: config.segment_ms,
+        segment_ms: config.segment_ms.min(max_lag_ms),
         segment_jitter_ms: config.segment_jitter_ms,
         preallocate: config.preallocate,
         segment_index_bytes: u64::try_from(config.segment_index_bytes).unwrap_or(0),
@@ -272,5 +274,18 @@ fn log_config(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> LogCo
         retention_bytes: config.retention_bytes,
         producer_id_expiration_ms: broker.producer_id_expiration_ms().into(),
         transaction_verification: broker.transaction_partition_verification_enable(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::partitions::settings;
+
+    #[test]
+    fn a_compacted_log_rolls_within_its_longest_compaction_lag() {
+        for (policy, lag_ms, expected) in [("compact", "20", 20), ("compact,delete", "90", 50), ("delete", "20", 50)] {
+            let configs = [("cleanup.policy", policy), ("max.compaction.lag.ms", lag_ms), ("segment.ms", "50")];
+            assert_eq!(settings(&configs).log.segment_ms, expected, "{policy}");
+        }
     }
 }
