@@ -88,6 +88,8 @@ pub(super) struct Siblings {
     is_relaying: Cell<bool>,
     /// Notified when `is_relaying` becomes true. Only the direct fetcher waits for it.
     relaying_began: Notify,
+    /// Whether each fetcher has a partition in its session, by role.
+    is_fetching: [Cell<bool>; FetcherRole::COUNT],
     /// Since when each fetcher waits for fsyncs, by role.
     flushing_since: [Cell<Option<Instant>>; FetcherRole::COUNT],
     flush_ended: Notify,
@@ -114,9 +116,17 @@ impl Siblings {
         }
     }
 
+    pub(super) fn set_fetching(&self, role: FetcherRole, is_fetching: bool) {
+        self.is_fetching[role as usize].set(is_fetching);
+    }
+
+    /// Whether at most one fetcher has work, so that it delays no other if it blocks the thread.
+    pub(super) fn is_alone(&self) -> bool {
+        self.is_fetching.iter().filter(|it| it.get()).count() <= 1
+    }
+
     /// Runs a fetcher's wait for its fsyncs.
-    pub(super) async fn flush(&self, role: FetcherRole, fsyncs: impl Future<Output = ()>) {
-        let began = Instant::now();
+    pub(super) async fn flush(&self, role: FetcherRole, began: Instant, fsyncs: impl Future<Output = ()>) {
         self.flushing_since[role as usize].set(Some(began));
         fsyncs.await;
         if began.elapsed() >= LATE_FLUSH {

@@ -132,13 +132,14 @@ impl<'t> Fetcher<'t> {
         let mut failures = Failures::default();
         loop {
             self.update_session(&mut round);
+            self.siblings.set_fetching(self.role, !self.followed.session.is_empty());
             if self.role == FetcherRole::Relay {
                 self.siblings.set_relaying(!self.followed.session.is_empty());
             }
 
             // A partition that joins the session may have records that its previous fetcher has not seen fsynced.
             if !round.flushing.is_empty() {
-                self.wait_for_flushes(&mut round).await;
+                self.wait_for_flushes(&mut round, Instant::now()).await;
             }
             while self.siblings.has_slow_flush() {
                 self.siblings.until_flushed().await;
@@ -250,13 +251,21 @@ impl<'t> Fetcher<'t> {
             Some(store) if !decoded.pointers.is_empty() => Some(store.download(self.leader, &decoded.pointers).await),
             _ => None,
         };
+        let appends = AppendBatch::begin_fetched(self.leader);
         self.receive(decoded, relayed, round)?;
         drop(response);
 
         // The next request acknowledges the appended records, so it must wait for their fsyncs.
-        if !round.flushing.is_empty() {
+        if round.flushing.is_empty() {
+            drop(appends);
+        } else {
             let began = Instant::now();
-            self.wait_for_flushes(round).await;
+            if self.siblings.is_alone() {
+                appends.sync_here()
+            } else {
+                drop(appends)
+            }
+            self.wait_for_flushes(round, began).await;
             self.response_limit.adjust(began.elapsed(), round.is_behind);
         }
 
@@ -267,7 +276,7 @@ impl<'t> Fetcher<'t> {
         }
     }
 
-    async fn wait_for_flushes(&mut self, round: &mut Round) {
+    async fn wait_for_flushes(&mut self, round: &mut Round, began: Instant) {
         let fsyncs = async {
             for (partition, leader_epoch) in round.flushing.drain(..) {
                 if let Err(error) = partition.follower().wait_for_flush(leader_epoch).await {
@@ -275,7 +284,7 @@ impl<'t> Fetcher<'t> {
                 }
             }
         };
-        self.siblings.flush(self.role, fsyncs).await;
+        self.siblings.flush(self.role, began, fsyncs).await;
     }
 
     /// How long the leader may hold a request. The wait ends when a delayed partition is due.
@@ -346,7 +355,6 @@ impl<'t> Fetcher<'t> {
         round.throttled_bytes = 0;
         round.has_appended = false;
         round.is_behind = false;
-        let appends = AppendBatch::begin_fetched(self.leader);
         for topic in &response.responses {
             for data in &topic.partitions {
                 let id = (topic.topic_id, data.partition_index);
@@ -356,7 +364,6 @@ impl<'t> Fetcher<'t> {
                 }
             }
         }
-        drop(appends);
         response.recycle();
 
         if round.throttled_bytes > 0 {

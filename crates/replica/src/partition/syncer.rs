@@ -1,4 +1,4 @@
-//! Makes the appends of one log directory durable, in *rounds* on a thread of its own.
+//! Makes the appends of one log directory durable, in *rounds* on a thread of its own, or on that of a fetcher.
 //!
 //! An append writes its segment and queues its partition. A round has three steps:
 //!
@@ -69,6 +69,13 @@ struct Queue {
     is_stopped: bool,
 }
 
+impl Queue {
+    fn end_rounds(&mut self, round: Box<Round>) {
+        self.fetchers = 0;
+        self.idle = Some(round);
+    }
+}
+
 /// The state between the steps of a round.
 struct Round {
     /// The partitions that are yet to be captured, or to be woken.
@@ -109,21 +116,45 @@ impl Syncer {
 
     /// Starts the rounds, unless they run. `fetcher` has the bit of the fetcher that has queued partitions, if any.
     fn start(self: &Arc<Self>, fetcher: u64) {
-        let mut queue = self.queue.lock();
-        queue.fetchers |= fetcher;
-        let Some(round) = queue.idle.take() else {
-            drop(queue);
-            self.fetched.notify_one();
-            return;
-        };
-        drop(queue);
+        let Some(idle) = self.claim(fetcher) else { return };
 
         let syncer = Arc::clone(self);
         if self.env.is_simulated() {
-            tokio::task::spawn_local(syncer.simulate(round));
+            tokio::task::spawn_local(syncer.simulate(idle));
         } else {
-            self.thread.run(move || syncer.run(round));
+            self.thread.run(move || syncer.run(idle, Duration::ZERO));
         }
+    }
+
+    /// As [`start`](Self::start), but the first round runs on this thread. That saves two wake-ups for a caller that
+    /// would only wait for it.
+    fn start_here(self: &Arc<Self>, fetcher: u64) {
+        if self.env.is_simulated() {
+            return self.start(fetcher);
+        }
+        let Some(mut round) = self.claim(fetcher).and_then(|idle| self.take_queued(idle)) else { return };
+        let time = self.run_round(&mut round);
+
+        let mut queue = self.queue.lock();
+        if queue.partitions.is_empty() {
+            return queue.end_rounds(round);
+        }
+        drop(queue);
+        let syncer = Arc::clone(self);
+        self.thread.run(move || syncer.run(round, time));
+    }
+
+    /// The buffers of a round, if no rounds run. The caller must then run them.
+    fn claim(&self, fetcher: u64) -> Option<Box<Round>> {
+        let mut queue = self.queue.lock();
+        queue.fetchers |= fetcher;
+        let idle = queue.idle.take();
+        drop(queue);
+
+        if idle.is_none() {
+            self.fetched.notify_one();
+        }
+        idle
     }
 
     /// Finishes the queued rounds, and starts no others.
@@ -134,23 +165,33 @@ impl Syncer {
         queue.partitions.clear();
     }
 
-    fn run(&self, mut idle: Box<Round>) {
+    /// Runs rounds until no partition is queued. The previous one has taken `time`.
+    fn run(&self, mut previous: Box<Round>, mut time: Duration) {
+        loop {
+            self.wait_for_fetchers(previous.fetchers, time / 2);
+            let Some(mut round) = self.take_queued(previous) else { return };
+            time = self.run_round(&mut round);
+            previous = round;
+        }
+    }
+
+    /// Returns the time of the round's write.
+    fn run_round(&self, round: &mut Round) -> Duration {
         // After a panic no partition would be queued again, and all producers would wait for ever.
         let _guard = self.env.fatal().guard("syncer");
-        while let Some(mut round) = self.take_queued(idle) {
-            self.capture(&mut round);
-            if !round.entries.is_empty() {
-                let call = self.directory.calls.begin_awaited();
-                let began = self.env.monotonic();
-                let written = self.write(&mut round);
-                let time = self.env.monotonic() - began;
-                drop(call);
-
-                self.complete(&mut round, written, time);
-                self.wait_for_fetchers(round.fetchers, time / 2);
-            }
-            idle = round;
+        self.capture(round);
+        if round.entries.is_empty() {
+            return Duration::ZERO;
         }
+
+        let call = self.directory.calls.begin_awaited();
+        let began = self.env.monotonic();
+        let written = self.write(round);
+        let time = self.env.monotonic() - began;
+        drop(call);
+
+        self.complete(round, written, time);
+        time
     }
 
     /// As [`run`](Self::run), with simulated time before each step, in which anything else can happen.
@@ -188,8 +229,7 @@ impl Syncer {
     fn take_queued(&self, mut round: Box<Round>) -> Option<Box<Round>> {
         let mut queue = self.queue.lock();
         if queue.partitions.is_empty() || queue.is_stopped {
-            queue.fetchers = 0;
-            queue.idle = Some(round);
+            queue.end_rounds(round);
             return None;
         }
 
@@ -296,6 +336,10 @@ impl Syncer {
     /// Lets the fetchers that a round has released join the next one. They need a round trip to their leader, so they
     /// would otherwise always miss it, and each replicated write would take a round longer.
     fn wait_for_fetchers(&self, released: u64, timeout: Duration) {
+        if timeout.is_zero() {
+            return;
+        }
+
         let mut queue = self.queue.lock();
         let is_early = |queue: &mut Queue| !queue.partitions.is_empty() && queue.fetchers & released != released;
         self.fetched.wait_while_for(&mut queue, is_early, timeout);

@@ -157,6 +157,28 @@ fn the_appends_of_one_request_share_a_round() {
 }
 
 #[test]
+fn a_fetcher_runs_its_round_itself_and_leaves_the_later_ones_to_the_syncer() {
+    let world = World::new(0);
+    let [partition] = world.journaling();
+    world.disk.hold_where(StepKind::Sync, ".milena-journal-");
+
+    std::thread::scope(|scope| {
+        let fetcher = scope.spawn(|| {
+            let appends = AppendBatch::begin_fetched(NODE);
+            let end = append(&partition);
+            appends.sync_here();
+            partition.commit_status(ticket(end))
+        });
+        world.until_held(1);
+        let later = append(&partition);
+        world.disk.release(StepKind::Sync);
+
+        assert_eq!(fetcher.join().unwrap(), Some(Ok(())));
+        assert_eq!(outcome(&partition, later), Ok(()));
+    });
+}
+
+#[test]
 fn a_large_append_is_synced_in_place_without_its_epochs() {
     let world = World::new(0);
     let [partition] = world.journaling();

@@ -45,6 +45,18 @@ impl AppendBatch {
         batch
     }
 
+    /// Ends the batch, and blocks for the round of one directory unless another thread runs its rounds.
+    pub(crate) fn sync_here(self) {
+        let here = DEFERRED.with_borrow_mut(Vec::pop);
+        let fetcher = self.fetcher;
+
+        // The other directories sync meanwhile.
+        drop(self);
+        if let Some(syncer) = here {
+            syncer.start_here(fetcher);
+        }
+    }
+
     /// Returns whether this thread has a batch, which will start the syncer.
     pub(super) fn defer(syncer: &Arc<Syncer>) -> bool {
         if STATE.get() == State::None {
