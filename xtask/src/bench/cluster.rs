@@ -9,6 +9,7 @@ mod operations;
 mod partitions;
 mod recovery;
 mod side;
+mod syncs;
 mod table;
 mod warm_up;
 mod writers;
@@ -20,6 +21,7 @@ use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
+use milena_testkit::system;
 use serde_json::{Value, json};
 
 use super::floor::Floor;
@@ -30,7 +32,7 @@ use cells::{CELLS, Cell, Load};
 use operations::OPERATIONS;
 use side::{OnDisks, Side, start};
 
-/// The topic that a cell copies.
+/// The topic that a cell copies or reads.
 const FILLED_TOPIC: &str = "kbench-filled";
 /// The time limit of a paced run beyond its window, and that of any other run, in seconds.
 const PACED_TIMEOUT_S: f64 = 60.0;
@@ -42,6 +44,8 @@ const LEAD_S: f64 = 0.5;
 /// The least window beside idle partitions: the interval of the high watermark checkpoint, in seconds.
 const IDLE_WINDOW_S: f64 = 5.0;
 const MIB: f64 = (1 << 20) as f64;
+/// Milena sends a record unverified for a minute after its arrival or its last verification.
+const VERIFIED_FOR: Duration = Duration::from_secs(65);
 /// A run starts when at most this many CPUs are busy, or after the timeout.
 const QUIET_CPUS: f64 = 0.3;
 const QUIET_TIMEOUT: Duration = Duration::from_secs(1);
@@ -94,7 +98,8 @@ pub(super) fn run(args: &Args) -> Result<()> {
         return neighbours::run(args, &servers);
     }
 
-    let comparisons = [&recovery::COMPARISONS[..], &machines::COMPARISONS, &partitions::COMPARISONS].concat();
+    let comparisons =
+        [&recovery::COMPARISONS[..], &machines::COMPARISONS, &partitions::COMPARISONS, &syncs::COMPARISONS].concat();
     let known = [
         &OPERATIONS.map(|operation| operation.name)[..],
         &CELLS.map(|cell| cell.name),
@@ -164,7 +169,7 @@ impl<'a> Bench<'a> {
                 self.rounds(cell, warm_up::sustained_rate(self, cell)?)
             }
             Load::Java { .. } => java::measure(self, cell),
-            Load::Copy => {
+            Load::Copy | Load::FirstRead => {
                 let window = format!("--warmup 0 --duration 300 --max-mib {}", self.copied_mib());
                 let fill = format!("produce --keep --topic {FILLED_TOPIC} --spread 3 {window}");
                 self.sides().try_for_each(|side| self.kbench(side, &fill, LONG_TIMEOUT_S, None).map(drop))?;
@@ -261,6 +266,18 @@ impl<'a> Bench<'a> {
                 format!("--rate {rate} --warmup {LEAD_S} --duration {duration} --touch-mib {mib} {retention}")
             }
             Load::Copy => format!("--topic {FILLED_TOPIC} --touch-mib {}", (1.5 * self.copied_mib()).ceil()),
+            Load::FirstRead => {
+                if side.name() == "milena" {
+                    std::thread::sleep(VERIFIED_FOR);
+                }
+                for dir in side.data_dirs() {
+                    system::output(Command::new(&self.kbench).arg("evict").arg(dir))?;
+                }
+
+                // The window ends before a record is read twice. A response has 1 MiB of each of a leader's 4 partitions.
+                let requests = (0.8 * self.copied_mib() / 4.0).ceil();
+                format!("--topic {FILLED_TOPIC} --warmup 0 --duration 60 --max-requests {requests}")
+            }
             Load::Create => format!("--partitions {}", (10_000.0 * self.args.fill_scale).ceil()),
             Load::Java { .. } => unreachable!("the Java tools generate this load"),
         };

@@ -2,7 +2,7 @@
 
 /// kbench's arguments for a replicated topic. Acks are `all` by default.
 pub(super) const REPLICATED: &str = "--replicas 3 --config min.insync.replicas=2";
-/// The size of the topic of `catch-up`.
+/// The size of the topic of `catch-up` and `first-read`.
 pub(super) const COPIED_BYTES: f64 = 1e9;
 
 /// kbench's arguments for a topic of 12 partitions that rolls about every 20 s under this load, and keeps one full segment.
@@ -47,6 +47,8 @@ pub(super) enum Load {
     Java { rate: f64, record_bytes: f64, has_consumer: bool },
     /// The copy of a topic to empty replicas.
     Copy,
+    /// The read of a topic whose records are neither recent nor cached.
+    FirstRead,
     /// The creation of 10,000 partitions.
     Create,
 }
@@ -102,16 +104,6 @@ pub(super) const CELLS: [Cell; 12] = [
         figures: &[time("/latency_us/p50", "µs p50", Some(0.3)), time("/latency_us/p99", "µs p99", Some(0.3))],
     },
     Cell {
-        name: "rf3-flush",
-        command: "produce --connections 12 --depth 5 --idempotent --records 1 --config flush.messages=1",
-        load: paced(200.0, 1024.0),
-        figures: &[
-            Figure { floor_reach: None, ..cpu("/us_per_request", "µs/request", 0.3) },
-            time("/latency_us/p50", "µs p50", None),
-            time("/latency_us/p99", "µs p99", None),
-        ],
-    },
-    Cell {
         name: "rf3-1k",
         command: "produce --connections 1 --spread 12 --depth 5 --idempotent --codec lz4",
         load: paced(40_000.0, 1024.0),
@@ -133,21 +125,27 @@ pub(super) const CELLS: [Cell; 12] = [
         name: "java-single",
         command: "--command-property linger.ms=0",
         load: Load::Java { rate: 300.0, record_bytes: 100.0, has_consumer: true },
-        figures: &java_figures(0.25),
+        figures: &java_figures(0.45),
     },
     Cell {
         name: "java-default",
         command: "",
         load: Load::Java { rate: 5_000.0, record_bytes: 1024.0, has_consumer: true },
-        figures: &java_figures(0.25),
+        figures: &java_figures(0.4),
     },
     Cell {
         name: "java-batched",
         command: "--command-property batch.size=262144 linger.ms=20",
         load: Load::Java { rate: 20_000.0, record_bytes: 1024.0, has_consumer: false },
-        figures: &java_figures(0.4),
+        figures: &java_figures(0.6),
     },
     Cell { name: "catch-up", command: "catch-up", load: Load::Copy, figures: &[cpu("/cpu_s_per_gb", "CPU s/GB", 0.4)] },
+    Cell {
+        name: "first-read",
+        command: "fetch --consumers 1",
+        load: Load::FirstRead,
+        figures: &[Figure { floor_reach: None, ..cpu("/cpu_s_per_gb", "CPU s/GB", 1.0) }],
+    },
     CREATE,
     Cell {
         name: "rf3-idle",

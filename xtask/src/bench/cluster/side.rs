@@ -1,7 +1,7 @@
 //! One of the compared clusters.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
 use milena_system_tests::loop_disk::LoopDisk;
@@ -23,6 +23,10 @@ pub(super) trait Side {
     fn name(&self) -> &'static str;
     fn addr(&self) -> SocketAddr;
     fn pids(&self) -> Vec<u32>;
+
+    fn data_dirs(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
 
     /// The last lines that the brokers logged.
     fn log_tails(&self) -> String {
@@ -48,6 +52,10 @@ impl Side for Cluster {
 
     fn pids(&self) -> Vec<u32> {
         self.running_brokers().filter_map(|broker| broker.pid()).collect()
+    }
+
+    fn data_dirs(&self) -> Vec<PathBuf> {
+        self.running_brokers().map(|broker| broker.data_dir().to_owned()).collect()
     }
 
     fn log_tails(&self) -> String {
@@ -84,6 +92,10 @@ impl Side for OnDisks {
 
     fn pids(&self) -> Vec<u32> {
         [self.cluster.pids(), self.journal_threads.clone()].concat()
+    }
+
+    fn data_dirs(&self) -> Vec<PathBuf> {
+        self.cluster.data_dirs()
     }
 
     fn log_tails(&self) -> String {
