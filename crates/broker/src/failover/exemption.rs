@@ -74,8 +74,17 @@ impl Failover {
 
         // The controller on this node is lost with this broker, and its successor believes the peers.
         let skips_silent = !state.is_controller_local || now >= first_at + self.session;
-        let is_admitted =
-            !state.rules.fences_early || (self.poll_barrier(state, barrier, now) && state.peers_know(skips_silent));
+        let awaits_peers = !state.peers_know(skips_silent);
+
+        // That successor may replace this broker during the wait for them, which only a later barrier would show.
+        if state.is_controller_local && awaits_peers && begun.is_some() && state.rules.fences_early {
+            let barrier = if state.lease.has_passed(barrier) { state.lease.next_barrier() } else { barrier };
+            state.exemption.writes = Some(Writes { barrier, first_at, last_at: now });
+            self.admits_unreplicated.store(false, Relaxed);
+            return false;
+        }
+
+        let is_admitted = !state.rules.fences_early || (self.poll_barrier(state, barrier, now) && !awaits_peers);
         self.admits_unreplicated.store(is_admitted, Relaxed);
         is_admitted
     }
