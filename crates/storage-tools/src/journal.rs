@@ -7,8 +7,8 @@ use milena_io::RealDisk;
 use crate::holder::holder;
 
 /// What to do about [`awaits_replay`].
-pub const ADVICE: &str = "Its segments may lack acknowledged records until then. Start and stop Milena before you copy them, \
-                          or run Kafka or an earlier release on them.";
+pub const ADVICE: &str = "Its segments may lack acknowledged records until then. Start and stop this release first. \
+                          Before that, do not copy them, and do not open them with Kafka or an earlier release.";
 
 /// A message, if no broker runs on the log directory `dir` and the last one has left its journal.
 pub fn awaits_replay(dir: &Path) -> Option<String> {

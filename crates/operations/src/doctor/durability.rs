@@ -12,8 +12,8 @@ pub(super) async fn check(admin: &Admin, topics: &[TopicDescription], findings: 
         Ok(names) if names.is_empty() => {}
         Ok(names) => {
             let message = format!("topics that acknowledge before a sync ({}): {}", names.len(), abbreviate(&names));
-            let advice = "A power loss of all replicas takes their last records. To sync each write, set flush.messages=1 \
-                          on the topic, or log.flush.interval.messages=1 on the brokers.";
+            let advice = "A power loss of all replicas takes their last records. To sync each write, run \
+                          `milena config set topic NAME flush.messages=1`.";
             findings.add(Level::Note, "durability", message, advice);
         }
         Err(error) => findings.failed("durability", &error),
