@@ -13,6 +13,9 @@ use crate::directory::Directory;
 use crate::metrics::SyncPath;
 use crate::partition::{FlushView, Partition};
 
+/// A partition with its part in a sync of the file system.
+type Member = (Arc<Partition>, InPlaceSync);
+
 /// The partitions of one directory that wait for a flusher thread.
 pub(super) struct InPlaceQueue {
     directory: Arc<Directory>,
@@ -86,7 +89,7 @@ pub(crate) fn sync_jointly(directory: &Arc<Directory>, partitions: Vec<Arc<Parti
 pub(super) fn begin_jointly(
     directory: &Arc<Directory>,
     partitions: Vec<Arc<Partition>>,
-) -> (Vec<(Arc<Partition>, InPlaceSync)>, Vec<Arc<Partition>>) {
+) -> (Vec<Member>, Vec<Arc<Partition>>) {
     let mut members = Vec::new();
     let mut others = Vec::new();
     for partition in partitions {
