@@ -38,8 +38,8 @@ pub struct Replayed {
     pub bytes: u64,
     /// The bytes by which the segments have grown, which a power loss would otherwise have taken.
     pub restored_bytes: u64,
-    /// The logs whose entries were skipped for want of their tag.
-    pub untagged_logs: usize,
+    /// The names of the partitions that have no tag, and lack batches that the journal has.
+    pub untagged: BTreeSet<String>,
     /// The ranges of the journal's files that could not be read.
     pub damage: Vec<(PathBuf, Range<usize>)>,
     /// The names of the partitions that had no space. They must not be opened before another replay.
@@ -52,6 +52,8 @@ struct Target {
     tags: Vec<Tag>,
     /// The tag that entries have. In a repeated replay, any other belongs to a log that has been opened since.
     replayed_tag: Option<Tag>,
+    /// The segment of the last entry, and its end in it.
+    last_end: (Offset, u64),
     /// By base offset; `None` for a segment that is gone.
     segments: BTreeMap<Offset, Option<Overwrite>>,
 }
@@ -104,6 +106,7 @@ impl Replay<'_> {
         }
 
         let target = self.targets.get_mut(entry.name).expect("it was inserted above");
+        target.last_end = (entry.segment, entry.position + entry.bytes.len() as u64);
         let Some(tag) = target.tags.iter().find(|tag| tag.id == entry.tag) else { return Ok(()) };
         target.replayed_tag = Some(*tag);
         if entry.segment < tag.first_segment || self.report.waiting.contains(entry.name) {
@@ -136,7 +139,14 @@ impl Replay<'_> {
             report.restored_bytes += segment.finish()?;
         }
         report.logs = targets.values().filter(|target| target.segments.values().any(Option::is_some)).count();
-        report.untagged_logs = targets.values().filter(|target| target.tags.is_empty()).count();
+
+        for (name, target) in targets.iter().filter(|(_, target)| target.tags.is_empty()) {
+            let (segment, end) = target.last_end;
+            let path = directory.path().join(name).join(segment_name(segment, LOG));
+            if matches!(directory.disk().metadata(&path), Ok(Some(file)) if file.len < end) {
+                report.untagged.insert(name.clone());
+            }
+        }
 
         let paths = Vec::<&Path>::from_iter(segments.iter().map(|segment| segment.path()));
         if segments.len() > MAX_SEPARATE_FSYNCS && directory.disk().syncs_together(directory.path(), &paths) {

@@ -30,6 +30,8 @@ pub(crate) struct Journal {
     rng: SimRng,
     /// The syncs that took an entry.
     pub(crate) entries: usize,
+    /// The size of the batches that were written since the file was last recycled.
+    live_bytes: u64,
 }
 
 impl Journal {
@@ -39,7 +41,7 @@ impl Journal {
 
     fn numbered(disk: &SimDisk, number: u64) -> Self {
         let file = JournalFile::create(disk, root(), number, FILE_BYTES, 7).unwrap();
-        Self { file, mark: None, rng: SimRng::new(0), entries: 0 }
+        Self { file, mark: None, rng: SimRng::new(0), entries: 0, live_bytes: 0 }
     }
 
     /// Makes the log durable, with an entry if that is possible.
@@ -56,6 +58,7 @@ impl Journal {
         let mut group = Group::new(FILE_BYTES as usize);
         group.add(&entry).map_err(|source| LogError::Io { operation: "reading", path: dir(), source })?;
         self.mark = Some(entry.mark());
+        self.live_bytes += entry.batch_bytes() as u64;
         self.file.write(&mut group)?;
         log.journaled(&entry);
         self.entries += 1;
@@ -65,6 +68,7 @@ impl Journal {
     fn recycle_if_free(&mut self, log: &Log) -> Result<(), LogError> {
         if self.mark.take_if(|mark| !log.needs_journal(*mark)).is_some() {
             self.file.recycle(self.rng.next_u64())?;
+            self.live_bytes = 0;
         }
         Ok(())
     }
@@ -81,6 +85,7 @@ struct Model {
     /// The number of leading batches that must survive.
     durable: usize,
     entries: usize,
+    live_bytes: u64,
 }
 
 /// Runs a seed's operations until they end or the disk fails.
@@ -116,7 +121,7 @@ fn run(disk: &SimDisk, seed: u64, config: &LogConfig, crash_after: Option<u64>) 
         }
     };
     _ = (0..24).try_for_each(&mut operate);
-    Model { entries: journal.entries, ..model }
+    Model { entries: journal.entries, live_bytes: journal.live_bytes, ..model }
 }
 
 #[test]
@@ -136,6 +141,7 @@ fn what_was_durable_survives_a_power_loss_at_every_step() {
             disk.crash_at(Some(disk.steps() + 1 + step % 12));
             if let Ok(replayed) = replay_on(&disk) {
                 assert_eq!(replayed.damage, [], "seed {seed}, step {step}");
+                assert!(replayed.bytes <= model.live_bytes, "seed {seed}, step {step}: an earlier use is replayed");
             }
             disk.restart();
             replay_on(&disk).unwrap();
@@ -182,7 +188,7 @@ fn nothing_is_replayed_over_the_records_of_a_program_that_knows_no_journal() {
     segment(&disk).write_at(&foreign, written.len() as u64 / 4).unwrap();
 
     let replayed = replay_on(&disk).unwrap();
-    assert_eq!((replayed.bytes, replayed.untagged_logs), (0, 1));
+    assert_eq!((replayed.bytes, Vec::from_iter(replayed.untagged)), (0, vec!["t-0".to_owned()]));
     assert_eq!(read_from(&open(&disk, &config(), false, 0).0, 1, 999), foreign);
 }
 

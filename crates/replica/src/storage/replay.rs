@@ -45,11 +45,18 @@ impl Storage {
 
     fn replay_below(&self, directory: &Directory, end: u64, unfinished: &mut ByDirectory) -> Result<(), LogError> {
         let began = self.env.monotonic();
-        let Replayed { logs, bytes, restored_bytes, untagged_logs, damage, waiting } = replay(&directory.files, end)?;
+        let Replayed { logs, bytes, restored_bytes, untagged, damage, waiting } = replay(&directory.files, end)?;
 
         let path = directory.path().display();
         let ms = self.env.monotonic().saturating_sub(began).as_millis();
-        tracing::info!(%path, logs, bytes, restored_bytes, untagged_logs, ms, "replayed the journal");
+        tracing::info!(%path, logs, bytes, restored_bytes, ms, "replayed the journal");
+        if !untagged.is_empty() {
+            tracing::warn!(
+                %path, partitions = ?untagged,
+                "the journal has further records of these partitions, but their journal-*.deleted is gone, so those are \
+                 not replayed; that is right after a truncation, and otherwise Kafka or a cleanup has removed the file"
+            );
+        }
         for (file, range) in damage {
             tracing::error!(file = %file.display(), from = range.start, to = range.end, "the journal is damaged; the logs may lack the records in these bytes");
         }
