@@ -107,7 +107,8 @@ impl HostedShare {
         match self.offsets_to_read(read) {
             Ok(None) => 0,
             Ok(Some(Wanted { offsets, .. })) if self.partition.is_recent(offsets.start) => {
-                let found = self.partition.read(offsets.start, read.max_bytes, true, read.config.isolation);
+                let visible = offsets.start..self.partition.readable_to(read.config.isolation);
+                let found = self.partition.read_range_as(true, visible, read.max_bytes, true, read.config.isolation);
                 found.map_or(read.max_bytes, |found| found.map_or(0, |found| found.slice.len))
             }
             _ => read.max_bytes,
@@ -127,12 +128,13 @@ impl HostedShare {
             }
             let ShareRead { max_bytes, has_records, config: ShareGroupConfig { isolation, .. }, .. } = *read;
             let local_bytes = if is_recent { max_bytes } else { max_bytes.min(OLD_READ_BYTES) };
+            let visible = offsets.start..self.partition.readable_to(isolation);
             let found = match self.context.remote_for(&self.partition, offsets.start) {
                 Some(reader) => {
                     let reads = read.remote.get_or_insert_with(|| Box::new(RemoteReads::new(reader, max_bytes, 1)));
                     reads.read(&self.partition, offsets.start, REMOTE_READ_BYTES, max_bytes, !has_records, isolation)?
                 }
-                None => match self.partition.read(offsets.start, local_bytes, !has_records, isolation) {
+                None => match self.partition.read_range_as(is_recent, visible, local_bytes, !has_records, isolation) {
                     Ok(found) => found,
                     // The local log start offset has just moved.
                     Err(LogError::OffsetOutOfRange { .. }) => return Ok(ReadOutcome::Skipped),

@@ -136,8 +136,25 @@ impl Partition {
     ///
     /// # Errors
     /// The same.
+    #[inline]
     pub fn read_range(
         &self,
+        offsets: Range<Offset>,
+        max_bytes: usize,
+        at_least_one: bool,
+        isolation: Isolation,
+    ) -> Result<Option<FetchedSlice>, LogError> {
+        self.read_range_as(self.is_recent(offsets.start), offsets, max_bytes, at_least_one, isolation)
+    }
+
+    /// As [`read_range`](Self::read_range), with the caller's result of [`is_recent`](Self::is_recent). A network thread
+    /// has relied on that, and must not verify records that have aged since.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn read_range_as(
+        &self,
+        is_recent: bool,
         Range { start: offset, end }: Range<Offset>,
         max_bytes: usize,
         at_least_one: bool,
@@ -148,7 +165,7 @@ impl Partition {
         let end = repair.readable_end(offset, end, isolation)?;
 
         let params = ReadParams { offset, max_bytes, end, at_least_one, isolation };
-        let mut found = self.find(&params).map_err(|error| repair.read_error(offset, error))?;
+        let mut found = self.find(&params, is_recent).map_err(|error| repair.read_error(offset, error))?;
 
         // The read has skipped offsets. Unless compaction explains the gap, the log may be damaged.
         if let Some(FetchedSlice { slice, .. }) = &mut found
@@ -170,9 +187,9 @@ impl Partition {
         Ok(found)
     }
 
-    fn find(&self, params: &ReadParams) -> Result<Option<FetchedSlice>, LogError> {
+    fn find(&self, params: &ReadParams, is_recent: bool) -> Result<Option<FetchedSlice>, LogError> {
         // Recent records are located in memory, so the lock is held only briefly.
-        if self.is_recent(params.offset) {
+        if is_recent {
             return params.find_in(&*self.log.lock(), Log::read, Log::aborted_transactions);
         }
         params.find_verified(self)
@@ -187,7 +204,8 @@ impl Partition {
         let isolation = Isolation::LogEnd;
         let end = self.repair().readable_end(offset, end, isolation)?;
 
-        let found = self.find(&ReadParams { offset, max_bytes, end, at_least_one: true, isolation })?;
+        let found =
+            self.find(&ReadParams { offset, max_bytes, end, at_least_one: true, isolation }, self.is_recent(offset))?;
         Ok(found.map(|found| found.slice))
     }
 

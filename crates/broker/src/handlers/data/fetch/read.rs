@@ -100,6 +100,7 @@ pub(super) enum ReadSource {
 /// How much the next partition may add to the response.
 #[derive(Clone, Copy)]
 struct ReadLimit {
+    source: ReadSource,
     /// The remainder of the request's `max_bytes`.
     bytes_left: i64,
     /// The response has no records yet. Its first batch may exceed all limits, so that the client makes progress.
@@ -218,7 +219,7 @@ fn read_slots(slots: &[Slot], fetch: &Fetch, source: ReadSource) -> Read {
         // The result is filled in place, because moving it costs more than reading an idle partition.
         read.partitions.push(PartitionRead::new(ErrorCode::NONE, false));
         let part = read.partitions.last_mut().expect("one was just added");
-        let limit = ReadLimit { bytes_left, at_least_one: read.bytes == 0 };
+        let limit = ReadLimit { source, bytes_left, at_least_one: read.bytes == 0 };
         read_slot(part, slot, fetch, limit);
         if fetch.is_relayed(slot) {
             read.ends_wait |= read_relayed(part, slot, fetch, limit, &mut read.pointers);
@@ -371,7 +372,8 @@ fn read_records(
         return Ok(());
     }
 
-    match partition.read_range(slot.offset..end, max_bytes, limit.at_least_one, fetch.isolation()) {
+    let is_recent = limit.source == ReadSource::Memory || partition.is_recent(slot.offset);
+    match partition.read_range_as(is_recent, slot.offset..end, max_bytes, limit.at_least_one, fetch.isolation()) {
         // An empty batch is never recent.
         Ok(Some(found)) if found.slice.cold && is_filtered(partition, fetch) => {
             return read_filtered(read, partition, slot, fetch, limit);
@@ -430,7 +432,7 @@ fn read_remote(
         return Ok(());
     };
 
-    let ReadLimit { bytes_left, at_least_one } = limit;
+    let ReadLimit { bytes_left, at_least_one, .. } = limit;
     let max_bytes = usize::try_from(slot.max_bytes).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     let bytes_left = usize::try_from(bytes_left).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     if slot.offset < partition.readable_to(fetch.isolation()) && (at_least_one || max_bytes.min(bytes_left) > 0) {
