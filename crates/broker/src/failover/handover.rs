@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use milena_isr::{Barrier, CommitTicket};
 use milena_protocol::messages::broker_heartbeat_request::Handover;
-use milena_replica::partition::Partition;
+use milena_replica::partition::{Drain, Partition};
 use milena_replica::replicas::Replicas;
 use milena_runtime::Env;
 use milena_types::BrokerId;
@@ -58,7 +58,8 @@ impl Failover {
         let topics = replicas.topics();
         let absences = self.absences.lock();
         let owed = absences.iter().filter(|(_, absence)| absence.leader == Some(peer));
-        owed.filter_map(|(&(topic, index), _)| topics.by_id(topic)?.leader(index).ok().cloned()).collect()
+        let led = owed.filter_map(|(&(topic, index), _)| topics.by_id(topic)?.leader(index).ok().cloned());
+        led.filter(|partition| !Drain::would_lose_writes(partition)).collect()
     }
 
     async fn hand_over(&self, env: &Env, partitions: &[Arc<Partition>], successor: BrokerId) {

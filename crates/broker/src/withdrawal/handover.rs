@@ -9,7 +9,7 @@ use milena_protocol::messages::PartitionChangeRecord;
 use milena_protocol::{ErrorCode, MetadataRecord};
 use milena_replica::partition::Drain;
 use milena_types::BrokerId;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::policy::Cause;
 use super::{Report, State, Withdrawal};
@@ -42,13 +42,7 @@ impl Withdrawal {
         }
         state.borrow_mut().disks.has_resigned = true;
         self.failover.revoke_lease();
-        let outcome = timeout(self.metadata.config().broker_session_timeout(), async {
-            // A request that has failed may still be carried out, so the writes resume only after a session.
-            while self.send(&drained, state).await.is_err() {
-                sleep(RETRY_BACKOFF).await;
-            }
-        });
-        let outcome = outcome.await.map_err(|_| ErrorCode::REQUEST_TIMED_OUT);
+        let outcome = self.send_until_answered(&drained, state).await;
         self.failover.revoke_lease();
 
         let state = &mut *state.borrow_mut();
@@ -58,6 +52,17 @@ impl Withdrawal {
         }
         self.name_successors(state);
         outcome
+    }
+
+    /// A request without an answer may still be carried out, however late, so the writes must not resume.
+    async fn send_until_answered(&self, reports: &[Report<'_>], state: &RefCell<State>) -> Result<(), ErrorCode> {
+        let deadline = Instant::now() + self.metadata.config().broker_session_timeout();
+        loop {
+            match self.send(reports, state).await {
+                Err(code) if code.is_retriable() || Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
+                outcome => return outcome,
+            }
+        }
     }
 
     /// Directs clients to the successors until this broker has read their elections. If its metadata log is on the slow

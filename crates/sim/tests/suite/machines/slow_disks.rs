@@ -134,6 +134,47 @@ fn the_handover_keeps_the_acks_1_writes_that_distant_followers_lack() {
 }
 
 #[test]
+fn a_leader_takes_no_write_while_the_controller_may_yet_carry_out_its_handover() {
+    on_three(FSYNC, |cluster| {
+        let brokers @ [slow, successor, third] = cluster.brokers();
+        cluster.create("t", &brokers);
+        let writes = cluster.write("t", Acks::Leader);
+        cluster.run_slowly(&[slow], SECOND, 8 * SECOND, |_| false);
+
+        // The producer can only ask the slow leader, which acknowledges at once and gets no answer to its request.
+        cluster.sim.hang_fsyncs(slow, None);
+        for other in [successor, third] {
+            cluster.sim.disturb_port(slow, other, milena_sim::CONTROLLER_PORT, LinkFault::Hold);
+            cluster.sim.disturb_link("producer", other, LinkFault::Reject);
+        }
+        cluster.sim.run_for(25 * SECOND);
+
+        cluster.repair_disk(slow);
+        cluster.heal(slow);
+        let count = writes.count();
+        cluster.sim.run_until("a write succeeds", |_| writes.count() > count);
+        cluster.sim.run_for(3 * SECOND);
+        cluster.check_stored(successor, "t", count);
+    });
+}
+
+#[test]
+fn a_leadership_does_not_return_under_a_producer_with_acks_0() {
+    on_three(&format!("{FSYNC}auto.leader.rebalance.enable=false"), |cluster| {
+        let brokers @ [slow, successor, _] = cluster.brokers();
+        cluster.create("t", &brokers);
+        cluster.write("t", Acks::All);
+        let has_moved = |watcher: &Watcher| watcher.partition(successor, "t").leader == id(successor);
+        assert!(cluster.run_slowly(&[slow], 2 * SECOND, LIMIT, has_moved));
+
+        cluster.write("t", Acks::None);
+        cluster.repair_disk(slow);
+        assert!(!cluster.sim.run_at_most(40 * SECOND, |_| !has_moved(&cluster.watcher)));
+        assert_eq!(cluster.watcher.partition(successor, "t").isr.len(), 3);
+    });
+}
+
+#[test]
 fn only_the_partitions_of_the_slow_directory_move_and_none_that_takes_acks_0_writes() {
     on_three(&format!("{FSYNC}log.dirs=/data,/other"), |cluster| {
         let brokers @ [slow, observer, _] = cluster.brokers();
