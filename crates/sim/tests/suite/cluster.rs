@@ -252,9 +252,16 @@ fn a_power_loss_of_all_nodes_loses_nothing() {
     each_seed(8, |seed| {
         run(seed, |sim| {
             let mut cluster = Cluster::start(sim, seed, &[], "log.flush.interval.messages=1\n");
-            for _ in 0..4 {
+            for cut in 0..4 {
                 cluster.load.burst(cluster.sim);
                 pause(cluster.sim, 1500);
+
+                // The last writes of these cuts never reach the disks, so they must not be acknowledged.
+                if cut % 2 == 1 {
+                    cluster.topology.nodes.iter().for_each(|node| cluster.sim.hang_fsyncs(node, Some("")));
+                    cluster.load.burst(cluster.sim);
+                    cluster.sim.run_for(Duration::from_millis(200));
+                }
                 cluster.topology.nodes.iter().for_each(|node| cluster.sim.crash_node_now(node, Crash::PowerLoss));
                 cluster.topology.nodes.iter().for_each(|node| cluster.sim.start_node(node));
                 cluster.await_full_isr();

@@ -245,7 +245,13 @@ fn power_loss(week: &mut Week<'_>) {
     week.work_for(2 * SECOND);
     week.await_tasks();
 
+    // Otherwise a round's write would hardly ever be in flight for as long as its acknowledgement takes.
+    let has_writes_in_flight = week.chance(50);
     week.change_leaders(|week| {
+        if has_writes_in_flight {
+            nodes.iter().for_each(|node| week.sim.hang_fsyncs(node, Some("")));
+            week.sim.run_for(SECOND / 5);
+        }
         nodes.iter().for_each(|node| week.sim.crash_node_now(node, crash));
         nodes.iter().for_each(|node| week.sim.start_node(node));
         nodes.iter().for_each(|node| week.sim.await_running(node));
