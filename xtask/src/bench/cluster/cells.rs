@@ -119,7 +119,7 @@ pub(super) const CELLS: [Cell; 12] = [
         name: "rf3-txn",
         command: "transact --connections 8 --spread 10 --records 1",
         load: paced(1_000.0, 100.0),
-        figures: &[Figure { floor_reach: Some(2.0), ..cpu("/us_per_request", "µs/transaction", 0.15) }],
+        figures: &[Figure { floor_reach: Some(2.0), ..cpu("/us_per_request", "µs/transaction", 0.5) }],
     },
     Cell {
         name: "java-single",

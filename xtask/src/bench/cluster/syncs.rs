@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use anyhow::Result;
@@ -11,10 +12,10 @@ use serde_json::{Value, json};
 
 use super::cells::{REPLICATED, retention};
 use super::recovery::Comparison;
-use super::side::OnDisks;
+use super::side::{OnDisks, Side};
 use super::{Bench, LONG_TIMEOUT_S, wait_for_quiet};
-use crate::bench::field;
 use crate::bench::rounds::{digits, median, summary, take_turns};
+use crate::bench::{field, figures};
 
 pub(super) const COMPARISONS: [(&str, Comparison); 2] = [("sync-latency", latency), ("sync-throughput", throughput)];
 
@@ -78,7 +79,32 @@ fn throughput(bench: &Bench<'_>, dir: &Path) -> Result<()> {
         let shares = summary(rates.iter().map(|rate| rate / disk_rate));
         println!("| {name} | {} | {shares} | {target} |", digits(median(rates.into_iter())));
     }
+
+    let rounds = (0..bench.args.rounds).map(|_| beside_bulk(bench, &cluster, disk_rate / 2.0));
+    let p99s = rounds.collect::<Result<Vec<_>>>()?;
+    println!(
+        "\nBeside half of the disk's rate, a small topic's p99 is {} ms. The target is 25.",
+        summary(p99s.into_iter())
+    );
     Ok(())
+}
+
+/// The p99 of the idle load, in ms, beside large batches at this rate.
+fn beside_bulk(bench: &Bench<'_>, cluster: &OnDisks, mb_per_s: f64) -> Result<f64> {
+    let duration = bench.window().seconds + 3.0;
+    let bytes_per_s = mb_per_s * 1e6;
+    let arguments = format!(
+        "produce {REPLICATED} --batch-bytes 1000000 --rate {} --warmup 0 --duration {duration} {} --addr {}",
+        (bytes_per_s / 1024.0).round(),
+        retention(bytes_per_s),
+        cluster.addr()
+    );
+    let mut command = Command::new(&bench.kbench);
+    let bulk = command.args(arguments.split(' ')).stdout(Stdio::piped()).spawn()?;
+
+    let small = produce(bench, cluster, "beside bulk", PACED[0].1);
+    figures(bulk)?;
+    Ok(field(&small?, "/latency_us/p99") / 1e3)
 }
 
 fn produce(bench: &Bench<'_>, cluster: &OnDisks, name: &str, load: &str) -> Result<Value> {
