@@ -15,7 +15,7 @@ use crate::config::{LogConfig, OpenParams};
 use crate::damage::{Damage, DamageKind};
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, LogError, Result};
-use crate::names::{FIRST_SEGMENT, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, segment_offset};
+use crate::names::{DELETED, FIRST_SEGMENT, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, segment_offset};
 use crate::recover::valid_prefix;
 use crate::scan::{Window, check_batch};
 use crate::segment::Segment;
@@ -90,9 +90,13 @@ impl Survey {
         // cover its remote segments.
         if let Some(&first) = logs.first().filter(|first| **first > params.log_start_offset) {
             let oldest_named = offsets_of(FIRST_SEGMENT).chain(orphans.first().copied()).min();
+
+            // Retention renames its segments before their epochs leave the checkpoint, and a crash can come in between.
+            let renamed = entries.iter().filter_map(|entry| segment_offset(entry.name.strip_suffix(DELETED)?, LOG));
+            let is_explained = config.tiered || config.was_tiered || renamed.min().is_some_and(|base| base < first);
             survey.lost_head = oldest_named
                 .filter(|base| params.clean && *base < first)
-                .or_else(|| former_start(files, params, first).filter(|_| !config.tiered && !config.was_tiered));
+                .or_else(|| former_start(files, params, first).filter(|_| !is_explained));
             if let Some(base) = survey.lost_head {
                 survey.gaps.push(Damage { offsets: base..first, kind: DamageKind::Missing });
             }

@@ -371,6 +371,13 @@ impl Loader {
             }
         }
 
+        // A power loss in a roll can leave a segment without its index files. The scrubber would report that.
+        if let Some(active) = segments.last().filter(|active| found.unindexed.contains(&active.base_offset)) {
+            let indexes = active.indexes(&self.files)?;
+            indexes.offsets.file(&self.files)?;
+            indexes.times.file(&self.files)?;
+        }
+
         self.restore_modification_time(&segments[from])?;
         self.recovered_from = Some(first);
         self.producers = Some(producers);

@@ -181,3 +181,24 @@ fn a_loss_is_found_again_after_appends_and_a_restart() {
         assert_eq!(first_missing(&disk, &small(), true, log.recovery_point().0), Some(100 + 2 * batches_left as i64));
     }
 }
+
+#[test]
+fn segments_that_retention_has_just_renamed_are_no_loss_although_the_epochs_still_cover_them() {
+    let (disk, _) = closed();
+    let mut log = open(&disk, &small(), true, END).0;
+    let removal = log.begin_removal(1).unwrap();
+    removal.sync().unwrap();
+    log.remove_segments(removal, &mut Vec::new()).unwrap();
+    disk.kill_process();
+    assert_eq!(first_missing(&disk, &small(), false, END), None);
+}
+
+#[test]
+fn recovery_creates_the_index_files_that_a_power_loss_has_taken_from_the_active_segment() {
+    let (disk, _) = closed();
+    let indexes = ["index", "timeindex"].map(|suffix| format!("{:020}.{suffix}", BASES[2]));
+    indexes.iter().for_each(|name| remove(&disk, name));
+
+    open(&disk, &small(), false, BASES[2]);
+    assert_eq!(indexes.map(|name| names(&disk).contains(&name)), [true; 2]);
+}
