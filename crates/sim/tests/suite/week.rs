@@ -54,6 +54,8 @@ struct Week<'a> {
     partitions: Partitions,
     /// The nodes that today's event has hit.
     victims: Vec<Node>,
+    /// All nodes have crashed at once.
+    has_crashed: bool,
     has_lost_power: bool,
     /// The clients that must finish today.
     tasks: Vec<ClientHost<()>>,
@@ -81,6 +83,7 @@ impl<'a> Week<'a> {
             newly_tiered: None,
             partitions: Partitions::new(),
             victims: Vec::new(),
+            has_crashed: false,
             has_lost_power: false,
             tasks: Vec::new(),
         };

@@ -28,7 +28,10 @@ impl Week<'_> {
         let deadline = Instant::now() + MAX_LEADER_RETURN;
         while let Some(moved) = self.partitions.iter().find(|(_, state)| state.leader != state.replicas[0]) {
             if Instant::now() > deadline {
-                self.report(Harm::LeaderNotBack, &format!("{moved:?}"));
+                // A return would lose writes with acks=0.
+                if moved.0.0 != "acks-0" {
+                    self.report(Harm::LeaderNotBack, &format!("{moved:?}"));
+                }
                 return self.elect_preferred_leaders();
             }
             self.await_full_isr();
@@ -76,11 +79,16 @@ impl Week<'_> {
         }
     }
 
-    /// Whether a power loss explains a report. No replica then vouches for its log, in case its disk has ignored a
-    /// flush, and the unsynced end of a metadata log can have a hole.
+    /// Whether a crash of all nodes explains a report. After a power loss no replica vouches for its log, in case its
+    /// disk has ignored a flush, and the unsynced end of any log can have a hole, whose successors are quarantined.
     fn follows_power_loss(&self, report: &str) -> bool {
         let is_election = report.to_lowercase().starts_with("unclean leader election");
-        self.has_lost_power && (is_election || report.contains("/__cluster_metadata-0/"))
+        let is_torn = ["/__cluster_metadata-0/", ".cut"].iter().any(|part| report.contains(part))
+            && !report.contains("may have been acknowledged");
+
+        // This topic allows unclean elections, so its first replica to start does not wait for the other.
+        let is_allowed = report.contains("pairs-") && (is_election || report.contains(".cut"));
+        (self.has_lost_power && (is_election || is_torn)) || (self.has_crashed && is_allowed)
     }
 
     /// Whether a warning describes a backlog of today, or a node that today's event has hit and that has not recovered.
@@ -102,7 +110,11 @@ impl Week<'_> {
         }
 
         self.victims.iter().map(|node| id(node)).any(|id| match warning.check {
-            "brokers" => *message == format!("fenced: {id}") || message.starts_with(&format!("broker {id} is ")),
+            "brokers" => {
+                // To a node that is cut off, its followers are silent.
+                let is_cut_off = message.contains(&format!("is silent: partitions led by broker {id} have"));
+                *message == format!("fenced: {id}") || message.starts_with(&format!("broker {id} is ")) || is_cut_off
+            }
             "quorum" => message.starts_with(&format!("voter {id} is down or lagging")),
             "partitions" => message.contains("under-replicated"),
             _ => false,

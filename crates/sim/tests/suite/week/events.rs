@@ -241,6 +241,7 @@ fn power_loss(week: &mut Week<'_>) {
     let crash = if week.properties.contains(NO_SYNCS) { Crash::Kill } else { Crash::PowerLoss };
     let nodes = week.topology.nodes;
     week.victims.extend(nodes);
+    week.has_crashed = true;
     week.has_lost_power |= crash == Crash::PowerLoss;
     week.work_for(2 * SECOND);
     week.await_tasks();
