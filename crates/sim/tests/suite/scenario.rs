@@ -29,7 +29,7 @@ impl Scenario {
         for _ in 0..self.faults {
             pause(sim, 2500);
             load.burst(sim);
-            self.inject_fault(sim);
+            self.inject_fault(sim, &load);
         }
 
         let history = load.finish(sim);
@@ -41,11 +41,18 @@ impl Scenario {
     }
 
     /// Injects one fault, and ends it.
-    fn inject_fault(&self, sim: &mut Simulation) {
+    fn inject_fault(&self, sim: &mut Simulation, load: &Load) {
         let host = CLIENT_HOSTS[sim.random_below(2) as usize];
         match sim.random_below(8) {
             0 => sim.stop_node(NODE),
             1 => sim.crash_node(NODE, Crash::Kill),
+            // With writes that never reach the disk, and so must not be acknowledged.
+            2 if self.fsync => {
+                sim.hang_fsyncs(NODE, Some(""));
+                load.burst(sim);
+                pause(sim, 500);
+                sim.crash_node_now(NODE, self.crash);
+            }
             2 | 3 => sim.crash_node(NODE, self.crash),
             // During the shutdown.
             4 => {
