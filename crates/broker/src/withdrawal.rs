@@ -281,7 +281,9 @@ impl Withdrawal {
             history.withdrew(cause, state.watchdog.now);
         }
         if let Ok(partition) = self.replica((topic.id, index)) {
-            partition.resign(replica.partition.leader_epoch);
+            // The epoch may have risen during a drain, which ends now.
+            let planned = replica.partition.leader_epoch;
+            partition.resign(if cause == Cause::SlowDisk { planned.max(partition.leader_epoch()) } else { planned });
         }
     }
 }
