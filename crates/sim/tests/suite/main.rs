@@ -86,7 +86,7 @@ fn acknowledged_records_survive_restarts_kills_and_network_faults() {
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
 fn acknowledged_records_survive_power_loss() {
-    for seed in seeds(2) {
+    for seed in seeds(12) {
         run(seed, |sim| Scenario { fsync: true, crash: Crash::PowerLoss, faults: 6 }.run(sim));
     }
 }
