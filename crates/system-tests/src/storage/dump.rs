@@ -252,6 +252,8 @@ fn check_same_output(theirs: &ToolOutput, ours: &ToolOutput) -> Result<()> {
         bail!("line {}\n  is       {}\n  expected {}", at + 1, line(&out), line(&expected));
     }
     let (mut err, mut expected) = (plain(&ours.err), plain(&theirs.err));
+    // Only Milena knows the journal of a killed node.
+    err.retain(|line| !line.contains("has a journal that the next start replays"));
     // Kafka reports its findings in arbitrary order.
     err.sort();
     expected.sort();
