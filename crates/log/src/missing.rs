@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use milena_io::{Disk, Entry};
+use milena_io::{Disk, Entry, OpenMode};
 use milena_types::Offset;
 
 use crate::cleaned_segments::{ListEnd, read_cleaned_segments};
@@ -15,6 +15,7 @@ use crate::config::{LogConfig, OpenParams};
 use crate::damage::{Damage, DamageKind};
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, LogError, Result};
+use crate::index::TimeEntry;
 use crate::names::{DELETED, FIRST_SEGMENT, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, segment_offset};
 use crate::recover::valid_prefix;
 use crate::scan::{Window, check_batch};
@@ -90,13 +91,10 @@ impl Survey {
         // cover its remote segments.
         if let Some(&first) = logs.first().filter(|first| **first > params.log_start_offset) {
             let oldest_named = offsets_of(FIRST_SEGMENT).chain(orphans.first().copied()).min();
-
-            // Retention renames its segments before their epochs leave the checkpoint, and a crash can come in between.
-            let renamed = entries.iter().filter_map(|entry| segment_offset(entry.name.strip_suffix(DELETED)?, LOG));
-            let is_explained = config.tiered || config.was_tiered || renamed.min().is_some_and(|base| base < first);
-            survey.lost_head = oldest_named
-                .filter(|base| params.clean && *base < first)
-                .or_else(|| former_start(files, params, first).filter(|_| !is_explained));
+            survey.lost_head = oldest_named.filter(|base| params.clean && *base < first);
+            if survey.lost_head.is_none() && !config.tiered && !config.was_tiered {
+                survey.lost_head = former_start(files, entries, params, first)?;
+            }
             if let Some(base) = survey.lost_head {
                 survey.gaps.push(Damage { offsets: base..first, kind: DamageKind::Missing });
             }
@@ -166,16 +164,41 @@ impl Survey {
 
 /// A base offset for the records before the `first` segment, if the leader epochs cover any. Retention and DeleteRecords
 /// remove the epochs with the records, unless those are in tiered storage.
-fn former_start(files: &PartitionFiles, params: OpenParams, first: Offset) -> Option<Offset> {
-    let epochs = EpochCache::read(files)?;
-    let start = epochs.entries().first().map(|entry| entry.start_offset).filter(|start| *start < first)?;
+fn former_start(
+    files: &PartitionFiles,
+    entries: &[Entry],
+    params: OpenParams,
+    first: Offset,
+) -> Result<Option<Offset>> {
+    let start = EpochCache::read(files).and_then(|epochs| Some(epochs.entries().first()?.start_offset));
+    let Some(start) = start.filter(|start| *start < first) else { return Ok(None) };
+
+    // Retention renames its segments before their epochs leave the checkpoint, and a crash can come in between.
+    if start < renamed_end(files, entries, first)? {
+        return Ok(None);
+    }
 
     // A checkpointed log start offset can lie inside a batch.
-    Some(if start > params.log_start_offset {
+    Ok(Some(if start > params.log_start_offset {
         start
     } else {
         (params.log_start_offset - MAX_BATCH_RECORDS).max(Offset::ZERO)
-    })
+    }))
+}
+
+/// Where the segments before the `first` one end that were renamed for deletion.
+fn renamed_end(files: &PartitionFiles, entries: &[Entry], first: Offset) -> Result<Offset> {
+    let renamed =
+        entries.iter().filter_map(|entry| Some((segment_offset(entry.name.strip_suffix(DELETED)?, LOG)?, entry)));
+    let Some((base, entry)) = renamed.filter(|(base, _)| *base < first).max_by_key(|(base, _)| *base) else {
+        return Ok(Offset::ZERO);
+    };
+
+    let path = files.dir.join(&entry.name);
+    let file = files.disk.open(&path, OpenMode::Read).context("opening", &path)?;
+    let size = file.len().context("checking the size of", &path)?;
+    let segment = Segment::held(base, size, &file, TimeEntry { timestamp: -1, offset: base }, &[]);
+    Ok(SegmentEnd::of(files, &segment)?.offset)
 }
 
 /// Whether a segment's indexes end within these offsets. Compaction leaves no entry for a batch that it has removed.

@@ -194,6 +194,20 @@ fn segments_that_retention_has_just_renamed_are_no_loss_although_the_epochs_stil
 }
 
 #[test]
+fn the_renamed_segments_of_a_completed_retention_excuse_no_other_loss() {
+    let (disk, _) = closed();
+    let mut log = open(&disk, &small(), true, END).0;
+    let removal = log.begin_removal(1).unwrap();
+    removal.sync().unwrap();
+    log.remove_segments(removal, &mut Vec::new()).unwrap();
+    log.close().unwrap();
+    assert!(names(&disk).contains(&format!("{:020}.log.deleted", BASES[0])));
+
+    remove(&disk, &format!("{:020}.", BASES[1]));
+    assert_eq!(first_missing(&disk, &small(), false, END), Some(BASES[1]));
+}
+
+#[test]
 fn recovery_creates_the_index_files_that_a_power_loss_has_taken_from_the_active_segment() {
     let (disk, _) = closed();
     let indexes = ["index", "timeindex"].map(|suffix| format!("{:020}.{suffix}", BASES[2]));
