@@ -73,7 +73,8 @@ impl Failover {
         let deadline = env.monotonic() + MAX_DRAIN;
         while !draining.is_empty() && env.monotonic() < deadline {
             sleep(POLL_INTERVAL).await;
-            let drained = Vec::from_iter(draining.extract_if(.., |(it, end)| it.commit_status(*end) == Some(Ok(()))));
+            let drained = draining.extract_if(.., |(it, end)| it.commit_status(*end) == Some(Ok(())));
+            let drained = Vec::from_iter(drained.filter(|(partition, _)| partition.confirm_handover()));
             if !drained.is_empty() {
                 self.elect(env, &drained, successor).await;
             }

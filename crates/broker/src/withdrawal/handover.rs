@@ -32,7 +32,8 @@ impl Withdrawal {
             sleep(POLL_INTERVAL).await;
         }
 
-        let undrained = Vec::from_iter(drains.extract_if(.., |(_, drain)| !drain.is_complete()).map(|(it, _)| it));
+        let undrained = drains.extract_if(.., |(_, drain)| !(drain.is_complete() && drain.confirm()));
+        let undrained = Vec::from_iter(undrained.map(|(report, _)| report));
         back_off(&undrained, &mut state.borrow_mut());
 
         // The drains last until the partitions have resigned.

@@ -9,7 +9,7 @@ use milena_isr::CommitTicket;
 use milena_types::Offset;
 
 use super::Partition;
-use super::role::DRAINING;
+use super::role::{DRAINING, confirmed};
 
 /// For how long after a write with acks=0 another one is expected.
 const ACKS_0_PERIOD: Duration = Duration::from_secs(300);
@@ -22,10 +22,11 @@ pub struct Drain {
 }
 
 impl Drain {
-    /// Records a write with acks=0.
+    /// Records a write with acks=0. Its producer would not repeat it, so it calls off any handover that is not confirmed.
     pub fn note_acks_0(partition: &Partition) {
         let until = (partition.flusher.monotonic() + ACKS_0_PERIOD).as_secs();
         partition.role.acks_0_until.store(until.try_into().unwrap_or(u32::MAX), Relaxed);
+        partition.role.cancel_handovers();
     }
 
     /// Whether a producer with acks=0 has written lately. It would not repeat the writes that a drain rejects.
@@ -54,16 +55,23 @@ impl Drain {
         has_followers
             && self.end.is_some_and(|end| end.is_committed(replicated_to, partition.leader_epoch()) == Some(true))
     }
+
+    /// Call once, before the controller is asked. Returns false if a write with acks=0 has called the drain off.
+    pub fn confirm(&self) -> bool {
+        self.partition.role.confirm_handover(DRAINING)
+    }
 }
 
 impl Drop for Drain {
     fn drop(&mut self) {
-        self.partition.role.handovers.fetch_and(!DRAINING, Release);
+        self.partition.role.handovers.fetch_and(!(DRAINING | confirmed(DRAINING)), Release);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use milena_types::BrokerId;
+
     use super::*;
     use crate::partition::AppendError;
     use crate::testing::partitions::{EPOCH, append, led_by, partition_of};
@@ -84,5 +92,23 @@ mod tests {
             drop(drain);
             assert_eq!(append(&partition, &[1]).end_offset, Offset(2));
         }
+    }
+
+    #[test]
+    fn a_write_with_acks_0_calls_off_a_handover_until_it_is_confirmed() {
+        let partition = partition_of("t", 1, 0);
+        partition.apply_leadership(&led_by(1, EPOCH, &[1, 2])).unwrap();
+
+        let drain = Drain::begin(Arc::clone(&partition));
+        partition.begin_handover(BrokerId(2)).unwrap();
+        Drain::note_acks_0(&partition);
+        assert_eq!(append(&partition, &[0]).end_offset, Offset(1));
+        assert!(!drain.confirm() && !partition.confirm_handover());
+        drop(drain);
+
+        let drain = Drain::begin(Arc::clone(&partition));
+        assert!(drain.confirm());
+        Drain::note_acks_0(&partition);
+        assert!(matches!(partition.append_as_leader(&mut [], &[], 0), Err(AppendError::NotLeader)));
     }
 }

@@ -36,6 +36,11 @@ pub fn leadership(metadata: &milena_metadata::Partition) -> Leadership {
 const RETURNING: u8 = 1;
 pub(super) const DRAINING: u8 = 2;
 
+/// The bit that replaces a reason once the controller may be asked, so that no write can call the handover off.
+pub(super) const fn confirmed(reason: u8) -> u8 {
+    reason << 2
+}
+
 /// The readers' copy of a partition's role and ISR.
 pub(super) struct PublishedRole {
     leader_epoch: AtomicI32,
@@ -46,7 +51,7 @@ pub(super) struct PublishedRole {
     high_watermark_limit: AtomicOffset,
     /// See [`Partition::resign`].
     resigned_epoch: AtomicI32,
-    /// A set of [`RETURNING`] and [`DRAINING`], which different threads begin and end.
+    /// A set of [`RETURNING`] and [`DRAINING`], which different threads begin and end. Each may be [`confirmed`].
     pub(super) handovers: AtomicU8,
     /// See [`Drain::note_acks_0`](super::Drain::note_acks_0); in seconds.
     pub(super) acks_0_until: AtomicU32,
@@ -82,6 +87,19 @@ impl PublishedRole {
     #[inline]
     pub(super) fn is_handing_over(&self) -> bool {
         self.handovers.load(Ordering::Acquire) != 0
+    }
+
+    /// Calls off the handovers that are not confirmed.
+    pub(super) fn cancel_handovers(&self) {
+        if self.is_handing_over() {
+            self.handovers.fetch_and(!(RETURNING | DRAINING), Ordering::Release);
+        }
+    }
+
+    /// Confirms a handover, and returns false if it was called off.
+    pub(super) fn confirm_handover(&self, reason: u8) -> bool {
+        let confirm = |handovers: u8| (handovers & reason != 0).then_some((handovers & !reason) | confirmed(reason));
+        self.handovers.fetch_update(Ordering::AcqRel, Ordering::Acquire, confirm).is_ok()
     }
 
     /// Whether this broker has [resigned](Partition::resign) in the current leader epoch.
@@ -255,9 +273,15 @@ impl Partition {
         Some(CommitTicket { leader_epoch: self.leader_epoch(), end_offset: log.log_end_offset() })
     }
 
+    /// Call before the controller is asked. Returns false if a [write with acks=0](super::Drain::note_acks_0) has called
+    /// the handover off.
+    pub fn confirm_handover(&self) -> bool {
+        self.role.confirm_handover(RETURNING)
+    }
+
     /// Takes writes again whenever this broker leads.
     pub fn end_handover(&self) {
-        self.role.handovers.fetch_and(!RETURNING, Ordering::Relaxed);
+        self.role.handovers.fetch_and(!(RETURNING | confirmed(RETURNING)), Ordering::Relaxed);
     }
 
     /// Exempts this replica from the follower's throttle until it has been behind for `max_lag`, because it has left an
