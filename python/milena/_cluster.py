@@ -105,13 +105,10 @@ class Broker(Cluster):
 def _replication(nodes: int) -> Settings:
     """Up to three replicas, of which one may be down."""
     factor = min(nodes, 3)
-    min_isr = 1 if nodes < 3 else 2
+    of_three: Settings = {"default.replication.factor": 3, "min.insync.replicas": 2} if nodes >= 3 else {}
     return {
-        "default.replication.factor": factor,
         "offsets.topic.replication.factor": factor,
         "transaction.state.log.replication.factor": factor,
         "share.coordinator.state.topic.replication.factor": factor,
-        "min.insync.replicas": min_isr,
-        "transaction.state.log.min.isr": min_isr,
-        "share.coordinator.state.topic.min.isr": min_isr,
+        **of_three,
     }

@@ -4,7 +4,6 @@
 mod changes;
 mod task;
 
-use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +19,7 @@ use milena_protocol::ErrorCode;
 use milena_replica::fetcher::Fetchers;
 use milena_replica::partition::{Partition, TopicIdentity, leadership};
 use milena_replica::replicas::Replicas;
-use milena_replica::settings::PartitionSettings;
+use milena_replica::settings::TopicSettings;
 use milena_replica::storage::{AssignedReplica, Storage};
 use milena_runtime::ThreadPool;
 use milena_types::{BrokerId, Condition};
@@ -93,6 +92,8 @@ impl Publisher {
         let configures_broker = self.configures_broker(image, delta);
         if configures_broker {
             self.publish_broker_config(image);
+        } else if self.changes_raised_min_isr(image, delta) {
+            self.configure_all(image);
         }
         self.delete(delta);
         self.storage.remove_unassigned(image);
@@ -111,6 +112,12 @@ impl Publisher {
             let old = before.configs().get(resource).map(|overrides| &**overrides);
             !mirror::is_only_change(old, image.configs().get(resource).map(|overrides| &**overrides))
         })
+    }
+
+    /// Whether a broker has begun or ceased to apply the raised minimum of in-sync replicas.
+    fn changes_raised_min_isr(&self, image: &Image, delta: &Delta) -> bool {
+        let before = self.metadata.image();
+        delta.brokers.iter().any(|id| before.cluster().raises_min_isr(*id) != image.cluster().raises_min_isr(*id))
     }
 
     fn update_fetchers(&self, image: &Image, delta: &Delta, configures_broker: bool) {
@@ -143,9 +150,7 @@ impl Publisher {
         }
         self.storage.cordon(config.cordoned_log_dirs());
         self.metadata.live_config().store(Arc::new(config));
-        for topic in self.replicas.topics().iter() {
-            self.configure(image, &topic.identity.name);
-        }
+        self.configure_all(image);
     }
 
     /// Sizes the flusher and reader pools to `num.io.threads` each. The log movers have their own settings, and all
@@ -167,9 +172,7 @@ impl Publisher {
 
         // The durability of the transactions decides on that of their markers.
         if changed.contains(&ConfigResource::topic(TRANSACTIONS_TOPIC)) {
-            for topic in self.replicas.topics().iter() {
-                self.configure(image, &topic.identity.name);
-            }
+            self.configure_all(image);
         }
 
         // A mirror's settings decide on the retention of its copies.
@@ -185,10 +188,19 @@ impl Publisher {
     /// Gives the partitions of a topic their settings.
     fn configure(&self, image: &Image, topic: &str) {
         let topics = self.replicas.topics();
-        let Some(hosted) = topics.by_name(topic) else { return };
-        let settings = PartitionSettings::of_topic(&self.metadata.config(), image, topic);
+        let Some((hosted, topic)) = topics.by_name(topic).zip(image.topics().get(topic)) else { return };
+        let config = self.metadata.config();
+        let settings = TopicSettings::new(&config, image, &topic.name);
         for partition in hosted.partitions() {
-            partition.set_settings(Arc::clone(&settings));
+            if let Some(registration) = topic.partition(partition.index) {
+                partition.set_settings(settings.of(registration));
+            }
+        }
+    }
+
+    fn configure_all(&self, image: &Image) {
+        for topic in self.replicas.topics().iter() {
+            self.configure(image, &topic.identity.name);
         }
     }
 
@@ -240,7 +252,8 @@ impl Publisher {
             None => Arc::new(TopicIdentity { name: topic.name.to_string(), id: topic.id }),
         };
         let node_id = self.metadata.node.id;
-        let settings = LazyCell::new(|| PartitionSettings::of_topic(&self.metadata.config(), image, &topic.name));
+        let config = self.metadata.config();
+        let settings = TopicSettings::new(&config, image, &topic.name);
         let is_mirror = image.configs().topic(&topic.name).is_some_and(|it| it.contains_key(mirror::TOPIC_KEY));
         let lock_timeout = if is_retry { RETRY_LOCK_TIMEOUT } else { LOCK_TIMEOUT };
         let (mut created, mut remote, mut removed) = (Vec::new(), Vec::new(), Vec::new());
@@ -254,9 +267,11 @@ impl Publisher {
                     continue;
                 }
                 (Some(Ok(partition)), Some(_)) => {
-                    // The same change may have allowed the unclean election, or cut or promoted a mirror.
-                    if is_recovering_here || is_mirror {
-                        partition.set_settings(Arc::clone(&settings));
+                    // The same change may have allowed the unclean election, cut or promoted a mirror, or added a third replica.
+                    let changes_min_isr =
+                        partition.settings().is_min_isr_raised != settings.raises_min_isr(registration);
+                    if is_recovering_here || is_mirror || changes_min_isr {
+                        partition.set_settings(settings.of(registration));
                     }
                     if let Err(error) = partition.apply_leadership(&leadership) {
                         if !is_retry {
@@ -275,7 +290,7 @@ impl Publisher {
                 (Some(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)), None) => {}
                 (_, None) => remote.push((Arc::clone(&identity), index)),
                 (_, Some(directory)) => {
-                    let (topic, settings) = (Arc::clone(&identity), Arc::clone(&settings));
+                    let (topic, settings) = (Arc::clone(&identity), settings.of(registration));
                     match self.storage.create_or_open(
                         &self.replicas,
                         &AssignedReplica { topic, index, leadership, settings, directory },

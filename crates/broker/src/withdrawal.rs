@@ -24,7 +24,7 @@ use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::partition::{Drain, Partition};
 use milena_replica::replicas::Replicas;
-use milena_replica::settings::PartitionSettings;
+use milena_replica::settings::TopicSettings;
 use milena_replica::storage::Storage;
 use milena_types::Condition;
 use tokio::sync::Notify;
@@ -255,9 +255,12 @@ impl Withdrawal {
     }
 
     fn min_isr(&self, image: &Image, topic: &Topic, index: i32) -> usize {
-        match self.replica((topic.id, index)) {
-            Ok(partition) => partition.settings().min_isr,
-            Err(_) => PartitionSettings::of_topic(&self.metadata.config(), image, &topic.name).min_isr,
+        match (self.replica((topic.id, index)), topic.partition(index)) {
+            (Ok(partition), _) => partition.settings().min_isr,
+            (Err(_), Some(partition)) => {
+                TopicSettings::new(&self.metadata.config(), image, &topic.name).of(partition).min_isr
+            }
+            (Err(_), None) => 1,
         }
     }
 

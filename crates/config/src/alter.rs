@@ -3,6 +3,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use milena_types::min_isr;
+
 use crate::Overrides;
 pub use crate::change::{Change, apply};
 use crate::definition::{self, ConfigType, Definition};
@@ -39,10 +41,14 @@ impl Resource {
     }
 
     /// The stored overrides without the keys that this version does not define, such as `message.format.version` of Kafka 3.
-    /// Kafka skips their records when it replays the metadata log. A broker may have any key but those of mirrors.
+    /// Kafka skips their records when it replays the metadata log. A broker may have any key but the hidden ones.
     pub fn supported(self, stored: &Overrides) -> Overrides {
         let catalog = match self {
-            Self::Broker => return crate::mirror::without_keys(stored),
+            Self::Broker => {
+                let mut supported = crate::mirror::without_keys(stored);
+                supported.remove(min_isr::ORIGIN_KEY);
+                return supported;
+            }
             Self::Topic => definition::topic(),
             Self::Group => definition::group(),
             Self::ClientMetrics => definition::client_metrics(),

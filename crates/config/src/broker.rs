@@ -417,9 +417,19 @@ impl BrokerConfig {
         self.value(name).integer()
     }
 
+    /// Whether a file, a variable, a flag or a dynamic config sets the key.
+    pub fn is_set(&self, name: &str) -> bool {
+        self.effective.contains_key(name)
+    }
+
+    /// Whether this node's own settings ask for a single copy. Once the cluster stores a default, they have no other effect.
+    pub fn has_static_min_isr_of_1(&self) -> bool {
+        self.statics.get(milena_types::min_isr::KEY).is_some_and(|value| value.trim() == "1")
+    }
+
     /// Number of an INT key, unless it is left at its default.
     fn explicit(&self, name: &str) -> Option<i32> {
-        self.effective.contains_key(name).then(|| i32::from_value(Some(self.value(name))))
+        self.is_set(name).then(|| i32::from_value(Some(self.value(name))))
     }
 }
 
@@ -431,7 +441,7 @@ struct Layers {
 }
 
 /// Defaults for a node started without a properties file. A single node can hold only one replica.
-pub(crate) const BUILT_IN_DEFAULTS: [(&str, &str); 11] = [
+pub(crate) const BUILT_IN_DEFAULTS: [(&str, &str); 9] = [
     ("node.id", "1"),
     ("process.roles", "broker,controller"),
     ("listeners", "PLAINTEXT://localhost:9092"),
@@ -440,9 +450,7 @@ pub(crate) const BUILT_IN_DEFAULTS: [(&str, &str); 11] = [
     ("controller.quorum.bootstrap.servers", "localhost:9093"),
     ("offsets.topic.replication.factor", "1"),
     ("transaction.state.log.replication.factor", "1"),
-    ("transaction.state.log.min.isr", "1"),
     ("share.coordinator.state.topic.replication.factor", "1"),
-    ("share.coordinator.state.topic.min.isr", "1"),
 ];
 
 fn fill_built_in_defaults(settings: &mut Settings) {
@@ -452,7 +460,7 @@ fn fill_built_in_defaults(settings: &mut Settings) {
     let in_cluster = has_one_role || text("controller.quorum.voters").is_some_and(|voters| voters.contains(','));
     for (name, value) in BUILT_IN_DEFAULTS {
         // A cluster keeps Kafka's defaults, so that it does not lose an internal topic with one node.
-        let is_for_one_node = name.ends_with(".replication.factor") || name.ends_with(".min.isr");
+        let is_for_one_node = name.ends_with(".replication.factor");
         // `broker.id` is the deprecated synonym of `node.id`.
         if (name != "node.id" || settings.get("broker.id").is_none()) && !(in_cluster && is_for_one_node) {
             settings.set(name.to_owned(), value.to_owned(), Origin::BuiltIn);

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use milena_types::min_isr;
+
 use crate::Overrides;
 use crate::broker::{BrokerConfig, MemoryBudget};
 use crate::broker_key::described_definition;
@@ -150,6 +152,18 @@ pub fn topic(broker: &BrokerConfig, overrides: &Overrides, options: Options<'_>)
     entries
 }
 
+/// Shows the raised minimum of in-sync replicas among a topic's `entries`, as its default.
+pub fn raise_min_isr(entries: &mut [Entry]) {
+    let is_1 = |entry: &&mut Entry| entry.name == min_isr::KEY && entry.value.as_deref() == Some("1");
+    let Some(entry) = entries.iter_mut().find(is_1) else { return };
+
+    entry.value = Some(min_isr::SAFE_MIN_ISR.to_string());
+    entry.source = Source::Default;
+    if !entry.synonyms.is_empty() {
+        entry.synonyms = vec![Synonym { name: entry.name.clone(), value: entry.value.clone(), source: entry.source }];
+    }
+}
+
 /// The rules of a topic's policies, if the request asks for them. Their patterns would reveal the names of other topics.
 /// A rule that the controller does not enforce is left out, so that no topic is called protected that can be deleted.
 pub fn topic_policies(
@@ -182,7 +196,7 @@ pub fn broker(broker: &BrokerConfig, options: Options<'_>) -> Vec<Entry> {
     });
     let known = known.filter(|d| options.wants(d.name)).map(|d| (d.name, broker.text(d.name)));
     let others = broker.effective().iter().filter(|(name, _)| definition::broker().get(name).is_none());
-    let others = others.filter(|(name, _)| options.wants(name));
+    let others = others.filter(|(name, _)| options.wants(name) && *name != min_isr::ORIGIN_KEY);
     let others = others.map(|(name, value)| {
         // A provider's text stays on the node.
         let is_text = dynamic::definition_of(name).is_some_and(|d| d.kind == definition::ConfigType::String);
@@ -208,8 +222,14 @@ fn memory_budget(broker: &BrokerConfig, options: Options<'_>) -> Vec<Entry> {
 
 /// Describes the dynamic cluster-wide default (the resource with the empty name).
 pub fn broker_default(broker: &BrokerConfig, options: Options<'_>) -> Vec<Entry> {
-    let wanted = broker.dynamic().default.iter().filter(|(name, _)| options.wants(name));
-    wanted.map(|(name, value)| broker_entry(broker, name, Some(value.clone()), false, options)).collect()
+    let entry = |(name, value): (&String, &String)| {
+        if name == min_isr::ORIGIN_KEY {
+            // Only by name, because tools copy the configs that they see.
+            return options.names(name).then(|| Entry::report(name, value, Source::DynamicDefaultBroker));
+        }
+        options.wants(name).then(|| broker_entry(broker, name, Some(value.clone()), false, options))
+    };
+    broker.dynamic().default.iter().filter_map(entry).collect()
 }
 
 /// Describes a group with `overrides`.

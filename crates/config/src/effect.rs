@@ -155,6 +155,7 @@ pub fn dynamic_without_effect(config: &BrokerConfig) -> Vec<&str> {
     let has_effect = |name: &str| {
         definition::broker().get(name).is_some_and(applies_dynamically)
             || is_provider_setting(name)
+            || name == milena_types::min_isr::ORIGIN_KEY
             || (policy::is_key(name) && !config.dynamic().broker.contains_key(name))
             || is_listener_limit(config, name)
             || (is_read_by_listeners(name) && secures_listener(config, name))

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use milena_types::min_isr;
+
 use crate::Overrides;
 use crate::broker::DynamicConfig;
 use crate::broker_key::{definition_of, is_security, listener_base, overlay, synonyms};
@@ -40,7 +42,7 @@ impl HiddenSetting {
         let resource = if self.is_per_broker { format!("broker {node}") } else { "broker default".to_owned() };
         let command = match &self.values {
             // With eligible leader replicas, the controller refuses to delete it (KIP-966).
-            Some((hidden, _)) if self.name == "min.insync.replicas" => format!("set {resource} {}={hidden}", self.name),
+            Some((hidden, _)) if self.name == min_isr::KEY => format!("set {resource} {}={hidden}", self.name),
             _ => format!("unset {resource} {}", self.dynamic_name),
         };
         format!("To use the static value, run `milena config {command}`. Otherwise, change the static setting.")
@@ -50,6 +52,7 @@ impl HiddenSetting {
 /// The settings in `statics` that `dynamic` overrides with another value.
 pub fn find(statics: &Overrides, dynamic: &DynamicConfig) -> Vec<HiddenSetting> {
     let dynamic_values = overlay(&dynamic.default, &dynamic.broker);
+    let is_derived = dynamic.default.get(min_isr::ORIGIN_KEY).is_some_and(|origin| origin == min_isr::DERIVED);
     let hidden_by = |(dynamic_name, value): (&String, &String)| {
         // The scheduler's interval is only a fallback of the flush interval, and keeps its own effect.
         let mut names = synonyms(dynamic_name).into_iter().filter(|name| !name.contains(".scheduler."));
@@ -61,7 +64,8 @@ pub fn find(statics: &Overrides, dynamic: &DynamicConfig) -> Vec<HiddenSetting> 
         let is_same = parsed.as_ref().map_or(hidden == value, |(hidden, value)| hidden == value);
         let is_text = |kind| matches!(kind, ConfigType::String | ConfigType::List | ConfigType::Class);
         let is_shown = parsed.is_some() && definition_of(name).is_some_and(|it| !it.sensitive && !is_text(it.kind));
-        (!is_same && !is_additional).then(|| HiddenSetting {
+        let is_raised = is_derived && name == min_isr::KEY && (hidden.trim(), value.trim()) == ("2", "1");
+        (!is_same && !is_additional && !is_raised).then(|| HiddenSetting {
             name: name.clone(),
             dynamic_name: dynamic_name.clone(),
             values: is_shown.then(|| (hidden.trim().to_owned(), value.trim().to_owned())),

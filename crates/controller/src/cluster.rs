@@ -3,6 +3,7 @@
 pub(crate) mod evacuation;
 pub(crate) mod features;
 pub(crate) mod heartbeat;
+mod min_isr;
 pub(crate) mod producer_ids;
 pub(crate) mod registration;
 pub(crate) mod sessions;

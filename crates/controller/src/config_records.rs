@@ -5,11 +5,9 @@ use std::borrow::Cow;
 use milena_metadata::{ConfigResourceType, Features};
 use milena_protocol::messages::ClearElrRecord;
 use milena_protocol::{ErrorCode, MetadataRecord};
+use milena_types::min_isr;
 
 use crate::error::ApiError;
-
-/// The config that determines which replicas are in the ELR.
-pub(crate) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// Maximum length of a config value, in bytes.
 pub(crate) const MAX_VALUE_LENGTH: usize = 32_767;
@@ -33,7 +31,7 @@ pub(crate) fn clear_elr_records(
     }
 
     let clear = |record: &MetadataRecord<'static>| match record {
-        MetadataRecord::Config(config) if config.name == MIN_INSYNC_REPLICAS => {
+        MetadataRecord::Config(config) if config.name == min_isr::KEY => {
             let of_topic = config.resource_type == ConfigResourceType::TOPIC.0;
             let topic_name = if of_topic { config.resource_name.clone() } else { Cow::Borrowed("") };
             Some(ClearElrRecord { topic_name }.into())

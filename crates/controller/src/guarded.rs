@@ -10,7 +10,7 @@ use milena_acl::{Caller, Operation, ResourceType};
 use milena_config::BrokerConfig;
 use milena_config::mirror::TopicMirror;
 use milena_metadata::{
-    ApiError, Cluster, ConfigMap, ConfigResource, ConfigResourceType, DelegationToken, Features, Image, Topic,
+    ApiError, Broker, Cluster, ConfigMap, ConfigResource, ConfigResourceType, DelegationToken, Features, Image, Topic,
 };
 use milena_protocol::messages::create_topics_request::RestoredTopic;
 use milena_protocol::{ErrorCode, Uuid};
@@ -47,6 +47,27 @@ impl<'a> GuardedView<'a> {
     /// The nodes, which every client may see.
     pub(crate) fn cluster(&self) -> &'a Cluster {
         self.image.cluster()
+    }
+
+    /// Whether a broker may lead a new partition. One that refuses connections stays unfenced during its lease.
+    pub(crate) fn is_available(&self, broker: &Broker) -> bool {
+        broker.is_active() && !self.reports.failover.is_being_replaced(broker)
+    }
+
+    /// The voters that are about to register as brokers, as far as one can tell: the cluster is new, its nodes have both
+    /// roles, and these have not registered in either.
+    pub(crate) fn expected_brokers(&self) -> usize {
+        let cluster = self.cluster();
+        let is_forming = self.image.topics().is_empty()
+            && self.config.is_broker()
+            && self.features().metadata_version().supports_controller_registration();
+        let is_expected = |id: &&BrokerId| cluster.broker(**id).is_none() && cluster.controller(**id).is_none();
+        if is_forming { self.voters.iter().filter(is_expected).count() } else { 0 }
+    }
+
+    /// Whether a new partition with these replicas would have the raised minimum, unless its topic sets one.
+    pub(crate) fn raises_min_isr(&self, name: &CreatableName<'_>, replicas: &[BrokerId]) -> bool {
+        self.image.raises_min_isr(name.name, replicas, &[])
     }
 
     /// The feature levels, which every client may see.

@@ -82,12 +82,16 @@ pub const POLICY_VERSION: &str = "milena.policy.version";
 /// A broker that registers this feature makes the records of share groups wait. It is never finalized either.
 pub const SHARE_BACKOFF_VERSION: &str = "milena.share.backoff.version";
 
+/// A broker that registers this feature applies the [raised minimum](crate::Image::raises_min_isr). It is never finalized.
+pub const MIN_ISR_VERSION: &str = "milena.min.isr.version";
+
 /// The features in a node's registration: [`features`], and Milena's own.
 pub fn registered_features() -> impl Iterator<Item = &'static Feature> + Clone {
     static MIRRORING: Feature = plain(MIRROR_VERSION, MIRROR_LEVEL, &[]);
     static POLICIES: Feature = plain(POLICY_VERSION, 1, &[]);
     static BACKOFF: Feature = plain(SHARE_BACKOFF_VERSION, 1, &[]);
-    FEATURES.iter().chain([&MIRRORING, &POLICIES, &BACKOFF])
+    static MIN_ISR: Feature = plain(MIN_ISR_VERSION, 1, &[]);
+    FEATURES.iter().chain([&MIRRORING, &POLICIES, &BACKOFF, &MIN_ISR])
 }
 
 /// Looks up a feature by name.

@@ -15,6 +15,7 @@ mod features;
 mod image;
 mod inline_list;
 mod loader;
+mod min_isr;
 mod mirroring;
 mod partition;
 mod partition_index;
@@ -35,8 +36,8 @@ pub use epoch_step::{may_span_step, stepped_epoch};
 pub use error::ReplayError;
 pub use error_response::{RequestError, error_response};
 pub use features::{
-    ELR_VERSION, Feature, FeatureError, Features, KRAFT_VERSION, METADATA_VERSION, MIRROR_VERSION, POLICY_VERSION,
-    SHARE_BACKOFF_VERSION, bootstrap_features, feature, features, registered_features,
+    ELR_VERSION, Feature, FeatureError, Features, KRAFT_VERSION, METADATA_VERSION, MIN_ISR_VERSION, MIRROR_VERSION,
+    POLICY_VERSION, SHARE_BACKOFF_VERSION, bootstrap_features, feature, features, registered_features,
 };
 pub use image::{Image, PRODUCER_ID_STEP, Provenance};
 pub use inline_list::InlineList;

@@ -1,6 +1,7 @@
 //! Rules for topic names, which brokers and controllers share.
 
 use milena_protocol::ErrorCode;
+use milena_types::min_isr;
 
 use crate::api_error::ApiError;
 
@@ -10,14 +11,15 @@ pub const MAX_NAME_LENGTH: usize = 249;
 pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 /// The configs with which Milena creates [`SCHEMAS_TOPIC`].
-pub fn schemas_topic_configs(replicas: usize) -> [(&'static str, &'static str); 4] {
-    [
+pub fn schemas_topic_configs(replicas: usize) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let configs = [
         ("cleanup.policy", "compact"),
         // An id that a power loss removes would be given to another schema.
         ("flush.messages", "1"),
-        ("min.insync.replicas", if replicas < 3 { "1" } else { "2" }),
         ("unclean.leader.election.enable", "false"),
-    ]
+    ];
+    // A stored 1 would stay when the topic gets more replicas.
+    configs.into_iter().chain((replicas >= min_isr::SAFE_REPLICAS).then_some((min_isr::KEY, "2")))
 }
 
 /// Checks the name of a topic.

@@ -337,19 +337,17 @@ pub fn is_empty(dir: &Path) -> bool {
     fs::read_dir(dir).into_iter().flatten().flatten().all(|entry| entry.file_name() == "lost+found")
 }
 
-/// Up to three replicas, of which one may be down.
-pub fn replication_defaults(nodes: u16) -> [(&'static str, String); 7] {
-    let (factor, min_isr) = (nodes.min(3), if nodes < 3 { 1 } else { 2 });
-    [
-        ("default.replication.factor", factor),
-        ("offsets.topic.replication.factor", factor),
-        ("transaction.state.log.replication.factor", factor),
-        ("share.coordinator.state.topic.replication.factor", factor),
-        ("min.insync.replicas", min_isr),
-        ("transaction.state.log.min.isr", min_isr),
-        ("share.coordinator.state.topic.min.isr", min_isr),
-    ]
-    .map(|(key, value)| (key, value.to_string()))
+/// Up to three replicas, of which one may be down. A smaller cluster gets no setting that would hold its new topics back
+/// once it has grown.
+pub fn replication_defaults(nodes: u16) -> impl Iterator<Item = (&'static str, String)> {
+    let internal = [
+        "offsets.topic.replication.factor",
+        "transaction.state.log.replication.factor",
+        "share.coordinator.state.topic.replication.factor",
+    ];
+    let of_three =
+        [("default.replication.factor", 3), ("min.insync.replicas", 2)].into_iter().filter(move |_| nodes >= 3);
+    internal.map(|key| (key, nodes.min(3))).into_iter().chain(of_three).map(|(key, value)| (key, value.to_string()))
 }
 
 /// Adds the settings that `flag` implies, unless the user has set them.

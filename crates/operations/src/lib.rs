@@ -22,6 +22,7 @@ pub mod inventory;
 pub mod json_text;
 pub mod last_writes;
 pub mod logins;
+pub mod min_isr;
 pub mod mirror;
 pub mod numbers;
 pub mod offsets;

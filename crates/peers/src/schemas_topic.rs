@@ -8,11 +8,12 @@ use crate::metadata_cache::MetadataCache;
 /// The default of Confluent's `kafkastore.topic.replication.factor`.
 const REPLICATION_FACTOR: i16 = 3;
 
-/// The topic, with the replicas that the cluster has brokers for.
+/// The topic, with the replicas that the cluster has brokers for. Like the offsets topic, it waits for those of a cluster that
+/// is still forming.
 pub fn creatable(metadata: &MetadataCache) -> CreatableTopic<'static> {
     let brokers = i16::try_from(metadata.image().cluster().brokers().count()).unwrap_or(i16::MAX);
     let configured = metadata.config().offsets_topic_replication_factor();
-    let replication_factor = configured.max(REPLICATION_FACTOR).min(brokers);
+    let replication_factor = configured.max(REPLICATION_FACTOR.min(brokers));
     let configs = schemas_topic_configs(replication_factor as usize);
     let configs = configs.map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
     CreatableTopic {
@@ -20,6 +21,6 @@ pub fn creatable(metadata: &MetadataCache) -> CreatableTopic<'static> {
         num_partitions: 1,
         replication_factor,
         assignments: Vec::new(),
-        configs: configs.into(),
+        configs: configs.collect(),
     }
 }

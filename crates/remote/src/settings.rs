@@ -70,8 +70,8 @@ pub struct MetadataSettings {
     pub partitions: i32,
     /// The replication factor of a new topic.
     pub replication_factor: i16,
-    /// The `min.insync.replicas` of a new topic.
-    pub min_isr: i16,
+    /// The `min.insync.replicas` of a new topic, unless it has the cluster's.
+    pub min_isr: Option<i16>,
     /// The `retention.ms` of a new topic.
     pub retention_ms: i64,
     /// How long a write waits to be read back.
@@ -82,7 +82,7 @@ impl MetadataSettings {
     const KAFKA: Self = Self {
         partitions: 50,
         replication_factor: 3,
-        min_isr: 2,
+        min_isr: Some(2),
         retention_ms: -1,
         consume_wait: Duration::from_secs(120),
     };
@@ -92,12 +92,12 @@ impl MetadataSettings {
         let factor = keys.number("remote.log.metadata.topic.replication.factor", 1)?;
         let factor = factor.or(has_url.then(|| config.offsets_topic_replication_factor()));
         let replication_factor = factor.unwrap_or(Self::KAFKA.replication_factor);
-        let min_isr = if has_url && replication_factor < 3 { 1 } else { Self::KAFKA.min_isr };
+        let min_isr = Self::KAFKA.min_isr.filter(|_| replication_factor >= 3);
         let consume_wait_ms = keys.number("remote.log.metadata.consume.wait.ms", 0)?;
         Ok(Self {
             partitions: keys.number("remote.log.metadata.topic.num.partitions", 1)?.unwrap_or(Self::KAFKA.partitions),
             replication_factor,
-            min_isr: keys.number("remote.log.metadata.topic.min.isr", 1)?.unwrap_or(min_isr),
+            min_isr: keys.number("remote.log.metadata.topic.min.isr", 1)?.or(min_isr),
             retention_ms: keys
                 .number("remote.log.metadata.topic.retention.ms", -1)?
                 .unwrap_or(Self::KAFKA.retention_ms),

@@ -2,6 +2,7 @@
 
 mod mirror;
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -12,6 +13,7 @@ use milena_log::{Cleanable, CleaningLimits, LogConfig, TieringConfig};
 use milena_metadata::{Image, TRANSACTIONS_TOPIC, is_internal};
 use milena_records::{Compression, TimestampType};
 use milena_types::Offset;
+use milena_types::min_isr::SAFE_MIN_ISR;
 
 pub use mirror::MirrorSettings;
 
@@ -35,8 +37,10 @@ pub struct PartitionSettings {
     pub records: RecordRules,
     /// The compaction settings.
     pub compaction: CompactionRules,
-    /// `min.insync.replicas`.
+    /// `min.insync.replicas`, or the raised minimum.
     pub min_isr: usize,
+    /// See [`Image::raises_min_isr`].
+    pub is_min_isr_raised: bool,
     /// `unclean.leader.election.enable`.
     pub allows_unclean_election: bool,
     /// `leader.replication.throttled.replicas`.
@@ -132,8 +136,44 @@ impl RecordRules {
     }
 }
 
+/// The settings of a topic's partitions, which differ only in their minimum of in-sync replicas. They are built at their
+/// first use, and shared.
+pub struct TopicSettings<'a> {
+    broker: &'a BrokerConfig,
+    image: &'a Image,
+    topic: &'a str,
+    configured: OnceCell<Arc<PartitionSettings>>,
+    raised: OnceCell<Arc<PartitionSettings>>,
+}
+
+impl<'a> TopicSettings<'a> {
+    /// Builds none yet.
+    pub fn new(broker: &'a BrokerConfig, image: &'a Image, topic: &'a str) -> Self {
+        Self { broker, image, topic, configured: OnceCell::new(), raised: OnceCell::new() }
+    }
+
+    /// See [`Image::raises_min_isr`].
+    pub fn raises_min_isr(&self, partition: &milena_metadata::Partition) -> bool {
+        self.image.raises_min_isr(self.topic, &partition.replicas, &partition.adding_replicas)
+    }
+
+    /// The settings of one partition.
+    pub fn of(&self, partition: &milena_metadata::Partition) -> Arc<PartitionSettings> {
+        let configured =
+            self.configured.get_or_init(|| PartitionSettings::of_topic(self.broker, self.image, self.topic));
+        if !self.raises_min_isr(partition) {
+            return Arc::clone(configured);
+        }
+
+        Arc::clone(self.raised.get_or_init(|| {
+            let min_isr = configured.min_isr.max(SAFE_MIN_ISR);
+            Arc::new(PartitionSettings { min_isr, is_min_isr_raised: true, ..PartitionSettings::clone(configured) })
+        }))
+    }
+}
+
 impl PartitionSettings {
-    /// The settings of a topic.
+    /// The settings that a topic's configs give.
     pub fn of_topic(broker: &BrokerConfig, image: &Image, topic: &str) -> Arc<Self> {
         static NONE: Overrides = Overrides::new();
         let overrides_of = |topic| image.configs().topic(topic).map_or(&NONE, |overrides| overrides);
@@ -153,6 +193,7 @@ impl PartitionSettings {
                 delete_retention_ms: config.delete_retention_ms,
             },
             min_isr: usize::try_from(config.min_insync_replicas).unwrap_or(1),
+            is_min_isr_raised: false,
             allows_unclean_election: config.unclean_leader_election_enable,
             leader_throttled: config.leader_replication_throttled_replicas,
             follower_throttled: config.follower_replication_throttled_replicas,

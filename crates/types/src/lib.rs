@@ -1,10 +1,11 @@
 //! Offsets, epochs and broker ids as distinct types, so that one cannot be passed for another; the conditions of replicas;
-//! the routes of replication; the characters that output must escape.
+//! the routes of replication; the characters that output must escape; the keys of the ISR's minimum.
 //!
 //! The wire and disk formats hold plain integers, with -1 for "none". Convert at that boundary, with `from_wire` and
 //! `to_wire` where the value may be absent.
 
 mod condition;
+pub mod min_isr;
 mod route;
 mod text;
 

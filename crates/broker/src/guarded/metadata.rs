@@ -116,6 +116,11 @@ impl<'c> GuardedImage<'c> {
         self.image.topics().get(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     }
 
+    /// Whether all partitions of a topic have the [raised minimum](Image::raises_min_isr).
+    pub(crate) fn raises_min_isr(&self, topic: &Topic) -> bool {
+        topic.partitions.iter().all(|it| self.image.raises_min_isr(&topic.name, &it.replicas, &it.adding_replicas))
+    }
+
     /// Fails with UNKNOWN_TOPIC_ID or TOPIC_AUTHORIZATION_FAILED.
     pub(crate) fn topic_by_id(&self, operation: Operation, id: Uuid) -> Result<&Arc<Topic>, ErrorCode> {
         let topic = self.image.topics().get_by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use milena_config::Overrides;
-use milena_metadata::{LeaderRecoveryState, Partition, registered_features};
+use milena_metadata::{LeaderRecoveryState, MIN_ISR_VERSION, Partition, registered_features};
 use milena_peers::controller_channel::{ControllerChannel, check};
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::broker_heartbeat_request::{PeerReport, StaticSetting};
@@ -41,6 +41,8 @@ pub(crate) struct Registration {
     pub listeners: Advertised,
     /// `broker.rack`.
     pub rack: Option<String>,
+    /// False if this broker's own settings ask for a single copy.
+    pub raises_min_isr: bool,
     /// The epoch in the clean-shutdown marker of all log directories.
     pub previous_epoch: Option<BrokerEpoch>,
     pub rollback: Arc<Rollback>,
@@ -59,7 +61,8 @@ pub(super) async fn register(
         port: endpoint.port,
         security_protocol: endpoint.security_protocol,
     });
-    let features = registered_features().map(|feature| broker_registration_request::Feature {
+    let features = registered_features().filter(|it| it.name != MIN_ISR_VERSION || registration.raises_min_isr);
+    let features = features.map(|feature| broker_registration_request::Feature {
         name: feature.name.into(),
         min_supported_version: feature.min,
         max_supported_version: feature.max,

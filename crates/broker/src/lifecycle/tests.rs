@@ -59,6 +59,7 @@ async fn a_broker_is_not_unfenced_while_a_replica_that_it_found_elsewhere_is_unr
             incarnation_id: id(2),
             listeners: Arc::default(),
             rack: None,
+            raises_min_isr: true,
             previous_epoch: None,
             rollback: Arc::default(),
         },

@@ -8,6 +8,7 @@ use milena_protocol::messages::{PartitionChangeRecord, RemoveTopicRecord};
 use milena_protocol::{ErrorCode, MetadataRecord};
 use milena_records::BatchBuilder;
 use milena_replica::partition::Deletion;
+use milena_replica::settings::PartitionSettings;
 use milena_replica::storage::MoveRequest;
 use milena_replica::testing::image::{id, image, topic, topic_config};
 use milena_replica::testing::partitions::{NODE, led_by};

@@ -10,7 +10,7 @@ use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::ErrorCode;
 use milena_replica::partition::{TopicIdentity, leadership};
 use milena_replica::replicas::Replicas;
-use milena_replica::settings::PartitionSettings;
+use milena_replica::settings::TopicSettings;
 use milena_replica::storage::{AssignedReplica, OpenReport, Storage};
 use tokio::sync::mpsc;
 
@@ -89,16 +89,16 @@ fn partitions(config: &BrokerConfig, image: &Image) -> (Vec<AssignedReplica>, Ve
     let (mut assigned, mut remote) = (Vec::new(), Vec::new());
     for topic in image.topics().iter() {
         let identity = Arc::new(TopicIdentity { name: topic.name.to_string(), id: topic.id });
-        let settings = PartitionSettings::of_topic(config, image, &topic.name);
+        let settings = TopicSettings::new(config, image, &topic.name);
         for (index, partition) in (0..).zip(&topic.partitions) {
-            let (topic, settings) = (Arc::clone(&identity), Arc::clone(&settings));
+            let topic = Arc::clone(&identity);
             match partition.directory_of(config.node_id()) {
                 Some(directory) => {
                     assigned.push(AssignedReplica {
                         topic,
                         index,
                         leadership: leadership(partition),
-                        settings,
+                        settings: settings.of(partition),
                         directory,
                     });
                 }

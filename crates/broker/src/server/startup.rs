@@ -87,6 +87,7 @@ pub(super) fn register(setup: BrokerSetup) -> Result<(Components, Pending), Brok
         incarnation_id: setup.incarnation_id,
         listeners: Arc::clone(&listeners.advertised),
         rack: config.broker_rack().map(str::to_owned),
+        raises_min_isr: !config.has_static_min_isr_of_1(),
         previous_epoch: storage.previous_broker_epoch().filter(|_| !rollback.is_possible),
         rollback: Arc::clone(&rollback),
     };

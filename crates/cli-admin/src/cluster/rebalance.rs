@@ -7,6 +7,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use milena_cli::commands::DRY_RUN;
 use milena_cli::output::{Output, warn};
 use milena_client::Admin;
+use milena_operations::min_isr;
 use milena_operations::rebalance::{Goal, Measure};
 
 use super::execute::Execution;
@@ -40,7 +41,14 @@ pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) ->
         warn("--replication-factor never removes replicas: partitions that have more keep them");
     }
     moves::print(&moves, output);
+    let outgrown = min_isr::outgrown(admin, &moves).await?;
+    for topic in &outgrown {
+        output.note(&format!("{topic} loses its own min.insync.replicas=1, which a smaller cluster has stored"));
+    }
+
     if execution.execute {
+        // First, because a run that resumes these moves no longer sees that the topics grow.
+        min_isr::unset(admin, outgrown).await?;
         execution.run(admin, &moves).await?;
     }
     output.note(match moves.state.visibility.check() {

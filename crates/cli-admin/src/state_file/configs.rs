@@ -12,6 +12,7 @@ use milena_config::policy;
 use milena_config::providers::is_provider_setting;
 use milena_config::secrets::HIDDEN;
 use milena_operations::cluster_state::running_brokers;
+use milena_operations::min_isr::{self, CHOSEN, DERIVED};
 use milena_operations::throttle::{RATES, REPLICAS};
 use milena_operations::units::config_value;
 use milena_protocol::ErrorCode;
@@ -163,7 +164,15 @@ pub(super) async fn compare(admin: &Admin, kind: ResourceType, wanted: &Resource
             names.insert(name.clone());
         }
     }
-    for (name, current) in read(admin, kind, names.iter().collect()).await? {
+    let mut found = read(admin, kind, names.iter().collect()).await?;
+    // A declared 1 is sent even if it is stored already, so that it counts as the user's.
+    if let Some(Ok(defaults)) = found.get_mut("").filter(|_| kind == ResourceType::Broker)
+        && min_isr::origin(admin).await?.as_deref() == Some(DERIVED)
+    {
+        min_isr::remove_1(defaults);
+    }
+
+    for (name, current) in found {
         let (line, fields) = wanted.get(&name).map(|(line, fields)| (*line, &fields[..])).unzip();
         compare_values(ConfigResource { kind, name }, line, current, fields.unwrap_or_default(), plan);
     }
@@ -237,7 +246,15 @@ pub(super) async fn export(admin: &Admin, kind: ResourceType) -> Result<Option<V
         }
     }
     let mut section = Map::new();
-    for (name, values) in read(admin, kind, names.iter().collect()).await? {
+    let mut found = read(admin, kind, names.iter().collect()).await?;
+    // In another cluster, the controller's own 1 would become a user's choice.
+    if let Some(Ok(defaults)) = found.get_mut("").filter(|_| kind == ResourceType::Broker)
+        && min_isr::origin(admin).await?.as_deref() != Some(CHOSEN)
+    {
+        min_isr::remove_1(defaults);
+    }
+
+    for (name, values) in found {
         let name = if name.is_empty() { DEFAULT_BROKER.to_owned() } else { name };
         let values = values.with_context(|| name.clone())?;
         section.extend(export_values(values).map(|values| (name, values)));

@@ -70,7 +70,6 @@ getters! {
     controller_quota_window_num: i32 = "controller.quota.window.num";
     controller_quota_window_size: Duration = "controller.quota.window.size.seconds" * 1000;
     controller_socket_timeout: Duration = "controller.socket.timeout.ms";
-    default_replication_factor: i32 = "default.replication.factor";
     delegation_token_expiry_check_interval: Duration = "delegation.token.expiry.check.interval.ms";
     delegation_token_expiry_time_ms: i64 = "delegation.token.expiry.time.ms";
     delegation_token_max_lifetime_ms: i64 = "delegation.token.max.lifetime.ms";

@@ -10,8 +10,8 @@ use milena_metadata::{
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::update_features_response::UpdatableFeatureResult;
 use milena_protocol::messages::{ConfigRecord, FeatureLevelRecord, UpdateFeaturesRequest, UpdateFeaturesResponse};
+use milena_types::min_isr;
 
-use crate::config_records::MIN_INSYNC_REPLICAS;
 use crate::error::{ApiError, truncated};
 use crate::view::{Records, View};
 
@@ -195,20 +195,20 @@ fn min_insync_replicas(view: View<'_>) -> Records {
         let record = ConfigRecord {
             resource_type: ConfigResourceType::BROKER.0,
             resource_name: broker.into(),
-            name: MIN_INSYNC_REPLICAS.into(),
+            name: min_isr::KEY.into(),
             value: value.map(Into::into),
         };
         record.into()
     };
 
     let mut records = Records::new();
-    if configs.value(&ConfigResource::default_broker(), MIN_INSYNC_REPLICAS).is_none() {
+    if configs.value(&ConfigResource::default_broker(), min_isr::KEY).is_none() {
         records.push(record(String::new(), Some(view.config.min_insync_replicas().to_string())));
     }
 
     for (resource, values) in view.work.scan(configs.iter()) {
         let is_one_broker = resource.kind == ConfigResourceType::BROKER && !resource.name.is_empty();
-        if is_one_broker && values.contains_key(MIN_INSYNC_REPLICAS) {
+        if is_one_broker && values.contains_key(min_isr::KEY) {
             records.push(record(resource.name.clone(), None));
         }
     }

@@ -13,6 +13,7 @@ use milena_protocol::messages::{
 use milena_protocol::{ErrorCode, Uuid};
 use milena_types::{BrokerEpoch, BrokerId};
 
+use super::min_isr;
 use super::sessions::BrokerSessions;
 use crate::mirrors::support;
 use crate::partitions::change::distrust_replicas;
@@ -111,13 +112,6 @@ pub(crate) fn register_broker(
         }
     }
 
-    if let Some(broker) = amended {
-        sessions.touch(broker, now);
-    } else {
-        let registration_offset = view.next_offset + records.len() as i64;
-        sessions.start(id, request.incarnation_id, registration_offset, now);
-    }
-
     let epoch = amended.map_or(BrokerEpoch(view.next_offset.0), |broker| broker.epoch);
     let record = RegisterBrokerRecord {
         broker_id: id.0,
@@ -136,6 +130,15 @@ pub(crate) fn register_broker(
         cordoned_log_dirs: amended.and_then(|broker| broker.cordoned_directories.clone()).map(Into::into),
         ..RegisterBrokerRecord::default()
     };
+    records.extend(min_isr::before_registration(view, &records, &record));
+
+    if let Some(broker) = amended {
+        sessions.touch(broker, now);
+    } else {
+        let registration_offset = view.next_offset + records.len() as i64;
+        sessions.start(id, request.incarnation_id, registration_offset, now);
+    }
+
     records.push(record.into());
     Ok((records, BrokerRegistrationResponse { broker_epoch: epoch.0, ..Default::default() }))
 }

@@ -10,6 +10,7 @@ use milena_protocol::messages::{
     ConfigRecord, PartitionRecord, ProducerIdsRecord, RemoveDelegationTokenRecord, RemoveTopicRecord, TopicRecord,
 };
 use milena_protocol::{MetadataRecord, Uuid};
+use milena_types::min_isr;
 
 use super::{AlterableConfigs, AlterableTopic, CreatableName, CreatableToken, DeletableTopic, RenewableToken};
 use crate::config_records::clear_elr_records;
@@ -74,6 +75,12 @@ impl GuardedRecords {
     /// Call [`clear_elr`](Self::clear_elr) after the last resource.
     pub(crate) fn alter_configs(&mut self, configs: &AlterableConfigs<'_>, changes: Vec<Change>) {
         self.push_configs(configs.resource.kind, &configs.resource.name, changes);
+    }
+
+    /// Records that a user has set the brokers' `min.insync.replicas` to 1, so that it is not raised.
+    pub(crate) fn keep_min_isr_of_1(&mut self) {
+        let origin = Change { name: min_isr::ORIGIN_KEY.to_owned(), value: Some(min_isr::CHOSEN.to_owned()) };
+        self.push_configs(ConfigResourceType::BROKER, "", [origin]);
     }
 
     /// Clears the eligible leader replicas that the config changes so far invalidate.

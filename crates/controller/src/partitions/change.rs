@@ -10,11 +10,10 @@ use milena_metadata::{
 use milena_protocol::messages::broker_heartbeat_response::WaitingElection;
 use milena_protocol::messages::{PartitionChangeRecord, PartitionRecord};
 use milena_protocol::{MetadataRecord, Uuid};
-use milena_types::BrokerId;
+use milena_types::{BrokerId, min_isr};
 
 use super::assignment::Assignment;
 use super::comparison::{Comparison, reported_log};
-use crate::config_records::MIN_INSYNC_REPLICAS;
 use crate::topics::assignment::initial_directory;
 use crate::view::{Records, View};
 
@@ -472,14 +471,18 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
     }
 
-    /// The topic's `min.insync.replicas`, at most its replication factor.
+    /// The topic's `min.insync.replicas` or the raised minimum, at most its replication factor.
     pub(crate) fn min_isr(&self) -> usize {
         // All brokers share the cluster's value, so it precedes this controller's own.
-        let of_cluster = || self.view.image.configs().value(&ConfigResource::default_broker(), MIN_INSYNC_REPLICAS);
-        let configured = topic_config(self.view, self.topic, MIN_INSYNC_REPLICAS).or_else(of_cluster);
+        let of_cluster = || self.view.image.configs().value(&ConfigResource::default_broker(), min_isr::KEY);
+        let configured = topic_config(self.view, self.topic, min_isr::KEY).or_else(of_cluster);
         let configured = configured.and_then(|text| text.trim().parse().ok());
         let configured = configured.unwrap_or(self.view.config.min_insync_replicas());
-        usize::try_from(configured).unwrap_or(1).min(self.target_replicas().len())
+        let configured = usize::try_from(configured).unwrap_or(1);
+
+        let replicas = self.target_replicas();
+        let is_raised = self.view.image.raises_min_isr(&self.topic.name, replicas, &self.assignment.adding);
+        configured.max(if is_raised { min_isr::SAFE_MIN_ISR } else { 1 }).min(replicas.len())
     }
 }
 

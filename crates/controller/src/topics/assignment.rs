@@ -8,6 +8,7 @@ use milena_protocol::{ErrorCode, Uuid};
 use milena_types::BrokerId;
 
 use crate::error::ApiError;
+use crate::guarded::GuardedView;
 use crate::topics::placement::has_uncordoned_directory;
 
 /// Checks one partition of a manual assignment; `replication_factor` is that of the partitions before it.
@@ -57,14 +58,15 @@ pub(crate) fn check_manual(
 pub(crate) struct Replicas {
     /// All replicas. The first is the preferred leader.
     pub(crate) assigned: Vec<BrokerId>,
-    /// The initial ISR: replicas that are neither fenced nor in controlled shutdown.
+    /// The initial ISR: the replicas on [available](GuardedView::is_available) brokers.
     pub(crate) in_sync: Vec<BrokerId>,
 }
 
 impl Replicas {
     /// Assigns these brokers and derives the initial ISR.
-    pub(crate) fn new(cluster: &Cluster, assigned: Vec<BrokerId>) -> Self {
-        let in_sync = assigned.iter().copied().filter(|id| cluster.is_active(*id)).collect();
+    pub(crate) fn new(view: GuardedView<'_>, assigned: Vec<BrokerId>) -> Self {
+        let is_available = |id: &BrokerId| view.cluster().broker(*id).is_some_and(|broker| view.is_available(broker));
+        let in_sync = assigned.iter().copied().filter(is_available).collect();
         Self { assigned, in_sync }
     }
 

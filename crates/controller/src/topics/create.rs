@@ -17,7 +17,7 @@ use milena_protocol::messages::create_topics_request::{CreatableTopic, MirroredT
 use milena_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse,
 };
-use milena_types::BrokerId;
+use milena_types::{BrokerId, min_isr};
 
 use crate::config_records::{MAX_VALUE_LENGTH, value_too_long};
 use crate::duplicates::Duplicates;
@@ -27,7 +27,7 @@ use crate::limits::{check_partitions, check_records};
 use crate::mirrors::{about_topic, config_conflict};
 use crate::policies::{ConfigChecks, PartitionBudget, violated};
 use crate::topics::assignment::{Replicas, check_manual, no_active_broker, partition_record};
-use crate::topics::placement::place;
+use crate::topics::placement::{default_replication_factor, place};
 
 /// The topic name reserved for the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -222,7 +222,9 @@ impl NewTopic {
             // The count was checked to be at most 10,000, and replicas are distinct brokers.
             result.num_partitions = i32::try_from(self.partitions.len()).unwrap_or(i32::MAX);
             result.replication_factor = i16::try_from(self.partitions[0].assigned.len()).unwrap_or(i16::MAX);
-            result.configs = Some(effective_configs(view, &self.overrides));
+            let is_raised = !self.overrides.contains_key(min_isr::KEY)
+                && self.partitions.iter().all(|replicas| view.raises_min_isr(name, &replicas.assigned));
+            result.configs = Some(effective_configs(view, &self.overrides, is_raised));
         } else {
             result.topic_config_error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
         }
@@ -283,7 +285,7 @@ fn manually_assigned(view: GuardedView<'_>, topic: &CreatableTopic<'_>) -> Resul
         check_manual(view.cluster(), brokers, replication_factor)?;
         replication_factor = Some(assignment.broker_ids.len());
 
-        let replicas = Replicas::new(view.cluster(), brokers.to_vec());
+        let replicas = Replicas::new(view, brokers.to_vec());
         if !replicas.has_leader() {
             return Err(no_active_broker(index));
         }
@@ -299,7 +301,7 @@ fn manually_assigned(view: GuardedView<'_>, topic: &CreatableTopic<'_>) -> Resul
 /// The replicas that the controller places. A count or a factor of -1 stands for the default.
 fn assigned(view: GuardedView<'_>, topic: &CreatableTopic<'_>, rng: &mut dyn Rng) -> Result<Vec<Replicas>, ApiError> {
     let replication_factor = match topic.replication_factor {
-        -1 => i16::try_from(view.config.default_replication_factor()).unwrap_or(i16::MAX),
+        -1 => default_replication_factor(view),
         factor => factor,
     };
     if topic.replication_factor < -1 || topic.replication_factor == 0 {
@@ -314,17 +316,25 @@ fn assigned(view: GuardedView<'_>, topic: &CreatableTopic<'_>, rng: &mut dyn Rng
     };
 
     view.work.add(partitions);
-    let placed = place(view.cluster(), partitions, replication_factor, rng).map_err(|reason| {
+    let placed = place(view, partitions, replication_factor, rng).map_err(|reason| {
         let message = format!("Unable to replicate the partition {replication_factor} time(s): {reason}");
         ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message)
     })?;
-    Ok(placed.into_iter().map(|replicas| Replicas::new(view.cluster(), replicas)).collect())
+    Ok(placed.into_iter().map(|replicas| Replicas::new(view, replicas)).collect())
 }
 
 /// The topic's effective config. Overrides are returned verbatim, not normalized.
-fn effective_configs(view: GuardedView<'_>, overrides: &Overrides) -> Vec<CreatableTopicConfigs<'static>> {
-    let entries = describe::topic(view.config, overrides, Options::default()).into_iter();
-    let configs = entries.map(|entry| CreatableTopicConfigs {
+fn effective_configs(
+    view: GuardedView<'_>,
+    overrides: &Overrides,
+    raises_min_isr: bool,
+) -> Vec<CreatableTopicConfigs<'static>> {
+    let mut entries = describe::topic(view.config, overrides, Options::default());
+    if raises_min_isr {
+        describe::raise_min_isr(&mut entries);
+    }
+
+    let configs = entries.into_iter().map(|entry| CreatableTopicConfigs {
         value: overrides.get(&entry.name).cloned().or(entry.value).map(Cow::Owned),
         name: Cow::Owned(entry.name),
         read_only: entry.read_only,

@@ -209,7 +209,7 @@ fn manually_assigned(
     for (index, assignment) in (partition_index(topic)..).zip(assignments) {
         let brokers = BrokerId::list_from_wire(&assignment.broker_ids);
         check_manual(view.cluster(), brokers, Some(replication_factor(topic)))?;
-        let replicas = Replicas::new(view.cluster(), brokers.to_vec());
+        let replicas = Replicas::new(view, brokers.to_vec());
         if !replicas.has_leader() {
             return Err(no_active_broker(index));
         }
@@ -226,9 +226,9 @@ fn assigned(
 ) -> Result<Vec<Replicas>, ApiError> {
     let factor = i16::try_from(replication_factor(topic)).unwrap_or(i16::MAX);
     view.work.add(additional);
-    let placed = place(view.cluster(), additional, factor, rng)
+    let placed = place(view, additional, factor, rng)
         .map_err(|error| ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, error.to_string()))?;
-    Ok(placed.into_iter().map(|replicas| Replicas::new(view.cluster(), replicas)).collect())
+    Ok(placed.into_iter().map(|replicas| Replicas::new(view, replicas)).collect())
 }
 
 #[cfg(test)]
@@ -343,7 +343,7 @@ mod tests {
             assert_eq!(records.is_empty(), code != 0, "{topic:?}");
         }
         let image = crate::testing::image([crate::testing::broker(1), crate::testing::broker(2)]);
-        let mut two = TestNode { image, ..node() };
+        let mut two = TestNode { image, config: config("num.partitions=2\ndefault.replication.factor=1"), ..node() };
         let records = create_topics(two.guarded(), &create_request("t", -1), &[], &[], &mut SimRng::new(1)).0;
         two.commit(&records);
         let (_, responses) = decide_on(&two, vec![assigned_to(3, &[&[1, 2]])], 1);

@@ -1,9 +1,12 @@
 //! Replica placement for new partitions: round-robin over racks, then over the brokers of a rack, from a random start.
-//! Fenced brokers come last and are never the leader.
+//! Brokers that are fenced, stopping or lost come last and are never the leader.
 
 use milena_io::Rng;
-use milena_metadata::{Broker, Cluster};
+use milena_metadata::Broker;
 use milena_types::BrokerId;
+use milena_types::min_isr::SAFE_REPLICAS;
+
+use crate::guarded::GuardedView;
 
 /// Why placement failed, with Kafka's messages.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -27,14 +30,24 @@ pub(crate) enum PlacementError {
     },
 }
 
+/// The replicas of a topic that asks for no number: one for each broker, up to three, unless the settings name one.
+pub(crate) fn default_replication_factor(view: GuardedView<'_>) -> i16 {
+    let brokers = view.cluster().brokers().filter(|it| has_uncordoned_directory(it)).count() + view.expected_brokers();
+    let factor = match view.config.explicit_default_replication_factor() {
+        Some(factor) => i16::try_from(factor),
+        None => i16::try_from(brokers.clamp(1, SAFE_REPLICAS)),
+    };
+    factor.unwrap_or(i16::MAX)
+}
+
 /// Returns the replicas of `partitions` new partitions. The first replica of each is the leader.
 pub(crate) fn place(
-    cluster: &Cluster,
+    view: GuardedView<'_>,
     partitions: usize,
     replication_factor: i16,
     rng: &mut dyn Rng,
 ) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
-    let mut racks = Racks::new(cluster, rng);
+    let mut racks = Racks::new(view, rng);
 
     let requested = usize::try_from(replication_factor).ok().filter(|n| *n > 0);
     let requested = requested.ok_or(PlacementError::NonPositive(replication_factor))?;
@@ -103,19 +116,20 @@ struct Racks {
 }
 
 impl Racks {
-    fn new(cluster: &Cluster, rng: &mut dyn Rng) -> Self {
+    fn new(view: GuardedView<'_>, rng: &mut dyn Rng) -> Self {
         let mut all = Self { racks: Vec::new(), brokers: 0, unfenced: 0, round: 0, start: 0 };
-        for broker in cluster.brokers().filter(|it| !it.is_stopping() && has_uncordoned_directory(it)) {
+        for broker in view.cluster().brokers().filter(|it| has_uncordoned_directory(it)) {
             let at = all.racks.iter().position(|rack| rack.name == broker.rack).unwrap_or(all.racks.len());
             if at == all.racks.len() {
                 all.racks.push(Rack { name: broker.rack.clone(), ..Rack::default() });
             }
 
             let rack = &mut all.racks[at];
-            let ring = if broker.fenced { &mut rack.fenced } else { &mut rack.unfenced };
+            let is_available = view.is_available(broker);
+            let ring = if is_available { &mut rack.unfenced } else { &mut rack.fenced };
             ring.brokers.push(broker.id);
             all.brokers += 1;
-            all.unfenced += usize::from(!broker.fenced);
+            all.unfenced += usize::from(is_available);
         }
 
         all.racks.sort_by(|a, b| a.name.cmp(&b.name));
@@ -191,12 +205,35 @@ mod tests {
     use milena_io::SimRng;
 
     use super::*;
-    use crate::testing::{broker, image};
+    use crate::testing::{TestNode, broker, config, image};
+
+    fn node(brokers: impl IntoIterator<Item = Broker>) -> TestNode {
+        TestNode { image: image(brokers), ..TestNode::new() }
+    }
+
+    #[test]
+    fn the_default_factor_is_a_replica_for_each_broker_up_to_three() {
+        let fenced = Broker { fenced: true, ..broker(2) };
+        let cordoned = Broker { cordoned_directories: Some(broker(2).directories), ..broker(2) };
+        for (brokers, voters, settings, expected) in [
+            (vec![broker(1)], 1, "", 1),
+            (vec![broker(1), fenced], 1, "", 2),
+            (vec![broker(1), cordoned], 1, "", 1),
+            (Vec::from_iter((1..=5).map(broker)), 3, "", 3),
+            // The other nodes of a new cluster are not up yet.
+            (vec![broker(1)], 3, "", 3),
+            (Vec::from_iter((1..=3).map(broker)), 3, "default.replication.factor=1", 1),
+        ] {
+            let voters = (1..=voters).map(BrokerId).collect();
+            let node = TestNode { voters, config: config(settings), ..node(brokers) };
+            assert_eq!(default_replication_factor(node.guarded()), expected, "{:?} {settings}", node.voters);
+        }
+    }
 
     #[test]
     fn every_partition_gets_distinct_brokers_and_leaders_are_spread_evenly() {
-        let image = image((1..=4).map(broker));
-        let placed = place(image.cluster(), 40, 3, &mut SimRng::new(1)).unwrap();
+        let node = node((1..=4).map(broker));
+        let placed = place(node.guarded(), 40, 3, &mut SimRng::new(1)).unwrap();
         for replicas in &placed {
             assert_eq!(replicas.iter().collect::<BTreeSet<_>>().len(), 3, "{replicas:?}");
         }
@@ -209,7 +246,7 @@ mod tests {
     fn replicas_go_to_different_racks_while_there_are_some() {
         let rack = |id: i32| Some(["a", "b", "c"][id as usize % 3].to_owned());
         let brokers = (0..9).map(|id| Broker { rack: rack(id), ..broker(id) });
-        for replicas in place(image(brokers).cluster(), 50, 3, &mut SimRng::new(2)).unwrap() {
+        for replicas in place(node(brokers).guarded(), 50, 3, &mut SimRng::new(2)).unwrap() {
             let racks: BTreeSet<i32> = replicas.iter().map(|id| id.0 % 3).collect();
             assert_eq!(racks.len(), 3, "{replicas:?}");
         }
@@ -217,34 +254,37 @@ mod tests {
 
     #[test]
     fn a_fenced_broker_never_leads_and_comes_last() {
-        let image = image([broker(1), broker(2), Broker { fenced: true, ..broker(3) }]);
-        for replicas in place(image.cluster(), 20, 2, &mut SimRng::new(3)).unwrap() {
+        let node = node([broker(1), broker(2), Broker { fenced: true, ..broker(3) }]);
+        for replicas in place(node.guarded(), 20, 2, &mut SimRng::new(3)).unwrap() {
             assert!(!replicas.contains(&BrokerId(3)), "{replicas:?}");
         }
-        for replicas in place(image.cluster(), 20, 3, &mut SimRng::new(3)).unwrap() {
+        for replicas in place(node.guarded(), 20, 3, &mut SimRng::new(3)).unwrap() {
             assert_eq!(replicas[2], BrokerId(3), "{replicas:?}");
         }
     }
 
     #[test]
-    fn a_broker_that_has_finished_its_shutdown_gets_replicas_like_any_fenced_one() {
-        let stopped = Broker { in_controlled_shutdown: true, fenced: true, ..broker(3) };
-        let image = image([broker(1), broker(2), stopped]);
-        for replicas in place(image.cluster(), 20, 3, &mut SimRng::new(3)).unwrap() {
-            assert_eq!(replicas[2], BrokerId(3), "{replicas:?}");
+    fn a_broker_that_is_stopping_stopped_or_lost_gets_replicas_like_any_fenced_one() {
+        let stopping =
+            |fenced| node([broker(1), broker(2), Broker { in_controlled_shutdown: true, fenced, ..broker(3) }]);
+        let mut lost = node((1..=3).map(broker));
+        lost.reports.failover.begin_replacement(&broker(3));
+
+        for node in [stopping(false), stopping(true), lost] {
+            for replicas in place(node.guarded(), 20, 3, &mut SimRng::new(3)).unwrap() {
+                assert_eq!(replicas[2], BrokerId(3), "{replicas:?}");
+            }
         }
     }
 
     #[test]
     fn an_impossible_placement_is_rejected_with_kafkas_message() {
         let message = |brokers: Vec<Broker>, factor| {
-            place(image(brokers).cluster(), 1, factor, &mut SimRng::new(4)).unwrap_err().to_string()
+            place(node(brokers).guarded(), 1, factor, &mut SimRng::new(4)).unwrap_err().to_string()
         };
         let too_few = "cannot be reached because only 1 broker(s) are registered or some brokers have all their log \
                        directories cordoned.";
         assert_eq!(message(vec![broker(1)], 3), format!("The target replication factor of 3 {too_few}"));
-        let leaving = Broker { in_controlled_shutdown: true, ..broker(2) };
-        assert_eq!(message(vec![broker(1), leaving], 2), format!("The target replication factor of 2 {too_few}"));
         let cordoned = Broker { cordoned_directories: Some(broker(2).directories), ..broker(2) };
         assert_eq!(message(vec![broker(1), cordoned], 2), format!("The target replication factor of 2 {too_few}"));
         let fenced = Broker { fenced: true, ..broker(1) };

@@ -8,9 +8,10 @@ use milena_client::admin::{AclFilter, ConfigEntry, ConfigSource};
 use milena_config::Overrides;
 use milena_config::broker::DynamicConfig;
 use milena_config::hidden::{self, HiddenSetting};
+use milena_types::min_isr::ORIGIN_KEY;
 
 use super::{Findings, Level};
-use crate::{acls, recovery, throttle};
+use crate::{acls, min_isr, recovery, throttle};
 
 const MAX_ACLS_SHOWN: usize = 50;
 
@@ -36,10 +37,13 @@ pub(super) async fn check_acls(admin: &Admin, findings: &mut Findings) {
 
 pub(super) async fn check_hidden(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
     let requests = Vec::from_iter(brokers.iter().map(|&id| admin.describe_configs(vec![throttle::broker(id)], true)));
+    let (described, origin) = tokio::join!(join_all(requests), min_isr::origin(admin));
+    let origin = origin.unwrap_or_default();
+
     let mut affected = BTreeMap::<_, Vec<i32>>::new();
-    for (&id, described) in brokers.iter().zip(join_all(requests).await) {
+    for (&id, described) in brokers.iter().zip(described) {
         let Some((_, Ok(entries))) = described.unwrap_or_default().pop() else { continue };
-        for setting in hidden_settings(entries) {
+        for setting in hidden_settings(entries, origin.clone()) {
             affected.entry((setting.to_string(), setting.remedy(id))).or_default().push(id);
         }
     }
@@ -48,9 +52,10 @@ pub(super) async fn check_hidden(admin: &Admin, brokers: &[i32], findings: &mut 
     }
 }
 
-fn hidden_settings(entries: Vec<ConfigEntry>) -> Vec<HiddenSetting> {
+fn hidden_settings(entries: Vec<ConfigEntry>, min_isr_origin: Option<String>) -> Vec<HiddenSetting> {
     let mut statics = Overrides::new();
     let mut dynamic = DynamicConfig::default();
+    dynamic.default.extend(min_isr_origin.map(|origin| (ORIGIN_KEY.to_owned(), origin)));
     for synonym in entries.into_iter().flat_map(|entry| entry.synonyms) {
         let layer = match synonym.source {
             ConfigSource::StaticBroker => &mut statics,

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use milena_config::mirror::{self, Mirror};
 use milena_config::{BrokerConfig, policy};
 use milena_metadata::{ConfigResourceType, Image};
+use milena_types::min_isr;
 use serde::{Deserialize, Serialize};
 
 const TRANSACTIONS_TOPIC: &str = "__transaction_state";
-const MIN_ISR: &str = "min.insync.replicas";
 
 /// What a cluster had beside the content of its backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,10 +32,11 @@ impl LeftBehind {
     pub(super) fn new(image: &Image, config: &BrokerConfig) -> Self {
         let configs = image.configs();
         // The controller sets this default by itself, to its static value (KIP-966).
-        let static_min_isr = config.statics().get(MIN_ISR).map_or("1", String::as_str);
+        let static_min_isr = config.statics().get(min_isr::KEY).map_or("1", String::as_str);
         let entries = configs.of_kind(ConfigResourceType::BROKER).flat_map(|configs| configs.iter());
-        let chosen = entries.filter(|(key, value)| *key != MIN_ISR || *value != static_min_isr);
-        let broker_keys = chosen.map(|(key, _)| key).filter(|key| !mirror::is_key(key) && !policy::is_key(key));
+        let chosen = entries.filter(|(key, value)| *key != min_isr::KEY || *value != static_min_isr);
+        let is_hidden = |key: &str| mirror::is_key(key) || policy::is_key(key) || key == min_isr::ORIGIN_KEY;
+        let broker_keys = chosen.map(|(key, _)| key).filter(|key| !is_hidden(key));
 
         let subscriptions = configs.iter().filter(|(resource, _)| resource.kind == ConfigResourceType::CLIENT_METRICS);
         Self {

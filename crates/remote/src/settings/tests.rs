@@ -20,12 +20,12 @@ fn aiven(backend: &str, keys: &str) -> String {
 fn with_a_url_the_metadata_topic_is_replicated_like_the_offsets() {
     assert!(load("").unwrap().is_none());
     for (overrides, expected) in [
-        ("", [1, 1]),
-        ("offsets.topic.replication.factor=3", [3, 2]),
-        ("offsets.topic.replication.factor=3 rlmm.config.remote.log.metadata.topic.replication.factor=2", [2, 1]),
+        ("", (1, None)),
+        ("offsets.topic.replication.factor=3", (3, Some(2))),
+        ("offsets.topic.replication.factor=3 rlmm.config.remote.log.metadata.topic.replication.factor=2", (2, None)),
     ] {
         let metadata = load(&format!("{URL}=file:///a {overrides}")).unwrap().unwrap().metadata;
-        assert_eq!([metadata.replication_factor, metadata.min_isr], expected);
+        assert_eq!((metadata.replication_factor, metadata.min_isr), expected);
     }
 }
 

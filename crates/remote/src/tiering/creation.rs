@@ -56,8 +56,8 @@ fn topic(settings: &MetadataSettings, broker: &BrokerConfig) -> CreatableTopic<'
         ("cleanup.policy", "delete".to_owned()),
         ("retention.ms", settings.retention_ms.to_string()),
         ("remote.storage.enable", "false".to_owned()),
-        ("min.insync.replicas", settings.min_isr.to_string()),
     ];
+    configs.extend(settings.min_isr.map(|min_isr| ("min.insync.replicas", min_isr.to_string())));
     // Kafka lets `log.retention.bytes` remove the records of live segments.
     let defaults = TopicConfig::new(broker, &Overrides::new());
     if defaults.retention_bytes >= 0 {

@@ -345,6 +345,10 @@ impl Planner<'_> {
             if let Some(min_isr) = configs.get_mut(MIN_ISR).filter(|it| it.trim().parse().ok() > Some(brokers)) {
                 warnings.push(format!("{MIN_ISR} falls from {min_isr} to {brokers}"));
                 *min_isr = brokers.to_string();
+                // One replica needs no minimum, and a stored 1 would stay when the topic gets more.
+                if brokers == 1 {
+                    configs.remove(MIN_ISR);
+                }
             }
         }
         if topic.is_tiered {

@@ -26,7 +26,6 @@ pub(super) fn plaintext(release: &Release<'_>) -> Result<()> {
     let count = sandbox.under_load(|| {
         release.upgrade("brokers.replicas=3")?;
         release.await_nodes(&[0, 1, 2], &[0, 1, 2])?;
-        cluster.await_log("shop-broker-0", "min.insync.replicas is not raised", 1)?;
         sandbox.milena("cluster rebalance --execute")?;
         release.helm("rollback shop 1")?;
         release.await_nodes(&[0], &[0])

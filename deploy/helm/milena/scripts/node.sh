@@ -20,26 +20,26 @@ set_users() {
 }
 
 # The first controller has stored min.insync.replicas as the cluster's dynamic default, which hides the static setting.
-# Only a change of the setting is applied, so that a restart does not undo an operator's own default.
+# Only a change of `config` is applied, so that a restart does not undo an operator's own default.
 set_min_isr() {
-  local file=$root/volumes/data/min-insync-replicas wanted previous='' topics
+  local file=$root/volumes/data/min-insync-replicas wanted
+  local is_configured=$file.configured
+  [[ -v HAS_MIN_ISR || -e $is_configured ]] || return 0
+
   wanted=$(sed -n 's/^min\.insync\.replicas=\([0-9]*\)$/\1/p' "$run/server.properties")
-  local command=(milena config set broker default "min.insync.replicas=$wanted")
-  [[ -v HAS_MIN_ISR ]] || previous=$(cat "$root/chart/former-min-isr" 2>/dev/null || echo "$wanted")
-  [[ ! -s $file ]] || previous=$(<"$file")
-  if [[ ! -v HAS_MIN_ISR ]] && ((wanted > previous)); then
-    topics=$(milena kafka-topics --describe --bootstrap-server "$(bootstrap_servers 9091)" \
-      --command-config "$run/admin.properties" 2>/dev/null) || return
-    if grep -Eq 'ReplicationFactor: [12]\b|Adding Replicas: [0-9]' <<<"$topics"; then
-      log WARN "min.insync.replicas is not raised while a topic has fewer than 3 replicas. Add them, then run: ${command[*]}"
-      return 0
-    fi
-  fi
-  if [[ -n $wanted && $wanted != "$previous" ]]; then
-    attempt "${command[@]}" || return
+  wanted=${wanted:-1}
+  if [[ ! -s $file || $wanted != "$(<"$file")" ]]; then
+    attempt milena config set broker default "min.insync.replicas=$wanted" || return
     log INFO "set the cluster's default min.insync.replicas to $wanted"
   fi
-  attempt replace "$file" <<<"$wanted" || true
+
+  # The 1 of a small cluster is nobody's choice, so it is remembered until the cluster has grown.
+  if [[ -v HAS_MIN_ISR || $wanted == 1 ]]; then
+    attempt replace "$file" <<<"$wanted" && : >"$is_configured"
+  else
+    rm -f "$file" "$is_configured"
+  fi
+  return 0
 }
 
 # Broker 0 applies the values that are stored in the cluster.

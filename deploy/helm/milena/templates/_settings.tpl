@@ -1,11 +1,12 @@
 {{/* The settings that `config` can override. */}}
 {{- define "milena.defaultSettings" -}}
 {{- $factor := min 3 $.Values.brokers.replicas }}
-{{- range list "default" "offsets.topic" "transaction.state.log" "share.coordinator.state.topic" }}
+{{- range list "offsets.topic" "transaction.state.log" "share.coordinator.state.topic" }}
 {{ . }}.replication.factor: {{ $factor }}
 {{- end }}
-{{- range list "min.insync.replicas" "transaction.state.log.min.isr" "share.coordinator.state.topic.min.isr" }}
-{{ . }}: {{ sub $factor 1 | max 1 }}
+{{- if eq (int $factor) 3 }}
+default.replication.factor: 3
+min.insync.replicas: 2
 {{- end }}
 {{- /* After an outage, pods that took turns in CrashLoopBackOff would not form a majority. */}}
 initial.broker.registration.timeout.ms: 3600000

@@ -94,8 +94,6 @@ No pod restarts if {{ $container.image }} is older than this chart. In that case
 {{- if has . $before }}
 {{- else if regexMatch `\.(topic|state\.log)\.(replication\.factor|num\.partitions|min\.isr|segment\.bytes)$` $key }}
 {{ $key }} does not change an internal topic that exists.
-{{- else if and (eq . "--override=min.insync.replicas=2") (has "--override=min.insync.replicas=1" $before) (not (get (default dict $.Values.config) $key)) }}
-min.insync.replicas stays 1 while a topic has fewer than 3 replicas. See "Grow a single node" in docs/operate/cluster.md.
 {{- end }}
 {{- end }}
 {{- end }}

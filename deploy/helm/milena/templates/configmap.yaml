@@ -18,11 +18,6 @@ data:
   peers: {{ join "," $peers }}
   volumes: {{ keys .Values.brokers.volumes | sortAlpha | join "," }}
   fixed: {{ include "milena.fixed" . }}
-  {{- /* For a broker that has not recorded the setting on its volume. */}}
-  {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (print (include "milena.name" .) "-broker") }}
-  {{- $argument := (first .spec.template.spec.containers).args | join " " | regexFind `=min\.insync\.replicas=\d+` }}
-  former-min-isr: {{ regexFind `\d+` $argument | quote }}
-  {{- end }}
   {{- range $path, $_ := .Files.Glob "scripts/*" }}
   {{- /* Git on Windows may have added carriage returns. */}}
   {{ base $path }}: | {{- $.Files.Get $path | replace "\r" "" | trim | nindent 4 }}

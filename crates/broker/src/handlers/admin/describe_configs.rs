@@ -172,8 +172,11 @@ impl Described<'_> {
 
     fn topic(&self, name: &str, overrides: &Overrides, options: Options<'_>) -> Result<Vec<Entry>, ApiError> {
         validate_topic_name(name)?;
-        self.image.topic(Operation::DescribeConfigs, name).map_err(|code| ApiError::new(code, ""))?;
+        let topic = self.image.topic(Operation::DescribeConfigs, name).map_err(|code| ApiError::new(code, ""))?;
         let mut entries = describe::topic(self.config, overrides, options);
+        if self.image.raises_min_isr(topic) {
+            describe::raise_min_isr(&mut entries);
+        }
         entries.extend(describe::topic_policies(self.config, &self.enforcement, name, options));
         Ok(entries)
     }

@@ -47,7 +47,7 @@ fn levels_are_upgraded_and_enabling_elr_records_min_isr() {
     let of_broker = ConfigRecord {
         resource_type: ConfigResourceType::BROKER.0,
         resource_name: "1".into(),
-        name: MIN_INSYNC_REPLICAS.into(),
+        name: min_isr::KEY.into(),
         value: Some("2".into()),
     };
     node.commit(&[of_broker.into()]);

@@ -7,11 +7,11 @@ use milena_config::alter::{self, Change, Edit, Operation, Resource};
 use milena_config::{Overrides, client_metrics, group, mirror, policy, topic};
 use milena_metadata::{ConfigResource, ConfigResourceType, validate_topic_name};
 use milena_protocol::ErrorCode;
-use milena_types::BrokerId;
+use milena_types::{BrokerId, min_isr};
 
 use super::copies::Copies;
 use super::{Alteration, RawEdit};
-use crate::config_records::{MAX_VALUE_LENGTH, MIN_INSYNC_REPLICAS, value_too_long};
+use crate::config_records::{MAX_VALUE_LENGTH, value_too_long};
 use crate::error::{ApiError, config_error};
 use crate::guarded::{AlterableConfigs, GuardedRecords, GuardedView};
 use crate::policies::ConfigChecks;
@@ -50,6 +50,10 @@ pub(super) fn alter(
 
     // The policies come last, because they judge the request's later resources on top of the accepted ones.
     checks.accept(configs.resource(), alter::apply(&existing, &changes))?;
+    let chooses_1 = |it: &Change| it.name == min_isr::KEY && it.value.as_deref().is_some_and(|it| it.trim() == "1");
+    if resource == Resource::Broker && changes.iter().any(chooses_1) {
+        records.keep_min_isr_of_1();
+    }
     records.alter_configs(&configs, changes);
     Ok(())
 }
@@ -96,12 +100,16 @@ fn check_change(view: GuardedView<'_>, resource: &ConfigResource, change: &Chang
     let of_broker = resource.kind == ConfigResourceType::BROKER;
 
     // The ELR is derived from `min.insync.replicas`, so all brokers must have the same value.
-    if of_broker && change.name == MIN_INSYNC_REPLICAS && features.elr_enabled() {
+    if of_broker && change.name == min_isr::KEY && features.elr_enabled() {
         match (&*resource.name, &change.value) {
             ("", Some(_)) => {}
             ("", None) => return fail("Cluster-level min.insync.replicas cannot be removed while ELR is enabled."),
             _ => return fail("Broker-level min.insync.replicas cannot be altered while ELR is enabled."),
         }
+    }
+
+    if change.name == min_isr::ORIGIN_KEY {
+        return fail("milena.min.insync.replicas.origin cannot be changed as a config. Set min.insync.replicas.");
     }
 
     if of_broker && change.name == "cordoned.log.dirs" && !features.metadata_version().supports_cordoned_directories() {

@@ -23,6 +23,7 @@ impl Cluster {
     fn crashed(mut self, isr: &[i32]) -> Self {
         (2..=4).for_each(|id| self.join(&self.registration(id)));
         self.create_topic(&[2, 3, 4]);
+        self.set_topic_config("min.insync.replicas", "1");
         self.alter_isr(isr);
         let mut cluster = self.restart();
         cluster.advance(SESSION_TIMEOUT);

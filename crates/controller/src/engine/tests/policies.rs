@@ -182,10 +182,10 @@ fn a_new_topic_is_judged_with_its_defaults_and_assignments() {
         (new_topic("a", 9, 1, ""), ErrorCode::TOPIC_ALREADY_EXISTS),
         (new_topic("u", 2, 2, "retention.ms=9"), REFUSED),
         (new_topic("t", 3, 2, "retention.ms=9"), REFUSED),
-        (new_topic("t", 2, -1, "retention.ms=9"), REFUSED),
+        (new_topic("t", 2, 1, "retention.ms=9"), REFUSED),
         (CreatableTopic { assignments, ..new_topic("t", -1, -1, "retention.ms=9") }, REFUSED),
         (new_topic("t", 2, 2, ""), REFUSED),
-        (new_topic("t", 2, 2, "retention.ms=9"), OK),
+        (new_topic("t", 2, -1, "retention.ms=9"), OK),
     ] {
         assert_eq!(cluster.create_all(std::slice::from_ref(&topic)), [code], "{topic:?}");
     }

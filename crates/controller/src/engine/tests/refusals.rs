@@ -170,6 +170,7 @@ fn a_new_process_ends_the_wait_only_for_its_own_predecessor() {
 fn after_a_refusal_an_unclean_election_waits_for_the_session() {
     let mut cluster = Cluster::led_by_2();
     cluster.set_topic_config("unclean.leader.election.enable", "true");
+    cluster.set_topic_config("min.insync.replicas", "1");
     assert_eq!(cluster.alter_isr(&[2]).error_code, 0);
     assert!(cluster.is_fenced_at_refusal());
 

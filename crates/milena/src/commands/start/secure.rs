@@ -223,7 +223,7 @@ fn node_settings(dir: &str, host: &str, port: u16, arguments: &Arguments, given:
     let auto_join = arguments.join.is_some() && roles.contains("controller");
     let security = security_settings(dir);
     let (comment, nodes) = if arguments.node_id.is_some() { ("", 3) } else { ("# Only for a single node.\n", 1) };
-    let replication = replication_defaults(nodes).map(|(key, value)| format!("{key}={value}\n")).concat();
+    let replication = replication_defaults(nodes).map(|(key, value)| format!("{key}={value}\n")).collect::<String>();
     format!(
         "node.id={id}
 process.roles={roles}

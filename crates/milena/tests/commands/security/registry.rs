@@ -26,7 +26,8 @@ impl Secured {
     fn start(protocol: &str, settings: &str) -> Self {
         let files = Files::new();
         let url = format!("https://127.0.0.1:{}", ports::free());
-        let server = files.format_single(protocol, &format!("{AUTHORIZER}\n{settings}"));
+        let server =
+            files.format_single(protocol, &format!("{AUTHORIZER}\noffsets.topic.replication.factor=1\n{settings}"));
         files.write("jaas", JAAS);
         let mut node = spawn(&files, &url);
         node.line("milena: schema registry");

@@ -77,7 +77,8 @@ pub(crate) async fn add_topic(source: &mut Backup, bucket: &Bucket, target: &Tar
         && milena_cli::registry::may_be_served(target.admin).await?;
     if is_needed {
         let replication_factor = target.brokers.min(DEFAULT_REPLICAS);
-        let configs = schemas_topic_configs(replication_factor).map(|(key, value)| (key.into(), value.into())).into();
+        let configs =
+            schemas_topic_configs(replication_factor).map(|(key, value)| (key.into(), value.into())).collect();
         let topic = TopicBackup { replication_factor, configs, log_start_offsets: vec![0], ..TopicBackup::default() };
         source.topics.insert(SCHEMAS_TOPIC.to_owned(), topic);
     }
