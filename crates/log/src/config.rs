@@ -45,6 +45,8 @@ pub struct LogConfig {
     /// `retention.bytes`: the oldest segments are deleted while at least this many bytes remain. Negative means
     /// unlimited.
     pub retention_bytes: i64,
+    /// A segment is not older than its file, whatever its timestamps (`milena.log.retention.from.write`).
+    pub ages_from_write: bool,
     /// `remote.storage.enable`: the records below the first segment may be in tiered storage (KIP-405). The log keeps
     /// their leader epochs, because Kafka deletes the remote segments that no epoch covers.
     pub tiered: bool,
@@ -96,6 +98,7 @@ impl Default for LogConfig {
             delete: true,
             retention_ms: 7 * 24 * 60 * 60 * 1000,
             retention_bytes: -1,
+            ages_from_write: false,
             tiered: false,
             was_tiered: false,
             tiering: None,

@@ -78,7 +78,7 @@ pub use log::{
 };
 pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, Preparation,
-    Recovery, Removal, Slice, TailBudget, TimestampOffset, TxnMarker, read_optimistically,
+    Recovery, Removal, Slice, TailBudget, TimestampOffset, TxnMarker, read_optimistically, write_time,
 };
 pub use log::{
     EarlyClose, InPlaceSync, JointFlush, PendingResumePoint, Unread, expire_producers, first_producer_expiry,

@@ -75,7 +75,7 @@ pub(crate) use close::remove_partition_dir;
 pub(crate) use compacted::record_cleaning;
 pub use flush::{Flush, InPlaceSync, JointFlush};
 use flush::{FlushState, Shared};
-pub use follower::FetchedBatches;
+pub use follower::{FetchedBatches, write_time};
 use journaling::Journaling;
 pub use open::{Recovery, ReplicaParams};
 pub use prepare::Preparation;

@@ -30,6 +30,7 @@ mod table;
 mod transactions;
 mod verification;
 
+use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::ops::RangeInclusive;
 
@@ -46,7 +47,9 @@ pub use verification::{VerificationGuard, VerificationStart};
 
 use crate::aborted::AbortedTxn;
 use crate::fields::{Reader, Writer};
+use crate::names::PartitionFiles;
 use crate::scan::Header;
+use crate::segment::Segment;
 
 /// The most producers that a task visits in one hold of the log's lock.
 pub(crate) const PAGE: usize = 1000;
@@ -104,6 +107,8 @@ pub(crate) struct ProducerBatch {
     pub(crate) base_offset: Offset,
     pub(crate) last_offset: Offset,
     pub(crate) timestamp: i64,
+    /// When it was first written, ms since 1970; -1 if it is read from a file.
+    pub(crate) written_ms: i64,
     pub(crate) content: Content,
 }
 
@@ -140,6 +145,7 @@ impl ProducerBatch {
             base_offset: Offset(batch.base_offset()),
             last_offset: Offset(batch.last_offset()),
             timestamp: batch.max_timestamp(),
+            written_ms: -1,
             content: Content::of(batch.is_control(), batch.is_transactional(), EndTransaction::of(batch))?,
         })
     }
@@ -156,6 +162,7 @@ impl ProducerBatch {
             base_offset: header.base_offset,
             last_offset: header.last_offset,
             timestamp: header.max_timestamp,
+            written_ms: -1,
             content: Content::of(header.is_control(), header.is_transactional(), end)?,
         })
     }
@@ -349,6 +356,22 @@ impl Producers {
         let next_producer = self.all.range(first..=i64::MAX).nth(PAGE).map(|(id, _)| id);
         let next_verification = self.verifications.ids_from(first).nth(PAGE);
         next_producer.into_iter().chain(next_verification).min().map_or(i64::MAX, |next| next - 1)
+    }
+
+    /// Gives each producer that was read from a file the write time of the segment with its last batch. Its own time is not
+    /// stored, and cannot be later.
+    pub(crate) fn assume_write_times(&mut self, files: &PartitionFiles, segments: &[Segment]) {
+        let undated = self.all.range(i64::MIN..=i64::MAX).filter_map(|(id, it)| Some((id, it.undated_offset()?)));
+        let mut times = BTreeMap::new();
+
+        for (id, offset) in Vec::from_iter(undated) {
+            let Some(segment) = segments[..segments.partition_point(|it| it.base_offset <= offset)].last() else {
+                continue;
+            };
+            let written_ms =
+                times.entry(segment.base_offset).or_insert_with(|| segment.written_ms(files).unwrap_or(-1));
+            self.all.get_mut(id).expect("it was listed").written_ms = *written_ms;
+        }
     }
 
     /// Removes those of the producers `ids` that have been idle for `expiration_ms` and have no open transaction.

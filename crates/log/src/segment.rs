@@ -3,6 +3,7 @@
 
 mod holes;
 mod truncate;
+mod write_time;
 
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
@@ -16,6 +17,8 @@ use crate::error::{IoContext, LogError, Result};
 use crate::index::{Index, IndexEntry, OffsetEntry, TimeEntry, WRITE_OUT};
 use crate::names::{INDEX, LOG, PartitionFiles, TIME_INDEX, TXN_INDEX};
 use crate::scan::{Header, HeaderScan, Hole, ScanError};
+
+pub(crate) use write_time::trim;
 
 /// Limit on the damaged ranges that are known. Further ones are found again when these are repaired.
 pub(crate) const MAX_RANGES: usize = 1024;
@@ -64,6 +67,8 @@ pub(crate) struct Tail {
     pub(crate) first_position: u64,
     /// The zero-filled length that the file was created with, bytes.
     length: u64,
+    /// When the last records were first written, if they are a copy of older ones, ms since 1970.
+    copied_ms: Option<i64>,
 }
 
 impl Segment {
@@ -422,6 +427,7 @@ impl Segment {
                 reserved: self.size,
                 first_position: self.size,
                 length: 0,
+                copied_ms: None,
             };
             self.tail = Some(tail);
         }
@@ -514,8 +520,9 @@ impl Segment {
         let Some(Tail { reserved, length, .. }) = self.tail else { return Ok(false) };
         let shortened = length > self.size;
         if shortened {
-            self.file(files)?.truncate(self.size).context("trimming", &self.path(files))?;
+            trim(&*files.disk, &self.path(files), &**self.file(files)?, self.size)?;
         }
+        self.store_write_time(files)?;
 
         // Clear the tail last, so that a retry repeats a failed trim.
         self.tail = None;

@@ -61,8 +61,16 @@ fn read_message(root: &Path, path: &Path) -> Option<Message> {
 
     let extension = root.join("extensions").join(path.file_name().expect("it was listed"));
     if extension.exists() {
-        let fields = json["fields"].as_array_mut().expect("a message has fields");
-        fields.append(read_json(&extension).as_array_mut().expect("an extension is a list of fields"));
+        for mut field in read_json(&extension).as_array_mut().expect("an extension is a list of fields").drain(..) {
+            // `in` names the fields that enclose it.
+            let enclosing = field.as_object_mut().expect("a field is an object").remove("in").unwrap_or_default();
+            let mut fields = json["fields"].as_array_mut().expect("a message has fields");
+            for name in enclosing.as_array().into_iter().flatten() {
+                let parent = fields.iter_mut().find(|it| it["name"] == *name).expect("the enclosing field exists");
+                fields = parent["fields"].as_array_mut().expect("the enclosing field is a struct");
+            }
+            fields.push(field);
+        }
     }
     Some(Message::parse(json))
 }

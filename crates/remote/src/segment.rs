@@ -64,7 +64,7 @@ pub struct RemoteSegment {
     pub state: SegmentState,
     /// The broker that wrote the latest state.
     pub broker: BrokerId,
-    /// The time of the latest state.
+    /// For a copy, when its records were last written. From its deletion on, the time of the latest state.
     pub event_timestamp_ms: i64,
 }
 
@@ -88,7 +88,7 @@ impl RemoteSegment {
             custom_metadata: None,
             state: SegmentState::CopyStarted,
             broker,
-            event_timestamp_ms: env.now_ms(),
+            event_timestamp_ms: export.written_ms,
         })
     }
 }

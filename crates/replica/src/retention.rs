@@ -42,7 +42,10 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
     }
     roll_deleted_mirror(partition, storage);
 
-    let due = |view: &LogView| view.due_segments(partition.high_watermark(), now_ms);
+    // Records with old timestamps, which Kafka would have deleted, must not fill the disk.
+    let select =
+        if partition.directory().is_short_of_space() { LogView::due_by_timestamps } else { LogView::due_segments };
+    let due = |view: &LogView| select(view, partition.high_watermark(), now_ms);
     let (due, mut log) = partition.read_optimistically(Log::view_of_all, due);
     let due = log.exclude_damaged(apply_mirror_limit(partition, &log, due?));
     report_future_timestamp(partition, due.future_timestamp);

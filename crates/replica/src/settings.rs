@@ -313,6 +313,7 @@ fn log_config(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> LogCo
         tiering: has_tiering.then(|| tiering_config(config)),
         retention_ms: config.retention_ms,
         retention_bytes: config.retention_bytes,
+        ages_from_write: broker.milena_log_retention_from_write(),
         producer_id_expiration_ms: broker.producer_id_expiration_ms().into(),
         transaction_verification: broker.transaction_partition_verification_enable(),
     }

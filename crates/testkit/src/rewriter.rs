@@ -106,9 +106,11 @@ impl Shared {
         let name = format!("{api}Request");
         let is_flexible = wire::schema(&name)?.is_flexible(version);
         let (_, length) = wire::decode_body("RequestHeader", 1 + i16::from(is_flexible), frame)?;
-        let (request, _) = wire::decode_body(&name, version, &frame[frame.len() - length..])?;
+        let request = wire::decode_request(&name, version, &frame[frame.len() - length..])?;
 
-        broker.write_all(&wire::framed(frame))?;
+        // The broker must not respond to a field that Kafka ignores.
+        let header = &frame[..frame.len() - length];
+        broker.write_all(&wire::framed(&[header, &wire::encode_body(&name, version, &request)?].concat()))?;
         let mut response = wire::response(api, version, &read_frame(broker)?)?.body;
         self.replace_ports(&mut response);
         if let Some(Value::Array(apis)) = response.get_mut("apiKeys") {

@@ -51,6 +51,15 @@ pub fn decode_body(name: &str, version: i16, bytes: &[u8]) -> Result<(Value, usi
     Ok((body, decoder.remaining()))
 }
 
+/// Decodes a request's body as Kafka's broker sees it, without Milena's tagged fields.
+///
+/// # Errors
+/// As [`decode_body`].
+pub fn decode_request(name: &str, version: i16, bytes: &[u8]) -> Result<Value> {
+    decode::message(&*schema(name)?, version, &mut Decoder::lenient(bytes))
+        .with_context(|| format!("{name} v{version}"))
+}
+
 /// A request's header and body, without the frame's length.
 ///
 /// # Errors

@@ -123,6 +123,7 @@ getters! {
     milena_fast_failover_enable: bool = "milena.fast.failover.enable";
     milena_log_flush_lag: Duration = "milena.log.flush.lag.ms";
     milena_log_min_free_bytes: i64 = "milena.log.min.free.bytes";
+    milena_log_retention_from_write: bool = "milena.log.retention.from.write";
     milena_log_scrubber_bytes_per_second: i64 = "milena.log.scrubber.bytes.per.second";
     milena_log_stall_timeout: Duration = "milena.log.stall.timeout.ms";
     milena_relay_buffer_bytes: i32 = "milena.relay.buffer.bytes";

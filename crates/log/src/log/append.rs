@@ -216,14 +216,20 @@ impl Log {
         }
 
         let first_offset = self.log_end_offset;
-        self.append_batches(batches, now_ms)?;
+        self.append_batches(batches, None, now_ms)?;
         Ok(Appended { first_offset, last_offset: self.log_end_offset - 1, rejected: Vec::new() })
     }
 
-    /// Appends one or more batches that start at or above the log end offset.
-    pub(super) fn append_batches<'a>(&mut self, batches: impl Batches<'a>, now_ms: i64) -> Result<()> {
+    /// Appends one or more batches that start at or above the log end offset. `copied_ms` is when they were first
+    /// written, unless that is now.
+    pub(super) fn append_batches<'a>(
+        &mut self,
+        batches: impl Batches<'a>,
+        copied_ms: Option<i64>,
+        now_ms: i64,
+    ) -> Result<()> {
         let before = self.end_position();
-        let end = self.write_all(batches, now_ms).inspect_err(|error| self.undo_append(before, error))?;
+        let end = self.write_all(batches, copied_ms, now_ms).inspect_err(|error| self.undo_append(before, error))?;
 
         // Nothing fails from here on. A follower's log gets each new leader epoch from its first batch.
         for batch in batches.batches() {
@@ -241,7 +247,7 @@ impl Log {
     }
 
     /// Writes the batches in as few runs as rolling allows. Returns the offset after them.
-    fn write_all<'a>(&mut self, batches: impl Batches<'a>, now_ms: i64) -> Result<Offset> {
+    fn write_all<'a>(&mut self, batches: impl Batches<'a>, copied_ms: Option<i64>, now_ms: i64) -> Result<Offset> {
         self.roll_if_unusable(now_ms)?;
 
         // Do the fallible index work first, so that the batches can be recorded in memory once they are written.
@@ -263,16 +269,23 @@ impl Log {
             }
 
             let (now, later) = batches.split_run(run);
-            end = self.write_run(now, end)?;
+            end = self.write_run(now, end, copied_ms, now_ms)?;
             rest = later;
         }
         Ok(end)
     }
 
     /// Stage *write* for batches that all fit into the active segment, which ends at offset `end`. Returns its new end.
-    fn write_run<'a>(&mut self, batches: impl Batches<'a>, mut end: Offset) -> Result<Offset> {
+    fn write_run<'a>(
+        &mut self,
+        batches: impl Batches<'a>,
+        mut end: Offset,
+        copied_ms: Option<i64>,
+        now_ms: i64,
+    ) -> Result<Offset> {
         let files = &self.files;
         let active = self.segments.last_mut().expect("a log has a segment");
+        active.note_write_time(files, copied_ms)?;
         batches.write_to(&**active.file(files)?, active.size).context_at("writing", || active.path(files))?;
 
         for batch in batches.batches() {
@@ -292,6 +305,8 @@ impl Log {
 
             // A marker that aborts a transaction adds an entry to the transaction index.
             let producer_batch = batch.as_batch().and_then(ProducerBatch::of);
+            let producer_batch =
+                producer_batch.map(|it| ProducerBatch { written_ms: copied_ms.unwrap_or(now_ms), ..it });
             if let Some(aborted) = producer_batch.and_then(|batch| self.producers.apply(&batch)) {
                 active.record_aborted(aborted);
             }

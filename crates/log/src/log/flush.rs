@@ -139,7 +139,7 @@ impl Flush {
 
         gate.trimmed = gate.trimmed.max(self.scope.number);
         for SpareSpace { path, file, size } in &self.spare {
-            file.truncate(*size).context("trimming", path)?;
+            crate::segment::trim(&*self.disk, path, &**file, *size)?;
         }
         Ok(())
     }

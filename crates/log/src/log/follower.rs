@@ -26,6 +26,16 @@ pub struct FetchedBatches<'a> {
     end: Offset,
     /// Whether any batch is empty.
     has_empty: bool,
+    /// See [`Self::copied`].
+    copied_ms: Option<i64>,
+}
+
+/// When verified batches were first written, ms since 1970. `reported_ms` is what their source says, or negative. Kafka
+/// says nothing, so their timestamps stand in.
+pub fn write_time(batches: &[u8], reported_ms: i64, now_ms: i64) -> i64 {
+    let newest = || batches.batches().map(|batch| batch.max_timestamp()).max().unwrap_or(-1);
+    let written_ms = if reported_ms < 0 { newest() } else { reported_ms };
+    if written_ms < 0 { now_ms } else { written_ms.min(now_ms) }
 }
 
 impl<'a> FetchedBatches<'a> {
@@ -60,7 +70,13 @@ impl<'a> FetchedBatches<'a> {
         }
 
         let first = first.unwrap_or_default();
-        Ok(Self { bytes: &bytes[..size], start: first.start, first_end: first.end, end, has_empty })
+        Ok(Self { bytes: &bytes[..size], start: first.start, first_end: first.end, end, has_empty, copied_ms: None })
+    }
+
+    /// Marks the batches as a copy of older ones, so that they keep their [age](write_time).
+    #[must_use]
+    pub fn copied(self, reported_ms: i64, now_ms: i64) -> Self {
+        Self { copied_ms: Some(write_time(self.bytes, reported_ms, now_ms)), ..self }
     }
 
     /// The accepted prefix of the response's records.
@@ -101,7 +117,7 @@ impl<'a> FetchedBatches<'a> {
         }
 
         if size == 0 {
-            return Self { bytes: &[], start: Offset::ZERO, first_end: Offset::ZERO, end, has_empty: false };
+            return Self { bytes: &[], start: Offset::ZERO, first_end: Offset::ZERO, end, has_empty: false, ..*self };
         }
         Self { bytes: &self.bytes[..size], end, ..*self }
     }
@@ -174,7 +190,7 @@ impl Log {
 
     #[inline(always)]
     fn append_verified(&mut self, batches: FetchedBatches<'_>, now_ms: i64) -> Result<()> {
-        self.append_batches(batches.bytes, now_ms)?;
+        self.append_batches(batches.bytes, batches.copied_ms, now_ms)?;
         if batches.has_empty {
             self.recent.exclude_below(batches.end);
         }

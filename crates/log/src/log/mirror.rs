@@ -21,7 +21,13 @@ impl Log {
     ///
     /// # Panics
     /// If a batch has another epoch than `leader_epoch`.
-    pub fn append_mirrored(&mut self, bytes: &[u8], leader_epoch: LeaderEpoch, now_ms: i64) -> Result<()> {
+    pub fn append_mirrored(
+        &mut self,
+        bytes: &[u8],
+        leader_epoch: LeaderEpoch,
+        copied_ms: Option<i64>,
+        now_ms: i64,
+    ) -> Result<()> {
         self.writable()?;
 
         let mut end = self.log_end_offset;
@@ -43,7 +49,7 @@ impl Log {
         }
 
         if !bytes.is_empty() {
-            self.append_batches(bytes, now_ms)?;
+            self.append_batches(bytes, copied_ms, now_ms)?;
             self.recent.exclude_below(empty_end);
         }
         Ok(())

@@ -152,9 +152,7 @@ impl Log {
     /// [`LogError::Io`].
     pub fn last_written_ms(&self) -> Result<Option<i64>> {
         let Some(last) = self.segments.iter().rfind(|segment| segment.size > 0) else { return Ok(None) };
-        let path = last.path(&self.files);
-        let modified_ms = self.files.disk.modified_ms(&path).context("reading the modification time of", &path)?;
-        Ok(Some(last.newest(&self.files)?.timestamp.min(modified_ms)))
+        Ok(Some(last.newest(&self.files)?.timestamp.min(last.written_ms(&self.files)?)))
     }
 
     /// Rolls the active segment if it begins below `offset`, because only a finished segment can be replaced.

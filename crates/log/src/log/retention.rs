@@ -4,12 +4,20 @@ use milena_types::Offset;
 
 use super::{Log, LogView};
 use crate::damage::overlap;
-use crate::error::{IoContext, LogError, Result};
-use crate::segment::Segment;
+use crate::error::{LogError, Result};
 
 const UNLIMITED: i64 = -1;
 /// The appends of a shorter time may be a burst.
 const MIN_PACE_MS: i64 = 10_000;
+
+/// What a segment's age counts from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Age {
+    /// Its largest timestamp, as in Kafka.
+    Timestamp,
+    /// That or its last write, whichever is later.
+    Write,
+}
 
 /// The number of oldest segments due for deletion, by reason. Each reason applies to the segments left by the previous
 /// one.
@@ -19,7 +27,7 @@ pub struct DueSegments {
     pub below_start: usize,
     /// Segments without which the log still has at least `retention.bytes`.
     pub by_size: usize,
-    /// Segments whose largest timestamp is older than `retention.ms`.
+    /// Segments whose largest timestamp and last write are older than `retention.ms`.
     pub by_age: usize,
     /// The largest timestamp of the next segment, if that is in the future although the segment was last written more
     /// than `retention.ms` ago. It keeps all later segments too.
@@ -43,6 +51,14 @@ impl Log {
         let due = view.due_segments(high_watermark, now_ms);
         assert!(self.is_intact(&view), "nothing has changed the log");
         due
+    }
+
+    /// When the segment with this offset was last written, ms since 1970. For a copy, it is the time of its original.
+    ///
+    /// # Errors
+    /// [`LogError::Io`].
+    pub fn written_ms(&self, offset: Offset) -> Result<i64> {
+        self.segments[self.segment_at(offset)].written_ms(&self.files)
     }
 
     /// The bytes that the log will gain within this time, at the pace of its active segment.
@@ -77,7 +93,19 @@ impl LogView {
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io) if an index or file can't be read.
     pub fn due_segments(&self, high_watermark: Offset, now_ms: i64) -> Result<DueSegments> {
-        self.due_after_growth(0, high_watermark, now_ms)
+        self.due_after_growth(0, self.age(), high_watermark, now_ms)
+    }
+
+    /// As [`due_segments`](Self::due_segments), but also those that were written lately with old timestamps.
+    ///
+    /// # Errors
+    /// As `due_segments`.
+    pub fn due_by_timestamps(&self, high_watermark: Offset, now_ms: i64) -> Result<DueSegments> {
+        self.due_after_growth(0, Age::Timestamp, high_watermark, now_ms)
+    }
+
+    fn age(&self) -> Age {
+        if self.config.ages_from_write { Age::Write } else { Age::Timestamp }
     }
 
     /// The first offset that retention will keep at a later time, if the log has grown by so many bytes. The
@@ -86,21 +114,21 @@ impl LogView {
     /// # Errors
     /// As [`due_segments`](Self::due_segments).
     pub fn expected_start(&self, growth: i64, high_watermark: Offset, time_ms: i64) -> Result<Offset> {
-        let due = self.due_after_growth(growth, high_watermark, time_ms)?;
+        let due = self.due_after_growth(growth, self.age(), high_watermark, time_ms)?;
         Ok(self.segments[due.count().min(self.segments.len() - 1)].base_offset)
     }
 
-    fn due_after_growth(&self, growth: i64, high_watermark: Offset, now_ms: i64) -> Result<DueSegments> {
+    fn due_after_growth(&self, growth: i64, age: Age, high_watermark: Offset, now_ms: i64) -> Result<DueSegments> {
         let config = &self.config;
         if !config.delete || (config.tiered && config.tiering.is_none()) {
-            return self.due_by(UNLIMITED, UNLIMITED, high_watermark, now_ms);
+            return self.due_by(UNLIMITED, UNLIMITED, age, high_watermark, now_ms);
         }
 
         // The remote segments come first, and may have newer timestamps.
         let has_remote = self.log_start_offset < self.local_log_start_offset;
         let retention_ms = if has_remote { UNLIMITED } else { config.retention_ms };
         let retention_bytes = config.retention_bytes - growth.min(config.retention_bytes.max(0));
-        self.due_by(retention_bytes, retention_ms, high_watermark, now_ms)
+        self.due_by(retention_bytes, retention_ms, age, high_watermark, now_ms)
     }
 
     /// As [`due_segments`](Self::due_segments), by `local.retention.*` and up to the offset `end`. It deletes
@@ -110,11 +138,18 @@ impl LogView {
     /// As `due_segments`.
     pub fn locally_due_segments(&self, end: Offset, now_ms: i64) -> Result<DueSegments> {
         let Some(tiering) = self.config.tiering else { return Ok(DueSegments::default()) };
-        self.due_by(tiering.local_retention_bytes, tiering.local_retention_ms, end, now_ms)
+        self.due_by(tiering.local_retention_bytes, tiering.local_retention_ms, Age::Timestamp, end, now_ms)
     }
 
     /// The segments that end at or below `end` and exceed these limits. A negative limit is none.
-    fn due_by(&self, retention_bytes: i64, retention_ms: i64, end: Offset, now_ms: i64) -> Result<DueSegments> {
+    fn due_by(
+        &self,
+        retention_bytes: i64,
+        retention_ms: i64,
+        age: Age,
+        end: Offset,
+        now_ms: i64,
+    ) -> Result<DueSegments> {
         let mut due = DueSegments::default();
         let deletable = self.segments_below(end);
 
@@ -137,7 +172,7 @@ impl LogView {
             due.by_size = at - due.below_start;
         }
 
-        while at < deletable && self.is_too_old(at, retention_ms, now_ms)? {
+        while at < deletable && self.is_too_old(at, retention_ms, age, now_ms)? {
             at += 1;
             due.by_age += 1;
         }
@@ -151,12 +186,7 @@ impl LogView {
     fn future_timestamp(&self, at: usize, retention_ms: i64, now_ms: i64) -> Result<Option<i64>> {
         let segment = &self.segments[at];
         let Some(newest) = segment.known_newest().filter(|newest| newest.timestamp > now_ms) else { return Ok(None) };
-        Ok((now_ms.saturating_sub(self.modified_ms(segment)?) > retention_ms).then_some(newest.timestamp))
-    }
-
-    fn modified_ms(&self, segment: &Segment) -> Result<i64> {
-        let path = segment.path(&self.files);
-        self.files.disk.modified_ms(&path).context("reading the modification time of", &path)
+        Ok((now_ms.saturating_sub(segment.written_ms(&self.files)?) > retention_ms).then_some(newest.timestamp))
     }
 
     /// The number of oldest segments that end at or below the high watermark, excluding an empty active segment.
@@ -167,7 +197,7 @@ impl LogView {
     }
 
     /// Whether the newest record of the segment at index `at` is older than `retention_ms`.
-    fn is_too_old(&self, at: usize, retention_ms: i64, now_ms: i64) -> Result<bool> {
+    fn is_too_old(&self, at: usize, retention_ms: i64, age: Age, now_ms: i64) -> Result<bool> {
         let files = &self.files;
         let older = |timestamp: i64| now_ms.saturating_sub(timestamp) > retention_ms;
         if retention_ms < 0 {
@@ -182,6 +212,11 @@ impl LogView {
             return Ok(false);
         }
 
+        // An import carries the times of its events, and a device's clock may be wrong.
+        if age == Age::Write && !older(segment.written_ms(files)?) {
+            return Ok(false);
+        }
+
         // Never delete on the evidence of the index alone.
         if newest.timestamp >= 0 && segment.holds(files, newest)? {
             // The index may lack its last entries.
@@ -191,6 +226,6 @@ impl LogView {
             };
         }
 
-        Ok(older(self.modified_ms(&segment)?))
+        Ok(older(segment.written_ms(files)?))
     }
 }

@@ -86,8 +86,7 @@ impl LogView {
         if newest >= 0 {
             return Ok(newest);
         }
-        let path = segment.path(&self.files);
-        self.files.disk.modified_ms(&path).context("reading the modification time of", &path)
+        segment.written_ms(&self.files)
     }
 
     /// The first record of a segment, from the log start offset on, whose timestamp is `timestamp` or later.

@@ -130,6 +130,7 @@ impl Log {
         let end = self.log_end_offset;
         let source = RestoreSource { files, segments: &self.segments, end, clean: false, expire: None };
         self.producers = restore(&source, &snapshots, self.resumed_producers())?.producers;
+        self.producers.assume_write_times(&self.files, &self.segments);
         self.synced_snapshot = None;
         self.written_snapshot = None;
         Ok(())

@@ -41,6 +41,8 @@ pub(crate) struct Producer {
     coordinator_epoch: i32,
     current_txn_first_offset: Option<Offset>,
     last_timestamp: i64,
+    /// When its last batch was written, ms since 1970; -1 if that is not known.
+    pub(super) written_ms: i64,
     /// The retained batches are the first `count` entries, oldest first.
     batches: [Written; MAX_RETAINED_BATCHES],
 }
@@ -54,6 +56,7 @@ impl Producer {
             coordinator_epoch: NONE.into(),
             current_txn_first_offset: None,
             last_timestamp: NONE.into(),
+            written_ms: NONE.into(),
             batches: [Written::default(); MAX_RETAINED_BATCHES],
         }
     }
@@ -155,6 +158,7 @@ impl Producer {
             self.count = 0;
         }
         self.last_timestamp = batch.timestamp;
+        self.written_ms = batch.written_ms;
 
         // A marker has no sequence, and takes no place among the retained batches.
         if let Content::End(end) = batch.content {
@@ -180,9 +184,15 @@ impl Producer {
         }
     }
 
-    /// The time of its last write, unless it has an open transaction.
+    /// The time of its last write, unless it has an open transaction. By the timestamp alone, a producer of old events
+    /// would be forgotten while it writes, and its retries would be written twice.
     pub(crate) fn idle_since_ms(&self) -> Option<i64> {
-        self.current_txn_first_offset.is_none().then_some(self.last_timestamp)
+        self.current_txn_first_offset.is_none().then_some(self.last_timestamp.max(self.written_ms))
+    }
+
+    /// The offset of its last batch, if the time of that write is not known.
+    pub(super) fn undated_offset(&self) -> Option<Offset> {
+        self.batches().last().filter(|_| self.written_ms < 0).map(|last| last.last_offset)
     }
 
     pub(crate) fn state(&self, producer_id: i64) -> ProducerState {

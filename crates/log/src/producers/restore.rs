@@ -96,6 +96,7 @@ fn read_state(
     }
 
     if let Some((now_ms, expiration_ms)) = source.expire {
+        restored.producers.assume_write_times(source.files, source.segments);
         restored.producers.expire(i64::MIN..=i64::MAX, now_ms, expiration_ms);
     }
 

@@ -3,6 +3,7 @@ use super::*;
 /// A batch of producer 7 at sequence `base_sequence`, as the next one at `base_offset`.
 fn sent(epoch: i16, base_sequence: i32, count: i64, base_offset: i64) -> ProducerBatch {
     ProducerBatch {
+        written_ms: -1,
         producer_id: 7,
         epoch,
         base_sequence,
@@ -129,7 +130,7 @@ fn a_snapshot_holds_the_last_batch_of_each_producer() {
 fn nothing_is_allocated_while_there_are_no_producers() {
     let producers = Producers::default();
     assert_eq!((producers.all.len(), producers.pending.capacity()), (0, 0));
-    assert!(size_of::<Producers>() <= 120 && size_of::<Producer>() <= 152);
+    assert!(size_of::<Producers>() <= 120 && size_of::<Producer>() <= 160);
 }
 
 /// A batch of producer `id`'s transaction at offset `at`.

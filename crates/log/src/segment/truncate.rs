@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use milena_io::OpenMode;
 use milena_types::Offset;
 
-use super::{RESERVE_FROM, Segment};
+use super::{RESERVE_FROM, Segment, trim};
 use crate::error::{IoContext, Result};
 use crate::index::TimeEntry;
 use crate::names::PartitionFiles;
@@ -34,20 +34,12 @@ impl Segment {
     /// Frees the space reserved ahead of the appends. The file keeps its length and its modification time.
     pub(crate) fn free_ahead(&self, files: &PartitionFiles) -> Result<()> {
         let Some(tail) = self.tail.filter(|tail| tail.reserved > self.size) else { return Ok(()) };
-        let path = self.path(files);
-        let modified_ms = files.disk.modified_ms(&path).context("reading the modification time of", &path)?;
-        let file = self.file(files)?;
-        file.truncate(self.size.max(tail.length)).context("trimming", &path)?;
-
-        // Recovery would take a later time for a foreign write, and scan the whole segment. That is also the only cost
-        // of a failure: only the file's owner may set the time.
-        _ = file.set_modified_ms(modified_ms);
-        Ok(())
+        trim(&*files.disk, &self.path(files), &**self.file(files)?, self.size.max(tail.length))
     }
 
-    /// Truncates the file to `size`, which also frees reserved space.
+    /// Truncates the file to `size`, which also frees reserved space. It keeps its modification time.
     pub(crate) fn truncate_to_size(&mut self, files: &PartitionFiles) -> Result<()> {
-        self.file(files)?.truncate(self.size).context("truncating", &self.path(files))?;
+        trim(&*files.disk, &self.path(files), &**self.file(files)?, self.size)?;
         self.spare = false;
         if let Some(tail) = &mut self.tail {
             tail.reserved = self.size;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use crate::common::*;
 use milena_io::{Disk, FileExt, SimDisk};
-use milena_log::{DamageKind, DueSegments, Log, LogConfig, LogError, TieringConfig};
-use milena_types::Offset;
+use milena_log::{DamageKind, DueSegments, FetchedBatches, Log, LogConfig, LogError, TieringConfig};
+use milena_types::{LeaderEpoch, Offset};
 
 /// Segments of two batches with one record each; their timestamps are 10, 11, 12, …
 fn ten_batches(disk: &SimDisk, config: LogConfig) -> Log {
@@ -32,6 +32,69 @@ fn remove(log: &mut Log, count: usize) -> Vec<PathBuf> {
     removal.sync().unwrap();
     log.remove_segments(removal, &mut deleted).unwrap();
     deleted
+}
+
+fn from_write() -> LogConfig {
+    LogConfig { retention_ms: 100, ages_from_write: true, ..unlimited() }
+}
+
+#[test]
+fn old_timestamps_stay_for_the_retention_after_their_write_also_across_a_restart() {
+    let disk = disk(1);
+    disk.set_now_ms(5000);
+    let mut log = ten_batches(&disk, from_write());
+    assert_eq!(due(&mut log, 10, 5100), [0, 0, 0]);
+    assert_eq!(log.view_of_all().due_by_timestamps(Offset(10), 5100).unwrap().by_age, 5);
+
+    disk.set_now_ms(5090);
+    log.close().unwrap();
+    let mut log = open(&disk, &from_write(), true, 10).0;
+    assert_eq!([due(&mut log, 10, 5100), due(&mut log, 10, 5101)], [[0, 0, 0], [0, 0, 5]]);
+}
+
+#[test]
+fn a_copy_keeps_the_age_of_its_original() {
+    let disk = disk(1);
+    disk.set_now_ms(9000);
+    let config = LogConfig { segment_bytes: 322, ..from_write() };
+    let mut log = open(&disk, &config, true, 0).0;
+
+    // Each segment takes two batches. A batch has its timestamp and the time that its source reports, unless it is new.
+    let batches = [
+        [(10, Some(3000)), (10, Some(2000))],
+        [(4000, Some(-1)), (10, Some(-1))],
+        [(10, Some(5000)), (10, None)],
+        [(10, Some(99_000)), (10, Some(6000))],
+        [(10, Some(6000)), (10, Some(7000))],
+    ];
+    for (offset, (timestamp, reported_ms)) in (0..).zip(batches.as_flattened()) {
+        let bytes = placed(offset, 0, batch(1, 100, *timestamp));
+        let fetched = FetchedBatches::verify(&bytes, LeaderEpoch(0)).unwrap();
+        log.append_fetched(reported_ms.map_or(fetched, |ms| fetched.copied(ms, 9000)), 9000).unwrap();
+    }
+
+    let times = |log: &Log| [0, 2, 4, 6, 8].map(|offset| log.written_ms(Offset(offset)).unwrap());
+    assert_eq!(times(&log), [3000, 4000, 9000, 9000, 7000]);
+    log.close().unwrap();
+    assert_eq!(times(&open(&disk, &config, true, 10).0), [3000, 4000, 9000, 9000, 7000]);
+}
+
+#[test]
+fn a_producer_of_old_timestamps_expires_by_the_time_of_its_write() {
+    let disk = disk(1);
+    disk.set_now_ms(5000);
+    let config = LogConfig { producer_id_expiration_ms: 100, ..from_write() };
+    let mut log = open(&disk, &config, true, 0).0;
+    log.append(&mut [&mut sent_by(7, 0, 0, batch(1, 100, 10))], &[], LeaderEpoch(0), 5000).unwrap();
+    log.expire_producers(5099);
+    assert_eq!(log.producers().count(), 1);
+
+    log.close().unwrap();
+    let mut log = open(&disk, &config, true, 1).0;
+    for (now_ms, expected) in [(5099, 1), (5100, 0)] {
+        log.expire_producers(now_ms);
+        assert_eq!(log.producers().count(), expected);
+    }
 }
 
 #[test]

@@ -153,7 +153,8 @@ fn a_protected_copy_expires_only_what_its_source_has_deleted() {
     let source =
         Options::new(Kind::Milena(binary().into())).set("log.initial.task.delay.ms", "3600000").start().unwrap();
     let target = target_options().set("log.initial.task.delay.ms", "0").set("log.retention.check.interval.ms", "100");
-    let target = target.start().unwrap();
+    // A timestamp then makes a record old.
+    let target = target.set("milena.log.retention.from.write", "false").start().unwrap();
     set_policy(&target, "protect=true");
     for (name, line) in [
         ("kept", r#"{"value":"v","timestamp":1}"#),

@@ -14,6 +14,8 @@ pub(super) struct Reading {
     pub last_stable: Offset,
     /// The high watermark.
     pub end: Offset,
+    /// When the source wrote the records, or -1.
+    pub written_ms: i64,
     pub at_ms: i64,
 }
 
@@ -171,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_transaction_may_stay_open_while_it_may_be_at_the_source() {
-        let reading = Reading { start: Offset(0), last_stable: Offset(7), end: END, at_ms: 0 };
+        let reading = Reading { start: Offset(0), last_stable: Offset(7), end: END, written_ms: -1, at_ms: 0 };
         assert_eq!(reading.check_markers(None), Ok(()));
         assert_eq!(reading.check_markers(Some(Offset(7))), Ok(()));
         assert_eq!(reading.check_markers(Some(Offset(6))), Err(Halt::MissingMarker(Offset(6))));

@@ -291,12 +291,15 @@ impl Copier {
             return Err(Halt::Gap(offset).into());
         }
         let new = &records[checked.new.clone()];
+        let is_compacted = self.assignment.partition.settings().log.compact;
+        // The file times of a compacted copy tell when it was last complete.
+        let copied_ms = (!is_compacted).then(|| milena_log::write_time(new, reading.written_ms, now_ms));
+
         if gap.is_some() || checked.known > checked.new.start {
             let (rewritten, skipped) = batches::rewritten(new, self.log_end, self.assignment.epoch)?;
-            let is_compacted = self.assignment.partition.settings().log.compact;
-            self.append(&rewritten, if is_compacted { 0 } else { skipped }, now_ms)?;
+            self.append(&rewritten, if is_compacted { 0 } else { skipped }, copied_ms, now_ms)?;
         } else {
-            self.append(new, 0, now_ms)?;
+            self.append(new, 0, copied_ms, now_ms)?;
         }
         if !std::mem::replace(&mut self.has_records, true) {
             self.assignment.progress.lock().complete_ms = Some(reading.at_ms);
@@ -332,9 +335,9 @@ impl Copier {
         }
     }
 
-    fn append(&mut self, batches: &[u8], skipped: i64, now_ms: i64) -> Result<(), AppendError> {
+    fn append(&mut self, batches: &[u8], skipped: i64, copied_ms: Option<i64>, now_ms: i64) -> Result<(), AppendError> {
         let Assignment { partition, epoch, totals, progress, .. } = &*self.assignment;
-        self.log_end = partition.mirror_writer().append(batches, *epoch, self.log_end, now_ms)?.end_offset;
+        self.log_end = partition.mirror_writer().append(batches, *epoch, self.log_end, copied_ms, now_ms)?.end_offset;
         self.remote_tail = None;
         totals.bytes.add_exclusive(batches.len() as u64);
         totals.skipped_offsets.add_exclusive(skipped.unsigned_abs());
@@ -383,7 +386,9 @@ impl Copier {
         let skipped = if is_new { 0 } else { start - self.log_end };
         let mut fillers = Vec::new();
         push_fillers(&mut fillers, self.log_end..start, self.assignment.epoch);
-        self.append(&fillers, skipped, round.now_ms)?;
+        // Fillers have no age, and leave that of their segment to its records.
+        let copied_ms = (!self.assignment.partition.settings().log.compact).then_some(0);
+        self.append(&fillers, skipped, copied_ms, round.now_ms)?;
         if skipped > 0 {
             let partition = &self.assignment.partition;
             tracing::warn!(%partition, skipped, %start, "the source has deleted records that the mirror had not copied");

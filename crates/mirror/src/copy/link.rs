@@ -101,7 +101,7 @@ impl Partitions {
         request.topics.iter_mut().for_each(|it| (it.topic, it.topic_id) = at_source(it.topic_id));
         request.forgotten_topics_data.iter_mut().for_each(|it| (it.topic, it.topic_id) = at_source(it.topic_id));
         let max_wait_ms = if self.session.is_new() { 0 } else { MAX_WAIT_MS };
-        FetchRequest { max_wait_ms, min_bytes: 1, max_bytes: max_bytes as i32, ..request }
+        FetchRequest { max_wait_ms, min_bytes: 1, max_bytes: max_bytes as i32, is_mirror: true, ..request }
     }
 }
 
@@ -316,5 +316,5 @@ impl<'a> Link<'a> {
 
 fn reading(data: &PartitionData<'_>, at_ms: i64) -> Reading {
     let [start, last_stable, end] = [data.log_start_offset, data.last_stable_offset, data.high_watermark].map(Offset);
-    Reading { start, last_stable, end, at_ms }
+    Reading { start, last_stable, end, written_ms: data.written_ms, at_ms }
 }

@@ -1,7 +1,5 @@
 //! Settings that concern groups and producers, as clients see their effects.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use milena_testkit::batch::{Batch, Stored};
 use milena_testkit::client::RawClient;
 use milena_testkit::ready;
@@ -139,18 +137,15 @@ fn commits_are_stored_with_the_codec_of_the_offsets_topic() {
 #[test]
 fn an_idle_producer_expires_as_configured() {
     let (_node, mut client) = start(&["producer.id.expiration.check.interval.ms=10"]);
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
-    for (producer_id, time) in [(7, now - 7_200_000), (8, now)] {
-        let batch = Batch { producer_id, producer_epoch: 0, base_sequence: 0, ..Batch::of(1, time) };
-        assert_eq!(produce(&mut client, "t", 0, &batch.build())["errorCode"], 0);
-    }
+    // Its age counts from the write, whatever the timestamp.
+    let batch = Batch { producer_id: 7, producer_epoch: 0, base_sequence: 0, ..Batch::of(1, 1000) };
+    assert_eq!(produce(&mut client, "t", 0, &batch.build())["errorCode"], 0);
     let producers = |client: &mut RawClient| {
         let body = json!({"topics": [{"name": "t", "partitionIndexes": [0]}]});
         let response = client.call("DescribeProducers", 0, &body).unwrap();
         response["topics"][0]["partitions"][0]["activeProducers"].as_array().unwrap().clone()
     };
-    assert_eq!(producers(&mut client).len(), 2);
-    set(&mut client, BROKER, "", "producer.id.expiration.ms", "3600000");
-    wait_until("the expiry of a producer", || producers(&mut client).len() < 2);
-    assert_eq!(producers(&mut client)[0]["producerId"], 8);
+    assert_eq!(producers(&mut client).len(), 1);
+    set(&mut client, BROKER, "", "producer.id.expiration.ms", "1");
+    wait_until("the expiry of the producer", || producers(&mut client).is_empty());
 }

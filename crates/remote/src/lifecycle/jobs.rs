@@ -233,8 +233,13 @@ impl Context<'_> {
     /// Writes a new state of `segments` to the catalog.
     async fn record<'s>(&self, state: SegmentState, segments: impl IntoIterator<Item = &'s RemoteSegment>) -> Result {
         let broker = self.resources.broker;
-        let event_timestamp_ms = self.env().now_ms();
-        let changed = |segment: &RemoteSegment| RemoteSegment { state, broker, event_timestamp_ms, ..segment.clone() };
+        let now_ms = self.env().now_ms();
+        let changed = |segment: &RemoteSegment| {
+            // Retention counts from the time of a finished copy.
+            let event_timestamp_ms =
+                if state == SegmentState::CopyFinished { segment.event_timestamp_ms } else { now_ms };
+            RemoteSegment { state, broker, event_timestamp_ms, ..segment.clone() }
+        };
         Ok(self.parts.catalog.write(&segments.into_iter().map(changed).collect::<Vec<_>>()).await?)
     }
 }

@@ -23,6 +23,7 @@ pub(super) struct Policy {
     pub tiering: TieringConfig,
     pub retention_ms: Option<i64>,
     pub retention_bytes: Option<u64>,
+    pub ages_from_write: bool,
 }
 
 impl Policy {
@@ -40,12 +41,15 @@ impl Policy {
             retention_ms: limit(config.retention_ms)
                 .filter(|_| settings.retention() != Retention::Source || settings.is_protected),
             retention_bytes: limit(config.retention_bytes).map(i64::unsigned_abs),
+            ages_from_write: config.ages_from_write,
         })
     }
 
     fn is_too_old(&self, segment: &RemoteSegment, now_ms: i64) -> bool {
-        let timestamp =
-            if segment.max_timestamp_ms < 0 { segment.event_timestamp_ms } else { segment.max_timestamp_ms };
+        let mut timestamp = segment.max_timestamp_ms;
+        if self.ages_from_write || timestamp < 0 {
+            timestamp = timestamp.max(segment.event_timestamp_ms);
+        }
         self.retention_ms.is_some_and(|limit| now_ms.saturating_sub(timestamp) > limit)
     }
 }

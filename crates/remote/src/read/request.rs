@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Reader;
 use super::fetch::Query;
 use super::jobs::{FAST_READ, Job, JobKey};
+use super::spans::Tiers;
 use crate::metrics::{Active, Activity, Meter};
 
 /// The least share of a partition in a request's budget. Smaller reads would cost too many requests to the store.
@@ -120,6 +121,11 @@ impl RemoteReads {
         let found = records.limited(max_bytes.min(left), at_least_one);
         self.planned += found.as_ref().map_or(read_bytes, |found| found.slice.len);
         Ok(found)
+    }
+
+    /// When the remote segment that has `offset` was last written, ms since 1970.
+    pub fn written_ms(&self, partition: &Partition, offset: Offset) -> Option<i64> {
+        Some(Tiers::of(partition, &self.reader.catalog).ok()?.copies(offset).first()?.segment.event_timestamp_ms)
     }
 
     fn job(&mut self, query: Query) -> Option<Arc<Job>> {

@@ -107,6 +107,11 @@ struct Reading {
 }
 
 impl Directory {
+    /// Whether the volume has no space for anything optional. It can block, as [`Self::free_space`].
+    pub(crate) fn is_short_of_space(&self) -> bool {
+        self.free_space().is_some_and(|space| space.is_below(PREPARATION_FLOORS))
+    }
+
     /// Estimates the free space. It reads the file system, which can block, only if the last reading has expired.
     /// `None` if there is no floor, or the file system reports no size.
     pub fn free_space(&self) -> Option<FreeSpace> {

@@ -376,6 +376,8 @@ impl FollowedPartitions {
         let Followed { partition, is_in_sync, is_matched, continuity, space, failures, .. } = self.followed(id);
         space.before_append(records.len(), from.offset < high_watermark)?;
 
+        // Committed records may be old. They keep their age, or each move would extend it.
+        let batches = if from.offset < high_watermark { batches.copied(data.written_ms, now_ms) } else { batches };
         let fetched = Fetched { batches, high_watermark, log_start: Offset(data.log_start_offset) };
         match continuity.check(partition, from, &fetched, now_ms)? {
             Verdict::Append => {}

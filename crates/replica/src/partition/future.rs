@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use milena_io::FileExt;
-use milena_log::{Log, LogError, Slice, copy_kept_file, kept_bytes, uncopied_kept_file};
+use milena_log::{FetchedBatches, Log, LogError, Slice, copy_kept_file, kept_bytes, uncopied_kept_file};
 use milena_records::any_batches;
-use milena_types::Condition;
+use milena_types::{Condition, LeaderEpoch};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Partition;
@@ -247,6 +247,7 @@ impl MoveView<'_> {
         let partition = self.partition;
         let mut bytes = vec![0; slice.len];
         let read = slice.file.read_exact_at(&mut bytes, slice.position);
+        let written_ms = partition.log().written_ms(slice.segment).unwrap_or(now_ms);
 
         // After a truncation of the source, the bytes are outdated and an error of the read means nothing. The
         // result is not 0, so the caller goes on with the next chunk.
@@ -264,7 +265,10 @@ impl MoveView<'_> {
         let copied = match any_batches(&bytes).next() {
             // A chunk has at least one whole batch, unless its length field is damaged.
             Some(Err(error)) => Err(error.into()),
-            _ => log.append_copy(&bytes, now_ms).inspect_err(|error| future.directory.note_error(error)),
+            _ => FetchedBatches::verify(&bytes, LeaderEpoch(i32::MAX)).and_then(|batches| {
+                let appended = log.append_fetched(batches.copied(written_ms, now_ms), now_ms);
+                appended.inspect_err(|error| future.directory.note_error(error)).map(|()| batches.bytes().len())
+            }),
         };
         if matches!(copied, Err(LogError::Malformed(_) | LogError::OutOfOrder { .. })) {
             partition.repair().request_check(Check::Segment(slice.segment));

@@ -62,7 +62,7 @@ impl Partition {
         let rules = &settings.compaction;
         let cleanable =
             || view.cleanable(self.compaction().cleaned_to(), &rules.limits(self.last_stable_offset(), time_ms));
-        view.due_segments(self.high_watermark(), time_ms).is_ok_and(|due| due == DueSegments::default())
+        view.due_by_timestamps(self.high_watermark(), time_ms).is_ok_and(|due| due == DueSegments::default())
             && (!settings.log.compact || cleanable().is_ok_and(|it| !it.reset && !rules.is_due(&it)))
     }
 }

@@ -223,6 +223,7 @@ impl MirrorWriter<'_> {
         batches: &[u8],
         leader_epoch: LeaderEpoch,
         log_end: Offset,
+        copied_ms: Option<i64>,
         now_ms: i64,
     ) -> Result<CommitTicket, AppendError> {
         let partition = self.partition;
@@ -232,7 +233,7 @@ impl MirrorWriter<'_> {
             }
             partition.require_epoch(leader_epoch)
         };
-        let append = |log: &mut Log, epoch| log.append_mirrored(batches, epoch, now_ms);
+        let append = |log: &mut Log, epoch| log.append_mirrored(batches, epoch, copied_ms, now_ms);
 
         let ((), ticket) = partition.append_with(Writer::Producer, batches.len(), admit, append)?;
         partition.traffic().count_mirrored(batches);
@@ -269,7 +270,7 @@ impl MirrorWriter<'_> {
                 now_ms,
             };
             let batches = seal.missing_batches(log.log_end_offset(), log.producers());
-            log.append_mirrored(&batches, epoch, now_ms)
+            log.append_mirrored(&batches, epoch, None, now_ms)
         };
 
         let ((), ticket) = partition.append_with(Writer::Cluster, 0, admit, append)?;

@@ -11,13 +11,19 @@ use super::schema::{Field, Schema, Type};
 #[derive(Debug)]
 pub struct Decoder<'a> {
     bytes: &'a [u8],
+    skips_unknown_tags: bool,
 }
 
 impl<'a> Decoder<'a> {
     /// Starts at the first byte.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes }
+        Self { bytes, skips_unknown_tags: false }
+    }
+
+    /// Skips the tagged fields that Kafka does not know, as its broker does.
+    pub(super) fn lenient(bytes: &'a [u8]) -> Self {
+        Self { bytes, skips_unknown_tags: true }
     }
 
     /// How many bytes are left.
@@ -93,6 +99,9 @@ fn fields(fields: &[Field], version: i16, compact: bool, decoder: &mut Decoder<'
             let size = decoder.uvarint()?;
             let mut inner = Decoder::new(decoder.take(size)?);
             let known = fields.iter().find(|f| f.tagged.contains(version) && f.tag as usize == tag);
+            if known.is_none() && decoder.skips_unknown_tags {
+                continue;
+            }
             let field = known.with_context(|| format!("unknown tag {tag}"))?;
             let read = value(field, &field.kind, version, true, true, &mut inner).with_context(|| field.key.clone())?;
             if inner.remaining() != 0 {

@@ -80,6 +80,7 @@ impl Loader {
             has_stopped || recovered.states().eq(restored.producers.states())
         });
         restored.producers = resumed.or(recovered_producers).unwrap_or(restored.producers);
+        restored.producers.assume_write_times(&self.files, segments);
         Ok(restored)
     }
 }

@@ -77,6 +77,7 @@ impl SegmentBuilder {
             base_offset: indexes.base_offset,
             end_offset: indexes.next_offset,
             max_timestamp_ms: Some(indexes.newest.timestamp).filter(|timestamp| *timestamp >= 0).unwrap_or(now_ms),
+            written_ms: now_ms,
             epochs: own_epochs.entries().to_vec(),
             file: file(std::mem::take(&mut self.bytes)),
             size: indexes.size,

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use crate::damage::DamageKind;
 use crate::epochs::{EpochCache, EpochEntry};
-use crate::error::{IoContext, LogError, Result};
+use crate::error::{LogError, Result};
 use crate::index::{IndexEntry, IndexFiles};
 use crate::log::repair::SegmentView;
 use crate::log::{Log, LogView, read_optimistically, segment_at};
@@ -32,6 +32,8 @@ pub struct SegmentExport {
     pub end_offset: Offset,
     /// The largest timestamp of its records; without one, the file's modification time.
     pub max_timestamp_ms: i64,
+    /// When it was last written, ms since 1970.
+    pub written_ms: i64,
     /// Its leader epochs. The first starts at `base_offset`.
     pub epochs: Vec<EpochEntry>,
     /// The `.log` file.
@@ -171,11 +173,7 @@ impl LogView {
 }
 
 fn timestamp_or_modified(files: &PartitionFiles, segment: &Segment, timestamp: i64) -> Result<i64> {
-    if timestamp >= 0 {
-        return Ok(timestamp);
-    }
-    let path = segment.path(files);
-    files.disk.modified_ms(&path).context("reading the modification time of", &path)
+    if timestamp >= 0 { Ok(timestamp) } else { segment.written_ms(files) }
 }
 
 impl SegmentView {
@@ -207,6 +205,7 @@ impl SegmentView {
             base_offset,
             end_offset,
             max_timestamp_ms: timestamp_or_modified(&self.files, &self.segment, indexes.newest.timestamp)?,
+            written_ms: self.segment.written_ms(&self.files)?,
             epochs,
             check: Some(ExportCheck { view: self.clone(), file: Arc::clone(&file) }),
             file,

@@ -48,7 +48,8 @@ impl Fixture {
     /// Returns the next fetch offset.
     fn receive(&mut self, source: Range<i64>, batches: &[Vec<u8>]) -> Result<i64, Failure> {
         let end = Offset(source.end);
-        let reading = Reading { start: Offset(source.start), last_stable: end, end, at_ms: self.round.now_ms };
+        let reading =
+            Reading { start: Offset(source.start), last_stable: end, end, written_ms: -1, at_ms: self.round.now_ms };
         let mut records = batches.concat();
         if let Some(accepted) = self.copier.receive(&reading, &mut records, &self.round)? {
             if let Some(checkpoint) = accepted.checkpoint.clone().filter(|_| self.has_controller) {

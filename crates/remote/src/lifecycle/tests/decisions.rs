@@ -152,12 +152,20 @@ fn one_step_plans_the_whole_backlog_of_100_000_segments() {
 }
 
 #[test]
-fn a_segment_without_timestamps_is_as_old_as_its_copy() {
+fn a_segment_is_as_old_as_the_later_of_its_timestamps_and_its_write() {
     let log = log(&[(0, 0)], &[10, 20]);
-    for (max_timestamp_ms, event_timestamp_ms, start) in [(-1, 50, 0), (-1, 49, 10), (0, 50, 10)] {
+    for (max_timestamp_ms, event_timestamp_ms, ages_from_write, start) in [
+        (-1, 50, false, 0),
+        (-1, 49, false, 10),
+        (0, 50, false, 10),
+        (0, 50, true, 0),
+        (50, 0, true, 0),
+        (49, 49, true, 10),
+    ] {
         let segments =
             Segments::from_iter([RemoteSegment { max_timestamp_ms, event_timestamp_ms, ..segment(&[(0, 0)], 10) }]);
-        assert_eq!(Survey::new(&log, &segments).retained_from(&policy(&[("retention.ms", "50")]), 100), Offset(start));
+        let policy = Policy { ages_from_write, ..policy(&[("retention.ms", "50")]) };
+        assert_eq!(Survey::new(&log, &segments).retained_from(&policy, 100), Offset(start));
     }
 }
 

@@ -93,7 +93,7 @@ impl Node {
         let epoch = partition.leader_epoch();
         let end = partition.log_end_offset();
         let bytes = batch.base_offset(end.0).leader_epoch(epoch.0).build().unwrap();
-        partition.mirror_writer().append(&bytes, epoch, end, NOW).map(drop)
+        partition.mirror_writer().append(&bytes, epoch, end, None, NOW).map(drop)
     }
 
     fn mirror_pair(&self, timestamp: i64) {
@@ -104,7 +104,10 @@ impl Node {
         let partition = self.partition(0);
         let mut bytes = Vec::new();
         push_fillers(&mut bytes, partition.log_end_offset()..Offset(offset), partition.leader_epoch());
-        partition.mirror_writer().append(&bytes, partition.leader_epoch(), partition.log_end_offset(), NOW).unwrap();
+        partition
+            .mirror_writer()
+            .append(&bytes, partition.leader_epoch(), partition.log_end_offset(), None, NOW)
+            .unwrap();
     }
 
     /// Fetches all of the leader's records.
@@ -187,7 +190,7 @@ fn a_copy_is_appended_only_at_the_log_end_that_its_leader_has_seen() {
         node.mirror_pair(NOW);
         let append = |base_offset, epoch, end| {
             let bytes = pair(BatchBuilder::new(), NOW).base_offset(base_offset).leader_epoch(epoch).build().unwrap();
-            node.partition(0).mirror_writer().append(&bytes, LeaderEpoch(epoch), Offset(end), NOW)
+            node.partition(0).mirror_writer().append(&bytes, LeaderEpoch(epoch), Offset(end), None, NOW)
         };
         assert!(matches!(append(2, FIRST + 1, 2), Err(AppendError::NotLeader)));
         assert!(matches!(append(2, FIRST, 0), Err(AppendError::NotLeader)));

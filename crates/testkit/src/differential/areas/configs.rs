@@ -285,6 +285,13 @@ fn list(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
 
 /// Two expired records in old segments, and a third record in the active segment.
 fn retention(cx: &mut Context<'_>) -> Result<Value> {
+    // The case asserts Kafka's default, so it gets that while it runs.
+    let ages_from_write = |cx: &mut Context<'_>, operation| match cx.is_oracle() {
+        true => Ok(Value::Null),
+        false => change(cx, BROKER, "", &json!([op("milena.log.retention.from.write", operation, "false")]), false),
+    };
+    ages_from_write(cx, 0)?;
+
     let topic = cx.create("t", 1, &[("retention.ms", "600000"), ("segment.bytes", "1048576")])?;
     let big = "x".repeat(900_000);
     let (old, now) = (cx.t0() - 10_000_000, cx.t0() + 60_000);
@@ -293,6 +300,8 @@ fn retention(cx: &mut Context<'_>) -> Result<Value> {
     }
     // A retention check between two appends deletes only the first record.
     let start = poll("retention", || Ok(cx.list_offset(&topic, 0, -2)?["offset"].as_i64()), |start| *start >= Some(2))?;
+
+    ages_from_write(cx, 1)?;
     Ok(json!({"start": start, "next": start}))
 }
 

@@ -67,6 +67,8 @@ pub(super) struct Fetch {
     pub follower: Option<Follower>,
     /// How a follower uses the relay.
     pub relay: RelayMode,
+    /// Whether a mirror asks when the records were written.
+    pub is_mirror: bool,
     /// Whether the follower is in another rack.
     pub crosses_racks: bool,
     /// Whether the request comes from another broker's repair.
@@ -250,6 +252,7 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState, config: &BrokerConfig) -
         max_bytes: i64::from(max_bytes),
         isolation: request.isolation_level,
         relay,
+        is_mirror: request.is_mirror,
         crosses_racks: false,
         follower,
         is_repair,

@@ -30,6 +30,8 @@ pub(super) struct PartitionRead {
     pub preferred_replica: Option<BrokerId>,
     /// File range of the records.
     pub slice: Option<Slice>,
+    /// When their segment was last written, or -1.
+    pub written_ms: i64,
     /// The partition that the records belong to.
     pub partition: Option<Arc<Partition>>,
     /// Aborted transactions in the range, for read-committed consumers.
@@ -51,6 +53,7 @@ impl PartitionRead {
             diverging: None,
             preferred_replica: None,
             slice: None,
+            written_ms: -1,
             partition: None,
             aborted: Vec::new(),
             unknown,
@@ -348,12 +351,18 @@ fn read_partition(
         return read_remote(read, partition, slot, fetch, limit);
     }
 
-    // A relayed follower gets its records from `read_relayed`.
     let end = partition.readable_to(fetch.isolation());
-    if slot.offset >= end || slot.is_throttled || fetch.is_relayed(slot) {
+    if slot.offset >= end || slot.is_throttled {
         return Ok(());
     }
-    read_records(read, partition, slot, fetch, end, limit)
+
+    // A copy of committed records keeps their age.
+    if fetch.is_mirror || (fetch.follower.is_some() && slot.offset.0 < read.high_watermark) {
+        read.written_ms = partition.log().written_ms(slot.offset).unwrap_or(-1);
+    }
+
+    // A relayed follower gets its records from `read_relayed`.
+    if fetch.is_relayed(slot) { Ok(()) } else { read_records(read, partition, slot, fetch, end, limit) }
 }
 
 #[inline(always)]
@@ -437,6 +446,9 @@ fn read_remote(
     let bytes_left = usize::try_from(bytes_left).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     if slot.offset < partition.readable_to(fetch.isolation()) && (at_least_one || max_bytes.min(bytes_left) > 0) {
         let found = reads.read(partition, slot.offset, max_bytes, bytes_left, at_least_one, fetch.isolation())?;
+        if fetch.is_mirror && found.is_some() {
+            read.written_ms = reads.written_ms(partition, slot.offset).unwrap_or(-1);
+        }
         read.set_records(partition, found);
     }
     Ok(())

@@ -386,6 +386,7 @@ fn partition<'r>(fetch: &Fetch, slot: &Slot, read: &PartitionRead, records: Reco
         preferred_read_replica: BrokerId::to_wire(read.preferred_replica),
         aborted_transactions: lists_aborted.then(|| read.aborted.iter().map(aborted).collect()),
         records: Some(records),
+        written_ms: read.written_ms,
         ..Default::default()
     }
 }

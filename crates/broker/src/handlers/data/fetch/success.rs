@@ -24,11 +24,10 @@ pub(super) struct Content<'r> {
     pub listed: &'r [usize],
 }
 
-/// Whether the response names topics by id, and has no error, no redirection and no entry in the request log.
+/// Whether the response names topics by id, and has no error, no redirection, no write time and no entry in the request log.
 pub(super) fn applies(&Content { fetch, reads, listed, .. }: &Content<'_>) -> bool {
-    fetch.version >= FIRST_TOPIC_ID_VERSION
-        && fetch.logged.is_none()
-        && listed.iter().all(|&at| reads[at].error == ErrorCode::NONE && !reads[at].is_redirected())
+    let is_plain = |read: &PartitionRead| read.error == ErrorCode::NONE && !read.is_redirected() && read.written_ms < 0;
+    fetch.version >= FIRST_TOPIC_ID_VERSION && fetch.logged.is_none() && listed.iter().all(|&at| is_plain(&reads[at]))
 }
 
 /// Encodes the response with its header. `records` takes the index of a slot.

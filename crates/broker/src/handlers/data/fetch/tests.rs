@@ -348,7 +348,7 @@ fn only_followers_and_milenas_own_client_get_the_fillers_of_a_copy() {
     partition.apply_leadership(&leadership).unwrap();
     let (epoch, mut fillers) = (partition.leader_epoch(), Vec::new());
     milena_replica::partition::push_fillers(&mut fillers, Offset(2)..Offset(100), epoch);
-    partition.mirror_writer().append(&fillers, epoch, Offset(2), 0).unwrap();
+    partition.mirror_writer().append(&fillers, epoch, Offset(2), None, 0).unwrap();
 
     // The base offset and the record count of each batch.
     let batches = |replica_id, software: &str, offset| {

@@ -28,7 +28,7 @@ fn a_mirror_skips_offsets_only_with_fillers_whose_segments_can_be_copied() {
         node.finish_check(&RemoteCheck::StartAt(Offset(9))).unwrap();
         let mut fillers = Vec::new();
         push_fillers(&mut fillers, Offset(0)..Offset(3 << 30), LeaderEpoch(FIRST));
-        node.partition.mirror_writer().append(&fillers, LeaderEpoch(FIRST), Offset(0), 0).unwrap();
+        node.partition.mirror_writer().append(&fillers, LeaderEpoch(FIRST), Offset(0), None, 0).unwrap();
         assert_eq!(node.export(0).unwrap().end_offset.0, i64::from(i32::MAX));
     });
 }
