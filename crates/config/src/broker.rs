@@ -422,6 +422,13 @@ impl BrokerConfig {
         self.effective.contains_key(name)
     }
 
+    /// How long committed offsets stay while there are few, ms. A group that has lost them skips records without an error, and
+    /// Kafka's default of a week does not cover a holiday.
+    pub fn spare_offsets_retention_ms(&self) -> i64 {
+        let minutes = self.explicit("offsets.retention.minutes").unwrap_or(100 * 24 * 60);
+        i64::from(minutes) * 60_000
+    }
+
     /// Whether this node's own settings ask for a single copy. Once the cluster stores a default, they have no other effect.
     pub fn has_static_min_isr_of_1(&self) -> bool {
         self.statics.get(milena_types::min_isr::KEY).is_some_and(|value| value.trim() == "1")

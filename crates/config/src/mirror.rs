@@ -15,7 +15,7 @@ mod vendor;
 pub use crate::name_filter::NameFilter;
 pub use checkpoint::{Checkpoint, SourceEpoch};
 pub use client::{CLIENT_KEYS, check_client};
-pub use configs::{COPIED_CONFIGS, ConfigOwner, CopyConfigs, TIMESTAMP_DIFFERENCE};
+pub use configs::{COPIED_CONFIGS, ConfigOwner, CopyConfigs, DELETE_RETENTION, TIMESTAMP_DIFFERENCE};
 pub use groups::{CopiedGroup, GroupUpdate};
 pub use halt::Halt;
 pub use notice::NoticeKind;

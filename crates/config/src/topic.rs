@@ -226,6 +226,13 @@ impl TopicConfig {
     }
 }
 
+/// How much longer than Kafka's default of a day a topic keeps its tombstones, ms. A reader that misses one keeps the deleted
+/// key for good, and a day does not cover a weekend.
+pub fn tombstone_grace_ms(broker: &BrokerConfig, overrides: &Overrides) -> i64 {
+    let is_set = overrides.contains_key("delete.retention.ms") || broker.is_set("log.cleaner.delete.retention.ms");
+    if is_set { 0 } else { 13 * 24 * 60 * 60 * 1000 }
+}
+
 /// The value of one key for a topic with `overrides`.
 pub fn effective_value(broker: &BrokerConfig, overrides: &Overrides, definition: &Definition) -> Value {
     override_value(overrides, definition).unwrap_or_else(|| default_value(broker, definition))

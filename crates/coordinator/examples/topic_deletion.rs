@@ -59,6 +59,7 @@ fn settings() -> GroupSettings {
         initial_rebalance_delay_ms: 0,
         offset_metadata_max_bytes: 0,
         offsets_retention_ms: 0,
+        spare_offsets_retention_ms: 0,
         offsets_retention_check_interval_ms: 0,
         consumer_max_size: 0,
         share_max_size: 0,

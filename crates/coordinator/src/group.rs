@@ -98,6 +98,8 @@ pub struct Groups {
     last_commit: Offset,
     /// The scan for expired offsets, while it is in progress.
     sweep: Option<expire::Sweep>,
+    /// The scans in a row that have begun with many offsets.
+    crowded_scans: u32,
     deletions: deleted::Deletions,
 }
 

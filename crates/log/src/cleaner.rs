@@ -74,6 +74,15 @@ pub struct CleanTask {
     pub max_record_bytes: i32,
 }
 
+/// Keeps tombstones beyond their delete horizon, for a reader that is away.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Grace {
+    /// For how much longer, ms.
+    pub period_ms: i64,
+    /// The oldest of them go nevertheless, until they add up to this size.
+    pub excess_bytes: u64,
+}
+
 /// The broker's side of a cleaning.
 pub trait CleanerHost {
     /// Reports `bytes` read or written and blocks as long as throttling requires. Returns false to abort the cleaning.
@@ -85,6 +94,11 @@ pub trait CleanerHost {
     /// Whether expired tombstones and markers must stay, because a replica may not have copied them.
     fn has_absent_replica(&self) -> bool {
         false
+    }
+
+    /// The grace for the tombstones of this cleaning. Markers get none.
+    fn grace(&self) -> Grace {
+        Grace::default()
     }
 
     /// Replaces the cleaning's reservation with one for writing `bytes` in place of segments of `replaced` bytes. Returns
@@ -126,6 +140,10 @@ pub struct CleanStats {
     pub messages_written: u64,
     /// Records dropped because they have no key.
     pub invalid_messages: u64,
+    /// The estimated bytes of the tombstones that only their [`Grace`] has kept.
+    pub graced_bytes: u64,
+    /// The same for those that went as its excess.
+    pub evicted_bytes: u64,
     /// The offset after the last tombstone or marker that has expired; 0 if none has.
     pub expired_to: Offset,
     /// Total duration.
@@ -194,6 +212,7 @@ pub struct Cleaner {
 struct Round<'c> {
     log: &'c Mutex<Log>,
     task: CleanTask,
+    grace: Grace,
     host: &'c mut dyn CleanerHost,
     version: &'c LogVersion,
     map: OffsetMap,
@@ -296,6 +315,7 @@ impl Cleaner {
         let mut round = Round {
             log,
             task,
+            grace: host.grace(),
             host,
             version,
             map: OffsetMap::new(task.first_dirty, self.config.map_bytes, self.config.load_factor),
@@ -308,7 +328,8 @@ impl Cleaner {
 
         if let Some(last_clean) = segments.iter().rfind(|segment| segment.base_offset < task.first_dirty) {
             let modified_ms = round.modified_ms(&round.source(last_clean.base_offset)?)?;
-            round.legacy_horizon_ms = modified_ms.saturating_sub(task.delete_retention_ms);
+            round.legacy_horizon_ms =
+                modified_ms.saturating_sub(task.delete_retention_ms).saturating_sub(round.grace.period_ms);
         }
 
         // The first pass maps each key of the dirty section to its latest offset.

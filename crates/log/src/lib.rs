@@ -63,7 +63,7 @@ mod verify;
 
 pub use aborted::AbortedTxn;
 pub use cleaned_segments::write_cleaned_segments;
-pub use cleaner::{CleanError, CleanStats, CleanTask, Cleaned, Cleaner, CleanerConfig, CleanerHost};
+pub use cleaner::{CleanError, CleanStats, CleanTask, Cleaned, Cleaner, CleanerConfig, CleanerHost, Grace};
 pub use compacted::Compacted;
 pub use config::{LogConfig, OpenParams, TieringConfig};
 pub use damage::{Damage, DamageKind};

@@ -299,6 +299,7 @@ impl Shared {
         }
         // A follower may have been truncated since the last segment was replaced.
         partition.compaction().set_cleaned_to(log.segment_base_offsets().last().min(Some(cleaned.end)));
+        partition.compaction().set_graced_bytes(cleaned.stats.graced_bytes);
         drop(log);
 
         record_segments(partition, cleaned.end)?;
@@ -402,6 +403,10 @@ impl CleanerHost for Cleaning<'_> {
 
     fn high_watermark(&self) -> Offset {
         self.partition.high_watermark()
+    }
+
+    fn grace(&self) -> milena_log::Grace {
+        self.partition.compaction().grace()
     }
 
     fn has_absent_replica(&self) -> bool {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use milena_config::mirror::Retention;
-use milena_config::topic::{CompressionType, SubjectStrategy, ThrottledReplicas};
+use milena_config::topic::{CompressionType, SubjectStrategy, ThrottledReplicas, tombstone_grace_ms};
 use milena_config::{BrokerConfig, Overrides, TopicConfig};
 use milena_log::{Cleanable, CleaningLimits, LogConfig, TieringConfig};
 use milena_metadata::{Image, TRANSACTIONS_TOPIC, is_internal};
@@ -69,6 +69,8 @@ pub struct CompactionRules {
     pub max_lag_ms: i64,
     /// How long tombstones and markers stay, ms (`delete.retention.ms`).
     pub delete_retention_ms: i64,
+    /// How much longer tombstones stay because that is not set, ms.
+    pub grace_ms: i64,
 }
 
 impl CompactionRules {
@@ -191,6 +193,7 @@ impl PartitionSettings {
                 min_lag_ms: config.min_compaction_lag_ms,
                 max_lag_ms: config.max_compaction_lag_ms,
                 delete_retention_ms: config.delete_retention_ms,
+                grace_ms: if is_internal(topic) { 0 } else { tombstone_grace_ms(broker, overrides) },
             },
             min_isr: usize::try_from(config.min_insync_replicas).unwrap_or(1),
             is_min_isr_raised: false,

@@ -39,6 +39,7 @@ impl CoordinatorEngine for Groups {
             initial_rebalance_delay_ms: config.group_initial_rebalance_delay_ms(),
             offset_metadata_max_bytes: limit(config.offset_metadata_max_bytes()),
             offsets_retention_ms: i64::from(config.offsets_retention_minutes()) * 60_000,
+            spare_offsets_retention_ms: config.spare_offsets_retention_ms(),
             offsets_retention_check_interval_ms: config.offsets_retention_check_interval_ms(),
             consumer_max_size: limit(config.group_consumer_max_size()),
             share_max_size: limit(config.group_share_max_size()),

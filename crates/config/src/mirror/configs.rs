@@ -22,6 +22,9 @@ pub const COPIED_CONFIGS: [&str; 11] = [
 /// Before Kafka 4.0, this applies in place of either of the two timestamp limits that is unlimited or unknown.
 pub const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 
+/// The one config whose default is safer than any value that says the same.
+pub const DELETE_RETENTION: &str = "delete.retention.ms";
+
 const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
 const POLICY: &str = "cleanup.policy";
 const SCHEMAS_TOPIC: &str = "_schemas";
@@ -44,6 +47,16 @@ pub struct CopyConfigs {
     pub adjustments: Vec<Adjustment>,
     /// A config that the source hides, and without which the topic cannot be copied.
     pub hidden: Option<&'static str>,
+    /// Whether the value of [`DELETE_RETENTION`] is the source's default.
+    pub has_default_delete_retention: bool,
+}
+
+impl CopyConfigs {
+    /// The value that a copy must not store, because that would end the `grace_ms` that its broker gives tombstones.
+    pub fn omitted(&self, grace_ms: i64) -> Option<&'static str> {
+        let is_a_day = self.values.get(DELETE_RETENTION).is_some_and(|value| value == "86400000");
+        (self.has_default_delete_retention && is_a_day && grace_ms > 0).then_some(DELETE_RETENTION)
+    }
 }
 
 impl Mirror {
@@ -74,11 +87,11 @@ impl Mirror {
 
         if topic == SCHEMAS_TOPIC {
             values.entry(POLICY.to_owned()).or_insert_with(|| "compact".to_owned());
-            return CopyConfigs { values, adjustments, hidden: None };
+            return CopyConfigs { values, adjustments, ..CopyConfigs::default() };
         }
         let is_hidden = |key: &&str| is_from(ConfigOwner::Source, key) && !values.contains_key(*key);
         let hidden = [POLICY, "retention.ms"].into_iter().find(is_hidden);
-        CopyConfigs { values, adjustments, hidden }
+        CopyConfigs { values, adjustments, hidden, ..CopyConfigs::default() }
     }
 }
 

@@ -85,6 +85,8 @@ pub struct GroupSettings {
     pub offset_metadata_max_bytes: usize,
     /// How long offsets are kept, ms (`offsets.retention.minutes`).
     pub offsets_retention_ms: i64,
+    /// How long they are kept while a shard has few, if that is longer, ms.
+    pub spare_offsets_retention_ms: i64,
     /// Interval between scans for expired offsets, ms (`offsets.retention.check.interval.ms`).
     pub offsets_retention_check_interval_ms: i64,
     /// Maximum number of members in a consumer group (`group.consumer.max.size`).

@@ -18,6 +18,9 @@ use super::{After, GroupCx, Groups, Timer, events};
 use crate::engine::Engine;
 use crate::records::Records;
 
+/// While a shard has more offsets, each scan halves their retention, so that throwaway groups cannot exhaust the memory.
+const MAX_SPARE_OFFSETS: usize = 20_000;
+
 /// A scan in progress.
 #[derive(Debug)]
 pub(super) struct Sweep {
@@ -43,6 +46,11 @@ impl Groups {
 
     /// Starts or continues a scan, and schedules its next page or the next scan.
     pub(super) fn expire(&mut self, cx: &mut GroupCx<'_, '_>) {
+        if self.sweep.is_none() {
+            let is_crowded = self.offsets.len() > MAX_SPARE_OFFSETS;
+            self.crowded_scans = if is_crowded { self.crowded_scans.saturating_add(1) } else { 0 };
+        }
+
         let Sweep { from, expires } = self.sweep.take().unwrap_or(Sweep { from: Cursor::default(), expires: true });
         let page = self.scan(&from);
         let metadata = &*cx.settings().metadata;
@@ -103,7 +111,8 @@ impl Groups {
         let group = self.groups.any(id).filter(|_| expires);
         let retention = group.map_or(Retention::Unlimited, |group| group.offset_retention(topic));
         let now_ms = cx.now().wall_ms;
-        let retention_ms = cx.settings().offsets_retention_ms;
+        let spare_ms = cx.settings().spare_offsets_retention_ms.unbounded_shr(self.crowded_scans);
+        let retention_ms = cx.settings().offsets_retention_ms.max(spare_ms);
 
         let mut expired = 0;
         for (partition, committed) in partitions {

@@ -121,6 +121,7 @@ pub(crate) fn settings() -> GroupSettings {
         initial_rebalance_delay_ms: 3_000,
         offset_metadata_max_bytes: 8,
         offsets_retention_ms: 1_000_000,
+        spare_offsets_retention_ms: 0,
         offsets_retention_check_interval_ms: 600_000,
         consumer_max_size: 3,
         share_max_size: 6,

@@ -10,7 +10,7 @@ use milena_types::Offset;
 
 use super::offset_map::OffsetMap;
 use super::transactions::Transactions;
-use super::{CleanStats, RewriteError};
+use super::{CleanStats, Grace, RewriteError};
 use crate::producers::ProducerTable;
 
 /// The rules of one cleaning.
@@ -23,6 +23,7 @@ pub(super) struct Rules<'c> {
     pub(super) now_ms: i64,
     /// `delete.retention.ms`.
     pub(super) delete_retention_ms: i64,
+    pub(super) grace: Grace,
     /// The high watermark when the cleaner reached this segment.
     pub(super) high_watermark: Offset,
     /// The batch that ends here keeps its header.
@@ -123,7 +124,10 @@ impl Rules<'_> {
 
         // Aborted records go at once, but a marker waits for its delete horizon, as a tombstone does.
         let may_expire = !self.has_absent_replica && !self.follows_skipped;
-        let is_expired = may_expire && batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms);
+        let is_past = |time_ms| may_expire && batch.delete_horizon().is_some_and(|horizon| horizon <= time_ms);
+        let is_in_grace = !is_control && is_past(self.now_ms) && !is_past(self.now_ms - self.grace.period_ms);
+        let is_graced = is_in_grace && stats.evicted_bytes >= self.grace.excess_bytes;
+        let is_expired = is_past(self.now_ms) && !is_graced;
         let discard = is_obsolete && (!is_control || is_expired);
 
         // A batch without records still carries its producer's state and its end offset.
@@ -148,6 +152,7 @@ impl Rules<'_> {
         let records = batch.records(&mut scratch.decompressor)?;
         let mut retained_count = 0;
         let mut has_tombstones = false;
+        let mut latest_tombstones = 0;
         let mut first_delta = None;
         let mut last_delta = 0;
         let keeps_tombstones = match legacy_codec {
@@ -159,6 +164,7 @@ impl Rules<'_> {
             let is_retained =
                 !discard && (is_control || self.is_retained(batch, record, superseded, keeps_tombstones, stats));
             scratch.is_retained.push(is_retained);
+            latest_tombstones += usize::from(record.value.is_none() && !superseded);
             if is_retained {
                 retained_count += 1;
                 has_tombstones |= record.value.is_none();
@@ -168,6 +174,10 @@ impl Rules<'_> {
         })?;
         stats.messages_read += scratch.is_retained.len() as u64;
         stats.messages_written += retained_count as u64;
+        if is_in_grace && latest_tombstones > 0 {
+            let bytes = if is_graced { &mut stats.graced_bytes } else { &mut stats.evicted_bytes };
+            *bytes += (batch.size() * latest_tombstones / scratch.is_retained.len()) as u64;
+        }
 
         let Some(first_delta) = first_delta else {
             return if keeps_header { self.header_only(batch, scratch, out) } else { Ok(Retained::Nothing) };
@@ -286,6 +296,7 @@ mod tests {
             first_dirty: Offset::ZERO,
             now_ms: 0,
             delete_retention_ms: 0,
+            grace: Grace::default(),
             high_watermark: Offset(9),
             keeps_legacy_tombstones: true,
             has_absent_replica: false,

@@ -180,6 +180,7 @@ impl Cleaner {
                     first_dirty: round.task.first_dirty,
                     now_ms: round.task.now_ms,
                     delete_retention_ms: round.task.delete_retention_ms,
+                    grace: round.grace,
                     high_watermark,
                     has_absent_replica: round.host.has_absent_replica(),
                     retained_end,

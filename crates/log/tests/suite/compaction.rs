@@ -15,8 +15,8 @@ use std::time::Duration;
 use crate::common::{dir, disk, index_entries, names, open, read_from};
 use milena_io::{Disk, FaultKind, FileExt, Rng, SimDisk, SimRng};
 use milena_log::{
-    CleanError, CleanTask, Cleaned, Cleaner, CleanerConfig, CleanerHost, CleaningLimits, Log, LogConfig, OpenParams,
-    ProducerState, TxnMarker,
+    CleanError, CleanTask, Cleaned, Cleaner, CleanerConfig, CleanerHost, CleaningLimits, Grace, Log, LogConfig,
+    OpenParams, ProducerState, TxnMarker,
 };
 use milena_records::{Batch, BatchBuilder, Compression, Compressor, Decompressor, EndTransaction, batches};
 use milena_testkit::rounds;
@@ -170,6 +170,7 @@ struct Free<'d> {
     high_watermark: i64,
     /// How many calls of `should_continue` return true.
     calls_left: u64,
+    grace: Grace,
 }
 
 impl CleanerHost for Free<'_> {
@@ -185,6 +186,10 @@ impl CleanerHost for Free<'_> {
 
     fn high_watermark(&self) -> Offset {
         Offset(self.high_watermark)
+    }
+
+    fn grace(&self) -> Grace {
+        self.grace
     }
 
     fn remove_later(&mut self, files: Vec<PathBuf>) {
@@ -222,7 +227,11 @@ fn clean_with(
         delete_retention_ms: RETENTION_MS,
         max_record_bytes: i32::MAX,
     };
-    Cleaner::new(config).clean(log, task, &mut Free { disk, high_watermark: high_watermark.0, calls_left })
+    Cleaner::new(config).clean(
+        log,
+        task,
+        &mut Free { disk, high_watermark: high_watermark.0, calls_left, grace: Grace::default() },
+    )
 }
 
 fn content(log: &Mutex<Log>) -> Vec<u8> {
@@ -614,6 +623,36 @@ fn recovery_accepts_compaction_gaps_under_another_cleanup_policy() {
     // Nothing shows that the log was compacted.
     disk.remove_file(&dir().join("compaction-checkpoint")).unwrap();
     assert_eq!(reopen(Offset(0)).1.truncated_at, Some(Offset(1)));
+}
+
+#[test]
+fn tombstones_stay_during_their_grace_and_the_oldest_go_first() {
+    // The time after the horizon, the excess, and the tombstones that stay.
+    let cases: [(i64, u64, &[i64]); 4] = [(499, 0, &[0, 1, 2]), (499, 1, &[1, 2]), (499, 100, &[2]), (500, 0, &[])];
+    for (overdue_ms, excess_bytes, expected) in cases {
+        let disk = disk(0);
+        let (mut log, _) = open(&disk, &config(), false, 0);
+        for key in [b"a", b"b", b"c"] {
+            let mut builder = BatchBuilder::new();
+            builder.push(0, Some(key), None, &[]);
+            crate::common::append(&mut log, builder.build().unwrap());
+        }
+        log.roll(0).unwrap();
+        log.flush().unwrap();
+        let log = Mutex::new(log);
+        clean(&disk, &log, 0, 0).unwrap();
+
+        let end = Offset(3);
+        let now_ms = RETENTION_MS + overdue_ms;
+        let task =
+            CleanTask { first_dirty: end, end, now_ms, delete_retention_ms: RETENTION_MS, max_record_bytes: i32::MAX };
+        let grace = Grace { period_ms: 500, excess_bytes };
+        let host = &mut Free { disk: &disk, high_watermark: end.0, calls_left: u64::MAX, grace };
+        let stats = Cleaner::new(CONFIG).clean(&log, task, host).unwrap().stats;
+
+        assert_eq!(Vec::from_iter(seen(&log.lock()).iter().map(|record| record.offset)), expected, "{grace:?}");
+        assert_eq!(stats.graced_bytes.div_ceil(80), expected.len() as u64, "{stats:?}");
+    }
 }
 
 #[test]

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use milena_client::Error;
 use milena_config::mirror::{
-    Adjustment, COPIED_CONFIGS, CopyConfigs, Mirror, TIMESTAMP_DIFFERENCE, TOPIC_KEY, Undo, is_kept,
+    Adjustment, COPIED_CONFIGS, ConfigOwner, CopyConfigs, DELETE_RETENTION, Mirror, TIMESTAMP_DIFFERENCE, TOPIC_KEY,
+    Undo, is_kept,
 };
 use milena_config::policy::{Policies, QUERY_KEY, Violation};
-use milena_config::topic::effective_value;
+use milena_config::topic::{effective_value, tombstone_grace_ms};
 use milena_config::{BrokerConfig, Overrides, definition};
 use milena_protocol::messages::incremental_alter_configs_request::{CopiedConfig, TopicChange};
 
@@ -23,6 +24,9 @@ pub(super) enum UnknownConfigs {
     #[error("the source hides its {0}; allow DescribeConfigs on the topic, or give the value with --set")]
     Hidden(&'static str),
 }
+
+/// The key among the described configs that says that the source has not set [`DELETE_RETENTION`].
+pub(super) const HAS_DEFAULT_DELETE_RETENTION: &str = "default delete.retention.ms";
 
 pub(super) async fn describe(source: &Source<'_>, names: &[Arc<str>]) -> ByTopic<Result<Overrides, Error>> {
     source.configs(names, &[&COPIED_CONFIGS[..], &[TIMESTAMP_DIFFERENCE, TOPIC_KEY, QUERY_KEY]].concat()).await
@@ -41,7 +45,10 @@ pub(super) fn wanted(
         described => described.unwrap_or_default(),
     };
 
-    let configs = mirror.copy_configs(topic, described);
+    let has_default = described.contains_key(HAS_DEFAULT_DELETE_RETENTION);
+    let mut configs = mirror.copy_configs(topic, described);
+    configs.has_default_delete_retention =
+        has_default && mirror.config_owner(topic, DELETE_RETENTION) == Some(ConfigOwner::Source);
     match configs.hidden {
         Some(key) => Err(UnknownConfigs::Hidden(key)),
         None => Ok(configs),
@@ -121,13 +128,13 @@ impl Rotation {
                 let missing = missing_rules(&target.context.host.metadata.config(), &name, described);
                 self.missing_rules.insert(Arc::clone(&name), missing);
             }
-            let wanted = wanted(mirror, &name, described).unwrap_or_else(|error| {
+            let mut wanted = wanted(mirror, &name, described).unwrap_or_else(|error| {
                 self.failures.insert(Arc::clone(&name), error.to_string());
                 CopyConfigs::default()
             });
-            self.adjustments.insert(name, wanted.adjustments);
+            self.adjustments.insert(name, std::mem::take(&mut wanted.adjustments));
 
-            let configs = self.changes(target, topic, wanted.values);
+            let configs = self.changes(target, topic, wanted);
             if !configs.is_empty() {
                 changes.push(TopicChange { configs, ..topic.change() });
             }
@@ -149,21 +156,26 @@ impl Rotation {
     }
 
     /// The `wanted` values that the copy lacks and may take.
-    fn changes(&mut self, target: &Target<'_>, topic: &LocalTopic, wanted: Overrides) -> Vec<CopiedConfig<'static>> {
+    fn changes(&mut self, target: &Target<'_>, topic: &LocalTopic, wanted: CopyConfigs) -> Vec<CopiedConfig<'static>> {
         let host = &target.context.host;
         let broker = host.metadata.config();
-        let followed = wanted.into_iter().filter(|(key, _)| !is_kept(&topic.configs, key));
+        let omitted = wanted.omitted(tombstone_grace_ms(&broker, &Overrides::new()));
+        let followed = wanted.values.into_iter().filter(|(key, _)| !is_kept(&topic.configs, key));
 
         let mut configs = Vec::new();
-        for (key, value) in followed.filter(|(key, value)| topic.configs.get(key) != Some(value)) {
-            let mut allowed = Some(value.clone());
+        for (key, value) in followed {
+            let mut stored = Some(value.clone()).filter(|_| omitted != Some(&*key));
+            if topic.configs.get(&key) == stored.as_ref() {
+                continue;
+            }
             if let Some(violation) = protection(&broker, topic, &key, &value)
                 && !Undo::allows(&topic.configs, &key, &value, host.env.now_ms())
             {
                 self.skipped.entry(Arc::clone(&topic.name)).or_default().push(violation);
-                allowed = common_cleanup(&broker, topic, &key, &value);
+                let Some(common) = common_cleanup(&broker, topic, &key, &value) else { continue };
+                stored = Some(common);
             }
-            configs.extend(allowed.map(|value| CopiedConfig { name: key.into(), value: Some(value.into()) }));
+            configs.push(CopiedConfig { name: key.into(), value: stored.map(Into::into) });
         }
         configs
     }

@@ -13,9 +13,12 @@ use std::time::Duration;
 
 use milena_client::{Call, Client, Error, Target, check};
 use milena_config::Overrides;
+use milena_config::describe;
+use milena_config::mirror::DELETE_RETENTION;
 use milena_metadata::ConfigResourceType;
 use milena_protocol::messages::DescribeConfigsRequest;
 use milena_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use milena_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use milena_protocol::{ErrorCode, Request};
 
 pub(super) use self::cluster::{Cluster, SourceTopic};
@@ -23,6 +26,7 @@ pub(super) use self::ends::{End, Ends};
 pub(super) use self::groups::GroupReading;
 use super::view::ByTopic;
 use crate::context::{Context, SourceError};
+use crate::sync::configs::HAS_DEFAULT_DELETE_RETENTION;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit on the topics of one DescribeConfigs.
@@ -65,6 +69,11 @@ impl<'a> Source<'a> {
                 for topic in &response.results {
                     let values = topic.configs.iter();
                     let values = values.filter_map(|it| Some((it.name.to_string(), it.value.as_deref()?.to_owned())));
+                    let is_default = |it: &DescribeConfigsResourceResult<'_>| {
+                        it.name == DELETE_RETENTION && it.config_source == describe::Source::Default.code()
+                    };
+                    let mark = (HAS_DEFAULT_DELETE_RETENTION.to_owned(), String::new());
+                    let values = values.chain(topic.configs.iter().any(is_default).then_some(mark));
                     let result = check(topic.error_code, topic.error_message.as_deref())
                         .map(|()| values.collect::<BTreeMap<_, _>>());
                     described.insert((*topic.resource_name).into(), result);

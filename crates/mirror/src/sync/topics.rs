@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use milena_config::Overrides;
 use milena_config::mirror::{Mirror, NameFilter, State, TopicMirror};
+use milena_config::topic::tombstone_grace_ms;
 use milena_metadata::{ApiError, SCHEMAS_TOPIC, is_internal};
 use milena_peers::controller_channel::CREATE_TIMEOUT_MS;
 use milena_peers::schemas_topic;
@@ -50,7 +51,10 @@ pub(super) async fn copy(
         match configs::wanted(mirror, &name, described) {
             _ if original.leaders.is_empty() => notices.add(Kind::TopicFailed, &name, "the source lists no partitions"),
             Err(error) => notices.add(Kind::TopicFailed, &name, error),
-            Ok(configs) => {
+            Ok(mut configs) => {
+                if let Some(key) = configs.omitted(tombstone_grace_ms(&metadata.config(), &Overrides::new())) {
+                    configs.values.remove(key);
+                }
                 let topic = creatable(target, mirror, &name, original, configs.values);
                 if batch.records + records(&topic) > MAX_RECORDS {
                     std::mem::take(&mut batch).create(target, notices).await;

@@ -9,9 +9,9 @@
 //! append, or to mark the log as stale. In the example, a report with `expired_to` 13 marks the offsets below
 //! 10 as stale.
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use milena_log::{Compacted, DamageKind, Log, LogError};
+use milena_log::{Compacted, DamageKind, Grace, Log, LogError};
 use milena_types::Offset;
 
 use super::Partition;
@@ -144,15 +144,20 @@ impl CatchUp {
     }
 }
 
+/// Tombstones may take this much, or a tenth of their log, beyond their delete horizon.
+const MIN_GRACED_BYTES: u64 = 64 << 20;
+
 /// The state of [`CompactionView`].
 pub(super) struct CompactionState {
     /// The first dirty offset; -1 while nothing is compacted.
     cleaned_to: AtomicI64,
+    /// The last cleaning's [`graced_bytes`](milena_log::CleanStats::graced_bytes).
+    graced_bytes: AtomicU64,
 }
 
 impl CompactionState {
     pub(super) fn new() -> Self {
-        Self { cleaned_to: AtomicI64::new(-1) }
+        Self { cleaned_to: AtomicI64::new(-1), graced_bytes: AtomicU64::new(0) }
     }
 }
 
@@ -181,6 +186,22 @@ impl CompactionView<'_> {
     pub fn set_cleaned_to(self, offset: Option<Offset>) {
         self.compaction.cleaned_to.store(Offset::to_wire(offset), Ordering::Release);
         self.partition.log.note_use();
+    }
+
+    /// The grace for the next cleaning's tombstones. They must not fill the disk, and a session store has very many.
+    pub(crate) fn grace(self) -> Grace {
+        let partition = self.partition;
+        if partition.directory().is_short_of_space() {
+            return Grace::default();
+        }
+
+        let limit = MIN_GRACED_BYTES.max(partition.log().size() / 10);
+        let excess_bytes = partition.compaction.graced_bytes.load(Ordering::Relaxed).saturating_sub(limit);
+        Grace { period_ms: partition.settings().compaction.grace_ms, excess_bytes }
+    }
+
+    pub(crate) fn set_graced_bytes(self, bytes: u64) {
+        self.partition.compaction.graced_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// How far the log is compacted, for a follower.

@@ -260,6 +260,16 @@ fn offsets_expire_after_offsets_retention_minutes() {
 }
 
 #[test]
+fn offsets_stay_for_100_days_unless_their_retention_is_set() {
+    let world = World::new(&["offsets.retention.check.interval.ms=1"]);
+    world.commit(id(1), 5);
+    world.advance(100 * 86_400_000 - 1);
+    assert_eq!(world.offset(), Ok(Some(5)));
+    world.advance(1);
+    assert_eq!(world.offset(), Ok(None));
+}
+
+#[test]
 fn a_shard_ends_with_its_leader_epoch_and_the_next_one_waits_for_the_high_watermark() {
     let mut world = World::new(&[]);
     let partition = Arc::clone(&world.shard.partition);

@@ -66,6 +66,23 @@ fn offsets_and_groups_expire_in_pages() {
 }
 
 #[test]
+fn the_spare_retention_halves_with_each_scan_that_finds_many_offsets() {
+    for (groups, expected) in [(200, 200), (201, 0)] {
+        let metadata = Cluster::of(1, &[("t", 1, 100)]);
+        let settings = GroupSettings { metadata, spare_offsets_retention_ms: 8_000_000, ..settings() };
+        let harness = &mut Harness::load(TestLog::new(), settings);
+        (0..groups).for_each(|group| commit_all(harness, &group.to_string(), "t", 1, 100));
+
+        // The third scan is the first with a retention below their age.
+        for _ in 0..3 {
+            assert_eq!(counts(harness).0, groups);
+            harness.advance(600_000);
+        }
+        assert_eq!(counts(harness).0, expected);
+    }
+}
+
+#[test]
 fn a_load_removes_the_offsets_of_deleted_topics_in_pages_and_expires_nothing() {
     let mut harness = many_groups();
     commit_all(&mut harness, "z", "u", 2, 1);

@@ -52,7 +52,8 @@ pub(super) fn clean_within(
         delete_retention_ms: RETENTION_MS,
         max_record_bytes: i32::MAX,
     };
-    let host = Free { disk, high_watermark: log.lock().log_end_offset().0, calls_left: writes };
+    let host =
+        Free { disk, high_watermark: log.lock().log_end_offset().0, calls_left: writes, grace: Grace::default() };
     Cleaner::new(CONFIG).clean(log, task, &mut Scarce { host, max_bytes, reserved: 0 })
 }
 
