@@ -76,6 +76,11 @@ impl Cleanable {
 }
 
 impl Log {
+    /// For how long the active segment has been that in this process, ms.
+    pub fn active_for_ms(&self, now_ms: i64) -> i64 {
+        now_ms.saturating_sub(self.active_since_ms)
+    }
+
     /// Runs [`LogView::cleanable`] on the current log.
     ///
     /// # Errors
@@ -126,6 +131,14 @@ impl LogView {
             delay_ms: self.delay_ms(dirty, limits)?,
             reset,
         })
+    }
+
+    /// Whether the active segment keeps a record from compaction for longer than `max.compaction.lag.ms`.
+    ///
+    /// # Errors
+    /// Its first batch can't be read.
+    pub fn is_active_overdue(&self, limits: &CleaningLimits) -> Result<bool> {
+        Ok(self.delay_ms(&self.segments[self.segments.len() - 1..], limits)? > 0)
     }
 
     /// See [`Cleanable::delay_ms`].

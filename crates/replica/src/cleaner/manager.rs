@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use milena_log::{Cleanable, Log, LogError};
+use milena_log::{Cleanable, CleaningLimits, Log, LogError};
 use milena_protocol::Uuid;
 use milena_types::Offset;
 use parking_lot::Mutex;
@@ -142,11 +142,27 @@ impl CleanerManager {
     }
 }
 
+/// Rolls an idle log, whose active segment no append brings within the reach of compaction.
+fn roll_if_overdue(partition: &Partition, limits: &CleaningLimits) -> Result<(), LogError> {
+    let (is_overdue, mut log) = partition.read_optimistically(Log::view_of_all, |view| view.is_active_overdue(limits));
+    // A stream of old timestamps would otherwise be cleaned without a pause.
+    let is_settled = log.active_for_ms(limits.now_ms) >= limits.max_lag_ms.min(60_000);
+    if is_overdue? && is_settled && !partition.is_retired() {
+        // After a failure, as on a full disk, the rolled segments are still cleaned.
+        _ = log.roll(limits.now_ms).inspect_err(|error| partition.note_error(error));
+    }
+    Ok(())
+}
+
 /// The cleanable range of a log below `max_end`, if a cleaning is due.
 pub(super) fn due(partition: &Partition, now_ms: i64, max_end: Offset) -> Result<Option<Cleanable>, LogError> {
     let settings = partition.settings();
     let rules = &settings.compaction;
     let limits = rules.limits(partition.last_stable_offset().min(max_end), now_ms);
+    if rules.max_lag_ms < i64::MAX {
+        roll_if_overdue(partition, &limits)?;
+    }
+
     let cleaned_to = partition.compaction().cleaned_to();
     let cleanable = partition.read_optimistically(Log::view_of_all, |view| view.cleanable(cleaned_to, &limits)).0?;
 

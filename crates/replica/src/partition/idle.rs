@@ -60,10 +60,13 @@ impl Partition {
     fn keeps_segments(&self, view: &LogView, time_ms: i64) -> bool {
         let settings = self.settings();
         let rules = &settings.compaction;
-        let cleanable =
-            || view.cleanable(self.compaction().cleaned_to(), &rules.limits(self.last_stable_offset(), time_ms));
+        let limits = rules.limits(self.last_stable_offset(), time_ms);
+        let is_clean = || {
+            view.cleanable(self.compaction().cleaned_to(), &limits).is_ok_and(|it| !it.reset && !rules.is_due(&it))
+                && matches!(view.is_active_overdue(&limits), Ok(false))
+        };
         view.due_by_timestamps(self.high_watermark(), time_ms).is_ok_and(|due| due == DueSegments::default())
-            && (!settings.log.compact || cleanable().is_ok_and(|it| !it.reset && !rules.is_due(&it)))
+            && (!settings.log.compact || is_clean())
     }
 }
 
@@ -106,8 +109,13 @@ mod tests {
 
     #[test]
     fn a_partition_is_active_again_before_it_has_work() {
-        let cases: [(&str, Change, i64); 11] = [
+        let cases: [(&str, Change, i64); 12] = [
             ("no work", |_| {}, 16 * 60),
+            (
+                "a roll in an hour",
+                |it| it.set_settings(settings(&[("cleanup.policy", "compact"), ("max.compaction.lag.ms", "3600000")])),
+                15,
+            ),
             ("retention in a minute", |it| it.set_settings(settings(&[("retention.ms", "60000")])), 0),
             ("retention in an hour", |it| it.set_settings(settings(&[("retention.ms", "3600000")])), 15),
             ("retention by size", |it| it.set_settings(settings(&[("retention.bytes", "0")])), 0),
