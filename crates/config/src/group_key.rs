@@ -19,6 +19,12 @@ impl<T> GroupKey<T> {
         let overridden = overrides.and_then(|overrides| definition.parse(overrides.get(self.name)?).ok());
         (self.convert)(Some(&overridden.unwrap_or_else(|| group::default_value(broker, definition))))
     }
+
+    /// Whether the group or the broker sets the value.
+    pub fn is_set(&self, broker: &BrokerConfig, overrides: Option<&Overrides>) -> bool {
+        let broker_key = definition::group().get(self.name).and_then(|definition| definition.broker_key);
+        overrides.is_some_and(|it| it.contains_key(self.name)) || broker_key.is_some_and(|key| broker.is_set(key))
+    }
 }
 
 macro_rules! group_keys {

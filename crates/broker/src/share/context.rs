@@ -96,17 +96,22 @@ impl ShareContext {
     }
 
     /// A group's back-off in one partition, and its delay in ms.
-    pub(super) fn waits(&self, id: &str, partition: &Partition) -> (Backoff, i64) {
+    pub(super) fn waits(&self, id: &str, rules: &DeliveryRules, partition: &Partition) -> (Backoff, i64) {
         let group = self.group_values(id);
         let list = group.get(group_key::SHARE_RETRY_BACKOFF_MS);
         let waits_ms = Vec::from_iter(list.split(',').filter_map(|ms| ms.parse().ok()));
-        let is_sparse = !waits_ms.is_empty() && self.all_replicas_wait(partition);
-        (Backoff { waits_ms, is_sparse }, group.get(group_key::SHARE_DELIVERY_DELAY_MS))
+        let may_be_wide = self.all_replicas_wait(partition);
+
+        let has_limit = group_key::SHARE_DELIVERY_COUNT_LIMIT.is_set(&group.broker, group.overrides.as_deref());
+        let retries_from = (may_be_wide && !has_limit && !rules.has_dead_letter_queue).then_some(rules.delivery_limit);
+        let is_sparse = may_be_wide && !waits_ms.is_empty();
+        (Backoff { waits_ms, is_sparse, retries_from }, group.get(group_key::SHARE_DELIVERY_DELAY_MS))
     }
 
     fn all_replicas_wait(&self, partition: &Partition) -> bool {
         let image = self.metadata.image();
-        let waits = |id| image.cluster().broker(id).is_some_and(|it| it.features.contains_key(SHARE_BACKOFF_VERSION));
+        // The removal of a dead broker must not end the retries.
+        let waits = |id| image.cluster().broker(id).is_none_or(|it| it.features.contains_key(SHARE_BACKOFF_VERSION));
         let described = image.topics().get_by_id(partition.topic.id).and_then(|topic| topic.partition(partition.index));
         described.is_some_and(|it| it.replicas.iter().all(|id| waits(*id)))
     }

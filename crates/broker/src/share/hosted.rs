@@ -171,7 +171,7 @@ impl HostedShare {
         engine.rules = config.rules;
         if config.metadata_end > state.waits_read_at {
             state.waits_read_at = config.metadata_end;
-            (engine.backoff, state.delay_ms) = self.context.waits(&self.key.group, &self.partition);
+            (engine.backoff, state.delay_ms) = self.context.waits(&self.key.group, &config.rules, &self.partition);
         }
     }
 
@@ -186,7 +186,7 @@ impl HostedShare {
     /// Updates the metric of waiting records.
     pub(super) fn count_waiting(&self, state: &mut HostedState) {
         if let Ok(Some(engine)) = &state.engine
-            && (state.waiting > 0 || !engine.backoff.waits_ms.is_empty())
+            && (state.waiting > 0 || engine.has_waits())
         {
             self.context.waiting.update(&mut state.waiting, engine.waiting());
         }

@@ -97,6 +97,9 @@ impl HostedShare {
             self.work_due.notify_one();
         }
         let readable_to = self.partition.readable_to(read.config.isolation);
+        if engine.make_way(readable_to) {
+            self.work_due.notify_one();
+        }
         let offsets = engine.offsets_to_read(read.limits.max_records);
         let offsets = offsets.filter(|it| it.start < readable_to && !read.member.is_closed());
         Ok(offsets.map(|offsets| Wanted { offsets, first_new: engine.first_new_offset(), delay_ms }))

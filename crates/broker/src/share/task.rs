@@ -59,7 +59,7 @@ fn expire_and_flush(share: &Arc<HostedShare>) -> Option<i64> {
     let mut next_ms = i64::MAX;
     if let Ok(Some(engine)) = &mut state.engine {
         // A fetch notices deleted records only when they are due, and they could fill the window until then.
-        if !engine.backoff.waits_ms.is_empty() {
+        if engine.has_waits() {
             engine.skip_to(share.context.earliest_offset(&share.partition));
         }
         next_ms = engine.expire_locks(now_ms).unwrap_or(i64::MAX);

@@ -15,7 +15,7 @@
 //! | Acknowledged, Archived | None: the delivery is complete, and the start offset may pass the record |
 //!
 //! A record that is rejected, or is released at the delivery limit, becomes Archiving if the group has a
-//! dead-letter queue, and Archived otherwise.
+//! dead-letter queue, and Archived otherwise. If the group has neither set a limit nor a queue, it is [`overdue`] and waits.
 //!
 //! # Example
 //!
@@ -28,6 +28,7 @@ mod acknowledge;
 mod acquire;
 mod backoff;
 mod invariants;
+mod overdue;
 mod settled;
 
 use std::collections::BTreeMap;
@@ -40,6 +41,7 @@ pub use acknowledge::Acknowledgement;
 pub use acquire::{AcquireLimits, LogBatch};
 pub use backoff::Backoff;
 
+use self::overdue::Evidence;
 use self::settled::Settled;
 use super::batches::{append, merge};
 use super::{ShareState, StateBatch};
@@ -77,7 +79,7 @@ pub struct DeadLetter {
     pub is_rejected: bool,
 }
 
-/// Records that were archived at the delivery limit, in a group without a dead-letter queue.
+/// Records that were archived at or past the delivery limit, in a group without a dead-letter queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Discarded {
     /// The number of their offsets.
@@ -147,6 +149,7 @@ struct Span {
     durability: Durability,
     /// The offsets that were first acquired together, and are therefore redelivered together.
     acquisition: Range<Offset>,
+    evidence: Evidence,
 }
 
 impl Span {
@@ -165,8 +168,20 @@ impl Span {
 
     /// Ends an acquisition without success. `first` is the first offset of this span, and `wait` the time until its next
     /// delivery.
-    fn release(&mut self, first: Offset, rules: &DeliveryRules, wait: Range<i64>, released: &mut Released) {
-        if self.delivery_count >= rules.delivery_limit {
+    fn release(
+        &mut self,
+        first: Offset,
+        rules: &DeliveryRules,
+        backoff: &Backoff,
+        wait: Range<i64>,
+        released: &mut Released,
+    ) {
+        let is_overdue = backoff.is_past_limit(self.delivery_count);
+        if is_overdue {
+            self.evidence = self.evidence.after_failure(released.acceptances);
+        }
+
+        if self.delivery_count >= rules.delivery_limit && !is_overdue {
             self.change(rules.undeliverable(false));
         } else if wait.is_empty() {
             self.change(RecordState::Available);
@@ -176,8 +191,7 @@ impl Span {
         }
 
         if self.state == RecordState::Archived {
-            let count = (self.end - first).unsigned_abs();
-            released.discarded.merge(Discarded { count, offsets: Some(first..self.end) });
+            released.discard(first..self.end);
         }
     }
 }
@@ -188,6 +202,14 @@ struct Released {
     discarded: Discarded,
     /// When the first wait ends.
     next_due_ms: i64,
+    /// Rises whenever a consumer accepts records.
+    acceptances: u64,
+}
+
+impl Released {
+    fn discard(&mut self, offsets: Range<Offset>) {
+        self.discarded.merge(Discarded { count: (offsets.end - offsets.start).unsigned_abs(), offsets: Some(offsets) });
+    }
 }
 
 /// One group's delivery state of one partition. Times are in ms of a monotonic clock.
@@ -212,6 +234,10 @@ pub struct SharePartition {
     released: Released,
     /// The time at which the first new record is due, if it is known to be early.
     delayed_until_ms: Option<i64>,
+    /// How far the log could be read at the last fetch.
+    readable_to: Offset,
+    /// Whether the last acquisition took an overdue record.
+    has_just_retried: bool,
 }
 
 impl SharePartition {
@@ -231,8 +257,10 @@ impl SharePartition {
             needs_write: false,
             progress: (start_offset, delivery_complete_count),
             writing: None,
-            released: Released { discarded: Discarded::default(), next_due_ms: i64::MAX },
+            released: Released { discarded: Discarded::default(), next_due_ms: i64::MAX, acceptances: 0 },
             delayed_until_ms: None,
+            readable_to: Offset::ZERO,
+            has_just_retried: false,
         };
 
         // The offsets between the stored batches are available.
@@ -374,7 +402,14 @@ impl SharePartition {
     /// Adds a span up to `end`, if that is beyond the in-flight records.
     fn extend(&mut self, end: Offset, state: RecordState, delivery_count: i16) {
         if end > self.end {
-            let span = Span { end, state, delivery_count, durability: Durability::Written, acquisition: self.end..end };
+            let span = Span {
+                end,
+                state,
+                delivery_count,
+                durability: Durability::Written,
+                acquisition: self.end..end,
+                evidence: Evidence::None,
+            };
             self.spans.insert(self.end, span);
             self.end = end;
         }

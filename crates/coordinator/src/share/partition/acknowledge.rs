@@ -86,6 +86,7 @@ impl SharePartition {
         for (offsets, kind) in batches.iter().flat_map(|batch| batch.runs(start)) {
             // A renewal needs no write, because locks are not persisted.
             has_changed |= kind != RENEW;
+            self.released.acceptances += u64::from(kind == ACCEPT);
             self.split_at(offsets.start);
             self.split_at(offsets.end);
             for (first, span) in self.spans.range_mut(offsets) {
@@ -94,7 +95,7 @@ impl SharePartition {
                     (ACCEPT, _) => span.change(RecordState::Acknowledged),
                     (RELEASE, _) => {
                         let wait = now_ms..now_ms + self.backoff.wait_ms(span.delivery_count);
-                        span.release(*first, &rules, wait, &mut self.released);
+                        span.release(*first, &rules, &self.backoff, wait, &mut self.released);
                     }
                     (REJECT, _) => span.change(rules.undeliverable(true)),
                     (RENEW, RecordState::Acquired { deadline_ms, .. }) => {
@@ -179,7 +180,7 @@ impl SharePartition {
             {
                 let count = span.delivery_count;
                 let wait_ms = if count >= waits_from { self.backoff.wait_ms(count) } else { 0 };
-                span.release(*first, &self.rules, now_ms..now_ms + wait_ms, &mut self.released);
+                span.release(*first, &self.rules, &self.backoff, now_ms..now_ms + wait_ms, &mut self.released);
                 self.needs_write = true;
             }
         }

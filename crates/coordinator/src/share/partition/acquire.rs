@@ -141,26 +141,29 @@ impl<'a> Acquirer<'a> {
 
 impl SharePartition {
     /// How many more offsets may be in flight.
-    fn capacity(&self) -> i64 {
+    pub(super) fn capacity(&self) -> i64 {
         let width = self.end - self.start_offset();
         if self.delayed_until_ms.is_some() {
-            0
-        } else if !self.backoff.is_sparse {
-            self.rules.max_in_flight - width
-        } else if self.spans.len() + self.settled.runs().len() >= MAX_SPANS {
-            0
-        } else {
-            (self.rules.max_in_flight - (width - self.settled.records())).min(MAX_WIDTH - width)
+            return 0;
         }
+        if !self.is_sparse() {
+            return self.rules.max_in_flight - width;
+        }
+
+        let (overdue, ranges) = self.overdue_and_ranges();
+        let in_flight = width - self.settled.records() - overdue;
+        let limit = if ranges < MAX_SPANS { self.rules.max_in_flight } else { self.needs_probe(ranges).into() };
+        (limit - in_flight).min(MAX_WIDTH - width)
     }
 
-    fn next_acquirable(&self, from: Offset) -> Option<Offset> {
-        self.spans.range(from..).find(|(_, span)| span.is_acquirable()).map(|(first, _)| *first)
+    fn acquirable_from(&self, from: Offset, skips_overdue: bool) -> impl Iterator<Item = (&Offset, &Span)> {
+        self.spans.range(from..).filter(move |(_, it)| it.is_acquirable() && !(skips_overdue && self.is_overdue(it)))
     }
 
     /// The first offset that can be acquired; `None` at the limit of in-flight records, or before a delayed one.
     pub fn next_offset(&self) -> Option<Offset> {
-        self.next_acquirable(Offset::ZERO).or_else(|| (self.capacity() > 0).then_some(self.end))
+        let in_flight = self.acquirable_from(Offset::ZERO, self.skips_overdue()).next();
+        in_flight.map(|(first, _)| *first).or_else(|| (self.capacity() > 0).then_some(self.end))
     }
 
     /// The offsets whose batches [`acquire`](Self::acquire) needs, from the [next offset](Self::next_offset) on.
@@ -168,10 +171,15 @@ impl SharePartition {
         let from = self.next_offset()?;
         let mut left = max_records;
         let mut reached = from;
-        let is_far = |next: Offset, reached: Offset| self.backoff.is_sparse && next - reached > MAX_SKIPPED;
-        for (first, span) in self.spans.range(from..).filter(|(_, span)| span.is_acquirable()) {
+        let is_sparse = self.is_sparse();
+        let is_far = |next: Offset, reached: Offset| is_sparse && next - reached > MAX_SKIPPED;
+        for (first, span) in self.acquirable_from(from, self.skips_overdue()) {
             if is_far(*first, reached) {
                 return Some(from..reached);
+            }
+            if self.is_overdue(span) {
+                // It is delivered alone.
+                return Some(from..reached.max(from + 1));
             }
             if span.end - *first >= left {
                 // A redelivery may exceed the limit, up to the end of the earlier acquisition.
@@ -199,13 +207,15 @@ impl SharePartition {
         now_ms: i64,
     ) -> Vec<AcquiredRecords> {
         let Some(from) = self.next_offset() else { return Vec::new() };
+        let skips_overdue = self.skips_overdue();
+        self.has_just_retried = false;
         let (Some(first_batch), Some(last_batch)) = (batches.first(), batches.last()) else { return Vec::new() };
         let read_end = if last_batch.due_ms.is_some() { last_batch.offsets.start } else { last_batch.offsets.end };
 
         // Without capacity, only records that are in flight already can be acquired. As in Kafka, a small capacity limits
         // those too, but not in a sparse state, which waiting records often fill.
         let capacity = self.capacity();
-        let limits_all = capacity > 0 && !self.backoff.is_sparse;
+        let limits_all = capacity > 0 && !self.is_sparse();
         let budget = if limits_all { limits.max_records.min(capacity) } else { limits.max_records };
         let deadline_ms = now_ms + i64::from(self.rules.lock_duration_ms);
         let lock = RecordState::Acquired { member: Arc::clone(member), deadline_ms };
@@ -218,7 +228,7 @@ impl SharePartition {
 
         let mut first = from;
         loop {
-            first = self.next_acquirable(first).unwrap_or(self.end);
+            first = self.acquirable_from(first, skips_overdue).next().map_or(self.end, |(first, _)| *first);
             if first >= read_end {
                 break;
             }
@@ -232,6 +242,7 @@ impl SharePartition {
 
             let Some(span) = self.spans.get(&first) else { break };
             let Some(end) = acquirer.choose_end(first, span, self.rules.delivery_limit) else { break };
+            self.has_just_retried |= self.is_overdue(span);
             first = self.deliver(first..end.min(read_end), &mut acquirer);
         }
 

@@ -10,16 +10,34 @@ pub struct Backoff {
     /// Whether only incomplete records count as in flight, so that one that waits does not stop its partition. Otherwise
     /// all offsets from the start offset on count, as in Kafka, which stalls on a wider state.
     pub is_sparse: bool,
+    /// The delivery limit, if the records that reach it are retried instead of being archived.
+    pub retries_from: Option<i16>,
 }
+
+/// The first wait past the delivery limit, and all later ones.
+const OVERDUE_WAITS_MS: [i64; 2] = [60_000, 600_000];
 
 impl Backoff {
     pub(super) fn wait_ms(&self, delivery_count: i16) -> i64 {
         let index = usize::try_from(delivery_count - 1).unwrap_or(0);
-        self.waits_ms.get(index).or(self.waits_ms.last()).copied().unwrap_or(0)
+        let wait_ms = self.waits_ms.get(index).or(self.waits_ms.last()).copied().unwrap_or(0);
+        match self.retries_from.filter(|limit| delivery_count >= *limit) {
+            Some(limit) => wait_ms.max(OVERDUE_WAITS_MS[usize::from(delivery_count > limit)]),
+            None => wait_ms,
+        }
+    }
+
+    pub(super) fn is_past_limit(&self, failures: i16) -> bool {
+        self.retries_from.is_some_and(|limit| failures >= limit)
     }
 }
 
 impl SharePartition {
+    /// Whether records may be waiting for long.
+    pub fn has_waits(&self) -> bool {
+        !self.backoff.waits_ms.is_empty() || self.is_sparse()
+    }
+
     /// The number of records that wait for their next delivery.
     pub fn waiting(&self) -> i64 {
         let waiting = self.spans.iter().filter(|(_, span)| matches!(span.state, RecordState::Waiting { .. }));

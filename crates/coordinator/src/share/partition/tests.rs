@@ -69,7 +69,11 @@ impl Model {
         let (mut partition, records) =
             (SharePartition::new(state.clone(), rules), vec![ModelRecord::default(); end.0 as usize]);
         if seed % 2 == 1 {
-            partition.backoff = Backoff { waits_ms: vec![rng.i64(0..99), rng.i64(0..400)], is_sparse: rng.u8(..4) > 0 };
+            partition.backoff = Backoff {
+                waits_ms: vec![rng.i64(0..99), rng.i64(0..400)],
+                is_sparse: rng.u8(..4) > 0,
+                retries_from: None,
+            };
         }
         let (stored, unlocked) = ((state, records.clone()), records.clone());
         Self {

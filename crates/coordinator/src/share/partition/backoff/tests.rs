@@ -21,7 +21,7 @@ fn loaded(waits_ms: &[i64], batches: Vec<StateBatch>) -> SharePartition {
         has_dead_letter_queue: false,
     };
     let mut partition = SharePartition::new(ShareState { start_offset: 0, batches, ..Default::default() }, rules);
-    partition.backoff = Backoff { waits_ms: waits_ms.to_vec(), is_sparse: true };
+    partition.backoff = Backoff { waits_ms: waits_ms.to_vec(), is_sparse: true, retries_from: None };
     partition
 }
 
@@ -213,4 +213,85 @@ fn a_gap_before_a_batch_that_is_not_due_is_passed() {
     assert!(acquire(&mut partition, &[batch(5..6, Some(50))], 100, 0).is_empty());
     write(&mut partition);
     assert_eq!((partition.start_offset(), partition.next_offset()), (Offset(5), None));
+}
+
+/// A partition of a group that has set nothing.
+fn with_defaults(batches: Vec<StateBatch>) -> SharePartition {
+    let mut partition = loaded(&[], batches);
+    partition.backoff = Backoff { retries_from: Some(5), ..Backoff::default() };
+    partition
+}
+
+/// Has the first `count` records past the delivery limit.
+fn with_overdue(count: i64) -> SharePartition {
+    with_defaults(vec![StateBatch { first_offset: 0, last_offset: count - 1, delivery_state: 0, delivery_count: 5 }])
+}
+
+#[test]
+fn without_a_limit_a_record_waits_after_its_fifth_delivery_and_stops_no_other() {
+    let partition = &mut with_defaults(Vec::new());
+    for _ in 0..5 {
+        assert_eq!(fetch(partition, 1, 0), [0]);
+        acknowledge(partition, &[0], RELEASE, 0);
+    }
+    for offset in 1..30 {
+        assert_eq!(fetch(partition, 1, 0), [offset]);
+        acknowledge(partition, &[offset], ACCEPT, 0);
+    }
+
+    for (due_ms, kind) in [(60_000, RELEASE), (660_000, RELEASE), (1_260_000, ACCEPT)] {
+        assert_eq!((partition.next_due_ms(), partition.waiting()), (due_ms, 1));
+        partition.end_waits(due_ms);
+        assert_eq!(fetch(partition, 1, due_ms), [0]);
+        acknowledge(partition, &[0], kind, due_ms);
+    }
+    assert_eq!((partition.start_offset(), partition.take_discarded().count), (Offset(30), 0));
+    assert!(!partition.is_sparse());
+}
+
+#[test]
+fn retries_take_every_second_fetch_while_new_records_are_ready() {
+    let partition = &mut with_overdue(4);
+    partition.make_way(Offset(6));
+    let fetched = [(); 6].map(|()| fetch(partition, 1, 0)).concat();
+    assert_eq!(fetched, [0, 4, 1, 5, 2, 3]);
+}
+
+#[test]
+fn a_full_state_archives_its_first_record_only_if_that_has_failed_again_after_an_acceptance() {
+    let full = MAX_SPANS as i64;
+    // The overdue records, the outcomes of the second one and then of the first, the unread records, and whether it is archived.
+    let cases = [
+        (full, ACCEPT, Some(RELEASE), 1, true),
+        (full, RELEASE, Some(RELEASE), 1, false),
+        (full, REJECT, Some(RELEASE), 1, false),
+        (full, ACCEPT, None, 1, false),
+        (full, ACCEPT, Some(RELEASE), 0, false),
+        (full - 1, ACCEPT, Some(RELEASE), 1, false),
+    ];
+    for case @ (overdue, second, first, unread, is_archived) in cases {
+        let partition = &mut with_overdue(overdue);
+        for (offset, kind, now_ms) in [(0, Some(RELEASE), 0), (1, Some(second), 0), (0, first, 600_000)] {
+            let Some(kind) = kind else { continue };
+            partition.end_waits(now_ms);
+            assert_eq!(fetch(partition, 1, now_ms), [offset]);
+            acknowledge(partition, &[offset], kind, now_ms);
+        }
+
+        assert_eq!(partition.make_way(Offset(overdue + unread)), is_archived, "{case:?}");
+        assert_eq!(partition.take_discarded().offsets, is_archived.then_some(Offset(0)..Offset(1)), "{case:?}");
+    }
+}
+
+#[test]
+fn a_new_leader_finds_out_that_the_first_record_of_a_full_state_is_bad() {
+    let full = MAX_SPANS as i64;
+    let partition = &mut with_overdue(full);
+    partition.make_way(Offset(full + 2));
+    for (offset, kind, now_ms) in [(0, RELEASE, 0), (full, ACCEPT, 0), (0, RELEASE, 600_000)] {
+        partition.end_waits(now_ms);
+        assert_eq!(fetch(partition, 1, now_ms), [offset]);
+        acknowledge(partition, &[offset], kind, now_ms);
+    }
+    assert!(partition.make_way(Offset(full + 2)));
 }
