@@ -129,6 +129,12 @@ impl Consumer {
         }
     }
 
+    /// How many offsets of each partition were deleted before this consumer could read them, since the last call. Without
+    /// `auto.offset.reset`, it has gone on at the oldest record that is left.
+    pub fn take_missed(&mut self) -> Vec<(TopicPartition, i64)> {
+        std::mem::take(&mut self.fetcher.missed).into_iter().collect()
+    }
+
     /// The partitions that are assigned.
     pub fn assignment(&self) -> Vec<TopicPartition> {
         self.fetcher.partitions.assigned().map(|(_, partition)| partition.name.clone()).collect()

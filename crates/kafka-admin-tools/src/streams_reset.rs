@@ -157,7 +157,7 @@ impl Application<'_> {
             partitions.into_iter().partition(|partition| self.input.contains(&&*partition.topic));
         // A consumer looks up the offsets, so that `isolation.level` and `auto.offset.reset` apply. It never joins.
         let settings = connection.properties().filter(|(key, _)| !key.starts_with("group."));
-        let builder = self.admin.client().consumer().properties(settings)?.group_id(self.id);
+        let builder = milena_kafka_tools::consumer(self.admin.client()).properties(settings)?.group_id(self.id);
         let mut consumer = builder.set("enable.auto.commit", "false")?.build()?;
         let offsets = offsets::plan(&mut consumer, self.options, self.id, &input, &intermediate).await?;
         if !self.options.has("dry-run") {

@@ -85,7 +85,7 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
     }
     let mut reader = Reader::new(config, formatter, connection.properties());
     let outcome = run_client(&connection, async |client| {
-        let mut consumer = client.consumer().properties(connection.properties())?.build()?;
+        let mut consumer = crate::consumer(client).properties(connection.properties())?.build()?;
         let outcome = tokio::select! {
             outcome = reader.run(client, &mut consumer) => outcome,
             signal = Signal::shutdown_requested() => Err(ToolError::Stopped(signal)),

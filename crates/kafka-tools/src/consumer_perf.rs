@@ -80,7 +80,7 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
         Connection::from_properties("perf-consumer-client", settings).map_err(|error| java::config(&error))?;
     let test = Test::new(&options)?;
     run_client(&connection, async |client| {
-        let consumer = client.consumer().properties(connection.properties())?.build()?;
+        let consumer = crate::consumer(client).properties(connection.properties())?.build()?;
         test.run(consumer, detailed, options.has("print-metrics")).await
     })
 }

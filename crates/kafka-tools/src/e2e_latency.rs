@@ -146,7 +146,7 @@ impl Test {
         if !topics.iter().any(|topic| topic.name == self.topic) {
             self.create(client).await?;
         }
-        let consumer = client.consumer().properties(connection.properties())?.build()?;
+        let consumer = crate::consumer(client).properties(connection.properties())?.build()?;
         let producer = client.producer().properties(connection.properties())?.build()?;
         let mut trips = RoundTrips::begin(client, producer, consumer, &self.topic).await.map_err(consumer_exception)?;
         let outcome = self.measure(&mut trips).await;

@@ -300,6 +300,12 @@ pub fn report_message(exception: JavaException) -> u8 {
     1
 }
 
+/// A consumer with the defaults of Kafka's, which differ from the client's.
+pub fn consumer(client: &milena_client::Client) -> milena_client::ConsumerBuilder {
+    use milena_client::{IsolationLevel, OffsetReset};
+    client.consumer().isolation_level(IsolationLevel::ReadUncommitted).offset_reset(OffsetReset::Latest)
+}
+
 /// The system time in milliseconds since the epoch.
 pub fn now_ms() -> i64 {
     jiff::Timestamp::now().as_millisecond()

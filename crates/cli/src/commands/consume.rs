@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use milena_client::admin::{CommittedOffset, OffsetSpec, Outcomes};
+use milena_client::admin::{CommittedOffset, Outcomes};
 use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
 use milena_operations::position::{self, Clamped, Position};
 use milena_operations::{abbreviate, groups};
@@ -59,6 +59,7 @@ and \\x1f are escape sequences. %{k:hex}, %{s:hex} and %{h:hex} print bytes in h
 const AUTO_OFFSET_RESET: &str = "auto.offset.reset";
 const ISOLATION_LEVEL: &str = "isolation.level";
 const READ_COMMITTED: &str = "read_committed";
+const READ_UNCOMMITTED: &str = "read_uncommitted";
 /// Poll timeout between checks of the end offsets.
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// Timeout for lookups that the command can do without.
@@ -93,7 +94,8 @@ pub struct Arguments {
     /// Joins -g as a share group, and accepts each record that is printed
     #[arg(long, requires = "group", conflicts_with_all = ["exit", "until", "last"])]
     share: bool,
-    /// Exits on reaching the end offsets seen at startup; in a group, those of its own partitions
+    /// Exits on reaching the end offsets seen at startup; in a group, those of its own partitions. It waits up to 60 s
+    /// for the transactions that are open before them
     #[arg(long, short)]
     exit: bool,
     /// Exits after printing this many records
@@ -105,9 +107,12 @@ pub struct Arguments {
     /// Prints one JSON object per record and line, like -o json; -o yaml is not supported
     #[arg(long, short = 'J')]
     json: bool,
-    /// Skips records of open or aborted transactions, which are printed by default
+    /// Skips records of aborted transactions, and waits for open ones. This is the default
     #[arg(long)]
     committed: bool,
+    /// Also prints records of open and aborted transactions
+    #[arg(long, conflicts_with = "committed")]
+    uncommitted: bool,
     /// A Kafka consumer config; can be repeated
     #[arg(long, short = 'X', value_name = "NAME=VALUE")]
     property: Vec<String>,
@@ -145,8 +150,8 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         let mut known = client.consumer();
         super::check_known(&connection, &properties, "a consumer", |key, value| known.property(key, value))?;
         let mut consumer = consumer.build()?;
-        let is_committed =
-            connection.property(ISOLATION_LEVEL).is_some_and(|it| it.eq_ignore_ascii_case(READ_COMMITTED));
+        let is_committed = is_committed(&connection);
+        let has_reset = connection.property(AUTO_OFFSET_RESET).is_some();
         // `--from latest` needs no hint.
         let at_end = arguments.from.is_none() && matches!(from, StartPosition::Seek(SeekTo::End));
         let ends = if let Some(group) = &arguments.group {
@@ -162,10 +167,10 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
                         sink.start_at_end(&format!("`milena group reset {} --to earliest --execute`", quoted(group)));
                     }
                 }
-                Ok(offsets) => warn_of_resets(client, group, &arguments.topics, offsets).await?,
+                Ok(offsets) => warn_of_resets(client, group, &arguments.topics, offsets, has_reset).await?,
                 Err(_) => {}
             }
-            join(client, &mut consumer, arguments, is_committed).await?
+            join(client, &mut consumer, arguments).await?
         } else {
             let ends = assign(client, &mut consumer, arguments, &from, is_committed).await?;
             if at_end {
@@ -190,12 +195,18 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     sink.finish()
 }
 
+/// Whether a consumer of this connection reads only committed records.
+pub(super) fn is_committed(connection: &Connection) -> bool {
+    connection.property(ISOLATION_LEVEL).is_none_or(|level| level.trim().eq_ignore_ascii_case(READ_COMMITTED))
+}
+
 /// Warns of committed offsets outside the log, which the consumer replaces silently.
 async fn warn_of_resets(
     client: &Client,
     group: &str,
     topics: &[String],
     offsets: Vec<(TopicPartition, CommittedOffset)>,
+    has_reset: bool,
 ) -> Result<()> {
     let subscription = patterns::regex(topics)?;
     let subscribed = offsets.into_iter().filter(|(at, _)| subscription.is_match(&at.topic));
@@ -203,7 +214,8 @@ async fn warn_of_resets(
 
     // A silent leader must not hold up the other partitions for long.
     for problem in groups::check_offsets(&client.admin().within(CHECK_TIMEOUT), committed).await {
-        warn(&format!("group {group} has {problem}; it continues at --from, by default the end"));
+        let position = if has_reset { "--from or auto.offset.reset" } else { "the nearest offset" };
+        warn(&format!("group {group} has {problem}; it continues at {position}"));
     }
     Ok(())
 }
@@ -262,12 +274,13 @@ impl Arguments {
             given => given,
         };
         let from = self.from(reset.as_deref())?;
-        if self.committed {
-            properties.push((ISOLATION_LEVEL.to_owned(), READ_COMMITTED.to_owned()));
+        if self.committed || self.uncommitted {
+            let level = if self.committed { READ_COMMITTED } else { READ_UNCOMMITTED };
+            properties.push((ISOLATION_LEVEL.to_owned(), level.to_owned()));
         }
         if let Some(group) = &self.group {
             let position = match from {
-                _ if reset.is_some() => None,
+                _ if self.from.is_none() => None,
                 StartPosition::Seek(SeekTo::Beginning) => Some("earliest"),
                 StartPosition::Seek(SeekTo::End) => Some("latest"),
                 _ => {
@@ -319,16 +332,10 @@ impl Arguments {
 }
 
 /// Joins the group, and returns the end offsets if the range needs them.
-async fn join(
-    client: &Client,
-    consumer: &mut Consumer,
-    arguments: &Arguments,
-    is_committed: bool,
-) -> Result<EndOffsets> {
+async fn join(client: &Client, consumer: &mut Consumer, arguments: &Arguments) -> Result<EndOffsets> {
     if arguments.has_end() {
         let topics = patterns::expand(&client.admin(), &arguments.topics).await?;
-        let ends =
-            EndOffsets::fetch(&client.admin(), consumer, &partitions(client, &topics).await?, is_committed).await?;
+        let ends = EndOffsets::high_watermarks(&client.admin(), &partitions(client, &topics).await?).await?;
         consumer.subscribe(topics)?;
         return Ok(ends);
     }
@@ -365,7 +372,7 @@ async fn assign(
     let mut ends = EndOffsets::default();
     let mut starts = Vec::new();
     if arguments.has_end() || matches!(from, StartPosition::Last(_)) {
-        ends = EndOffsets::fetch(&client.admin(), consumer, &partitions, is_committed).await?;
+        ends = EndOffsets::high_watermarks(&client.admin(), &partitions).await?;
     } else if matches!(from, StartPosition::Seek(SeekTo::End)) {
         // The wait for a silent leader must not move the start of the other partitions.
         let listed = consumer.end_offsets(&online(client, &partitions)).await;
@@ -469,15 +476,12 @@ async fn seek_to_offset(
     requested: i64,
 ) -> Result<()> {
     // With `read_committed`, the consumer's end offsets are last stable offsets, and valid offsets exist beyond them.
-    let latest = partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
-    let latest = client.admin().list_offsets(latest).await.into_iter();
-    let latest = latest.map(|(partition, end)| (partition, end.map(|it| it.offset.unwrap_or(i64::MAX)))).collect();
-    let latest = end_offsets::or_served_ends(&client.admin(), latest, false).await?;
+    let latest = EndOffsets::high_watermarks(&client.admin(), partitions).await?;
 
     let mut is_out_of_range = false;
     for (partition, start) in consumer.beginning_offsets(partitions).await {
         let start = start.with_context(|| format!("partition {partition}"))?;
-        let clamped = Clamped::new(&partition, requested, start, latest[&partition]);
+        let clamped = Clamped::new(&partition, requested, start, latest.get(&partition));
         if let Some(clamped) = &clamped {
             print_error(&format!("milena: {clamped}\n"));
             is_out_of_range = true;
@@ -499,8 +503,16 @@ async fn read(consumer: &mut Consumer, sink: &mut Sink, mut stop: Option<Stop>) 
         {
             break;
         }
-        let Some(records) = consumer.poll(POLL_TIMEOUT).await? else {
+        let polled = consumer.poll(POLL_TIMEOUT).await?;
+        for (partition, missed) in consumer.take_missed() {
+            warn(&format!("{missed} offsets of {partition} were deleted before they were read"));
+        }
+
+        let Some(records) = polled else {
             sink.idle();
+            if let Some(stop) = &mut stop {
+                stop.check_transactions(consumer).await?;
+            }
             continue;
         };
         let limit = stop.as_mut().map_or(records.len(), |stop| stop.admit(&records));

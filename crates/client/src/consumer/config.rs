@@ -24,7 +24,7 @@ pub enum OffsetReset {
 
 impl OffsetReset {
     /// The offset to look up, relative to `now_ms`. Returns `None` if resets are disabled.
-    pub(super) fn reset(self, now_ms: i64) -> Option<Reset> {
+    fn reset(self, now_ms: i64) -> Option<Reset> {
         match self {
             Self::Earliest => Some(Reset::Earliest),
             Self::Latest => Some(Reset::Latest),
@@ -61,7 +61,8 @@ pub(super) struct ConsumerConfig {
     pub(super) group: Option<String>,
     pub(super) auto_commit: bool,
     pub(super) auto_commit_interval: Duration,
-    pub(super) offset_reset: OffsetReset,
+    /// Unless it is set, the consumer skips no record that is still there, except in a topic that is new to it.
+    pub(super) offset_reset: Option<OffsetReset>,
     pub(super) isolation: IsolationLevel,
     pub(super) min_bytes: i32,
     pub(super) max_bytes: i32,
@@ -76,16 +77,23 @@ pub(super) struct ConsumerConfig {
     pub(super) membership: GroupConfig,
 }
 
+impl ConsumerConfig {
+    /// Where to begin without a position. `None` if resets are disabled.
+    pub(super) fn reset(&self, now_ms: i64) -> Option<Reset> {
+        self.offset_reset.unwrap_or(OffsetReset::Latest).reset(now_ms)
+    }
+}
+
 /// Builds a [`Consumer`]. Common settings have their own methods. [`set`](Self::set) and
-/// [`properties`](Self::properties) accept every setting by name. Settings that exist in Kafka use Kafka's names and
-/// defaults.
+/// [`properties`](Self::properties) accept every setting by name. Settings that exist in Kafka use Kafka's names, and
+/// its defaults except for `auto.offset.reset` and `isolation.level`.
 ///
 /// | setting | default | meaning |
 /// |---|---|---|
 /// | `group.id` | | the group that offsets are committed for |
 /// | `enable.auto.commit` | `true` | whether positions are committed automatically, if there is a group |
 /// | `auto.commit.interval.ms` | 5000 | time between automatic commits |
-/// | `auto.offset.reset` | `latest` | where to begin without a committed offset: `earliest`, `latest`, `by_duration:PT1H`, `none` |
+/// | `auto.offset.reset` | | where to begin without a valid offset: `earliest`, `latest`, `by_duration:PT1H`, `none`. By default at the beginning if the offset is below it or the group has another in the topic, and otherwise at the end |
 /// | `group.protocol` | `classic` | the rebalance protocol: `classic` or `consumer` (KIP-848) |
 /// | `partition.assignment.strategy` | `range,cooperative-sticky` | assignors of a classic group; `roundrobin` and `sticky` are also available |
 /// | `group.remote.assignor` | | the coordinator's assignor, such as `range`, with `group.protocol=consumer` |
@@ -93,7 +101,7 @@ pub(super) struct ConsumerConfig {
 /// | `session.timeout.ms`, `heartbeat.interval.ms` | 45000, 3000 | failure detection in a classic group |
 /// | `max.poll.interval.ms` | 300000 | longest time between polls before the member leaves the group |
 /// | `exclude.internal.topics` | `true` | whether patterns skip internal topics |
-/// | `isolation.level` | `read_uncommitted` | or `read_committed`, which hides open and aborted transactions |
+/// | `isolation.level` | `read_committed` | or `read_uncommitted`, which also returns open and aborted transactions |
 /// | `fetch.min.bytes` | 1 | bytes that a broker waits for before it responds |
 /// | `fetch.max.wait.ms` | 500 | longest wait for `fetch.min.bytes` |
 /// | `fetch.max.bytes` | 52428800 | response size limit, which a single batch may exceed |
@@ -117,8 +125,8 @@ impl ConsumerBuilder {
             group: None,
             auto_commit: true,
             auto_commit_interval: Duration::from_secs(5),
-            offset_reset: OffsetReset::Latest,
-            isolation: IsolationLevel::ReadUncommitted,
+            offset_reset: None,
+            isolation: IsolationLevel::ReadCommitted,
             min_bytes: 1,
             max_bytes: 50 << 20,
             max_wait: Duration::from_millis(500),
@@ -151,7 +159,7 @@ impl ConsumerBuilder {
     /// Where to begin without a committed offset.
     #[must_use]
     pub fn offset_reset(mut self, reset: OffsetReset) -> Self {
-        self.config.offset_reset = reset;
+        self.config.offset_reset = Some(reset);
         self
     }
 
@@ -213,7 +221,7 @@ impl ConsumerBuilder {
                 self.auto_commit_set = true;
             }
             "auto.commit.interval.ms" => config.auto_commit_interval = millis(key, value)?,
-            "auto.offset.reset" => config.offset_reset = offset_reset(key, value)?,
+            "auto.offset.reset" => config.offset_reset = Some(offset_reset(key, value)?),
             "isolation.level" => config.isolation = isolation(key, value)?,
             "fetch.min.bytes" => config.min_bytes = number(key, value, 0..=i32::MAX)?,
             "fetch.max.wait.ms" => config.max_wait = Duration::from_millis(number(key, value, 0..=i32::MAX as u64)?),

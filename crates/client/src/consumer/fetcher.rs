@@ -1,7 +1,7 @@
 //! The fetcher adds partitions to their brokers' fetch sessions, keeps one fetch in flight per broker, and decodes the
 //! responses in order. It has no task: the caller polls it, and all its pending operations run concurrently.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::config::{ConsumerConfig, IsolationLevel};
 use super::group::{GroupProtocol, Identity};
 use super::link::{Event, Link, Waiting};
 use super::lookup::{self, LookupRequest, LookupResponse};
-use super::partitions::{Item, Partition, Partitions, Position, Slot, State};
+use super::partitions::{Item, Partition, Partitions, Position, Reset, Slot, State};
 use super::range::Decoder;
 use super::records::ConsumerRecords;
 use super::session::FetchTarget;
@@ -28,6 +28,7 @@ use crate::error::Error;
 use crate::metadata::Topic;
 use crate::metrics::ConsumerMetrics;
 use crate::producer::GroupMetadata;
+use crate::topic_partition::TopicPartition;
 
 /// Last version of Fetch with topic names.
 const TOPIC_NAMES: i16 = 12;
@@ -56,6 +57,8 @@ pub(super) struct Fetcher {
     queued: usize,
     decoder: Decoder,
     pub(super) metrics: ConsumerMetrics,
+    /// See [`Consumer::take_missed`](super::Consumer::take_missed).
+    pub(super) missed: BTreeMap<TopicPartition, i64>,
     /// Partitions that need a position lookup, and the lookups in flight.
     pending_lookups: Vec<Slot>,
     lookups: Vec<Waiting<Vec<LookupResponse>>>,
@@ -87,6 +90,7 @@ impl Fetcher {
             queued: 0,
             decoder,
             metrics,
+            missed: BTreeMap::new(),
             pending_lookups: Vec::new(),
             lookups: Vec::new(),
             stale: FxHashSet::default(),
@@ -217,10 +221,11 @@ impl Fetcher {
             Item::Failed(error, then) => Some(self.fail_now(slot, error, then)),
             Item::OutOfRange => {
                 let position = self.partitions.get(slot).position;
-                let Some(reset) = self.config.offset_reset.reset(self.client.environment().now_ms()) else {
+                let Some(reset) = self.config.reset(self.client.environment().now_ms()) else {
                     let code = milena_protocol::ErrorCode::OFFSET_OUT_OF_RANGE;
                     return Some(self.fail_now(slot, code.into(), State::Ready));
                 };
+                let reset = if self.config.offset_reset.is_none() { Reset::After(position.offset) } else { reset };
                 let name = &self.partitions.get(slot).name;
                 tracing::info!(partition = %name, offset = position.offset, ?reset, "offset out of range");
                 self.partitions.reset(slot, reset);
@@ -393,7 +398,7 @@ impl Fetcher {
         drop(topic);
         lookup_request.leader = Some((leader, leader_epoch));
         if state == State::New {
-            let Some(reset) = self.config.offset_reset.reset(self.client.environment().now_ms()) else {
+            let Some(reset) = self.config.reset(self.client.environment().now_ms()) else {
                 self.fail(slot, Error::NoOffset);
                 return None;
             };

@@ -1,7 +1,7 @@
 //! Position lookups: committed offsets (OffsetFetch), offset resets (ListOffsets) and validation after a leader change
 //! (OffsetForLeaderEpoch). Lookups are batched per broker, and the caller retries them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_protocol::ErrorCode;
@@ -50,6 +50,8 @@ pub(super) struct LookupResponse {
 pub(super) enum Found {
     /// The group's committed offset, if any.
     Committed(Option<Position>),
+    /// The group has none, but it has one in another partition of the topic.
+    OtherPartitions,
     /// The listed offset, if any.
     Offset(Option<Position>),
     /// The response of the leader in `leader_epoch`. `end` is the requested epoch, or an earlier one, and its end
@@ -75,8 +77,12 @@ pub(super) fn begin(
     let mut started: Vec<Waiting<Vec<LookupResponse>>> = Vec::new();
     if !group.is_empty() {
         let (client, name) = (client.clone(), name.clone());
+        let has_reset = config.offset_reset.is_some();
         started.push(Box::pin(async move {
-            let found = committed(&client, &name, &group).await;
+            let found = match committed(&client, &name, &group).await {
+                Ok(found) if !has_reset => with_other_partitions(&client, &name, found).await,
+                found => found,
+            };
             responses(group, found)
         }));
     }
@@ -124,6 +130,42 @@ async fn committed(client: &Client, group: &GroupMetadata, lookups: &[LookupRequ
     Ok(fetched.into_iter().map(found).collect())
 }
 
+/// Finds the partitions without an offset in a topic that the group reads. They were added later, or had no record then, so
+/// their end would skip records.
+async fn with_other_partitions(
+    client: &Client,
+    group: &GroupMetadata,
+    mut found: LookupResults,
+) -> Result<LookupResults, Error> {
+    let lacks_offset = |found: &Result<Found, Error>| matches!(found, Ok(Found::Committed(None)));
+    let topics = found.iter().filter(|(_, it)| lacks_offset(it)).map(|(name, _)| &name.topic).collect::<BTreeSet<_>>();
+
+    let mut others = Vec::new();
+    for topic in topics {
+        // The metadata of a missing topic is awaited by the lookup that follows.
+        let Ok(described) = client.topic(topic, false).await else { continue };
+        let partitions = described.partitions.iter().map(|it| TopicPartition::new(Arc::clone(topic), it.index));
+        others.extend(partitions.filter(|name| !found.contains_key(name)));
+    }
+
+    let has_offset = |(name, it): (&TopicPartition, &Result<Found, Error>)| {
+        matches!(it, Ok(Found::Committed(Some(_)))).then(|| Arc::clone(&name.topic))
+    };
+    let mut read = found.iter().filter_map(has_offset).collect::<BTreeSet<_>>();
+    for (name, offset) in commit::fetch(client, group, &others).await? {
+        // An open transaction is committing one.
+        let is_pending = offset.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UNSTABLE_OFFSET_COMMIT));
+        if is_pending || matches!(offset, Ok(Some(_))) {
+            read.insert(name.topic);
+        }
+    }
+
+    for (_, outcome) in found.iter_mut().filter(|(name, it)| lacks_offset(it) && read.contains(&name.topic)) {
+        *outcome = Ok(Found::OtherPartitions);
+    }
+    Ok(found)
+}
+
 /// Groups lookups by topic.
 fn by_topic(lookups: &[LookupRequest]) -> BTreeMap<&str, Vec<&LookupRequest>> {
     let mut topics = BTreeMap::<&str, Vec<&LookupRequest>>::new();
@@ -143,7 +185,7 @@ async fn list_offsets(
         partition_index: lookup.name.partition,
         current_leader_epoch: lookup.leader.map_or(-1, |(_, epoch)| epoch),
         timestamp: match lookup.state {
-            State::Reset(Reset::Earliest) => EARLIEST,
+            State::Reset(Reset::Earliest | Reset::After(_)) => EARLIEST,
             State::Reset(Reset::Time(time)) => time,
             _ => LATEST,
         },

@@ -34,6 +34,8 @@ pub(super) enum Reset {
     Latest,
     /// The first record at or after this timestamp (Unix ms), or the log end if there is none.
     Time(i64),
+    /// The log start if it has passed this offset, and otherwise the log end.
+    After(i64),
 }
 
 /// The state of a partition's position.

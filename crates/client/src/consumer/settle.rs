@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::config::IsolationLevel;
 use super::fetcher::Fetcher;
 use super::lookup::{Found, LookupResponse};
-use super::partitions::{Item, LogEnds, Position, Slot, State};
+use super::partitions::{Item, LogEnds, Position, Reset, Slot, State};
 use super::range::Range;
 use crate::call::Target;
 use crate::client::Role;
@@ -224,18 +224,37 @@ impl Fetcher {
         };
         partition.failures = 0;
         match found {
-            Found::Committed(Some(position)) | Found::Offset(Some(position)) => self.begin_at(slot, position),
-            Found::Committed(None) => match self.config.offset_reset.reset(self.client.environment().now_ms()) {
+            Found::OtherPartitions => partition.state = State::Reset(Reset::Earliest),
+            Found::Committed(Some(position)) | Found::Offset(Some(position)) => match state {
+                State::Reset(Reset::After(offset)) => self.go_on(slot, offset, position),
+                _ => self.begin_at(slot, position),
+            },
+            Found::Committed(None) => match self.config.reset(self.client.environment().now_ms()) {
                 Some(reset) => partition.state = State::Reset(reset),
                 None => self.fail(slot, Error::NoOffset),
             },
             // No record has this timestamp or a later one.
-            Found::Offset(None) => partition.state = State::Reset(super::partitions::Reset::Latest),
+            Found::Offset(None) => partition.state = State::Reset(Reset::Latest),
             Found::EpochEnd { leader_epoch, end } if state == State::Validate => {
                 self.validated(slot, leader_epoch, end)
             }
             Found::EpochEnd { .. } => {}
         }
+    }
+
+    /// Goes on after a fetch at `offset` was out of range, in a log that begins at `start`.
+    fn go_on(&mut self, slot: Slot, offset: i64, start: Position) {
+        let partition = self.partitions.change(slot);
+        let missed = start.offset - offset;
+        if missed <= 0 {
+            tracing::warn!(partition = %partition.name, offset, "the offset is beyond the log; going on at its end");
+            partition.state = State::Reset(Reset::Latest);
+            return;
+        }
+
+        tracing::warn!(partition = %partition.name, offset, missed, "offsets were deleted before they were read");
+        *self.missed.entry(partition.name.clone()).or_default() += missed;
+        self.begin_at(slot, start);
     }
 
     fn begin_at(&mut self, slot: Slot, position: Position) {
@@ -259,7 +278,7 @@ impl Fetcher {
         tracing::warn!(partition = %partition.name, offset = partition.fetch.offset, ?to, "the log was truncated");
         let position = partition.position;
         let resume_at = to.map(|to| Position { offset: to, leader_epoch: epoch });
-        match (resume_at, self.config.offset_reset.reset(self.client.environment().now_ms())) {
+        match (resume_at, self.config.reset(self.client.environment().now_ms())) {
             // Only buffered records that were not returned yet are affected.
             (Some(to), _) if to.offset >= position.offset => self.partitions.seek(slot, State::Ready, position),
             (Some(to), Some(_)) => self.partitions.seek(slot, State::Ready, to),

@@ -59,8 +59,11 @@ fn line(entry: &Entry) -> String {
     .join("\t")
 }
 
-/// Milena syncs each write unless a topic opts out.
+/// Milena syncs each write unless a topic opts out, and its share groups get no aborted records.
 fn with_our_default(line: &str) -> String {
+    if line.starts_with("share.isolation.level") {
+        return line.replace("read_uncommitted", "read_committed");
+    }
     let is_changed = line.contains("log.flush.interval.messages=");
     if is_changed { line.replace(&i64::MAX.to_string(), "1") } else { line.to_owned() }
 }

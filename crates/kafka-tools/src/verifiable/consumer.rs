@@ -55,7 +55,7 @@ fn execute(values: &Values) -> Result<(), ToolError> {
     let close_timeout = u64::try_from(values.number::<i32>("close-timeout").unwrap_or(30_000))
         .map_err(|_| JavaException::argument("The timeout cannot be negative."))?;
     run_client(&connection, async |client| {
-        let built = client.consumer().properties(connection.properties()).and_then(ConsumerBuilder::build);
+        let built = crate::consumer(client).properties(connection.properties()).and_then(ConsumerBuilder::build);
         let mut consumer = built.map_err(|error| config_error(&error, &connection))?;
         consumer.on_rebalance(Rebalances);
         consuming::start();

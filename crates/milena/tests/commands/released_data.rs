@@ -68,7 +68,11 @@ fn records_offsets_transactions_and_configs_of_the_first_release_are_served() {
         let written: Vec<String> = written.collect();
         assert_eq!(run(&server, "consume plain --from beginning -e"), written[1..].concat(), "{name}");
         assert_eq!(run(&server, "consume plain -g readers --from beginning -c 1"), written[5], "{name}");
-        assert_eq!(run(&server, "consume txn --from beginning -e"), "committed\naborted\nlater\n", "{name}");
+        assert_eq!(
+            run(&server, "consume txn --from beginning -e --uncommitted"),
+            "committed\naborted\nlater\n",
+            "{name}"
+        );
         assert!(run(&server, "kafka-transactions {at} list").contains("writer"), "{name}");
         produce(&server, "txn -X transactional.id=writer", "new\n");
         assert_eq!(run(&server, "consume txn --from beginning --committed -c 3"), "committed\nlater\nnew\n", "{name}");

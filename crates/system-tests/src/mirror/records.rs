@@ -104,6 +104,12 @@ impl<'a> Log<'a> {
         poll("the markers", ends, |[stable, end]| stable == end).map(drop)
     }
 
+    /// The first offset of the oldest open transaction.
+    pub(super) fn unstable_from(self) -> Result<Option<i64>> {
+        let end = self.list_offset(LATEST, 0)?;
+        Ok(Some(self.list_offset(LATEST, 1)?).filter(|stable| *stable < end))
+    }
+
     /// From the log start to the high watermark.
     pub(super) fn offsets(self) -> Result<Range<i64>> {
         Ok(self.list_offset(EARLIEST, 0)?..self.list_offset(LATEST, 0)?)

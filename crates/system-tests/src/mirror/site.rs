@@ -75,13 +75,10 @@ impl<'a> Site<'a> {
         self.create(topic, "")
     }
 
-    /// The values that a `read_committed` consumer gets.
+    /// The values that a `read_committed` consumer gets at once.
     pub(super) fn values(self, topic: &str) -> Result<Vec<String>> {
-        Ok(self
-            .run(&format!("consume {topic} --from earliest --exit --committed"))?
-            .lines()
-            .map(str::to_owned)
-            .collect())
+        let until = self.log(topic).unstable_from()?.map_or("--exit".to_owned(), |offset| format!("--until {offset}"));
+        Ok(self.run(&format!("consume {topic} --from earliest {until}"))?.lines().map(str::to_owned).collect())
     }
 
     pub(super) fn expect_values(self, topic: &str, expected: &str) -> Result<()> {

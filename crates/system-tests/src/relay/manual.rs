@@ -86,6 +86,9 @@ impl Clicks {
     /// Checks that all replicas have each committed record once.
     fn finish(self, zones: &Zones) -> Result<()> {
         let committed = self.program.kill()?.iter().filter_map(|line| line.parse().ok()).fold(self.committed, u64::max);
+        // This aborts the open transaction, for which a reader would wait.
+        zones.milena("produce clicks -X transactional.id=clicks")?;
+
         let read = || -> Result<Vec<u64>> {
             let values = zones.milena("consume clicks --from beginning --committed -e")?;
             Ok(values.split_whitespace().map(str::parse).collect::<Result<Vec<u64>, _>>()?)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use futures_util::future::join_all;
-use milena_client::admin::Outcomes;
+use milena_client::admin::{OffsetSpec, Outcomes};
 use milena_client::{Admin, Consumer, Error, TopicPartition};
 use milena_operations::{abbreviate, fetch};
 use milena_protocol::ErrorCode;
@@ -13,7 +13,7 @@ use super::CHECK_TIMEOUT;
 use crate::output::warn;
 
 /// The end offsets of the partitions that have not been read to the end yet.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct EndOffsets(BTreeMap<TopicPartition, i64>);
 
 impl EndOffsets {
@@ -26,6 +26,15 @@ impl EndOffsets {
     ) -> Result<Self> {
         let listed = consumer.end_offsets(partitions).await;
         Ok(Self(or_served_ends(admin, listed, is_committed).await?))
+    }
+
+    /// Fetches the high watermark of each partition. The last stable offset would leave out the records that follow an open
+    /// transaction.
+    pub(super) async fn high_watermarks(admin: &Admin, partitions: &[TopicPartition]) -> Result<Self> {
+        let latest = partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
+        let listed = admin.list_offsets(latest).await.into_iter();
+        let listed = listed.map(|(partition, end)| (partition, end.map(|it| it.offset.unwrap_or(i64::MAX)))).collect();
+        Ok(Self(or_served_ends(admin, listed, false).await?))
     }
 
     /// The remaining partitions.
@@ -52,7 +61,7 @@ impl EndOffsets {
 }
 
 /// As [`with_served_ends`], and fails if a partition has neither.
-pub(super) async fn or_served_ends(
+async fn or_served_ends(
     admin: &Admin,
     listed: Outcomes<TopicPartition, i64>,
     is_committed: bool,

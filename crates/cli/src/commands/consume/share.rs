@@ -24,8 +24,9 @@ pub(crate) fn run(arguments: &Arguments, group: &str) -> Result<ExitCode> {
     if arguments.from.is_some() {
         return Err(usage!("--from: the members of a share group have one position; move it with {reset}"));
     }
-    if arguments.committed {
-        return Err(usage!("--committed: use `milena config set group {name} share.isolation.level=read_committed`"));
+    if arguments.committed || arguments.uncommitted {
+        let kind = if arguments.committed { "committed" } else { "uncommitted" };
+        return Err(usage!("--{kind}: use `milena config set group {name} share.isolation.level=read_{kind}`"));
     }
     let properties = assignments(&arguments.property)?;
     let connection = arguments.at.connection(properties.clone())?;

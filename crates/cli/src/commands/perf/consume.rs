@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use milena_client::{Consumer, SeekTo};
 use tokio::time::Instant;
 
-use super::super::consume::{EndOffsets, partitions};
+use super::super::consume::{EndOffsets, is_committed, partitions};
 use super::{Progress, report};
 use crate::connect::{self, run_client};
 use crate::perf::Latencies;
@@ -46,6 +46,8 @@ struct Measurements {
 /// Runs the consumer benchmark.
 pub(crate) fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
     let mut properties = super::super::assignments(&arguments.property)?;
+    // Like Kafka's tool, it measures all records unless it is told otherwise.
+    properties.insert(0, ("isolation.level".to_owned(), "read_uncommitted".to_owned()));
     if arguments.committed {
         properties.push(("isolation.level".to_owned(), "read_committed".to_owned()));
     }
@@ -56,7 +58,8 @@ pub(crate) fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<Exit
         let mut consumer =
             client.consumer().set("allow.auto.create.topics", "false")?.properties(connection.properties())?.build()?;
         let partitions = partitions(client, &arguments.topics).await?;
-        let mut ends = EndOffsets::fetch(&client.admin(), &mut consumer, &partitions, arguments.committed).await?;
+        let mut ends =
+            EndOffsets::fetch(&client.admin(), &mut consumer, &partitions, is_committed(&connection)).await?;
         let mut available = 0;
         for (partition, start) in consumer.beginning_offsets(&partitions).await {
             let start = start.with_context(|| format!("partition {partition}"))?;

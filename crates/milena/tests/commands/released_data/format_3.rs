@@ -67,8 +67,8 @@ fn a_killed_cluster_starts_at_its_resume_points_and_keeps_all_its_state() {
         assert!(!log.contains("remote-log-metadata-checkpoint"), "the snapshot of the remote segments is rejected");
     }
     for (arguments, values) in [
-        ("orders", "committed aborted open plain large tail"),
-        ("events:0", "a committed aborted b c local"),
+        ("orders --uncommitted", "committed aborted open plain large tail"),
+        ("events:0 --uncommitted", "a committed aborted b c local"),
         ("events:0 --committed", "a committed b c local"),
         ("events:1", "x y local"),
         ("short", "a b c"),
@@ -77,7 +77,7 @@ fn a_killed_cluster_starts_at_its_resume_points_and_keeps_all_its_state() {
     ] {
         assert_eq!(read(&server, &format!("{arguments} -e")), values, "{arguments}");
     }
-    assert_eq!(read(&server, "orders -g billing -c 1"), "plain");
+    assert_eq!(read(&server, "orders -g billing -c 1 --uncommitted"), "plain");
     check_transactions(&server);
     check_backed_up_state(&server);
     check_schemas(&fixture, &server, 7);
@@ -135,7 +135,7 @@ fn a_new_cluster_is_restored_from_the_bucket() {
     // The cluster may have given out ids after its last backup.
     check_schemas(&fixture, &server, 1007);
     produce(&server, "events -p 0", "new\n");
-    assert_eq!(read(&server, r"events:0 -e -f %o:%s\n"), "1:a 2:committed 4:aborted 6:b 7:c 8:new");
+    assert_eq!(read(&server, r"events:0 -e --uncommitted -f %o:%s\n"), "1:a 2:committed 4:aborted 6:b 7:c 8:new");
     assert_eq!(read(&server, "events:0 -e --committed"), "a committed b c new");
     assert_eq!(read(&server, "events:1 -e"), "x y");
 }

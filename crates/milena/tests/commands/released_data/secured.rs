@@ -131,7 +131,10 @@ fn check_transactions(fixture: &Fixture) {
     // This aborts the open transaction, unless its timeout has done so.
     produce(&fixture.server, &fixture.by("admin", "payments -X transactional.id=payer"), "new\n");
     assert_eq!(describe(), before);
-    assert_eq!(fixture.run("admin", "consume payments --from beginning -e"), "committed\naborted\nopen\nnew\n");
+    assert_eq!(
+        fixture.run("admin", "consume payments --from beginning -e --uncommitted"),
+        "committed\naborted\nopen\nnew\n"
+    );
     assert_eq!(fixture.run("admin", "consume payments --from beginning --committed -c 2"), "committed\nnew\n");
 }
 
