@@ -2,6 +2,8 @@
 
 use std::io::{IsTerminal, stdin, stdout};
 use std::process::ExitCode;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use milena_cli::connect::{Connection, Properties, run_client};
@@ -105,8 +107,15 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
         let producer = client.producer().properties(connection.properties())?.build()?;
         let sink = Sink::Producer(producer.clone());
         let max_line = text::MAX_BYTES.max(max_request_size(connection.properties()));
-        let console =
-            Console { sink, topic, layout, max_line, sync: options.has("sync"), deliveries: Deliveries::default() };
+        let console = Console {
+            sink,
+            topic,
+            layout,
+            max_line,
+            sync: options.has("sync"),
+            deliveries: Deliveries::default(),
+            failures: AtomicU64::new(0),
+        };
         let outcome = console.all_lines(&producer).await;
         producer.close(CLOSE_TIMEOUT).await;
         outcome
@@ -170,6 +179,7 @@ struct Console<'c> {
     /// Whether to wait for each record's acknowledgement before sending the next.
     sync: bool,
     deliveries: Deliveries<Sizes>,
+    failures: AtomicU64,
 }
 
 impl Console<'_> {
@@ -188,7 +198,10 @@ impl Console<'_> {
         };
         let outcome = self.deliveries.during(work, &mut on_delivery).await;
         self.deliveries.flush(producer, &mut on_delivery).await;
-        outcome
+        outcome?;
+
+        // Kafka's tool exits with 0, so a script would go on and delete its input. Each failure has had its line.
+        if self.failures.load(Relaxed) > 0 { Err(ToolError::Failed(String::new())) } else { Ok(()) }
     }
 
     async fn lines(&self) -> Result<(), ToolError> {
@@ -231,6 +244,7 @@ impl Console<'_> {
 
     /// Logs a failed record like Kafka's producer callback. The tool continues.
     fn log(&self, error: &Error, (key, value): Sizes) {
+        self.failures.fetch_add(1, Relaxed);
         let size = |bytes: Option<usize>| bytes.map_or("null".to_owned(), |bytes| format!("{bytes} bytes"));
         print_error(&format!(
             "ERROR Error when sending message to topic {} with key: {}, value: {} with error: {}\n",
