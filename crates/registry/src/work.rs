@@ -43,8 +43,8 @@ pub(crate) enum Form {
     },
 }
 
-/// The rules of a comparison.
-pub(crate) type Rules = (Level, Policy);
+/// The rules of a comparison, and whether the old schema is the latest version.
+pub(crate) type Rules = (Level, Policy, bool);
 
 #[derive(PartialEq, Eq, Hash)]
 struct Key(Guid, i32, Format, String);
@@ -115,22 +115,24 @@ impl Work {
         }
     }
 
-    /// The index of the first of `olds` that `new` is incompatible with, and the reasons.
+    /// The index of the first of `olds` that `new` is incompatible with, and the reasons. The latest version comes first.
     pub(crate) fn compare(
         &mut self,
         state: &State,
         new: &Schema,
         olds: &[&Arc<Schema>],
-        rules: Rules,
+        (level, policy): (Level, Policy),
     ) -> Result<Option<(usize, Vec<String>)>> {
-        let pair = |old: &Schema| (key(new), key(old), rules);
+        let rules = |old: &Schema| (level, policy, std::ptr::eq(old, &**olds[0]));
+        let pair = |old: &Schema| (key(new), key(old), rules(old));
         let has_time = self.check_time < CHECK_BUDGET;
         if has_time && self.pending.is_empty() {
             let new = Arc::new(new.clone());
             let needed = olds.iter().take_while(|old| self.verdicts.get(&pair(old)).is_none_or(Vec::is_empty));
             let missing = needed.filter(|old| !self.verdicts.contains_key(&pair(old)));
-            let tasks =
-                missing.map(|old| Task::Compare { new: Arc::clone(&new), old: Arc::clone(old), rules }).collect();
+            let tasks = missing
+                .map(|old| Task::Compare { new: Arc::clone(&new), old: Arc::clone(old), rules: rules(old) })
+                .collect();
             self.submit(state, tasks);
         }
         for (index, old) in olds.iter().enumerate() {
@@ -253,7 +255,7 @@ impl Worker<'_> {
         }))
     }
 
-    fn compare(&mut self, new: &Schema, old: &Schema, (level, policy): Rules) -> Option<Vec<String>> {
+    fn compare(&mut self, new: &Schema, old: &Schema, (level, policy, is_latest): Rules) -> Option<Vec<String>> {
         if self.new.is_none() {
             self.new = self.parse(new);
         }
@@ -264,7 +266,7 @@ impl Worker<'_> {
         };
         let mut reasons = Vec::new();
         for direction in level.directions {
-            reasons.extend(new.incompatibilities_unless(&old, *direction, policy, self.should_stop)?);
+            reasons.extend(new.incompatibilities_unless(&old, *direction, policy, is_latest, self.should_stop)?);
         }
         reasons.dedup();
         Some(reasons)

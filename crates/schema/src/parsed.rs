@@ -149,31 +149,42 @@ impl ParsedSchema {
 
     /// The reasons why this schema cannot follow `old`, each with its place in the schema. Empty if it can.
     pub fn incompatibilities(&self, old: &Self, direction: Direction, policy: Policy) -> Vec<String> {
-        self.compare(old, direction, policy, &Interrupt::new(&|| false))
+        self.compare(old, direction, policy, true, &Interrupt::new(&|| false))
     }
 
     /// As [`incompatibilities`](Self::incompatibilities), but `None` once `should_stop` returns true. That is called about
-    /// every millisecond, and before a pattern is matched.
+    /// every millisecond, and before a pattern is matched. Avro's logical types count only if `old` `is_latest`, because a
+    /// history that has mixed them would block its subject.
     pub fn incompatibilities_unless(
         &self,
         old: &Self,
         direction: Direction,
         policy: Policy,
+        is_latest: bool,
         should_stop: &dyn Fn() -> bool,
     ) -> Option<Vec<String>> {
         let interrupt = Interrupt::new(should_stop);
-        let reasons = self.compare(old, direction, policy, &interrupt);
+        let reasons = self.compare(old, direction, policy, is_latest, &interrupt);
         (!interrupt.has_stopped()).then_some(reasons)
     }
 
-    fn compare(&self, old: &Self, direction: Direction, policy: Policy, interrupt: &Interrupt<'_>) -> Vec<String> {
+    fn compare(
+        &self,
+        old: &Self,
+        direction: Direction,
+        policy: Policy,
+        is_latest: bool,
+        interrupt: &Interrupt<'_>,
+    ) -> Vec<String> {
         for (side, schema) in [("new", self), ("old", old)] {
             if let Err(error) = schema.check_unambiguous() {
                 return vec![format!("the {side} schema cannot be compared: {error}")];
             }
         }
         match direction.order(&self.model, &old.model) {
-            (Model::Avro(reader), Model::Avro(writer)) => reader.incompatibilities(writer, direction, interrupt),
+            (Model::Avro(reader), Model::Avro(writer)) => {
+                reader.incompatibilities(writer, direction, is_latest, interrupt)
+            }
             (Model::Protobuf(reader), Model::Protobuf(writer)) => {
                 reader.incompatibilities(writer, direction, interrupt)
             }

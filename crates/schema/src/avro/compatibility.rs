@@ -1,10 +1,12 @@
-//! Whether one Avro schema reads the data of another, as Java's `SchemaCompatibility` decides. Logical types are ignored.
+//! Whether one Avro schema reads the data of another, as Java's `SchemaCompatibility` decides. That ignores logical types,
+//! although a reader applies its own to the writer's bytes: 12.30 would become 0.1230.
 
 use std::collections::HashMap;
 use std::fmt::{self, Display};
 
 use indexmap::IndexMap;
 
+use super::logical::Logical;
 use super::model::{Field, Kind, Name, Schema, Type, TypeId};
 use crate::Direction;
 use crate::comparison::{self, Comparison, Interrupt, Pair, Rules};
@@ -14,10 +16,17 @@ impl Schema {
         &self,
         writer: &Self,
         direction: Direction,
+        compares_logical: bool,
         interrupt: &Interrupt<'_>,
     ) -> Vec<String> {
-        let mut rules =
-            Resolution { reader: self, writer, direction, branches: HashMap::new(), aliased: HashMap::new() };
+        let mut rules = Resolution {
+            reader: self,
+            writer,
+            direction,
+            compares_logical,
+            branches: HashMap::new(),
+            aliased: HashMap::new(),
+        };
         for (index, node) in self.types.iter().enumerate() {
             for alias in &node.aliases {
                 rules.aliased.entry(alias).or_default().push(TypeId(index));
@@ -36,6 +45,7 @@ struct Resolution<'s> {
     reader: &'s Schema,
     writer: &'s Schema,
     direction: Direction,
+    compares_logical: bool,
     /// The branches of the reader's unions by simple name. Trying every branch would take quadratic time.
     branches: HashMap<(TypeId, Option<&'s str>), Vec<TypeId>>,
     /// The reader's types by alias.
@@ -74,7 +84,14 @@ impl Rules for Resolution<'_> {
                     }
                 }
             }
-            _ => {}
+            _ => {
+                if self.compares_logical
+                    && let Some((read, written)) = Logical::of(reader).zip(Logical::of(writer))
+                    && read.changes_values(written)
+                {
+                    comparison.differ(self.direction, "the value", &read.describe(), &written.describe());
+                }
+            }
         }
     }
 }

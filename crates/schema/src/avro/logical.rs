@@ -71,6 +71,36 @@ impl Logical {
         })
     }
 
+    /// Whether the same bytes are another value under the other type. A decimal's precision changes none.
+    pub(super) fn changes_values(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Decimal { scale, .. }, Self::Decimal { scale: other, .. }) => scale != other,
+            _ => self != other,
+        }
+    }
+
+    /// For a message.
+    pub(super) fn describe(self) -> String {
+        let (temporal, unit) = match self {
+            Self::Decimal { scale, .. } => return format!("a decimal with the scale {scale}"),
+            Self::BigDecimal => return "a big-decimal".to_owned(),
+            Self::Uuid => return "a UUID".to_owned(),
+            Self::Temporal(temporal, unit) => (temporal, unit),
+        };
+        let kind = match temporal {
+            Temporal::Date => return "a date".to_owned(),
+            Temporal::Time => "time",
+            Temporal::Timestamp => "timestamp",
+            Temporal::LocalTimestamp => "local timestamp",
+        };
+        let unit = match unit {
+            MILLISECOND => "milliseconds",
+            MICROSECOND => "microseconds",
+            _ => "nanoseconds",
+        };
+        format!("a {kind} in {unit}")
+    }
+
     pub(super) fn format_integer(self, count: i64) -> Option<String> {
         let Self::Temporal(temporal, unit) = self else { return None };
         let nanos = i128::from(count) * i128::from(unit);

@@ -152,9 +152,12 @@ impl Model {
         let is_in_group = |old: &Definition| definition.metadata.is_null() || group(old) == group(definition);
         let earlier = self.live(subject).rev().filter(|old| old.version < number && is_in_group(&old.definition));
         let new = self.parse(subject, definition, false)?;
-        for old in earlier.take(if level.is_transitive() { usize::MAX } else { 1 }) {
+        for (index, old) in earlier.take(if level.is_transitive() { usize::MAX } else { 1 }).enumerate() {
             for direction in level.directions {
-                let reasons = new.incompatibilities(&self.parse(subject, &old.definition, false)?, *direction, policy);
+                let parsed = self.parse(subject, &old.definition, false)?;
+                let reasons = new
+                    .incompatibilities_unless(&parsed, *direction, policy, index == 0, &|| false)
+                    .unwrap_or_default();
                 ensure!(
                     reasons.is_empty(),
                     "not {} compatible with version {}: {}",

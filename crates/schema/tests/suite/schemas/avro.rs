@@ -72,7 +72,11 @@ pub(super) const CHANGES: &str = "
     {ENUM,'symbols':['A','B']} | {ENUM,'symbols':['A'],'default':'A'} | ok | ok
     <{A:{ENUM,'symbols':['A','B']}}> | <{A:{ENUM,'symbols':['A']},'default':'A'}> | symbol B | ok
     {FIXED,'size':1} | {FIXED,'size':2} | the size is 2 in the new | the size is 2 in the new
-    {'type':'bytes','logicalType':'decimal','precision':4,'scale':1} | {'type':'bytes','logicalType':'decimal','precision':5,'scale':2} | ok | ok
+    {'type':'bytes','logicalType':'decimal','precision':4,'scale':1} | {'type':'bytes','logicalType':'decimal','precision':5,'scale':2} | scale 2 in the new | scale 1 in the old
+    {'type':'bytes','logicalType':'decimal','precision':4,'scale':1} | {'type':'bytes','logicalType':'decimal','precision':5,'scale':1} | ok | ok
+    ['null',{'type':'long','logicalType':'timestamp-millis'}] | ['null',{'type':'long','logicalType':'timestamp-micros'}] | in microseconds | in microseconds
+    {'type':'int','logicalType':'date'} | {'type':'long','logicalType':'timestamp-millis'} | a date in the old | the type
+    'long' | {'type':'long','logicalType':'timestamp-millis'} | ok | ok
     {'type':'string','logicalType':'uuid'} | {FIXED,'size':16,'logicalType':'uuid'} | the type | the type
     <{A:{FIXED,'size':1}},{B:'F'}> | <{B:{FIXED,'size':1}},{A:'F'}> | ok | ok
     <{A:{FIXED,'size':1}},{B:'F'}> | <{A:{FIXED,'size':2}},{B:'F'}> | R.b: the size | R.a: the size

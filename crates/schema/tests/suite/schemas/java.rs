@@ -45,7 +45,9 @@ fn outcome(pair: &[String; 2]) -> String {
     let mut cells = schemas.each_ref().map(|it| it.as_ref().map_or("invalid".to_owned(), ParsedSchema::text)).to_vec();
     if let [Ok(old), Ok(new)] = &schemas {
         for direction in [Direction::Backward, Direction::Forward] {
-            cells.push(new.incompatibilities(old, direction, Policy::Strict).is_empty().to_string());
+            // Java ignores logical types, as Milena does for any version but the latest.
+            let reasons = new.incompatibilities_unless(old, direction, Policy::Strict, false, &|| false);
+            cells.push(reasons.unwrap().is_empty().to_string());
         }
     }
     cells.join("\t")
