@@ -88,6 +88,11 @@ impl<'a> Restore<'a> {
         let bucket = Bucket::read(self.env.clone(), self.open_store()?, target.incarnation, self.timeout).await?;
         let mut plan = self.plan(&bucket, &target).await?;
         applications::plan(&mut plan, self.arguments, &bucket, &target).await?;
+        if plan.settings.lacks_authorizer && !self.arguments.allow_no_authorizer {
+            let refusal = "the backup has ACLs, but this cluster has no authorizer, so every client could use the restored \
+                           topics; set authorizer.class.name, or pass --allow-no-authorizer";
+            plan.refusals.insert(refusal.to_owned());
+        }
         report::print_plan(&plan, self.output);
 
         plan.is_executed = self.arguments.execute && plan.refusals.is_empty();

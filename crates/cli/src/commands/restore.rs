@@ -39,6 +39,12 @@ pub struct Arguments {
     /// Lets a stateful application rebuild its state: its group gets the start of its inputs as offsets; can be repeated.
     #[arg(long, value_name = "GROUP")]
     pub replay: Vec<String>,
+    /// Lets a stateful application go on at its offsets, although it may lack its state; can be repeated.
+    #[arg(long, value_name = "GROUP")]
+    pub resume: Vec<String>,
+    /// Restores the topics without their ACLs if this cluster has no authorizer, so that every client may use them.
+    #[arg(long)]
+    pub allow_no_authorizer: bool,
     /// Takes the topics from a cluster that may still be running, or back from one that has restored them.
     #[arg(long)]
     pub force: bool,

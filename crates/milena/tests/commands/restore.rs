@@ -20,7 +20,7 @@ use milena_testkit::cluster::Cluster;
 use tempfile::TempDir;
 
 use super::authorization::with_authorizer;
-use super::nodes::{assert_output, await_output, run_json};
+use super::nodes::{assert_output, await_output, outcome, run_json};
 use super::*;
 
 /// A segment has room for one record of [`write`], and a marker.
@@ -445,7 +445,8 @@ fn the_acls_of_a_chosen_topic_are_added_once_also_by_a_later_run() {
 
     let mut new = store.options().set("authorizer.class.name", "").start().unwrap();
     let restore = store.restore("--topic t --force --execute");
-    assert_output(&new, &restore, 0, "no authorizer");
+    assert_output(&new, &restore, 1, "Nothing was changed");
+    assert_output(&new, &format!("{restore} --allow-no-authorizer"), 0, "no authorizer");
     new.stop().unwrap();
     new.set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer").unwrap();
     new.start().unwrap();
@@ -475,6 +476,7 @@ fn a_leader_that_restarts_without_the_store_does_not_raise_the_log_start_of_the_
     let leader = cluster.node_mut(cluster.partitions("t").unwrap()[0].leader);
     leader.stop().unwrap();
     leader.set("milena.remote.storage.url", "").unwrap();
+    leader.set("remote.log.storage.system.enable", "false").unwrap();
     leader.start().unwrap();
     assert_has(&store.await_backup(false), &[r#""log_start_offsets":[0]"#]);
 }

@@ -1,11 +1,12 @@
 //! Stateful applications, such as those of Kafka Streams. One is a group beside topics named `GROUP-*-changelog` or
-//! `GROUP-*-repartition`. A restore brings its offsets but not its state, so the plan warns, and `--replay` rebuilds the state.
+//! `GROUP-*-repartition`. A restore brings its offsets but not its state, so each needs a decision: `--replay` rebuilds the state
+//! and repeats the output, and `--resume` does without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use milena_cli::commands::restore::Arguments;
-use milena_cli::failure::{self, NotFound};
+use milena_cli::failure::{self, NotFound, usage};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, CommittedOffset, TopicPartition};
 use milena_operations::enumerate;
@@ -33,21 +34,27 @@ struct Application<'b> {
     state: BTreeSet<&'b str>,
 }
 
-/// Adds the replays to a plan, and warns of the other applications that it touches.
+/// Adds the replays to a plan, and refuses it for the applications that it touches without a decision.
 pub(crate) async fn plan(plan: &mut Plan, arguments: &Arguments, bucket: &Bucket, target: &Target<'_>) -> Result<()> {
     let source = plan.source.clone().unwrap_or_default();
     let (applications, orphans) = applications(&source);
-    if let Some(group) = arguments.replay.iter().find(|group| !applications.contains_key(group.as_str())) {
-        return Err(NotFound(format!("--replay: the backup has no offsets of group {group}")).into());
+    for (flag, groups) in [("--replay", &arguments.replay), ("--resume", &arguments.resume)] {
+        if let Some(group) = groups.iter().find(|group| !applications.contains_key(group.as_str())) {
+            return Err(NotFound(format!("{flag}: the backup has no offsets of group {group}")).into());
+        }
+    }
+    if let Some(group) = arguments.replay.iter().find(|group| arguments.resume.contains(group)) {
+        return Err(usage!("--replay and --resume both name group {group}"));
     }
 
     for (&group, application) in &applications {
         let was_replayed = async || bucket.is_restored(source.incarnation, &marker(group)).await;
         if !arguments.replay.iter().any(|it| it == group) {
-            if let Some(warning) = application.warning(group, plan, &source)
+            if let Some(refusal) = application.refusal(group, plan, &source)
+                && !arguments.resume.iter().any(|it| it == group)
                 && !was_replayed().await?
             {
-                plan.warnings.push(warning);
+                plan.refusals.insert(refusal);
             }
         } else if was_replayed().await? {
             plan.warnings.push(format!("an earlier run has begun the replay of group {group}, so its offsets stay"));
@@ -123,7 +130,7 @@ fn partitions(topics: &BTreeMap<String, usize>) -> Vec<TopicPartition> {
 }
 
 impl Application<'_> {
-    fn warning(&self, group: &str, plan: &Plan, source: &Backup) -> Option<String> {
+    fn refusal(&self, group: &str, plan: &Plan, source: &Backup) -> Option<String> {
         let mut touched = self.inputs.iter().chain(&self.state).filter_map(|name| changed(plan, name));
         let gets_offsets = |topic: &TopicPlan| topic.topic.group_offsets().any(|(_, id, _)| id == group);
         let is_affected = plan.is_unfinished || touched.any(|topic| !plan.is_own || gets_offsets(topic));
@@ -135,7 +142,8 @@ impl Application<'_> {
         let is_lost = !plan.is_own && self.state.iter().any(|name| !source.topics[*name].is_tiered);
         let verb = if is_lost { "lacks" } else { "may lack some of" };
         Some(format!(
-            "application {group} {verb} its state in {}, and would resume with wrong results; --replay {group} rebuilds it",
+            "application {group} {verb} its state in {}, and would resume with wrong results; --replay {group} rebuilds it, \
+             and --resume {group} does without it",
             enumerate(&self.state)
         ))
     }

@@ -30,6 +30,8 @@ pub(crate) struct Missing {
     pub were_restored: bool,
     /// Those that this run leaves out.
     pub omitted: Vec<&'static str>,
+    /// Whether there are ACLs to add, and this cluster has no authorizer.
+    pub lacks_authorizer: bool,
     /// Whether an earlier run has added the ACLs.
     has_acls: bool,
     /// The values that the new cluster rejects, and the ACLs that can never match.
@@ -127,6 +129,7 @@ impl Missing {
     ) -> Result<bool> {
         match admin.describe_acls(&AclFilter::default()).await {
             Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
+                self.lacks_authorizer = !acls.is_empty();
                 self.omitted.extend(acls.first().map(|_| "ACLs, because this cluster has no authorizer"));
                 Ok(false)
             }

@@ -26,19 +26,22 @@ fn offsets(server: &Server, group: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_plan_warns_of_each_application_without_its_state_and_a_later_run_can_replay_it() {
+fn each_application_without_its_state_needs_a_decision_and_a_later_run_can_replay_it() {
     let store = Store::new();
     lose_cluster(&store);
 
     let new = store.options().start().unwrap();
-    let warnings = run_json(&new, &store.restore("--force --execute"))["warnings"].take();
+    let (code, text) = outcome(&new, &store.restore("--force --execute"));
     let expected = [
         "application app lacks its state in app-store-changelog, app-words-repartition,",
         "application app-2 lacks its state in app-2-store-changelog,",
         "directories: unknown-store-changelog",
     ];
-    assert_has(&warnings, &expected);
-    assert!(!warnings.to_string().contains("plain"), "{warnings}");
+    assert_has(&text, &expected);
+    assert!(code == 1 && !text.contains("application plain"), "{text}");
+    assert_eq!(run_json(&new, "topic list"), json!([]));
+
+    run(&new, &store.restore("--force --resume app --resume app-2 --execute"));
     assert_eq!(offsets(&new, "app-2"), ["t:2"]);
 
     // It has run without its state.
@@ -57,10 +60,9 @@ fn a_replay_commits_the_start_of_the_inputs_once_and_names_the_input_that_is_gon
 
     let new = store.options().start().unwrap();
     assert_output(&new, &store.restore("--force --replay absent --execute"), 4, "no offsets of group absent");
-    let replay = store.restore("--force --replay app --execute");
+    let replay = store.restore("--force --replay app --resume app-2 --execute");
     let output = run(&new, &replay);
-    assert_has(&output, &["writes its output again", "t-0 before offset 1", "all of table", "application app-2 lacks"]);
-    assert!(!output.contains("application app lacks"), "{output}");
+    assert_has(&output, &["writes its output again", "t-0 before offset 1", "all of table"]);
     assert_eq!(offsets(&new, "app"), ["app-words-repartition:1", "t:1", "table:0"]);
     assert_eq!(offsets(&new, "plain"), ["t:2"]);
 
@@ -70,16 +72,17 @@ fn a_replay_commits_the_start_of_the_inputs_once_and_names_the_input_that_is_gon
 }
 
 #[test]
-fn each_run_of_an_unfinished_restore_warns_of_the_applications_that_are_not_replayed() {
+fn each_run_of_an_unfinished_restore_needs_a_decision_on_the_applications_that_are_not_replayed() {
     let store = Store::new();
     lose_cluster(&store);
 
     let new = store.options().start().unwrap();
     run(&new, "topic create app-store-changelog -p 1");
+    assert_output(&new, &store.restore("--force --resume app --resume app-2 --execute"), 1, "app-store-changelog");
     assert_output(&new, &store.restore("--force --execute"), 1, "application app lacks");
-    assert_output(&new, &store.restore("--force --replay app --execute"), 1, "application app-2 lacks");
+    assert_output(&new, &store.restore("--force --replay app --resume app-2 --execute"), 1, "app-store-changelog");
 
     run(&new, "topic delete app-store-changelog");
-    let output = run(&new, &store.restore("--force --execute"));
+    let (_, output) = outcome(&new, &store.restore("--force --execute"));
     assert!(output.contains("application app-2 lacks") && !output.contains("application app lacks"), "{output}");
 }

@@ -107,7 +107,7 @@ fn doctor_advises_a_restore_when_a_share_group_has_acknowledged_lost_records() {
     await_output(&server, "topic describe t -o json", 0, r#""rpo_records": 1"#);
     back_up_now(&mut server, &store);
 
-    wait_until("the advice", || nodes::outcome(&server, "doctor").1.contains("--source own"));
+    wait_until("the advice", || outcome(&server, "doctor").1.contains("--source own"));
     assert_output(&server, &store.restore("--source own --execute"), 0, "resume at offset 3: queue");
     assert_eq!(run(&server, "consume t -g queue --share -c 1").trim(), "x");
 }

@@ -79,7 +79,7 @@ impl Week<'_> {
             let estate = site.end(self.sim, &partitions, self.journal.has_relay.get(), &mut state);
             site = Site::start(self.sim, domain, nodes, &self.properties);
 
-            let plan = site.restore(self.sim, estate.backup);
+            let plan = site.restore(self.sim, estate.backup, Some(GROUP));
             site.check(self.sim, &partitions, &estate, &plan);
             state.check(self.sim, site, &plan);
         }
@@ -219,8 +219,8 @@ impl Site {
         })
     }
 
-    /// Runs the command without and with `--execute`, and returns its plan.
-    fn restore(self, sim: &mut Simulation, backup: Option<u64>) -> Value {
+    /// Runs the command without and with `--execute`, and returns its plan. Only the second run has `--resume`.
+    fn restore(self, sim: &mut Simulation, backup: Option<u64>, resume: Option<&'static str>) -> Value {
         let faults = if sim.random_below(2) == 0 { Faults::default() } else { passable_faults(sim) };
         sim.record(format_args!("restore on cluster `{}` from backup {backup:?} with {faults:?}", self.domain));
         self.set_store_faults(sim, &faults);
@@ -231,7 +231,9 @@ impl Site {
             let host = sim.spawn(&format!("restore{}", self.domain), async move |clients| {
                 let env = clients.env().with_object_store(Arc::new(store));
                 let remote_storage = Some("file:///bucket".to_owned());
-                let arguments = Arguments { remote_storage, backup, force: true, execute, ..Arguments::default() };
+                let resume = Vec::from_iter(resume.filter(|_| execute).map(str::to_owned));
+                let arguments =
+                    Arguments { remote_storage, backup, resume, force: true, execute, ..Arguments::default() };
                 let admin = ClientKind::Milena.build(&clients).admin();
                 milena_storage_tools::restore::run_in(env, &arguments, &admin, TIMEOUT).await
             });

@@ -94,7 +94,7 @@ fn jobs_that_run_through_a_stop_repeat_and_lose_nothing_after_the_restore() {
             old.take_down(sim, true);
 
             let new = Site::start(sim, new_domain, new_nodes, &properties);
-            new.restore(sim, None);
+            new.restore(sim, None, None);
             counters.check(sim, new);
         });
     });

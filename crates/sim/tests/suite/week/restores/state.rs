@@ -81,8 +81,8 @@ impl State {
         for expected in ["transactional ids", &format!("subscriptions: watch-{round};")] {
             assert!(named.contains(expected), "the plan does not name {expected}: {named}");
         }
-        let warnings = plan["warnings"].to_string();
-        assert!(warnings.contains(&format!("application {GROUP} lacks its state in {CHANGELOG}")), "{warnings}");
+        let errors = plan["errors"].to_string();
+        assert!(errors.contains(&format!("application {GROUP} lacks its state in {CHANGELOG}")), "{errors}");
 
         let ledger = plan["topics"].as_array().unwrap().iter().find(|it| it["topic"] == LEDGER).unwrap();
         let share_start = self.share_start.min(ledger["ranges"][1]["end"].as_i64().unwrap());
