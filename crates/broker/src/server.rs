@@ -100,6 +100,15 @@ pub enum BrokerError {
     /// The object store can't be set up.
     #[error(transparent)]
     RemoteStorage(#[from] SettingsError),
+    /// The broker has a replica of a tiered topic, and no object store.
+    #[error(
+        "topic {topic} is tiered, but this node has no store. Start it with --remote-storage URL or its other store settings, \
+         or set remote.log.storage.system.enable=false to serve only the local records"
+    )]
+    NoStore {
+        /// One such topic.
+        topic: String,
+    },
     /// The node has failed.
     #[error(transparent)]
     Fatal(#[from] Fatal),

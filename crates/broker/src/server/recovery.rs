@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use milena_config::BrokerConfig;
 use milena_log::LogError;
-use milena_metadata::{Image, Update};
+use milena_metadata::{Image, Topic, Update};
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::ErrorCode;
 use milena_replica::partition::{TopicIdentity, leadership};
 use milena_replica::replicas::Replicas;
-use milena_replica::settings::TopicSettings;
+use milena_replica::settings::{PartitionSettings, TopicSettings};
 use milena_replica::storage::{AssignedReplica, OpenReport, Storage};
 use tokio::sync::mpsc;
 
+use super::BrokerError;
 use crate::lifecycle::{BrokerState, LifecycleHandle};
 use crate::publisher::{dynamic_config, with_dynamic};
 
@@ -49,6 +50,23 @@ pub(super) async fn catch_up(
             }
             reached = lifecycle.reached(BrokerState::Recovery) => return reached,
         }
+    }
+}
+
+/// Refuses to start with a tiered replica and no store. Its consumers would skip the remote records, and commit past them.
+pub(super) fn check_store(metadata: &MetadataCache) -> Result<(), BrokerError> {
+    let (image, config) = (metadata.image(), metadata.config());
+    if config.remote_log_storage_system_enable() || config.is_set("remote.log.storage.system.enable") {
+        return Ok(());
+    }
+
+    let is_hosted = |topic: &Topic| topic.partitions.iter().any(|it| it.replicas.contains(&config.node_id()));
+    let is_tiered = |topic: &Topic| PartitionSettings::of_topic(&config, &image, &topic.name).log.tiered;
+    let may_be_tiered =
+        |topic: &Topic| image.configs().topic(&topic.name).is_some_and(|it| it.contains_key("remote.storage.enable"));
+    match image.topics().iter().find(|topic| may_be_tiered(topic) && is_hosted(topic) && is_tiered(topic)) {
+        Some(topic) => Err(BrokerError::NoStore { topic: topic.name.to_string() }),
+        None => Ok(()),
     }
 }
 

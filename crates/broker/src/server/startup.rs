@@ -204,6 +204,7 @@ pub(super) async fn serve(components: &mut Components, pending: Pending) -> Resu
 
 fn open_logs(components: &mut Components, rollback: &Rollback) -> Result<OpenReport, BrokerError> {
     let BrokerCore { env, storage, replicas, metadata, channel, .. } = &components.core;
+    recovery::check_store(metadata)?;
     components.tiering = Tiering::open(metadata, storage, replicas, channel, &components.producer_ids)?;
     if let Some(tiering) = &components.tiering {
         components.fetchers.set_remote_tier(tiering.manager.reader().clone());

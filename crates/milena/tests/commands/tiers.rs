@@ -130,12 +130,16 @@ fn doctor_finds_a_restart_with_another_store_or_none() {
     let mut server = with_store(store.path()).start().unwrap();
     create_tiered(&server);
     let other_url = format!("file://{}", other.path().display());
-    for (url, finding) in
-        [(&*other_url, "broker 1 cannot find t-"), ("", "off on broker 1, but these topics use it: t")]
-    {
-        server.stop().unwrap();
-        server.set("milena.remote.storage.url", url).unwrap();
-        server.start().unwrap();
-        await_output(&server, "doctor", 1, finding);
-    }
+    server.stop().unwrap();
+    server.set("milena.remote.storage.url", &other_url).unwrap();
+    server.start().unwrap();
+    await_output(&server, "doctor", 1, "broker 1 cannot find t-");
+
+    server.stop().unwrap();
+    server.set("milena.remote.storage.url", "").unwrap();
+    let refusal = server.start().unwrap_err().to_string();
+    assert!(refusal.contains("topic t is tiered, but this node has no store"), "{refusal}");
+    server.set("remote.log.storage.system.enable", "false").unwrap();
+    server.start().unwrap();
+    await_output(&server, "doctor", 1, "off on broker 1, but these topics use it: t");
 }
