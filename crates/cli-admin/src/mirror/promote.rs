@@ -22,7 +22,8 @@ pub(super) struct Promote {
     /// Fails over without the source: loses the records that are not copied yet, and aborts the open transactions.
     #[arg(long)]
     force: bool,
-    /// Leaves this many offsets of each partition unused, for consumers that store their own and are ahead of the copy.
+    /// Leaves this many offsets of each partition unused, for consumers that store their own and are ahead of the copy
+    /// [default: the last known lag, plus the offsets that the topic's largest partition retains]
     #[arg(long, value_name = "N", requires = "force", value_parser = clap::value_parser!(i64).range(0..=MAX_GAP))]
     gap: Option<i64>,
     #[command(flatten)]
@@ -31,9 +32,8 @@ pub(super) struct Promote {
 
 impl Promote {
     pub(super) async fn run(&self, admin: &Admin, output: Output) -> Result<()> {
-        let gap = self.gap.unwrap_or(0);
         let promotion =
-            Promotion { mirror: self.mirror.clone(), topics: self.topic.clone(), is_forced: self.force, gap };
+            Promotion { mirror: self.mirror.clone(), topics: self.topic.clone(), is_forced: self.force, gap: self.gap };
         let report = Report::read(admin).await?;
         let mirror = report.mirror(&self.mirror)?;
         let topics = promotion.select(&report)?;
@@ -42,8 +42,13 @@ impl Promote {
         let aborted = transactions(&given_up);
         // The mirror's own time leaves out halted partitions.
         let complete_ms = topics.iter().filter(|it| it.state.is_mirrored()).map(|it| it.sync.complete_as_of_ms).min();
+        let gap = promotion.gaps(admin, &report).await?.into_values().max().unwrap_or(0);
         if output.is_table() {
             output.table(&table);
+            if gap > 0 {
+                output
+                    .note(&format!("each partition leaves up to {gap} offsets unused, so that none names two records"));
+            }
             if let Some(ms) = complete_ms {
                 output.note(&completeness(mirror, ms));
             }

@@ -5,7 +5,12 @@
 
 mod readiness;
 
-use milena_client::Admin;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use milena_client::admin::OffsetSpec;
+use milena_client::{Admin, TopicPartition};
+use milena_config::mirror::MAX_GAP;
 use milena_protocol::messages::incremental_alter_configs_request::{MirrorChange, TopicChange};
 use tokio::time::Instant;
 
@@ -23,9 +28,14 @@ pub struct Promotion {
     pub topics: Vec<String>,
     /// Whether to promote at once, without the records that are not copied yet.
     pub is_forced: bool,
-    /// The offsets that a forced promotion skips in each partition.
-    pub gap: i64,
+    /// The offsets that a forced promotion skips in each partition, unless they are [estimated](Self::gaps).
+    pub gap: Option<i64>,
 }
+
+/// The least and the most offsets that a source is assumed to have beyond its last known end.
+const UNSEEN_OFFSETS: (i64, i64) = (10_000, 100_000_000);
+/// A silent leader must not hold up a failover for long.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Promotion {
     /// The selected topics, also those that are promoted already.
@@ -41,6 +51,39 @@ impl Promotion {
         readiness::pending(self, report, None)
     }
 
+    /// The gap of each topic that is still copied. An offset that the source has given out must not name another record here,
+    /// or a consumer that stores its own would skip that. Nobody knows the source's end, so the gap covers the last known lag,
+    /// and as many offsets as the topic's largest partition retains.
+    ///
+    /// # Errors
+    /// As [`select`](Self::select).
+    pub async fn gaps(&self, target: &Admin, report: &Report) -> Result<BTreeMap<String, i64>, MirrorError> {
+        let mut topics = self.select(report)?;
+        topics.retain(|topic| topic.state.is_mirrored());
+        if let Some(gap) = self.gap.or((!self.is_forced).then_some(0)) {
+            return Ok(topics.iter().map(|topic| (topic.name.clone(), gap)).collect());
+        }
+
+        let led = topics.iter().flat_map(|topic| {
+            let led = (0..).zip(&topic.partitions).filter(|(_, partition)| partition.leader.is_some());
+            led.map(|(index, _)| (TopicPartition::new(&*topic.name, index), OffsetSpec::Earliest))
+        });
+        let starts = target.within(LOOKUP_TIMEOUT).list_offsets(led.collect()).await.into_iter();
+        let starts = starts.filter_map(|(at, start)| Some((at, start.ok()?.offset?))).collect::<BTreeMap<_, _>>();
+
+        let gap = |topic: &TopicReport| {
+            let (mut lag, mut retained) = (0, 0);
+            for (index, partition) in (0..).zip(&topic.partitions) {
+                let start = starts.get(&TopicPartition::new(&*topic.name, index)).unwrap_or(&0);
+                retained = retained.max(partition.end.map_or(i64::MAX, |end| end - start));
+                // A halted partition lags too.
+                lag = lag.max(partition.source_end.unwrap_or(0) - partition.end.unwrap_or(0));
+            }
+            lag.saturating_add(retained.clamp(UNSEEN_OFFSETS.0, UNSEEN_OFFSETS.1)).min(MAX_GAP)
+        };
+        Ok(topics.iter().map(|topic| (topic.name.clone(), gap(topic))).collect())
+    }
+
     /// Whether the metadata has this promotion already, for example from an interrupted run of the command.
     fn is_stored(&self, report: &Report) -> Result<bool, MirrorError> {
         let is_ended = !self.topics.is_empty() || report.mirror(&self.mirror)?.settings.is_promoted;
@@ -49,9 +92,10 @@ impl Promotion {
 
     /// Asks the controller to make the selected topics `promoting`, all in one change.
     async fn store(&self, target: &Admin, report: &Report) -> Result<i64, MirrorError> {
+        let gaps = self.gaps(target, report).await?;
         let topics = self.select(report)?.into_iter().filter(|topic| topic.state.is_mirrored()).map(|topic| {
             let change = transition(report, &topic.name, topic.id, State::Promoting.name());
-            TopicChange { is_forced: self.is_forced, gap: self.gap, ..change }
+            TopicChange { is_forced: self.is_forced, gap: gaps[&topic.name], ..change }
         });
 
         let whole = self.topics.is_empty().then(|| (key::PROMOTED.to_owned(), Some(true.to_string())));

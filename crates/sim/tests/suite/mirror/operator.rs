@@ -52,7 +52,8 @@ impl Command {
         let wait = &mut Wait::new(TIMEOUT);
         let names = |topics: Topics| Vec::from_iter(topics.iter().map(|topic| topic.to_string()));
         let setting = |(key, value): &(&str, &str)| (key.to_string(), Some(value.to_string()));
-        let promotion = |is_forced, gap| promote::Promotion { mirror: name.into(), topics: Vec::new(), is_forced, gap };
+        let promotion =
+            |is_forced, gap| promote::Promotion { mirror: name.into(), topics: Vec::new(), is_forced, gap: Some(gap) };
         let creation = async |pairs: Pairs| {
             let servers = Vec::from_iter(nodes.iter().map(|node| format!("{node}:{PORT}"))).join(",");
             let mut settings = Settings::from_iter(pairs.iter().map(setting));
