@@ -227,7 +227,7 @@ fn the_images_default_settings_start_a_broker() {
     let defaults = image.path("etc/kafka/docker/server.properties");
     let text = fs::read_to_string(&defaults).unwrap();
     let data = format!("log.dirs={}", image.path("data").display());
-    fs::write(&defaults, on_free_ports(&text).replace("log.dirs=/tmp/kraft-combined-logs", &data)).unwrap();
+    fs::write(&defaults, on_free_ports(&text).replace("log.dirs=/var/lib/kafka/data/logs", &data)).unwrap();
     let [console, registry] = [(); 2].map(|()| format!("127.0.0.1:{}", ports::free()));
     let entry_point = image.path("etc/kafka/docker/run");
     let script = fs::read_to_string(&entry_point).unwrap();
