@@ -8,6 +8,7 @@
 //! | `disks` | exchanging the times of the disks |
 //! | `exemption` | when this broker must not be replaced early |
 //! | `lease` | waiting until this broker knows that it still leads |
+//! | `predecessors` | waiting until a coordinator's former leaders have stopped |
 //! | `absences` | which brokers have left ISRs and leaderships |
 //! | `handover` | returning those leaderships |
 
@@ -17,6 +18,7 @@ mod exemption;
 mod followers;
 mod handover;
 mod lease;
+mod predecessors;
 mod probes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,6 +88,7 @@ pub(crate) struct Failover {
     /// Whether writes with acks=0 and acks=1 may skip [`admit_unreplicated`](Self::admit_unreplicated).
     admits_unreplicated: AtomicBool,
     absences: Mutex<Absences>,
+    predecessors: Mutex<predecessors::Predecessors>,
     peer_returned: Notify,
     exempted: Notify,
     report_changed: Notify,

@@ -63,6 +63,13 @@ impl LogProgress {
         }
     }
 
+    /// Call before the broker is sent an image.
+    pub fn on_received(&self, image: &Image, now: Duration) {
+        if let Some(broker) = self.broker.get() {
+            broker.on_received(image.provenance().end_offset() - 1, now);
+        }
+    }
+
     /// Records the newest committed image.
     pub fn set_image(&self, image: Image) {
         self.image.store(Arc::new(image));

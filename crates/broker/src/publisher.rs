@@ -65,6 +65,7 @@ impl Publisher {
     /// Applies an image. Settings and partitions are updated before requests see it.
     fn apply(&self, Update { loaded: Loaded { image, delta }, kraft_version }: Update) {
         changes::log(&self.metadata.image(), &image, &delta);
+        self.failover.record_predecessors(&self.metadata.image(), &image, &delta, self.storage.env().monotonic());
         self.publish(&image, &delta);
         self.coordinators.record_changes(&image, &delta);
         self.failover.record_absences(&self.metadata, &self.replicas, &image, &delta, self.storage.env().monotonic());

@@ -11,18 +11,25 @@
 //! | expired | The last contact is older, or the connection has broken since. The next contact makes the lease void |
 //! | void | The broker has yet to pass a barrier that it requests after the gap, or after [`Lease::revoke`] |
 //!
+//! A planned election does not wait for the lease; the successor does, for [`MAX_SILENCE`]. So contact does not extend the lease
+//! while the broker has yet to apply the metadata that it had received before.
+//!
 //! For example, a contact at 1 s extends a valid lease until 2.5 s. The next contact comes at 3 s, so the lease is
 //! void. The broker requests a barrier, and the controller responds with the offset 7. The lease is still void
 //! when the broker has applied offset 6. With offset 7 it is valid again, until 4.5 s.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use milena_types::Offset;
 
 /// The controller's limit on the time between two fetches.
-const MAX_SILENCE: Duration = Duration::from_secs(2);
+pub const MAX_SILENCE: Duration = Duration::from_secs(2);
 /// That limit, less the time for which the controller holds a fetch.
 const TERM: Duration = Duration::from_millis(1500);
+
+/// Limit on the images whose times are kept. Further ones share the last time.
+const MAX_UNAPPLIED: usize = 64;
 
 /// The number of a barrier. One is under way at a time, and all that wait meanwhile share the next.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,6 +57,9 @@ pub struct Lease {
     pending: Option<Pending>,
     /// The last metadata record that the broker has applied.
     applied: Offset,
+    /// The last record of each image that it has yet to apply, and when the lease ends until it has.
+    unapplied: VecDeque<(Offset, Duration)>,
+    is_given_up: bool,
 }
 
 impl Lease {
@@ -84,9 +94,26 @@ impl Lease {
         self.needed = self.next_barrier();
     }
 
+    /// Voids the lease for good, because the broker asks to shut down. Its successors do not wait for it.
+    pub fn give_up(&mut self) {
+        self.is_given_up = true;
+    }
+
+    /// Records that the metadata up to and including `offset` is committed, and on its way to the broker.
+    pub fn on_received(&mut self, offset: Offset, now: Duration) {
+        if self.unapplied.len() == MAX_UNAPPLIED {
+            self.unapplied[MAX_UNAPPLIED - 1].0 = offset;
+        } else if offset > self.applied {
+            self.unapplied.push_back((offset, self.contact_until.min(now + TERM)));
+        }
+    }
+
     /// The time until which the broker has no unknown successor.
     pub fn valid_until(&self) -> Duration {
-        if self.has_passed(self.needed) { self.contact_until } else { Duration::ZERO }
+        if self.is_given_up || !self.has_passed(self.needed) {
+            return Duration::ZERO;
+        }
+        self.unapplied.front().map_or(self.contact_until, |(_, until)| self.contact_until.min(*until))
     }
 
     /// The first barrier that is not requested yet.
@@ -129,6 +156,8 @@ impl Lease {
     /// Records that the broker has applied the metadata up to and including `offset`.
     pub fn on_applied(&mut self, offset: Offset) {
         self.applied = offset;
+        self.unapplied.retain(|(last, _)| *last > offset);
+
         if let Some(Pending { offset: Some(barrier_offset), .. }) = self.pending
             && barrier_offset <= offset
         {
@@ -151,12 +180,20 @@ mod tests {
         /// The number of the barrier, and its offset.
         Response(u64, i64),
         Applied(i64),
+        /// The last offset of an image, and the time.
+        Received(i64, u64),
+        GiveUp,
     }
     use Input::*;
 
     #[test]
     fn after_a_gap_only_an_applied_barrier_that_was_requested_later_restores_the_lease() {
-        let rows: [(&[Input], u64); 15] = [
+        let rows: [(&[Input], u64); 20] = [
+            (&[Received(5, 1000), Contact(1400), Contact(1900)], 2500),
+            (&[Received(5, 1000), Contact(1400), Received(6, 1400), Contact(1900), Applied(5)], 2900),
+            (&[Received(5, 1000), Contact(1400), Received(6, 1400), Contact(1900), Applied(6)], 3400),
+            (&[Received(3, 1000), Contact(1400)], 2900),
+            (&[GiveUp, Request, Response(2, 7), Applied(7)], 0),
             (&[], 2500),
             (&[Contact(1400)], 2900),
             (&[Contact(2499)], 3000),
@@ -178,6 +215,8 @@ mod tests {
             for input in [Contact(1000), Request, Response(1, 3), Applied(3)].iter().chain(inputs) {
                 match *input {
                     Contact(ms) => lease.on_contact(Duration::from_millis(ms)),
+                    Received(offset, ms) => lease.on_received(Offset(offset), Duration::from_millis(ms)),
+                    GiveUp => lease.give_up(),
                     Disconnect => lease.on_disconnected(),
                     Revoke => lease.revoke(),
                     Request => _ = lease.request_barrier(Duration::ZERO),

@@ -18,7 +18,7 @@ pub use delay::{Delay, Lateness, Symptom, TICK};
 pub use followers::{Behind, Exclusion, Followers, SLOW_DISK_FACTOR, Sick};
 pub use leader::{AlterPartitionOutcome, FollowerFetch, IsrProposal, Leader, LogOffsets};
 pub use leadership::Leadership;
-pub use lease::{Barrier, Lease};
+pub use lease::{Barrier, Lease, MAX_SILENCE};
 pub use quota::ReplicationQuota;
 pub use session_clock::SessionClock;
 pub use state::{ReplicaState, Transition};

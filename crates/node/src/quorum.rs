@@ -316,6 +316,9 @@ impl QuorumTask {
         self.metrics.update(self.driver.log(), &output.updates);
         publish_policies(&self.policies, self.driver.log());
         self.update_lease();
+        if let Some(update) = output.updates.last() {
+            self.publisher.progress.on_received(&update.loaded.image, self.driver.now().monotonic);
+        }
         self.publisher.publish(self.driver.log(), output.updates).await;
         for (responder, response) in output.responses {
             // The caller's connection may have closed.
@@ -355,13 +358,21 @@ impl QuorumTask {
         }
         // A leader in a minority still responds, but commits nothing. Any other commits a NoOpRecord twice a second,
         // unless it is the only voter.
-        if let Ok(Reply::Records { high_watermark, .. }) = response.result
-            && (high_watermark > Some(self.driver.log().high_watermark()) || self.driver.log().voters().len() == 1)
-        {
-            self.publisher.progress.on_contact(self.driver.now().monotonic);
-        }
+        let is_only_voter = self.driver.log().voters().len() == 1;
+        let committed_to = match response.result {
+            Ok(Reply::Records { high_watermark, .. }) => Some(high_watermark),
+            _ => None,
+        };
+        let committed_to = committed_to.filter(|to| is_only_voter || *to > Some(self.driver.log().high_watermark()));
+        let received_at = self.driver.now().monotonic;
+
         let before = matches!(response.result, Ok(Reply::Records { .. })).then(|| self.driver.log().end_offset());
         self.driver.on_raft_response(&outcome.address, response, payload);
+
+        // A node that is still behind may not have received its replacement.
+        if committed_to.is_some_and(|to| to <= Some(self.driver.log().end_offset())) {
+            self.publisher.progress.on_contact(received_at);
+        }
         if let Some(before) = before {
             self.traffic.on_fetched(before, self.driver.log());
         }

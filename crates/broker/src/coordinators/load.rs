@@ -11,6 +11,7 @@ use milena_records::{AnyBatch, Batch, BatchError, Decompressor, RebuildError, an
 
 use super::coordinator::CoordinatorEngine;
 use super::shard::Shard;
+use crate::failover::POLL_INTERVAL;
 use milena_replica::partition::Partition;
 
 /// Limit on the decompressed size of a batch.
@@ -55,6 +56,10 @@ pub(super) fn has_records(partition: &Partition) -> bool {
 /// Loads a partition. Its engine then serves requests, or stops for good if the load fails.
 pub(super) fn load<E: CoordinatorEngine>(shard: &Arc<Shard<E>>) {
     let (partition, started) = (&shard.partition, Instant::now());
+    if shard.awaits_predecessor() {
+        return shard.retry_load(POLL_INTERVAL.as_millis() as i64);
+    }
+
     // The replay would not notice a wrong base offset. It does not wait for the rewrite of an index.
     if partition.repair().has_peers()
         && partition.repair().find_damage()

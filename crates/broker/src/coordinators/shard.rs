@@ -109,6 +109,11 @@ impl<E: CoordinatorEngine> Shard<E> {
         self.committed();
     }
 
+    /// Whether a former leader of the partition may still respond from its own state.
+    pub(super) fn awaits_predecessor(&self) -> bool {
+        self.shared.failover.awaits_predecessor(&self.partition, self.shared.env.monotonic())
+    }
+
     /// Has the load repeated after `backoff_ms`.
     pub(super) fn retry_load(&self, backoff_ms: i64) {
         if let State::Loading(loading) = &mut *self.state.lock() {

@@ -95,6 +95,11 @@ impl Failover {
         Some(waited)
     }
 
+    /// Call before a heartbeat asks to shut down.
+    pub(crate) fn give_up_lease(&self) {
+        self.change(|state| state.lease.give_up());
+    }
+
     /// Call before a heartbeat is sent. `gives_up` tells whether it asks the controller for successors.
     pub(crate) fn before_heartbeat(&self, gives_up: bool, now: Duration) {
         self.change(|state| {
@@ -118,6 +123,13 @@ impl Failover {
     /// Records that the connection to the controller has broken.
     pub(crate) fn on_disconnected(&self) {
         self.change(|state| state.lease.on_disconnected());
+    }
+
+    /// Records that the metadata up to this offset is committed.
+    pub(crate) fn on_received(&self, offset: Offset, now: Duration) {
+        let mut state = self.state.lock();
+        state.lease.on_received(offset, now);
+        self.publish_lease(&state);
     }
 
     /// Records that the partitions and coordinators have their roles as of this metadata offset.

@@ -132,8 +132,10 @@ pub(super) async fn heartbeat(
         static_retention: Some(retention.clone().collect()),
     };
 
-    let gives_up = heartbeat.failover.gives_up_leaderships || heartbeat.want_shut_down;
-    failover.before_heartbeat(gives_up, storage.env().monotonic());
+    if heartbeat.want_shut_down {
+        failover.give_up_lease();
+    }
+    failover.before_heartbeat(heartbeat.failover.gives_up_leaderships, storage.env().monotonic());
     let response = channel.call_once(2, request).await?;
     let response: BrokerHeartbeatResponse<'_> = response.decode()?;
     check(response.error_code)?;

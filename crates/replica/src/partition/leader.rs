@@ -144,6 +144,11 @@ impl Partition {
         followers.iter().filter_map(|id| leader.last_fetch_time(*id)).max()
     }
 
+    /// Whether a follower has fetched from this leader in its current epoch.
+    pub fn has_fetched(&self, id: BrokerId) -> bool {
+        self.state.lock().leading().is_some_and(|leader| leader.last_fetch_time(id).is_some())
+    }
+
     /// See [`Leader::caught_up_at`].
     pub fn caught_up_at(&self, id: BrokerId) -> Option<Duration> {
         self.state.lock().leading()?.caught_up_at(id)
