@@ -21,6 +21,9 @@ use super::{CoordinatorResponse, HostedCoordinator, Shared, load};
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Topics;
 
+/// The pause after a panic. A client repeats the request that has caused it, and must not keep a load thread busy.
+const RELOAD_BACKOFF_MS: i64 = 1000;
+
 /// Performs an engine's effect.
 pub(super) type Perform<E> = Arc<dyn Fn(&Shard<E>, <E as Engine>::Effect) + Send + Sync>;
 
@@ -175,6 +178,23 @@ impl<E: CoordinatorEngine> Coordinator<E> {
         (Shards { partitions, by_partition }, new)
     }
 
+    /// Replaces the engines that have panicked with new ones, from their logs.
+    #[cold]
+    fn reload_panicked(&self) {
+        let _stopped = self.stopped.lock();
+        let before = self.shards.load_full();
+        let mut by_partition = before.by_partition.clone();
+
+        let mut new = Vec::new();
+        for shard in by_partition.iter_mut().flatten().filter(|shard| shard.has_panicked()) {
+            shard.end();
+            *shard = Shard::new(Arc::clone(&shard.partition), Arc::clone(&self.shared), Arc::clone(&self.perform));
+            new.push(Arc::clone(shard));
+        }
+        self.shards.store(Arc::new(Shards { partitions: before.partitions, by_partition }));
+        new.iter().for_each(|shard| shard.retry_load(RELOAD_BACKOFF_MS));
+    }
+
     /// Loads an engine on a `load` thread. An empty partition's engine is ready at once.
     fn load(&self, shard: Arc<Shard<E>>) {
         if !load::has_records(&shard.partition) {
@@ -219,6 +239,10 @@ impl<E: CoordinatorEngine> HostedCoordinator for Coordinator<E> {
     }
 
     fn fire(&self) -> Option<i64> {
+        if self.shards.load().by_partition.iter().flatten().any(|shard| shard.has_panicked()) {
+            self.reload_panicked();
+        }
+
         let shards = self.shards.load();
         let shards = shards.by_partition.iter().flatten();
         shards.clone().filter(|shard| shard.take_due_retry()).for_each(|shard| self.load(Arc::clone(shard)));

@@ -12,7 +12,7 @@
 mod active;
 mod lending;
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use milena_coordinator::{DeletedTopic, Loader, Ticket};
@@ -41,6 +41,8 @@ pub(super) struct Shard<E: CoordinatorEngine> {
     state: Mutex<State<E>>,
     /// Signalled when a lent engine returns, or the shard ends.
     returned: Condvar,
+    /// The engine's state may be half changed, so it handles nothing more, and its coordinator replaces the shard.
+    has_panicked: AtomicBool,
     me: Weak<Self>,
 }
 
@@ -75,13 +77,30 @@ impl<E: CoordinatorEngine> Shard<E> {
             perform,
             state,
             returned: Condvar::new(),
+            has_panicked: AtomicBool::new(false),
             me: Weak::clone(me),
         })
     }
 
-    /// Whether the leadership that this shard belongs to still lasts.
+    /// Whether the leadership that this shard belongs to still lasts, and it may serve it.
     pub(super) fn is_current(&self) -> bool {
-        !self.partition.is_retired() && self.partition.is_leader() && self.partition.leader_epoch() == self.leader_epoch
+        let partition = &self.partition;
+        !partition.is_retired()
+            && partition.is_leader()
+            && partition.leader_epoch() == self.leader_epoch
+            && !self.has_panicked()
+    }
+
+    pub(super) fn has_panicked(&self) -> bool {
+        self.has_panicked.load(Ordering::Acquire)
+    }
+
+    #[cold]
+    fn note_panic(&self) {
+        if !self.has_panicked.swap(true, Ordering::AcqRel) {
+            tracing::error!(partition = %self.partition, "a coordinator has panicked, and is loaded again");
+            self.shared.alarm.ring(self.shared.ticks_ms());
+        }
     }
 
     /// Whether the records below `end_offset` are committed; see [`Partition::commit_status`].
@@ -214,6 +233,9 @@ impl<E: CoordinatorEngine> Shard<E> {
     #[cold]
     fn retire(&self, active: &mut Active<E>) {
         active.drop_waiters();
+        if self.has_panicked() {
+            return;
+        }
         let Partition { topic, index, .. } = &*self.partition;
 
         let offset = active.runtime.end_offset().0;

@@ -60,6 +60,17 @@ pub(super) enum Unanswered<R> {
     Pending { ticket: Ticket, timeout: CommitTimeout, arrived_at: Offset },
 }
 
+/// Notices a panic on a reactor, which only closes the connection whose request has caused it.
+struct PanicWatch<'s, E: CoordinatorEngine>(&'s Shard<E>);
+
+impl<E: CoordinatorEngine> Drop for PanicWatch<'_, E> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.0.note_panic();
+        }
+    }
+}
+
 impl<E: CoordinatorEngine> Active<E> {
     pub(super) fn new(runtime: Runtime<E>) -> Box<Self> {
         Box::new(Self {
@@ -211,6 +222,12 @@ impl<E: CoordinatorEngine> Shard<E> {
         active: Option<&mut Active<E>>,
         marker: &TxnMarker,
     ) -> Result<CommitTicket, ErrorCode> {
+        // The shard's successor would not learn of it.
+        if self.has_panicked() {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        let _watch = PanicWatch(self);
+
         let appended = self.partition.append_marker(marker, Some(self.leader_epoch), self.shared.env.now_ms());
         let ticket = appended.map_err(|error| self.partition.append_error(&error))?.map_err(marker_error)?;
 
@@ -239,6 +256,11 @@ impl<E: CoordinatorEngine> Shard<E> {
         own: Option<Ticket>,
         event: impl FnOnce(&mut Runtime<E>, &mut Input<'_, E::Settings>),
     ) -> Option<E::Reply> {
+        if self.has_panicked() {
+            return None;
+        }
+        let _watch = PanicWatch(self);
+
         let runtime = &mut active.runtime;
         self.with_input(moment, |input| {
             event(runtime, input);

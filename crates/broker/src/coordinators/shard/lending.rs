@@ -111,10 +111,7 @@ impl<E: CoordinatorEngine> Shard<E> {
 
             // The engine must return also after a panic, or its callers would wait for ever.
             let was_cheap = catch_unwind(AssertUnwindSafe(|| self.run_event(&mut active, event)));
-            if !was_cheap
-                .inspect_err(|_| tracing::error!(partition = %self.partition, "a coordinator has panicked"))
-                .unwrap_or(false)
-            {
+            if !was_cheap.inspect_err(|_| self.note_panic()).unwrap_or(false) {
                 break;
             }
         }

@@ -132,3 +132,22 @@ fn a_scrape_reads_all_pages_of_a_busy_engine_after_its_deadline() {
     inspect_shard(&world.shard, deadline, page, |_| pages += 1);
     assert_eq!(pages, 100);
 }
+
+#[test]
+fn an_engine_that_has_panicked_serves_nothing_more() {
+    let mut world = World::new(&[]);
+    world.commit(id(1), 5);
+
+    let (response, _receive) = tokio::sync::oneshot::channel();
+    let request = Box::new(|_: &mut dyn FnMut(Request<'_>)| panic!("in the middle of a change"));
+    world
+        .shard
+        .enqueue(world.shard.state.lock(), super::super::lending::Event::Request { request, guard: None, response });
+    world.await_pool();
+    assert_eq!(world.offset(), Err(ErrorCode::NOT_COORDINATOR));
+
+    world.unload();
+    load(&world.shard);
+    world.await_pool();
+    assert_eq!(world.offset(), Ok(Some(5)));
+}
