@@ -7,6 +7,7 @@ use milena_coordinator::{Input, Now, Runtime, Ticket};
 use milena_io::Rng;
 use milena_log::{LogError, TxnMarker, VerificationGuard};
 use milena_protocol::ErrorCode;
+use milena_records::{BatchMut, TimestampType};
 use milena_replica::partition::{AppendError, CommitTicket};
 use milena_types::Offset;
 use rustc_hash::FxHashMap;
@@ -299,6 +300,12 @@ impl<E: CoordinatorEngine> Shard<E> {
     }
 
     fn append(&self, batch: &mut [u8], guard: Option<VerificationGuard>, now_ms: i64) -> Result<(), ErrorCode> {
+        if self.partition.settings().records.timestamp_type == TimestampType::LogAppendTime {
+            BatchMut::parse(batch)
+                .expect("the engine has built it")
+                .set_max_timestamp(TimestampType::LogAppendTime, now_ms);
+        }
+
         match self.partition.append_as_coordinator(batch, guard, self.leader_epoch, now_ms) {
             Ok((appended, _)) => appended.rejected.first().map_or(Ok(()), |(_, why)| Err(marker_error(*why))),
             Err(_) if !self.is_current() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
@@ -308,11 +315,12 @@ impl<E: CoordinatorEngine> Shard<E> {
     }
 
     pub(super) fn with_input<R>(&self, moment: &Moment<E>, run: impl FnOnce(&mut Input<'_, E::Settings>) -> R) -> R {
+        let rules = &self.partition.settings().records;
         run(&mut Input {
             now: moment.now,
             settings: &moment.settings,
-            compression: E::compression(&self.shared.metadata.config()),
-            max_batch_bytes: self.partition.settings().records.max_batch_bytes,
+            compression: rules.codec.unwrap_or_else(|| E::compression(&self.shared.metadata.config())),
+            max_batch_bytes: rules.max_batch_bytes,
             random: &mut |bytes| self.shared.env.rng().fill(bytes),
         })
     }

@@ -260,6 +260,21 @@ fn offsets_expire_after_offsets_retention_minutes() {
 }
 
 #[test]
+fn a_batch_has_the_codec_and_the_timestamp_type_of_its_topic() {
+    let world = World::new(&[]);
+    let partition = &world.shard.partition;
+    partition.set_settings(settings(&[("compression.type", "zstd"), ("message.timestamp.type", "LogAppendTime")]));
+    world.commit(id(1), 5);
+
+    let slice = partition.read_written(Offset::ZERO, 1 << 20, Offset(1)).unwrap().unwrap();
+    let bytes = milena_io::FileExt::read_all(&*slice.file, 1 << 20).unwrap();
+    let batch = milena_records::Batch::parse(&bytes[..slice.len]).unwrap();
+    assert_eq!(batch.compression(), Some(milena_records::Compression::Zstd));
+    assert_eq!(batch.timestamp_type(), milena_records::TimestampType::LogAppendTime);
+    assert!(batch.verify_crc().is_ok());
+}
+
+#[test]
 fn offsets_stay_for_100_days_unless_their_retention_is_set() {
     let world = World::new(&["offsets.retention.check.interval.ms=1"]);
     world.commit(id(1), 5);
