@@ -236,7 +236,7 @@ pub fn broker_default(broker: &BrokerConfig, options: Options<'_>) -> Vec<Entry>
 pub fn group(broker: &BrokerConfig, overrides: &Overrides, options: Options<'_>) -> Vec<Entry> {
     let mut entries = Vec::new();
     for definition in definition::group().iter().filter(|d| options.wants(d.name)) {
-        let overridden = overrides.get(definition.name).and_then(|text| definition.parse(text).ok());
+        let overridden = group::override_value(broker, overrides, definition);
         if definition.internal && overridden.is_none() {
             continue;
         }

@@ -18,6 +18,19 @@ pub(crate) fn default_value(broker: &BrokerConfig, definition: &Definition) -> V
     }
 }
 
+/// A group's own value, if it is valid. The broker's bounds may have changed since it was stored, and hold nevertheless.
+pub(crate) fn override_value(broker: &BrokerConfig, overrides: &Overrides, definition: &Definition) -> Option<Value> {
+    let value = definition.parse(overrides.get(definition.name)?).ok()?;
+    let Some(number) = value.integer() else { return Some(value) };
+
+    let (low, high) = definition.broker_bounds;
+    let bound = |key: Option<&str>| broker.integer(key?);
+    match (bound(low).filter(|low| number < *low), bound(high).filter(|high| number > *high)) {
+        (Some(bound), _) | (_, Some(bound)) => definition.parse(&bound.to_string()).ok(),
+        (None, None) => Some(value),
+    }
+}
+
 /// Validates the overrides that a group would have after an alteration.
 ///
 /// # Errors

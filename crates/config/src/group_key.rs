@@ -16,7 +16,7 @@ impl<T> GroupKey<T> {
     /// The value for a group with `overrides`. An override that does not parse has no effect.
     pub fn get(&self, broker: &BrokerConfig, overrides: Option<&Overrides>) -> T {
         let definition = definition::group().get(self.name).expect("a test checks the names of all keys");
-        let overridden = overrides.and_then(|overrides| definition.parse(overrides.get(self.name)?).ok());
+        let overridden = overrides.and_then(|overrides| group::override_value(broker, overrides, definition));
         (self.convert)(Some(&overridden.unwrap_or_else(|| group::default_value(broker, definition))))
     }
 

@@ -186,3 +186,12 @@ fn a_dynamic_copy_lag_cannot_exceed_the_local_retention() {
         assert!(error.contains(&format!("must not exceed log.local.retention.{unit} (effective value: 5)")), "{error}");
     }
 }
+
+#[test]
+fn a_stored_group_setting_is_held_within_the_brokers_current_bounds() {
+    let broker = Node::new().config;
+    for (stored, expected) in [("600000", 60_000), ("1", 45_000), ("50000", 50_000)] {
+        let overrides = Overrides::from([("consumer.session.timeout.ms".to_owned(), stored.to_owned())]);
+        assert_eq!(milena_config::group_key::CONSUMER_SESSION_TIMEOUT_MS.get(&broker, Some(&overrides)), expected);
+    }
+}
