@@ -56,6 +56,8 @@ pub(crate) fn connection_limits(config: &BrokerConfig) -> ConnectionLimits {
         max_per_ip: limit(config.max_connections_per_ip()),
         per_ip_overrides: per_ip_overrides(config),
         max_rate: u32::try_from(config.max_connection_creation_rate()).unwrap_or(0),
+        rate_window: config.quota_window_size() * (config.quota_window_num().unsigned_abs() - 1).max(1),
+        max_rate_delay: config.quota_window_size(),
         listeners: listener_limits(config),
     }
 }

@@ -28,6 +28,10 @@ pub struct ConnectionLimits {
     pub per_ip_overrides: HashMap<IpAddr, usize>,
     /// New connections per second; further ones are delayed (`max.connection.creation.rate`).
     pub max_rate: u32,
+    /// A rate allows a burst of this time's worth of connections (`quota.window.num` less one, of `quota.window.size.seconds`).
+    pub rate_window: Duration,
+    /// The longest delay of one connection for a rate (`quota.window.size.seconds`).
+    pub max_rate_delay: Duration,
     /// Additional per-listener limits, by listener name.
     pub listeners: HashMap<Arc<str>, ListenerLimits>,
 }
@@ -48,6 +52,8 @@ impl Default for ConnectionLimits {
             max_per_ip: i32::MAX as usize,
             per_ip_overrides: HashMap::new(),
             max_rate: u32::MAX,
+            rate_window: Duration::from_secs(10),
+            max_rate_delay: Duration::from_secs(1),
             listeners: HashMap::new(),
         }
     }

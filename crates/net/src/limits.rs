@@ -14,11 +14,6 @@ use tokio::time::Instant;
 use crate::ConnectionLimits;
 use crate::metrics::{ConnectionEvent, EVENTS, collect_listener};
 
-/// A creation rate allows a burst of this window's worth of connections. Kafka measures the rate over the same window.
-const RATE_WINDOW: Duration = Duration::from_secs(10);
-/// Longest delay of one connection for a creation rate, as in Kafka.
-const MAX_RATE_DELAY: Duration = Duration::from_secs(1);
-
 /// Counts open connections by listener and address, and enforces their limits.
 #[derive(Debug)]
 pub struct Connections {
@@ -29,7 +24,7 @@ pub struct Connections {
 #[derive(Debug)]
 struct Counts {
     limits: ConnectionLimits,
-    /// The listener to which the node's limits do not apply.
+    /// The listener to which the node's limits do not apply, unless it is the only one.
     protected: Option<Arc<str>>,
     total: usize,
     per_ip: HashMap<IpAddr, usize>,
@@ -53,10 +48,10 @@ struct Rate {
 
 impl Rate {
     /// Records a connection and returns how long it must be delayed.
-    fn record(&mut self, per_second: u32, now: Instant) -> Duration {
+    fn record(&mut self, per_second: u32, limits: &ConnectionLimits, now: Instant) -> Duration {
         let due = self.due.map_or(now, |due| due.max(now)) + Duration::from_secs(1) / per_second.max(1);
-        let delay = (due - now).saturating_sub(RATE_WINDOW).min(MAX_RATE_DELAY);
-        self.due = Some(due.min(now + RATE_WINDOW + delay));
+        let delay = (due - now).saturating_sub(limits.rate_window).min(limits.max_rate_delay);
+        self.due = Some(due.min(now + limits.rate_window + delay));
         delay
     }
 }
@@ -65,8 +60,12 @@ impl Counts {
     /// Records a new connection, and returns the delay that the creation rates require.
     fn throttle(&mut self, listener: &Arc<str>, now: Instant) -> Duration {
         let own_rate = self.limits.listeners.get(listener).map_or(u32::MAX, |limits| limits.max_rate);
-        let own = self.per_listener.entry(Arc::clone(listener)).or_default().rate.record(own_rate, now);
-        if self.is_protected(listener) { own } else { own.max(self.rate.record(self.limits.max_rate, now)) }
+        let own = self.per_listener.entry(Arc::clone(listener)).or_default().rate.record(own_rate, &self.limits, now);
+        if self.is_protected(listener) {
+            own
+        } else {
+            own.max(self.rate.record(self.limits.max_rate, &self.limits, now))
+        }
     }
 
     fn count(&mut self, listener: &Arc<str>, event: ConnectionEvent) {
@@ -74,7 +73,7 @@ impl Counts {
     }
 
     fn is_protected(&self, listener: &str) -> bool {
-        self.protected.as_deref() == Some(listener)
+        self.protected.as_deref() == Some(listener) && self.limits.listeners.len() != 1
     }
 
     fn is_full(&self, listener: &str) -> bool {
@@ -376,8 +375,12 @@ mod tests {
     #[test]
     fn only_its_own_limits_apply_to_the_protected_listener() {
         let listeners = HashMap::from([("A".into(), ListenerLimits { max: 2, max_rate: 10 })]);
-        let limits = ConnectionLimits { max: 1, max_rate: 1, listeners, ..Default::default() };
-        let connections = Arc::new(Connections::new(limits, Some("A".into())));
+        let mut limits = ConnectionLimits { max: 1, max_rate: 1, listeners, ..Default::default() };
+        let connections = Arc::new(Connections::new(limits.clone(), Some("A".into())));
+        assert!(!connections.is_protected("A"), "it is the only one");
+        limits.listeners.insert("B".into(), ListenerLimits { max: usize::MAX, max_rate: u32::MAX });
+        connections.limit(limits);
+
         let admit = |listener: &str| connections.try_acquire(&listener.into(), [127, 0, 0, 1].into());
         let admitted = ["B", "B", "A", "A", "A"].map(admit);
         assert_eq!(admitted.each_ref().map(Option::is_some), [true, false, true, true, false]);

@@ -53,8 +53,7 @@ pub(crate) struct ServerState {
 
 impl ServerState {
     pub(crate) fn new(config: NetConfig, env: &Env) -> Self {
-        let protected = config.inter_broker_listener.clone().filter(|_| config.listeners.len() > 1);
-        let connections = Arc::new(Connections::new(config.connections.clone(), protected));
+        let connections = Arc::new(Connections::new(config.connections.clone(), config.inter_broker_listener.clone()));
         let memory = Arc::new(ReceiveMemory::new(config.max_receive_memory_bytes));
         let reserves = Reserves::new(config.max_receive_memory_bytes);
         let security = Arc::clone(env.security());

@@ -31,8 +31,10 @@ pub type LiveConfig = Arc<ArcSwap<BrokerConfig>>;
 pub struct PartitionSettings {
     /// The log's settings.
     pub log: Arc<LogConfig>,
-    /// How long a deleted partition's files stay, ms (`file.delete.delay.ms`).
+    /// How long the files of a deleted segment stay, ms (`file.delete.delay.ms`).
     pub file_delete_delay_ms: i64,
+    /// How long those of a deleted replica stay, ms. As in Kafka, that is the broker's `log.segment.delete.delay.ms`.
+    pub directory_delete_delay_ms: i64,
     /// The rules for produced records.
     pub records: RecordRules,
     /// The compaction settings.
@@ -187,6 +189,7 @@ impl PartitionSettings {
         Arc::new(Self {
             log: Arc::new(log_config(broker, &config, topic)),
             file_delete_delay_ms: config.file_delete_delay_ms,
+            directory_delete_delay_ms: broker.log_segment_delete_delay_ms(),
             records: record_rules(broker, &config, topic),
             compaction: CompactionRules {
                 min_dirty_ratio: config.min_cleanable_dirty_ratio,

@@ -18,8 +18,11 @@ use crate::{batch, ready, wire};
 const GROWTH_MIB: u64 = 64;
 
 /// Server settings. The request memory budget equals one maximum-size frame, so that clients can exhaust it.
-pub const LIMITS: [(&str, &str); 2] =
-    [("socket.request.max.bytes", "33554432"), ("queued.max.request.bytes", "33554432")];
+pub const LIMITS: [(&str, &str); 3] = [
+    ("socket.request.max.bytes", "33554432"),
+    ("queued.max.request.bytes", "33554432"),
+    ("log.segment.delete.delay.ms", "0"),
+];
 const LARGEST_FRAME: i32 = 33_554_432;
 
 /// A named check.

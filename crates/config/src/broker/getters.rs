@@ -101,6 +101,7 @@ getters! {
     log_cleaner_threads: i32 = "log.cleaner.threads";
     log_dir_failure_timeout: Duration = "log.dir.failure.timeout.ms";
     log_flush_offset_checkpoint_interval: Duration = "log.flush.offset.checkpoint.interval.ms";
+    log_segment_delete_delay_ms: i64 = "log.segment.delete.delay.ms";
     log_flush_start_offset_checkpoint_interval: Duration = "log.flush.start.offset.checkpoint.interval.ms";
     log_initial_task_delay: Duration = "log.initial.task.delay.ms";
     log_retention_check_interval: Duration = "log.retention.check.interval.ms";

@@ -108,9 +108,10 @@ fn a_limit_that_is_set_while_a_topic_is_in_use_takes_effect() {
 
 #[test]
 fn the_session_of_a_consumer_that_has_gone_keeps_no_file_of_a_deleted_topic_open() {
-    let node = Node::start();
+    // As in Kafka, the broker's delay applies to a deleted topic.
+    let node = Node::start_with(&["log.segment.delete.delay.ms=0"]);
     let mut client = node.client();
-    let id = create_topic(&mut client, "t", 1, &[("retention.ms", "-1"), ("file.delete.delay.ms", "0")]);
+    let id = create_topic(&mut client, "t", 1, &[("retention.ms", "-1"), ("file.delete.delay.ms", "3600000")]);
     produce_six(&mut client);
     let mut opening = Fetch::new("t", 0, 0).topic_id(&id).body();
     opening["sessionEpoch"] = 0.into();

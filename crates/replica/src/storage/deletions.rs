@@ -73,7 +73,7 @@ impl Storage {
         }
     }
 
-    /// Renames the directory of a deleted topic's partition. All its files are deleted after `file.delete.delay.ms`.
+    /// Renames the directory of a deleted topic's partition. All its files are deleted after the broker's delay.
     pub fn delete_later(&self, partition: &Arc<Partition>) {
         self.rename_and_queue(partition, false);
     }
@@ -106,7 +106,7 @@ impl Storage {
             self.note_stray(log.dir());
         }
         // A stray gets no delay, because startup does not resume the deletion in it.
-        let delay_ms = if becomes_stray { 0 } else { partition.settings().file_delete_delay_ms };
+        let delay_ms = if becomes_stray { 0 } else { partition.settings().directory_delete_delay_ms };
         self.queue_deletions([deleted], delay_ms);
     }
 

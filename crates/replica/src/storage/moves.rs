@@ -278,7 +278,7 @@ impl Storage {
                     left.partitions.fetch_sub(1, Ordering::Relaxed);
                     // The revert of a move that this one replaced may have reached the controller last.
                     self.assign_current_directory(partition);
-                    self.delete_after(path, partition.settings().file_delete_delay_ms);
+                    self.delete_after(path, partition.settings().directory_delete_delay_ms);
                 }
                 // The future replica has fallen too far behind, or lacks a new `*.cut` file.
                 Ok(None) => self.mover.queue(replica_move),

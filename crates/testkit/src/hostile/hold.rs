@@ -90,10 +90,7 @@ pub(super) fn busy_maintenance(server: &Server) -> Result<()> {
     ready::leader(&mut client, "shrinking", [0])?;
     let batch = batch::Batch::new(1_700_000_000_000, vec![batch::Record::text(0, 0, "k", "v")]).build();
     Produce::new("shrinking", 0, &batch).call(&mut client, 9)?;
-    let mut vanishing = json!({"name": "vanishing", "numPartitions": 1, "replicationFactor": 1});
-    vanishing["configs"] = json!([{"name": "file.delete.delay.ms", "value": "0"}]);
-    let created = client.call("CreateTopics", 7, &json!({"topics": [vanishing], "timeoutMs": 60000}))?;
-    ensure!(created["topics"][0]["errorCode"] == 0, "{created}");
+    create(&mut client, "vanishing", 1)?;
     ready::leader(&mut client, "vanishing", [0])?;
     within_bounds(server, || {
         client.call("DeleteTopics", 4, &json!({"topicNames": ["vanishing"], "timeoutMs": 60000}))?;

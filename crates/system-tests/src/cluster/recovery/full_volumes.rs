@@ -30,7 +30,8 @@ pub(super) fn fill_and_free(site: &mut Site) -> Result<()> {
 
 /// Writes until the leader has no space, and checks how that is explained.
 fn flood(site: &Site) -> Result<()> {
-    site.cluster.create_topic(FLOOD, &[ALL], &[("retention.ms", "-1"), ("file.delete.delay.ms", "3600000")])?;
+    site.run("config set broker default log.segment.delete.delay.ms=3600000")?;
+    site.cluster.create_topic(FLOOD, &[ALL], &[("retention.ms", "-1")])?;
     let leader = serving_leaders(&site.cluster, FLOOD)?[0];
     let value = "x".repeat(500_000);
     let mut responses = std::iter::repeat_with(|| leader.produce(&site.cluster, &value, ACKS_ALL, LONG_TIMEOUT_MS));
