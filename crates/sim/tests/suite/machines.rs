@@ -1,6 +1,7 @@
 //! Machines that vanish or limp, with the default timeouts and in simulated time.
 
 mod coordinators;
+mod defaults;
 mod dns;
 mod false_alarms;
 mod followers;

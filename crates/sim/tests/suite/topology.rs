@@ -48,6 +48,8 @@ pub(crate) struct Topology {
     pub(crate) quorum: Quorum,
     /// The Kafka release whose features the cluster has.
     pub(crate) release: &'static str,
+    /// The settings that give each topic its replicas and their minimum.
+    pub(crate) copies: &'static str,
 }
 
 impl Topology {
@@ -58,7 +60,13 @@ impl Topology {
 
     pub(crate) fn of(nodes: &'static [Node], brokers: usize, controllers: usize, quorum: Quorum) -> Self {
         let controllers = &nodes[nodes.len() - controllers..];
-        Self { nodes, brokers: &nodes[..brokers], controllers, quorum, release: "4.4" }
+        let copies = "default.replication.factor=3\nmin.insync.replicas=2";
+        Self { nodes, brokers: &nodes[..brokers], controllers, quorum, release: "4.4", copies }
+    }
+
+    /// Leaves the replicas and their minimum to the cluster.
+    pub(crate) fn with_shipped_copies(self) -> Self {
+        Self { copies: "", ..self }
     }
 
     pub(crate) fn can_change_voters(&self) -> bool {
@@ -93,7 +101,7 @@ impl Topology {
             _ => ("bootstrap.servers", |node| format!("{node}:{CONTROLLER_PORT}")),
         };
         let addresses = Vec::from_iter(self.controllers.iter().map(address)).join(",");
-        let id = id(node);
+        let (id, copies) = (id(node), self.copies);
         let auto_join = self.quorum == Quorum::AutoJoin && self.controllers.contains(&node);
         format!(
             "node.id={id}
@@ -102,8 +110,7 @@ impl Topology {
             controller.listener.names={CONTROLLER_LISTENER}
             controller.quorum.{key}={addresses}
             controller.quorum.auto.join.enable={auto_join}
-            default.replication.factor=3
-            min.insync.replicas=2
+            {copies}
             "
         )
     }

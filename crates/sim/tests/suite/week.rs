@@ -64,7 +64,8 @@ struct Week<'a> {
 impl<'a> Week<'a> {
     fn start(sim: &'a mut Simulation, switches: &[&Switch]) -> Self {
         let (nodes, brokers, controllers) = sim.pick(&LAYOUTS);
-        let topology = Topology::new(nodes, brokers, controllers, sim.pick(&[Quorum::Static, Quorum::Dynamic]));
+        let quorum = sim.pick(&[Quorum::Static, Quorum::Dynamic]);
+        let topology = Topology::new(nodes, brokers, controllers, quorum).with_shipped_copies();
         sim.record(format_args!("features: {:?}", Vec::from_iter(switches.iter().map(|switch| switch.name))));
         let properties = Vec::from_iter(switches.iter().flat_map(|switch| switch.properties).copied());
         let properties = format!("log.dirs=/data\n{}", properties.join("\n"));

@@ -3,10 +3,15 @@
 
 use milena_client::TopicPartition;
 use milena_client::admin::CommittedOffset;
+use milena_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use milena_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use milena_protocol::messages::{EndTxnRequest, FetchRequest, ListOffsetsRequest, OffsetFetchRequest, ProduceRequest};
+use milena_protocol::messages::{
+    AlterPartitionReassignmentsRequest, EndTxnRequest, FetchRequest, ListOffsetsRequest, OffsetCommitRequest,
+    OffsetFetchRequest, ProduceRequest,
+};
 use milena_protocol::{ErrorCode, Records};
 use milena_records::BatchBuilder;
 use milena_rpc::Peer;
@@ -127,6 +132,47 @@ fn after_a_refusal_data_moves_at_once_and_a_coordinator_only_when_its_predecesso
             assert_eq!(reads.map(|host| cluster.sim.join(host)), MOVED, "{keeps_fetching}");
         });
     }
+}
+
+#[test]
+fn a_reassigned_coordinator_acknowledges_nothing_while_its_predecessor_responds() {
+    on(
+        Topology::new(4, 3, 1, Quorum::Static),
+        |_| String::new(),
+        |cluster| {
+            let brokers @ [old, new, other] = cluster.brokers();
+            cluster.place_coordinators(&brokers);
+            for host in cluster.read_later(old, Duration::ZERO) {
+                cluster.sim.join(host);
+            }
+
+            cluster.sim.disturb_link(active_controller(cluster.sim), old, LinkFault::Hold);
+            cluster.sim.block_on(async move |clients| {
+                let mut peer = Peer::new(clients.connector(), "operator".to_owned(), 30 * SECOND);
+                let partitions =
+                    vec![ReassignablePartition { partition_index: 0, replicas: Some(vec![id(new), id(other)].into()) }];
+                let topics = vec![ReassignableTopic { name: "__consumer_offsets".into(), partitions }];
+                let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+                peer.call(new, PORT, &request, 0).await.unwrap();
+
+                let partitions = vec![OffsetCommitRequestPartition { committed_offset: 1, ..Default::default() }];
+                let topics = vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
+                let request = OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() };
+                let mut commit = async || {
+                    let response = peer.call(new, PORT, &request, 8).await.unwrap();
+                    response.decode().unwrap().topics[0].partitions[0].error_code
+                };
+                while commit().await != 0 {
+                    sleep(WRITE_INTERVAL).await;
+                }
+            });
+
+            let [read, ..] = cluster.read_now(old);
+            cluster.sim.run_for(SECOND / 4);
+            cluster.heal(old);
+            assert_eq!(cluster.sim.join(read), MOVED[0]);
+        },
+    );
 }
 
 /// The errors for an offset beyond the log end, and for a sequence number that follows a gap.
