@@ -13,6 +13,7 @@
 //! | [`repair()`](Partition::repair) | damaged and lost records | `damage.rs`, `loss.rs` |
 //! | [`log_move()`](Partition::log_move) | the future replica in another log directory | `future.rs` |
 //! | [`compaction()`](Partition::compaction) | how far the log is compacted | `compacted.rs` |
+//! | [`handover()`](Partition::handover) | the return to the preferred leader | `handover.rs` |
 //! | `follower()` | fetch positions and truncation | `follower.rs` |
 //! | [`flushes()`](Partition::flushes) | syncs and flushes | `flush.rs`, `syncer.rs` |
 //! | `resume_points()` | shorter recoveries | `resume.rs` |
@@ -29,6 +30,7 @@ mod flush;
 mod flusher;
 pub(crate) mod follower;
 mod future;
+mod handover;
 mod idle;
 mod invariants;
 mod leader;
@@ -81,6 +83,7 @@ pub use flush::FlushView;
 use flush::Flushes;
 pub use flusher::Flusher;
 pub use future::{FutureReplica, MoveView};
+pub use handover::HandoverView;
 pub use leader::{FetchEpochs, FetchRecorded};
 pub use mirror::{Gap, MAX_FILLER_OFFSETS, MirrorView, MirrorWriter, Visible, push_fillers};
 pub use read::{FetchedSlice, Isolation};

@@ -69,17 +69,18 @@ impl Failover {
             return;
         }
 
-        let mut draining = Vec::from_iter(partitions.iter().filter_map(|it| Some((it, it.begin_handover(successor)?))));
+        let mut draining =
+            Vec::from_iter(partitions.iter().filter_map(|it| Some((it, it.handover().begin(successor)?))));
         let deadline = env.monotonic() + MAX_DRAIN;
         while !draining.is_empty() && env.monotonic() < deadline {
             sleep(POLL_INTERVAL).await;
             let drained = draining.extract_if(.., |(it, end)| it.commit_status(*end) == Some(Ok(())));
-            let drained = Vec::from_iter(drained.filter(|(partition, _)| partition.confirm_handover()));
+            let drained = Vec::from_iter(drained.filter(|(partition, _)| partition.handover().confirm()));
             if !drained.is_empty() {
                 self.elect(env, &drained, successor).await;
             }
         }
-        partitions.iter().for_each(|partition| partition.end_handover());
+        partitions.iter().for_each(|partition| partition.handover().end());
     }
 
     /// Returns once this broker has applied the controller's decision.

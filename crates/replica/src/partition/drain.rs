@@ -85,7 +85,7 @@ mod tests {
 
             let mut drain = Drain::begin(Arc::clone(&partition));
             // The end of another handover must not end the drain.
-            partition.end_handover();
+            partition.handover().end();
             assert!(matches!(partition.append_as_leader(&mut [], &[], 0), Err(AppendError::NotLeader)));
             assert!(!drain.is_complete(), "{isr:?}");
 
@@ -100,10 +100,10 @@ mod tests {
         partition.apply_leadership(&led_by(1, EPOCH, &[1, 2])).unwrap();
 
         let drain = Drain::begin(Arc::clone(&partition));
-        partition.begin_handover(BrokerId(2)).unwrap();
+        partition.handover().begin(BrokerId(2)).unwrap();
         Drain::note_acks_0(&partition);
         assert_eq!(append(&partition, &[0]).end_offset, Offset(1));
-        assert!(!drain.confirm() && !partition.confirm_handover());
+        assert!(!drain.confirm() && !partition.handover().confirm());
         drop(drain);
 
         let drain = Drain::begin(Arc::clone(&partition));

@@ -32,8 +32,8 @@ pub fn leadership(metadata: &milena_metadata::Partition) -> Leadership {
     }
 }
 
-/// The reasons for which a leader rejects producers: [`Partition::begin_handover`] and [`Drain`](super::Drain).
-const RETURNING: u8 = 1;
+/// The reasons for which a leader rejects producers: [`Partition::handover`] and [`Drain`](super::Drain).
+pub(super) const RETURNING: u8 = 1;
 pub(super) const DRAINING: u8 = 2;
 
 /// The bit that replaces a reason once the controller may be asked, so that no write can call the handover off.
@@ -259,29 +259,6 @@ impl Partition {
     pub fn resign(&self, epoch: LeaderEpoch) {
         self.role.resigned_epoch.fetch_max(epoch.0, Ordering::Relaxed);
         self.waiters.wake();
-    }
-
-    /// Rejects the writes of producers until [`end_handover`](Self::end_handover), provided that this broker leads and
-    /// `successor` is in an ISR that can commit. Returns the ticket of all earlier writes.
-    pub fn begin_handover(&self, successor: BrokerId) -> Option<CommitTicket> {
-        let log = self.log.lock();
-        if !self.state.lock().leading()?.is_in_sync(successor) || self.role.is_under_min_isr() {
-            return None;
-        }
-
-        self.role.handovers.fetch_or(RETURNING, Ordering::Relaxed);
-        Some(CommitTicket { leader_epoch: self.leader_epoch(), end_offset: log.log_end_offset() })
-    }
-
-    /// Call before the controller is asked. Returns false if a [write with acks=0](super::Drain::note_acks_0) has called
-    /// the handover off.
-    pub fn confirm_handover(&self) -> bool {
-        self.role.confirm_handover(RETURNING)
-    }
-
-    /// Takes writes again whenever this broker leads.
-    pub fn end_handover(&self) {
-        self.role.handovers.fetch_and(!(RETURNING | confirmed(RETURNING)), Ordering::Relaxed);
     }
 
     /// Exempts this replica from the follower's throttle until it has been behind for `max_lag`, because it has left an
