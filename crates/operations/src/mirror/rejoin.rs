@@ -70,6 +70,8 @@ pub struct PartitionPlan {
     pub shared: Range<i64>,
     /// The offsets before the cut that only this cluster has, and that its retention would keep.
     pub history: Range<i64>,
+    /// The gap of this cluster's forced promotion, which has no records.
+    unused: Range<i64>,
     /// Whether remote segments have some of the offsets that are given up.
     pub cuts_remote: bool,
     /// The size of those segments, which the leader downloads.
@@ -88,8 +90,14 @@ pub struct PartitionPlan {
 
 impl PartitionPlan {
     /// The offsets that move to `*.cut` files.
+    fn truncated(&self) -> Range<i64> {
+        self.cut.offset().max(self.local.start)..self.local.end
+    }
+
+    /// How many of them may have records.
     pub fn given_up(&self) -> i64 {
-        (self.local.end - self.cut.offset().max(self.local.start)).max(0)
+        let Range { start, end } = self.truncated();
+        (end - start).max(0) - (end.min(self.unused.end) - start.max(self.unused.start)).max(0)
     }
 
     /// The offsets that stay although they may be stranded.

@@ -56,7 +56,7 @@ pub(super) async fn plan(
                 let new = highest_offset(plan, at_source.get(&partition).copied()).min(old);
                 // A share group also has acknowledgements beyond its start offset, which would apply to the records that
                 // replace the truncated ones. Setting the start offset drops them, also if it stays the same.
-                (new < old || (group.kind == SHARE && plan.given_up() > 0)).then_some((partition, (old, new)))
+                (new < old || (group.kind == SHARE && !plan.truncated().is_empty())).then_some((partition, (old, new)))
             })
             .collect::<BTreeMap<_, _>>();
         let mut assigned = members.iter().flat_map(|member| &member.assignment).filter_map(|it| partitions.get(it));
@@ -128,6 +128,7 @@ mod tests {
             let plan = PartitionPlan {
                 shared: 0..0,
                 history: 0..0,
+                unused: 0..0,
                 partition: TopicPartition::new("t", 0),
                 local: 0..12,
                 source: 3..20,

@@ -1,5 +1,7 @@
 //! The rejoin of one topic.
 
+use std::ops::Range;
+
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, TopicPartition};
 use milena_config::mirror::{
@@ -117,13 +119,20 @@ impl Rejoined<'_> {
 
     async fn search(&self, index: usize, is_incomplete: bool) -> Result<PartitionPlan, MirrorError> {
         let partition = TopicPartition::new(self.name(), index as i32);
-        let [local, source] = [self.local, self.remote].map(|topic| topic.ranges[index].clone());
+        let [mut local, source] = [self.local, self.remote].map(|topic| topic.ranges[index].clone());
         let is_mirrored = self.is_mirrored();
         let is_compacted = self.local.is_compacted() || self.remote.is_compacted();
         let open = open_transaction(self.target, &partition, local.end).await?;
         // A halted partition may have missed a marker, so it copies its open transactions again.
         let unfinished = open.filter(|_| self.is_halted(index));
         let promotion = self.promotion_offset(&partition).await?;
+
+        // A gap that no record follows has neither stranded nor compacted anything.
+        let unused = self.own_gap(promotion, local.start);
+        if local.end <= unused.end {
+            local.end = local.end.min(unused.start);
+        }
+
         let is_forgotten = self.has_source_forgotten(&partition, promotion).await?;
         let known_promotion = promotion.filter(|_| !is_forgotten);
         let completeness = self.completeness(index, promotion);
@@ -184,7 +193,8 @@ impl Rejoined<'_> {
             is_primary: !is_mirrored && promotion.is_some() && self.successor().is_none(),
             is_in_transaction: local_transaction.is_some(),
             partition: pair.partition,
-            local,
+            local: self.local.ranges[index].clone(),
+            unused,
             source,
             cut,
             shared,
@@ -286,6 +296,13 @@ impl Rejoined<'_> {
             Some(origin) => Ok(promotion_offset(self.target, partition, origin).await?),
             None => Ok(None),
         }
+    }
+
+    /// The offsets that this cluster has skipped at `promotion`. A log that starts there may have forgotten where that was.
+    fn own_gap(&self, promotion: Option<i64>, log_start: i64) -> Range<i64> {
+        let own = self.origin().and_then(|origin| origin.promotion).filter(|_| self.successor().is_none());
+        let known = promotion.filter(|offset| *offset > log_start || log_start == 0);
+        known.zip(own).map_or(0..0, |(offset, promotion)| offset..offset + promotion.gap)
     }
 
     /// A log forgets its promotion offset with its old segments, and then gives its start. That may have moved just now.
