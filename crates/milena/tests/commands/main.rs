@@ -9,6 +9,7 @@ mod clients;
 mod connecting;
 mod console;
 mod consuming;
+mod defaults;
 mod doctor;
 mod ephemeral;
 mod escaping;

@@ -30,6 +30,7 @@ fn each_step_of_the_way_back_is_one_command_that_can_be_repeated() {
         produce(&east, name, "stranded\n");
         produce(&west, name, "new\n");
     }
+    assert_eq!(run(&west, r"consume t --from beginning -e -f %o\n"), "0\n10001\n");
     run(&west, "topic delete-records app-store-repartition:0:1");
     assert_output(&west, "mirror failback m --execute", 1, "was promoted by force");
     assert_output(&west, "mirror resync m --execute", 1, "this cluster was promoted last");
