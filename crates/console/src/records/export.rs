@@ -1,19 +1,21 @@
 //! Streams matching records as JSON lines, in the format of `milena consume -J`.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use milena_client::Client;
 use milena_client::TopicPartition;
 use milena_http::{Body, StatusCode};
-use milena_operations::batches::{StoredRecord, Visibility, fetch};
+use milena_operations::batches::{Fetched, StoredRecord, Visibility, fetch};
 use milena_operations::record_json::JsonRecord;
 use milena_records::Record;
 use milena_schema::{LogicalTypes, Part};
 use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::Sender;
+use tokio::time::{Instant, sleep};
 
 use super::fetch::{MAX_FETCH_BYTES, blocking};
 use super::query::RecordQuery;
@@ -24,6 +26,10 @@ use crate::session::Session;
 
 /// A chunk ends with the line that reaches this size.
 const CHUNK_BYTES: usize = 2 << 20;
+
+/// How long the transactions that are open at the start may take. It is a producer's default timeout.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 static EXPORTS: Semaphore = Semaphore::const_new(4);
 
@@ -52,30 +58,52 @@ pub(crate) async fn start(
 }
 
 async fn write(session: &Session, query: &Arc<RecordQuery>, spans: Spans, sender: &Sender<Bytes>) -> Result<()> {
+    let deadline = Instant::now() + TRANSACTION_TIMEOUT;
     for (partition, mut unread) in spans {
         while !unread.is_empty() && !sender.is_closed() {
             session.check_login()?;
             let fetched = fetch(session.cluster.admin.client(), &partition, unread.start, MAX_FETCH_BYTES).await?;
-            let (query, partition, range) = (Arc::clone(query), partition.clone(), unread.clone());
-            let encode = move || {
-                let mut lines = Vec::new();
-                let next = fetched.visit::<PageError>(range, &mut |stored| {
-                    let is_data = matches!(stored.visibility, Visibility::Visible | Visibility::Unstable);
-                    if is_data && query.matches(&stored.record)? {
-                        write_line(&query, &partition, stored, &mut lines)?;
-                    }
-                    Ok(if lines.len() < CHUNK_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-                })?;
-                Ok((next, direction::escape(&String::from_utf8_lossy(&lines))))
-            };
-            let (next, lines) = blocking(encode).await?;
-            unread.start = next;
-            if !lines.is_empty() {
-                _ = sender.send(lines.into()).await;
+            let (query, at, range) = (Arc::clone(query), partition.clone(), unread.clone());
+            let chunk = blocking(move || encode(&query, &at, fetched, range)).await?;
+            unread.start = chunk.next;
+            if !chunk.lines.is_empty() {
+                _ = sender.send(chunk.lines.into()).await;
+            }
+
+            if chunk.is_blocked {
+                if Instant::now() >= deadline {
+                    let message = format!("An open transaction hides {partition} from offset {}.", unread.start);
+                    return Err(PageError::new(StatusCode::CONFLICT, message));
+                }
+                sleep(RETRY_INTERVAL).await;
             }
         }
     }
     Ok(())
+}
+
+struct Chunk {
+    lines: String,
+    /// The offset at which the next chunk begins.
+    next: i64,
+    /// Whether the record there is behind the start of an open transaction, and so may still be aborted.
+    is_blocked: bool,
+}
+
+fn encode(query: &RecordQuery, partition: &TopicPartition, fetched: Fetched, range: Range<i64>) -> Result<Chunk> {
+    let (mut lines, mut unstable) = (Vec::new(), None);
+    let next = fetched.visit::<PageError>(range, &mut |stored| {
+        match stored.visibility {
+            Visibility::Unstable => unstable = Some(stored.offset),
+            Visibility::Visible if query.matches(&stored.record)? => write_line(query, partition, stored, &mut lines)?,
+            _ => {}
+        }
+        let is_complete = unstable.is_some() || lines.len() >= CHUNK_BYTES;
+        Ok(if is_complete { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+
+    let lines = direction::escape(&String::from_utf8_lossy(&lines));
+    Ok(Chunk { lines, next: unstable.unwrap_or(next), is_blocked: unstable.is_some() })
 }
 
 fn write_line(query: &RecordQuery, at: &TopicPartition, stored: &StoredRecord<'_>, out: &mut Vec<u8>) -> Result<()> {

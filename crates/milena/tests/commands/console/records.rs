@@ -144,11 +144,15 @@ pub(super) fn transactions(server: &Server, site: &Site) {
         let previous = |offset| site.get(&format!("/record/previous?topic=txn&partition=0&offset={offset}"));
         assert_eq!(previous(4).header("location"), "/record?topic=txn&partition=0&offset=2");
         previous(0).assert(404, "no earlier record");
-        site.expect("/transactions", &format!("{MARKUP} Ongoing"));
-        site.submit("/transactions/abort", &format!("id={}", encode(MARKUP)));
-        site.expect("/messages?topic=txn", "aborted three");
+
+        std::thread::scope(|scope| {
+            let exported = scope.spawn(|| export(site, "topic=txn"));
+            site.expect("/transactions", &format!("{MARKUP} Ongoing"));
+            site.submit("/transactions/abort", &format!("id={}", encode(MARKUP)));
+            site.expect("/messages?topic=txn", "aborted three");
+            assert_eq!(exported.join().unwrap().iter().map(|line| &line["value"]).collect::<Vec<_>>(), ["two"]);
+        });
     });
-    assert_eq!(export(site, "topic=txn").iter().map(|line| &line["value"]).collect::<Vec<_>>(), ["two"]);
 }
 
 #[test]
