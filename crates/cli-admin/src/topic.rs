@@ -18,7 +18,7 @@ use milena_config::policy::{Policies, Policy};
 use milena_operations::last_writes::{LastWrites, MAX_PARTITIONS};
 use milena_operations::mirror;
 use milena_operations::relay::Reports;
-use milena_operations::{abbreviate, is_internal, policies, throttle};
+use milena_operations::{abbreviate, is_internal, min_isr, policies, throttle};
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
 
@@ -186,7 +186,9 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
     for (topic, (_, configs)) in topics.iter().zip(configs) {
         let mut configs = configs.with_context(|| format!("the configs of topic {}", topic.name))?;
         let partitions = partitions(topic, is_tiered(&configs).then_some(&tiers));
-        configs.retain(|entry| !entry.is_default());
+        // This default depends on the topic's replicas.
+        let is_raised = |entry: &ConfigEntry| entry.name == min_isr::KEY && entry.value.as_deref() != Some("1");
+        configs.retain(|entry| !entry.is_default() || is_raised(entry));
         let read_only = read_only.get(&topic.name).map(String::as_str);
         let policies = policies.get(&topic.name).map_or(&[][..], Policies::all);
         let (notes, relay) = relays.traffic(&topic.name).map(|traffic| relay::describe(&traffic, &relays)).unzip();

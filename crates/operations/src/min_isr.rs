@@ -4,8 +4,8 @@ use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ConfigSour
 use milena_client::{Admin, Error, Target};
 use milena_config::Overrides;
 use milena_config::alter::Resource;
-pub use milena_types::min_isr::{CHOSEN, DERIVED};
-use milena_types::min_isr::{KEY, ORIGIN_KEY, SAFE_REPLICAS};
+pub use milena_types::min_isr::{CHOSEN, DERIVED, KEY};
+use milena_types::min_isr::{ORIGIN_KEY, SAFE_REPLICAS};
 
 use crate::configs::describe;
 use crate::rebalance::Moves;

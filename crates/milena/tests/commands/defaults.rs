@@ -58,13 +58,12 @@ fn only_a_minimum_of_one_that_a_user_has_declared_stays() {
     let server = cluster.node(1);
     run(server, "topic create _schemas -p 1 -r 1 -c min.insync.replicas=1");
     assert_output(server, "cluster rebalance -r 3 --execute", 0, "_schemas loses its own min.insync.replicas=1");
-    let described = "kafka-configs {at} --describe --all --topic _schemas";
-    await_output(server, described, 0, " min.insync.replicas=2");
+    await_output(server, "topic describe _schemas", 0, " min.insync.replicas=2");
     assert!(!run(server, "export").contains("min.insync.replicas"));
 
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "brokers:\n  default: {min.insync.replicas: 1}\n").unwrap();
     run(server, &format!("apply {} --execute", file.path().display()));
-    await_output(server, described, 0, " min.insync.replicas=1");
+    await_output(server, "kafka-configs {at} --describe --all --topic _schemas", 0, " min.insync.replicas=1");
     await_output(server, "export", 0, "min.insync.replicas");
 }
