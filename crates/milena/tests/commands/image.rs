@@ -248,6 +248,37 @@ fn the_images_default_settings_start_a_broker() {
     }
 }
 
+#[test]
+fn the_data_goes_to_the_volume_unless_a_former_directory_has_some() {
+    let image = Image::new();
+    let [volume, former, other] = ["volume", "former", "other"].map(|name| image.path(name).display().to_string());
+    let [console, registry] = [(); 2].map(|()| format!("127.0.0.1:{}", ports::free()));
+    let replacements = [
+        ("/var/lib/kafka/data", &volume),
+        ("/tmp/kraft-combined-logs", &former),
+        ("/tmp/kafka-logs", &other),
+        (":9080", &console),
+        (":8081", &registry),
+    ];
+    let [script, defaults] = ["run", "server.properties"].map(|name| image.path("etc/kafka/docker").join(name));
+    fs::write(&defaults, on_free_ports(&fs::read_to_string(&defaults).unwrap())).unwrap();
+    for path in [&script, &defaults] {
+        let text = fs::read_to_string(path).unwrap();
+        fs::write(path, replacements.iter().fold(text, |text, (from, to)| text.replace(from, to))).unwrap();
+    }
+
+    // Returns whether the volume has data afterwards.
+    let start = || {
+        let running = Running::start(image.command("bash").arg(&script).env_remove("KAFKA_LOG_DIRS"));
+        assert!(running.is_ready(), "{:?}", running.lines);
+        running.stop();
+        image.path("volume/logs/meta.properties").exists()
+    };
+    assert!(start());
+    fs::rename(image.path("volume/logs"), &former).unwrap();
+    assert!(!start());
+}
+
 fn await_page(address: &str, path: &str) {
     poll(path, || scrape::get(address, path), |(status, _)| *status == 200).unwrap();
 }

@@ -65,6 +65,23 @@ fn a_subject_is_registered_checked_compared_and_deleted() {
 }
 
 #[test]
+fn a_history_of_several_scales_does_not_block_its_subject() {
+    let (_broker, server) = start();
+    let dir = TempDir::new().unwrap();
+    let register = |precision: u8, scale: u8, code, text| {
+        let schema = json!({ "type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale });
+        assert_output(&server, &format!("schema register s {}", save(&dir, "s.avsc", schema.to_string())), code, text);
+    };
+    run(&server, "schema config s --set compatibility=none");
+    register(8, 1, 0, "version  1");
+    register(8, 2, 0, "version  2");
+
+    run(&server, "schema config s --set compatibility=full_transitive");
+    register(9, 1, 1, "scale 1");
+    register(9, 2, 0, "version  3");
+}
+
+#[test]
 fn references_are_explained_and_no_version_is_lost_by_accident() {
     let (_broker, server) = start();
     let dir = TempDir::new().unwrap();

@@ -38,6 +38,21 @@ fn a_config_change_on_a_copy_lasts_or_is_refused_with_the_way_to_make_it() {
 }
 
 #[test]
+fn a_copy_has_a_retention_of_tombstones_only_while_its_source_sets_one() {
+    let source = server();
+    let target = target_options().start().unwrap();
+    run(&source, "topic create t -c cleanup.policy=compact");
+    mirror(&target, &source);
+    let stored = || config(&target, "t", "delete.retention.ms");
+    assert_eq!(stored(), Value::Null);
+
+    run(&source, "config set topic t delete.retention.ms=1d");
+    wait_until("the source's value", || stored() == "86400000");
+    run(&source, "config unset topic t delete.retention.ms");
+    wait_until("the default", || stored().is_null());
+}
+
+#[test]
 fn the_plan_names_the_configs_that_are_left_out_and_the_topics_that_set_would_block() {
     let store = tempfile::tempdir().unwrap();
     let source = server();
