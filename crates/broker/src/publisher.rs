@@ -291,7 +291,8 @@ impl Publisher {
                 (Some(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)), None) => {}
                 (_, None) => remote.push((Arc::clone(&identity), index)),
                 (_, Some(directory)) => {
-                    let (topic, settings) = (Arc::clone(&identity), settings.of(registration));
+                    let topic = Arc::clone(&identity);
+                    let settings = settings.of(registration);
                     match self.storage.create_or_open(
                         &self.replicas,
                         &AssignedReplica { topic, index, leadership, settings, directory },

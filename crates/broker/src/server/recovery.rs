@@ -55,7 +55,8 @@ pub(super) async fn catch_up(
 
 /// Refuses to start with a tiered replica and no store. Its consumers would skip the remote records, and commit past them.
 pub(super) fn check_store(metadata: &MetadataCache) -> Result<(), BrokerError> {
-    let (image, config) = (metadata.image(), metadata.config());
+    let image = metadata.image();
+    let config = metadata.config();
     if config.remote_log_storage_system_enable() || config.is_set("remote.log.storage.system.enable") {
         return Ok(());
     }

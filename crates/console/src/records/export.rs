@@ -91,7 +91,8 @@ struct Chunk {
 }
 
 fn encode(query: &RecordQuery, partition: &TopicPartition, fetched: Fetched, range: Range<i64>) -> Result<Chunk> {
-    let (mut lines, mut unstable) = (Vec::new(), None);
+    let mut lines = Vec::new();
+    let mut unstable = None;
     let next = fetched.visit::<PageError>(range, &mut |stored| {
         match stored.visibility {
             Visibility::Unstable => unstable = Some(stored.offset),

@@ -101,7 +101,8 @@ impl Topology {
             _ => ("bootstrap.servers", |node| format!("{node}:{CONTROLLER_PORT}")),
         };
         let addresses = Vec::from_iter(self.controllers.iter().map(address)).join(",");
-        let (id, copies) = (id(node), self.copies);
+        let id = id(node);
+        let copies = self.copies;
         let auto_join = self.quorum == Quorum::AutoJoin && self.controllers.contains(&node);
         format!(
             "node.id={id}
