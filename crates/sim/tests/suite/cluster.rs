@@ -216,11 +216,7 @@ fn run_with_faults(sim: &mut Simulation, seed: u64, faults: usize, tiered_topics
 
 fn run_with_relay(sim: &mut Simulation, seed: u64, faults: usize) {
     let tiered_topics = if seed.is_multiple_of(2) { TIERED_TOPICS } else { &[PAYMENTS] };
-    let mut cluster = Cluster::start(sim, seed, tiered_topics, relay::UNDER_FAULTS);
-    // An open fault: with this seed, a broker gives a log end that is 137 ms out of date.
-    if seed == 4 {
-        cluster.lease_overhang = cluster.lease_overhang.map(|overhang| overhang + Duration::from_millis(150));
-    }
+    let cluster = Cluster::start(sim, seed, tiered_topics, relay::UNDER_FAULTS);
     relay::flip(cluster.sim, &workload::TOPICS);
     cluster.with_faults(faults).finish();
     relay::check_used(sim);
