@@ -77,8 +77,9 @@ impl<'a> Site<'a> {
 
     /// The values that a `read_committed` consumer gets at once.
     pub(super) fn values(self, topic: &str) -> Result<Vec<String>> {
-        let until = self.log(topic).unstable_from()?.map_or("--exit".to_owned(), |offset| format!("--until {offset}"));
-        Ok(self.run(&format!("consume {topic} --from earliest {until}"))?.lines().map(str::to_owned).collect())
+        // Without `--exit`, a shorter partition would be awaited for ever.
+        let until = self.log(topic).unstable_from()?.map(|offset| format!("--until {offset}")).unwrap_or_default();
+        Ok(self.run(&format!("consume {topic} --from earliest --exit {until}"))?.lines().map(str::to_owned).collect())
     }
 
     pub(super) fn expect_values(self, topic: &str, expected: &str) -> Result<()> {
