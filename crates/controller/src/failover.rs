@@ -280,6 +280,11 @@ impl Failover {
         !broker.fenced && self.of(broker).is_some_and(|process| process.fenced_at == Some(Offset::MAX))
     }
 
+    /// Whether the broker has yet to fetch from this controller, which has been active for less than a lease.
+    pub(crate) fn awaits_first_fetch(&self, id: BrokerId) -> bool {
+        self.is_enabled && self.now < LEASE && !self.fetched_at.contains_key(&id)
+    }
+
     /// Whether the broker may be replaced in addition to those that are already: all must be in one rack, and be
     /// fewer than half of the cluster. More failures at once are more likely those of the network, or of this
     /// controller.

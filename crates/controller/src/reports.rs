@@ -175,6 +175,11 @@ impl BrokerReports {
         self.failover.is_fenced_early(broker) || (is_inherited && self.failover.fences_early(cluster))
     }
 
+    /// Whether the broker may still have a lease from the previous controller, and know nothing of this one's decisions.
+    pub(crate) fn may_have_former_lease(&self, broker: &Broker) -> bool {
+        !broker.fenced && broker.epoch.0 < self.activation_offset.0 && self.failover.awaits_first_fetch(broker.id)
+    }
+
     /// Whether an unfenced broker has probably crashed.
     pub(crate) fn is_silent(&self, broker: &Broker) -> bool {
         match self.of(broker) {

@@ -423,10 +423,20 @@ impl<'a> PartitionChangeBuilder<'a> {
             && (reports_first || has_rival())
     }
 
+    /// Whether another broker has led until its ISR [seemed to have crashed](Self::has_isr_crashed), and may only be cut off.
+    /// It would give offsets that are older than those which a successor acknowledges.
+    fn awaits_lease(&self, candidate: BrokerId) -> bool {
+        let View { image, reports, .. } = self.view;
+        let others = self.partition.last_known_elr.iter().filter(|id| **id != candidate);
+        let mut last_leaders = others.filter_map(|id| image.cluster().broker(*id));
+        self.partition.leader.is_none() && last_leaders.any(|broker| reports.may_have_former_lease(broker))
+    }
+
     /// Whether the broker is active and has the replica's directory online, once this change is made.
     fn may_lead(&self, id: BrokerId) -> bool {
         let Some(broker) = self.view.image.cluster().broker(id) else { return false };
         let is_active = match self.broker_change {
+            _ if self.awaits_lease(id) => false,
             Some(BrokerChange::Unfenced(changed)) if changed == id => true,
             Some(BrokerChange::Leaving(changed) | BrokerChange::UncleanShutdown(changed)) if changed == id => false,
             // It keeps its coordinators until its lease has run out, and gets nothing else.

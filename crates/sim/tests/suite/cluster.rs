@@ -92,7 +92,7 @@ impl<'a> Cluster<'a> {
         let release = if quorum == Quorum::Static { sim.pick(&["3.9", "4.4"]) } else { "4.4" };
         let topology = Topology { release, ..Topology::new(nodes, brokers, controllers, quorum) };
         let protocol = if release == "3.9" { "classic" } else { sim.pick(&["classic", "consumer", "consumer"]) };
-        let fsync = sim.random_below(4) != 3;
+        let fsync = sim.random_below(4) != 0;
         let log_dirs = LOG_DIRS[..sim.pick(&[1, 1, 2])].join(",");
         let has_fast_failover = sim.pick(&[true, true, true, false]);
         // With the longer session and lag, silent brokers are replaced before their timeouts.

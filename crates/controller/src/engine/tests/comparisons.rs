@@ -295,3 +295,22 @@ fn after_a_rollback_a_partition_continues_a_step_above_the_steps_that_were_lost(
         assert_eq!(cluster.partition().leader_epoch.0, expected);
     }
 }
+
+#[test]
+fn a_last_leader_that_may_be_cut_off_is_not_replaced_during_its_lease() {
+    let mut cluster = Cluster::new();
+    (2..=4).for_each(|id| cluster.join(&cluster.registration(id)));
+    cluster.create_topic(&[2, 3, 4]);
+    let mut cluster = cluster.restart();
+    for id in [3, 4] {
+        cluster.step(Event::BrokerReplaced(BrokerId(id), cluster.broker(id).epoch, Vec::new()));
+    }
+    cluster.returns(3, intact(5)).unwrap_err();
+    cluster.returns(4, intact(5)).unwrap_err();
+
+    let leaders = [(); 3].map(|()| {
+        cluster.advance(Duration::from_millis(500));
+        cluster.report(3, Some(intact(5))).ok()
+    });
+    assert_eq!(leaders, [None, None, Some(3)]);
+}
