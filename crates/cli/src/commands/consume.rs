@@ -214,7 +214,7 @@ async fn warn_of_resets(
 
     // A silent leader must not hold up the other partitions for long.
     for problem in groups::check_offsets(&client.admin().within(CHECK_TIMEOUT), committed).await {
-        let position = if has_reset { "--from or auto.offset.reset" } else { "the nearest offset" };
+        let position = if has_reset { "--from or auto.offset.reset" } else { "the first record" };
         warn(&format!("group {group} has {problem}; it continues at {position}"));
     }
     Ok(())

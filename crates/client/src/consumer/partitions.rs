@@ -34,7 +34,7 @@ pub(super) enum Reset {
     Latest,
     /// The first record at or after this timestamp (Unix ms), or the log end if there is none.
     Time(i64),
-    /// The log start if it has passed this offset, and otherwise the log end.
+    /// The log start, because this offset is outside of the log.
     After(i64),
 }
 

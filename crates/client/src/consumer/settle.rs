@@ -246,14 +246,13 @@ impl Fetcher {
     fn go_on(&mut self, slot: Slot, offset: i64, start: Position) {
         let partition = self.partitions.change(slot);
         let missed = start.offset - offset;
-        if missed <= 0 {
-            tracing::warn!(partition = %partition.name, offset, "the offset is beyond the log; going on at its end");
-            partition.state = State::Reset(Reset::Latest);
-            return;
+        if missed > 0 {
+            tracing::warn!(partition = %partition.name, offset, missed, "offsets were deleted before they were read");
+            *self.missed.entry(partition.name.clone()).or_default() += missed;
+        } else {
+            // The log was replaced or shortened, so any of its records may be unread.
+            tracing::warn!(partition = %partition.name, offset, "the offset is beyond the log; going on at its start");
         }
-
-        tracing::warn!(partition = %partition.name, offset, missed, "offsets were deleted before they were read");
-        *self.missed.entry(partition.name.clone()).or_default() += missed;
         self.begin_at(slot, start);
     }
 

@@ -113,7 +113,13 @@ impl Stop {
             }
         }
         while let Some(partition) = self.unfinished.last() {
-            if consumer.position(partition).await? < self.ends.get(partition).copied().unwrap_or(0) {
+            let position = consumer.position(partition).await?;
+            // Only a fetch shows whether a group's offset is beyond the log, and has to be reset.
+            let is_unchecked = self.assignment_timeout.is_some()
+                && consumer.lag(partition).is_none()
+                && self.ends.contains_key(partition)
+                && position > self.latest.get(partition);
+            if is_unchecked || position < self.ends.get(partition).copied().unwrap_or(0) {
                 return Ok(false);
             }
             self.unfinished.pop();
