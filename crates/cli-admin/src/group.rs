@@ -258,9 +258,10 @@ fn show(output: Output, group: &GroupDescription, waits: Option<&Waits>, table: 
     }
     if let Some(lags) = lags {
         let is_partial = lags.iter().any(|it| it.is_unknown() || it.end.is_none());
+        let behind = |bound, lag: i64| format!("  {bound}{} behind", counted(lag.unsigned_abs(), "record", "records"));
         output.note(&match groups::total_lag(lags) {
-            Some(lag) if !is_partial => format!("  {lag} records behind"),
-            Some(lag @ 1..) => format!("  at least {lag} records behind"),
+            Some(lag) if !is_partial => behind("", lag),
+            Some(lag @ 1..) => behind("at least ", lag),
             _ if lags.is_empty() => "  lag unknown: no committed offsets".to_owned(),
             _ => "  lag unknown".to_owned(),
         });

@@ -15,6 +15,7 @@ use milena_client::admin::{
     ConfigEntry, ConfigResource, ConfigSource, CreatedTopic, NewTopic, TopicDescription, TopicListing, TopicPartition,
 };
 use milena_config::policy::{Policies, Policy};
+use milena_operations::configs::extends_tombstones;
 use milena_operations::last_writes::{LastWrites, MAX_PARTITIONS};
 use milena_operations::mirror;
 use milena_operations::relay::Reports;
@@ -186,6 +187,7 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
     for (topic, (_, configs)) in topics.iter().zip(configs) {
         let mut configs = configs.with_context(|| format!("the configs of topic {}", topic.name))?;
         let partitions = partitions(topic, is_tiered(&configs).then_some(&tiers));
+        let extends_tombstones = output.is_table() && extends_tombstones(admin, topic, &configs).await;
         // This default depends on the topic's replicas.
         let is_raised = |entry: &ConfigEntry| entry.name == min_isr::KEY && entry.value.as_deref() != Some("1");
         configs.retain(|entry| !entry.is_default() || is_raised(entry));
@@ -194,6 +196,9 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
         let (notes, relay) = relays.traffic(&topic.name).map(|traffic| relay::describe(&traffic, &relays)).unzip();
         if output.is_table() {
             show(output, topic, &configs, &partitions, read_only, policies);
+            if extends_tombstones {
+                output.note("tombstones stay for 14 days while there is space, because delete.retention.ms is not set");
+            }
             notes.iter().flatten().for_each(|note| output.note(note));
             output.note("");
         }

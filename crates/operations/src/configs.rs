@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_client::admin::{AclOperation, ResourceType};
+use milena_client::admin::{AclOperation, ConfigEntry, ResourceType, TopicDescription};
 use milena_client::{Admin, Error, Target, check};
 use milena_config::alter::Resource;
 use milena_config::policy::{self, Policies, QUERY_KEY};
@@ -59,6 +59,19 @@ impl Cleanup {
             keeps_records: policies.check_record_deletion(name).is_err(),
         }
     }
+}
+
+/// Whether a topic with these configs is known to keep its tombstones for 14 days. DescribeConfigs shows Kafka's one day.
+pub async fn extends_tombstones(admin: &Admin, topic: &TopicDescription, configs: &[ConfigEntry]) -> bool {
+    let compacts = |it: &ConfigEntry| it.name == CLEANUP_POLICY && it.value.iter().any(|list| list.contains("compact"));
+    let is_unset = |it: &ConfigEntry| it.name == "delete.retention.ms" && it.is_default();
+    let applies = !topic.internal && configs.iter().any(compacts) && configs.iter().any(is_unset);
+    let Some(leader) = topic.partitions.iter().find_map(|it| it.leader).filter(|_| applies) else { return false };
+
+    // Kafka and 0.1.3 have neither this setting nor the longer period.
+    let key = "milena.log.retention.from.write";
+    let described = describe(admin, Target::Broker(leader), Resource::Broker, &[leader.to_string()], &[key]).await;
+    described.is_ok_and(|brokers| brokers.values().any(|it| it.contains_key(key)))
 }
 
 /// The effective values of `keys`, by resource. Those that are denied or do not exist are left out.

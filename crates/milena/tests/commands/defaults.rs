@@ -1,6 +1,8 @@
 //! What the commands do about the defaults that differ from Kafka's.
 
+use milena_testkit::client::RawClient;
 use milena_testkit::cluster::{Cluster, Quorum};
+use serde_json::json;
 
 use super::nodes::{assert_output, await_output, outcome};
 use super::*;
@@ -49,6 +51,28 @@ fn a_group_skips_neither_the_rest_of_a_shortened_log_nor_a_partition_that_it_has
     let has = |value| text.lines().any(|line| line == value);
     assert!(code == 0 && has("c") && has("d") && text.contains("2 offsets of t-0 were deleted"), "{text}");
     assert_eq!(run(&server, "consume t -g new -e"), "");
+}
+
+#[test]
+fn a_group_beyond_the_log_end_skips_none_of_the_records_that_the_log_has_now() {
+    let server = server();
+    topic(&server, "t", 1, "a\nb\n");
+    let partitions = json!([{"partitionIndex": 0, "committedOffset": 9}]);
+    run(&server, "group reset g --topic t --to 0 --execute");
+    let commit =
+        json!({"groupId": "g", "generationIdOrMemberEpoch": -1, "topics": [{"name": "t", "partitions": partitions}]});
+    RawClient::connect(server.addr()).unwrap().call("OffsetCommit", 8, &commit).unwrap();
+
+    assert_eq!(run(&server, "consume t -g g -e"), "a\nb\n");
+}
+
+#[test]
+fn a_topic_shows_how_long_its_tombstones_stay() {
+    let server = server();
+    run(&server, "topic create t -c cleanup.policy=compact");
+    assert_output(&server, "topic describe t", 0, "tombstones stay for 14 days");
+    run(&server, "config set topic t delete.retention.ms=86400000");
+    assert!(!outcome(&server, "topic describe t").1.contains("14 days"));
 }
 
 #[test]
