@@ -157,6 +157,9 @@ fn a_job_outlasts_an_outage_of_its_workers_and_the_loss_of_its_leader() {
 
         cluster.sim.run_until("the job has failed five times", |_| *deliveries.borrow() == 5);
         cluster.sim.stop_node(leader);
+        cluster.sim.block_on(async move |clients| {
+            clients.build(Client::builder()).admin().unregister_broker(id(leader)).await.unwrap();
+        });
         cluster.sim.run_for(60 * SECOND);
         cluster.sim.join(worker);
     });
