@@ -18,6 +18,7 @@ use milena_client::Acks;
 use milena_client::admin::NewTopic;
 use milena_sim::{ClientFactory, ClientHost, LinkFault, Simulation, run, run_traced};
 use milena_testkit::seeds;
+use tokio::time::Instant;
 
 use crate::cluster::replicas::check_identical;
 use crate::topology::{Node, Quorum, Topology, active_controller, id};
@@ -56,7 +57,7 @@ struct Week<'a> {
     victims: Vec<Node>,
     /// All nodes have crashed at once.
     has_crashed: bool,
-    has_lost_power: bool,
+    lost_power_at: Option<Instant>,
     /// The clients that must finish today.
     tasks: Vec<ClientHost<()>>,
 }
@@ -85,7 +86,7 @@ impl<'a> Week<'a> {
             partitions: Partitions::new(),
             victims: Vec::new(),
             has_crashed: false,
-            has_lost_power: false,
+            lost_power_at: None,
             tasks: Vec::new(),
         };
         week.await_full_isr();

@@ -9,10 +9,14 @@ use tokio::time::Instant;
 
 use super::journal::Harm;
 use super::{SECOND, Week};
+use crate::history::{INVOICES, PAYMENTS};
 use crate::topology::id;
 
 /// From a broker's return to the ISRs until it leads again.
 const MAX_LEADER_RETURN: Duration = Duration::from_secs(60);
+/// A request that a power loss has swallowed keeps its transaction open until its timeout of 30 s. No later record is copied
+/// to the store before the round that follows.
+const MAX_STUCK_TRANSACTION: Duration = Duration::from_secs(40);
 const DOCTOR_BUDGET: Duration = Duration::from_secs(15);
 
 impl Week<'_> {
@@ -88,7 +92,7 @@ impl Week<'_> {
 
         // This topic allows unclean elections, so its first replica to start does not wait for the other.
         let is_allowed = report.contains("pairs-") && (is_election || report.contains(".cut"));
-        (self.has_lost_power && (is_election || is_torn)) || (self.has_crashed && is_allowed)
+        (self.lost_power_at.is_some() && (is_election || is_torn)) || (self.has_crashed && is_allowed)
     }
 
     /// Whether a warning describes a backlog of today, or a node that today's event has hit and that has not recovered.
@@ -96,7 +100,10 @@ impl Week<'_> {
         let message = &warning.message;
         let lagging = message.strip_prefix("copy lag: ").and_then(|rest| Some(rest.split_once(" in ")?.1));
         if let Some(lagging) = lagging.or(message.strip_prefix("the RPO has grown in ")) {
-            return lagging.split(", ").all(|it| it.rsplit_once('-').map(|(topic, _)| topic) == self.newly_tiered);
+            let may_be_open = self.lost_power_at.is_some_and(|at| at.elapsed() < MAX_STUCK_TRANSACTION);
+            let is_late =
+                |topic| Some(topic) == self.newly_tiered || (may_be_open && [PAYMENTS, INVOICES].contains(&topic));
+            return lagging.split(", ").all(|it| it.rsplit_once('-').is_some_and(|(topic, _)| is_late(topic)));
         }
 
         // The jobs commit the numbers of their steps as offsets, and a fault can delay the application's first commits.

@@ -242,7 +242,6 @@ fn power_loss(week: &mut Week<'_>) {
     let nodes = week.topology.nodes;
     week.victims.extend(nodes);
     week.has_crashed = true;
-    week.has_lost_power |= crash == Crash::PowerLoss;
     week.work_for(2 * SECOND);
     week.await_tasks();
 
@@ -254,6 +253,9 @@ fn power_loss(week: &mut Week<'_>) {
             week.sim.run_for(SECOND / 5);
         }
         nodes.iter().for_each(|node| week.sim.crash_node_now(node, crash));
+        if crash == Crash::PowerLoss {
+            week.lost_power_at = Some(Instant::now());
+        }
         nodes.iter().for_each(|node| week.sim.start_node(node));
         nodes.iter().for_each(|node| week.sim.await_running(node));
         week.await_full_isr();
