@@ -98,7 +98,7 @@ fn assert_records(sim: &mut Simulation, records: i64) {
 }
 
 #[test]
-fn any_two_nodes_that_return_after_a_kill_elect_a_leader_at_once() {
+fn any_two_nodes_that_return_after_a_kill_wait_only_for_the_lease_of_an_absent_leader() {
     let combined = Topology::new(3, 3, 3, Quorum::Static);
     let separate = Topology::new(4, 3, 1, Quorum::Static);
     for (topology, returning, min_isr) in
@@ -108,7 +108,14 @@ fn any_two_nodes_that_return_after_a_kill_elect_a_leader_at_once() {
             start_in(sim, topology, &[1, 2, 3], min_isr);
             NODES[..3].iter().for_each(|node| sim.crash_node_now(node, Crash::Kill));
             restart(sim, &returning);
-            assert!(returning.contains(&leader_after(sim, Duration::from_millis(500), returning[0])));
+
+            // To a new controller, an absent leader may only be cut off.
+            let awaits_lease = topology.controllers.len() == 3 && !returning.contains(&1);
+            let leader = leader_after(sim, Duration::from_millis(500), returning[0]);
+            assert_eq!(returning.contains(&leader), !awaits_lease);
+            if awaits_lease {
+                assert!(returning.contains(&leader_after(sim, Duration::from_millis(1500), returning[0])));
+            }
             write(sim, RECORDS..RECORDS + 1);
         });
     }
