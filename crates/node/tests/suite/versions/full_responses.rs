@@ -47,7 +47,7 @@ fn errors(response: &Value) -> Vec<i64> {
     codes.filter_map(|(_, code)| code.as_i64()).filter(|code| *code != 0).collect()
 }
 
-/// A node with both coordinators and the topic `t`, which has an aborted transaction.
+/// A node with both coordinators and the topic `t`, which has a record and an aborted transaction.
 struct Fixture {
     node: Node,
     client: RawClient,
@@ -77,6 +77,8 @@ impl Fixture {
         let mut fixture = Self { node, client, values, names: 0 };
         ready::all_groups(&mut fixture.client).unwrap();
         ready::all_transactions(&mut fixture.client).unwrap();
+        // A share group acquires this record. It would pass over an aborted one.
+        fixture.call("Produce", 9, &Produce::new("t", 0, &Batch::of(1, 1000).build()).body());
         fixture.set_up("commit");
         fixture.set_up("transaction");
         let producer_id = fixture.values["$producerId"].as_i64().unwrap();
