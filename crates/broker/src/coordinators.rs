@@ -53,7 +53,7 @@ use milena_metadata::{Delta, Image, Topic};
 use milena_peers::metadata_cache::MetadataCache;
 use milena_peers::producer_ids::ProducerIds;
 use milena_peers::sender::BrokerQueues;
-use milena_peers::topic_client::{OffsetSpec, PartitionRef, Route, TopicClient};
+use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, Route, TopicClient};
 use milena_protocol::ErrorCode;
 use milena_remote::backup::shutdown::LastState;
 use milena_replica::replicas::{Replicas, Topics};
@@ -61,7 +61,7 @@ use milena_runtime::{Env, Shutdown, Task, ThreadPool};
 use milena_types::Offset;
 use parking_lot::{Mutex, RwLock};
 
-use crate::failover::Failover;
+use crate::failover::{Failover, Successors};
 use alarm::Alarm;
 pub(crate) use coordinator::{Coordinator, CoordinatorEngine};
 pub(crate) use groups::GroupProtocol;
@@ -147,6 +147,8 @@ pub(crate) struct Coordinators {
     persister: Arc<Persister>,
     share_lag: TopicClient,
     dead_letters: TopicClient,
+    /// It is here because the `txn-sender` thread sends its requests.
+    successors: Successors,
     producer_ids: ProducerIds,
 }
 
@@ -165,6 +167,7 @@ impl Coordinators {
         let groups = Arc::new(Coordinator::new(Arc::clone(&shared), groups::perform(Arc::clone(&persister))));
         let share_lag = TopicClient::new(env, &shared.metadata, "share-lag", Route::Direct(Arc::clone(&replicas)));
         let dead_letters = TopicClient::new(env, &shared.metadata, "dead-letter", Route::Listener);
+        let successors = Successors::new(env, &shared.metadata);
         let markers =
             Arc::new(MarkerWriter::new(Arc::clone(&shared), replicas, Arc::clone(&groups), Arc::clone(&persister)));
         let aborts = Arc::<PendingAborts>::default();
@@ -180,6 +183,7 @@ impl Coordinators {
             persister,
             share_lag,
             dead_letters,
+            successors,
             producer_ids,
         })
     }
@@ -234,13 +238,23 @@ impl Coordinators {
         &self.dead_letters
     }
 
+    /// The way to the brokers that may lead in place of this one.
+    pub(crate) fn successors(&self) -> &Successors {
+        &self.successors
+    }
+
     /// Starts to get a partition's high watermark from its leader.
     pub(crate) fn end_offset(&self, topic: &Topic, index: i32) -> CoordinatorResponse<Offset> {
         let Some(leader) = topic.partition(index).and_then(|partition| partition.leader) else {
             return CoordinatorResponse::Now(Err(ErrorCode::LEADER_NOT_AVAILABLE));
         };
         let partition = PartitionRef::of(topic, index, None);
-        CoordinatorResponse::Later(self.share_lag.queue_offset(leader, OffsetSpec::Latest, partition))
+        CoordinatorResponse::Later(self.share_lag.queue_offset(
+            leader,
+            Requester::Consumer,
+            OffsetSpec::Latest,
+            partition,
+        ))
     }
 
     /// The level of `share.version`. Share groups are disabled at 0.
@@ -299,12 +313,14 @@ impl Coordinators {
             () = self.persister.queues.used() => {}
             () = self.dead_letters.used() => {}
             () = self.share_lag.used() => {}
+            () = self.successors.client.used() => {}
         }
         let mut has_failed = false;
         loop {
             let coordinators = Arc::clone(self);
             let started = self.shared.env.spawn_networked("txn-sender", |shutdown| async move {
-                let Self { shared, markers, verifications, persister, dead_letters, share_lag, .. } = &*coordinators;
+                let Self { shared, markers, verifications, persister, dead_letters, share_lag, successors, .. } =
+                    &*coordinators;
                 let Shared { env, metadata, .. } = &**shared;
                 let all = async {
                     tokio::join!(
@@ -314,6 +330,7 @@ impl Coordinators {
                         persister.queues.serve(env, metadata),
                         dead_letters.serve(),
                         share_lag.serve(),
+                        successors.client.serve(),
                     )
                 };
                 shutdown.unless_requested(all).await;

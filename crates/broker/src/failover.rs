@@ -9,6 +9,7 @@
 //! | `exemption` | when this broker must not be replaced early |
 //! | `lease` | waiting until this broker knows that it still leads |
 //! | `predecessors` | waiting until a coordinator's former leaders have stopped |
+//! | `successors` | requests to the brokers that may lead in place of this one |
 //! | `absences` | which brokers have left ISRs and leaderships |
 //! | `handover` | returning those leaderships |
 
@@ -20,6 +21,7 @@ mod handover;
 mod lease;
 mod predecessors;
 mod probes;
+mod successors;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,6 +45,7 @@ use exemption::Exemption;
 pub(crate) use followers::can_spare;
 pub(crate) use handover::MAX_DRAIN;
 pub(crate) use lease::{Doubt, POLL_INTERVAL, Resolution};
+pub(crate) use successors::Successors;
 
 /// One process of a broker.
 type Registration = (BrokerId, BrokerEpoch);

@@ -383,10 +383,18 @@ impl Leader {
 
     /// Whether each follower that a clean election could choose has a recorded fetch after `time`.
     pub fn have_successors_fetched(&self, time: Duration, min_isr: usize) -> bool {
-        // Under min ISR, any follower may be an eligible leader replica.
-        let mut successors =
-            self.followers.iter().filter(|it| self.is_under_min_isr(min_isr) || self.may_be_in_sync(it.id));
+        let mut successors = self.followers.iter().filter(|it| self.may_succeed(it.id, min_isr));
         successors.all(|follower| follower.last_fetch.is_some_and(|last| last.at > time))
+    }
+
+    /// The followers that a clean election could choose.
+    pub fn successors(&self, min_isr: usize) -> Vec<BrokerId> {
+        self.followers.iter().map(|it| it.id).filter(|id| self.may_succeed(*id, min_isr)).collect()
+    }
+
+    /// Under min ISR, any follower may be an eligible leader replica.
+    fn may_succeed(&self, id: BrokerId, min_isr: usize) -> bool {
+        self.is_under_min_isr(min_isr) || self.may_be_in_sync(id)
     }
 
     /// Whether the partition has other replicas.

@@ -35,10 +35,16 @@ pub(crate) enum Resolution {
 }
 
 impl Failover {
-    /// Whether this broker has no successor that it does not know of.
+    /// Whether the controller may replace this broker during its session.
+    #[inline]
+    pub(crate) fn needs_lease(&self) -> bool {
+        self.needs_lease.load(Acquire)
+    }
+
+    /// Whether this broker's coordinators have no successor that it does not know of.
     #[inline]
     pub(crate) fn has_lease(&self, now: Duration) -> bool {
-        !self.needs_lease.load(Acquire) || now < Duration::from_millis(self.lease_until_ms.load(Acquire))
+        !self.needs_lease() || now < Duration::from_millis(self.lease_until_ms.load(Acquire))
     }
 
     /// Whether an error that rests on this broker's log end may be wrong, because a successor has later records. That
@@ -51,13 +57,22 @@ impl Failover {
         state.rules.fences_early && !state.lease.has_contact(now) && !self.poll_barrier(&mut state, barrier, now)
     }
 
-    /// Begins the wait of a request that has found no lease.
+    /// Begins the wait of a request that cannot rely on the lease.
     pub(crate) fn doubt(&self, now: Duration) -> Doubt {
         Doubt { since: now, barrier: self.state.lock().lease.next_barrier(), fetches_left: 2, fetches_since: now }
     }
 
-    /// `None` while the wait lasts. Even late in an outage of the controllers, the ISR gets its time to confirm.
+    /// [`confirm`](Self::confirm) for a coordinator's partition, whose successor waits for the lease.
     pub(crate) fn resolve(&self, doubt: &mut Doubt, partition: &Partition, clock: &dyn Clock) -> Option<Resolution> {
+        if self.has_lease(clock.monotonic()) {
+            Some(Resolution::Informed)
+        } else {
+            self.confirm(doubt, partition, clock)
+        }
+    }
+
+    /// `None` while the wait lasts. Even late in an outage of the controllers, the ISR gets its time to confirm.
+    pub(crate) fn confirm(&self, doubt: &mut Doubt, partition: &Partition, clock: &dyn Clock) -> Option<Resolution> {
         while doubt.fetches_left > 0 && partition.have_successors_fetched(doubt.fetches_since) {
             doubt.fetches_left -= 1;
             // After the check, so that no fetch counts twice.
@@ -65,7 +80,7 @@ impl Failover {
         }
 
         let now = clock.monotonic();
-        if self.has_lease(now) || !partition.is_leader() {
+        if !self.needs_lease() || !partition.is_leader() {
             return Some(Resolution::Informed);
         }
         match self.request_barrier(&mut self.state.lock(), doubt.barrier, now) {

@@ -22,6 +22,7 @@ use crate::coordinators::{
     Coordinator, CoordinatorResponse, Coordinators, GROUPS_TOPIC, GroupProtocol, PersisterResponse,
     TransactionSupportedOperation, Verification, VerificationRequest,
 };
+use crate::failover::Successors;
 
 /// Batches written by a coordinator have no sequence number.
 const NO_SEQUENCE: i32 = -1;
@@ -45,6 +46,11 @@ impl GuardedCoordinators {
 
     pub(crate) fn transactions(&self) -> GuardedCoordinator<'_, Transactions> {
         GuardedCoordinator { coordinator: self.all.transactions(), metadata: &self.metadata }
+    }
+
+    /// Its methods take partitions, which only an authorized lookup gives.
+    pub(crate) fn successors(&self) -> &Successors {
+        self.all.successors()
     }
 
     /// See [`Coordinators::is_enabled`].

@@ -11,17 +11,18 @@ use super::{OffsetSpec, PartitionRef, Requester, TopicClient, append, offsets};
 use crate::sender::{BrokerLink, RequestEntry};
 
 impl TopicClient {
-    /// Starts to get a consumer's [`offset`](Self::offset).
+    /// Starts to get an [`offset`](Self::offset). A client must always be the same kind of requester.
     pub fn queue_offset(
         &self,
-        leader: BrokerId,
+        broker: BrokerId,
+        requester: Requester,
         spec: OffsetSpec,
         partition: PartitionRef,
     ) -> oneshot::Receiver<Result<Offset, ErrorCode>> {
         let (response, receiver) = oneshot::channel();
-        match self.direct(leader) {
-            Some(replicas) => _ = response.send(offsets::local(replicas, Requester::Consumer, spec, &partition)),
-            None => self.queued_offsets.push(leader, PendingOffset { partition, spec, response }),
+        match self.direct(broker) {
+            Some(replicas) => _ = response.send(offsets::local(replicas, requester, spec, &partition)),
+            None => self.queued_offsets.push(broker, PendingOffset { partition, requester, spec, response }),
         }
         receiver
     }
@@ -63,6 +64,7 @@ impl TopicClient {
 
 pub(super) struct PendingOffset {
     partition: PartitionRef,
+    requester: Requester,
     spec: OffsetSpec,
     response: oneshot::Sender<Result<Offset, ErrorCode>>,
 }
@@ -74,7 +76,7 @@ impl RequestEntry for PendingOffset {
 
     async fn send(entries: &mut Vec<Self>, link: &mut BrokerLink) -> Result<(), RpcError> {
         let partitions: Vec<_> = entries.iter().map(|entry| entry.partition.clone()).collect();
-        let results = offsets::request(link, Requester::Consumer, entries[0].spec, &partitions).await?;
+        let results = offsets::request(link, entries[0].requester, entries[0].spec, &partitions).await?;
         entries.drain(..).zip(results).for_each(|(entry, result)| _ = entry.response.send(result));
         Ok(())
     }

@@ -85,7 +85,7 @@ fn produced(error: ErrorCode) -> ProduceResponse<'static> {
 #[test]
 fn only_the_direct_route_bypasses_the_listener() {
     run(async |direct, _, _| {
-        assert_eq!(direct.queue_offset(NODE, Earliest, named(0)).await.unwrap(), Ok(Offset(0)));
+        assert_eq!(direct.queue_offset(NODE, Consumer, Earliest, named(0)).await.unwrap(), Ok(Offset(0)));
         assert_eq!(direct.queue_append(NODE, named(0), batch()).await, Ok(()));
         assert_eq!(direct.local_high_watermark(&named(0)), Some(Offset(3)));
         let client = TopicClient::new(&direct.env, &direct.metadata, "test", Route::Listener);
@@ -117,7 +117,7 @@ fn a_direct_offset_checks_the_epoch_the_role_and_a_stale_high_watermark() {
 #[test]
 fn queued_offsets_share_a_request_that_has_each_partition_once() {
     run(async |client, _, mut requests| {
-        let pending = [1, 0, 1, 2].map(|index| client.queue_offset(PEER, Latest, named(index)));
+        let pending = [1, 0, 1, 2].map(|index| client.queue_offset(PEER, Consumer, Latest, named(index)));
         let request = requests.recv().await.unwrap();
         let decoded: ListOffsetsRequest<'_> = request.decode();
         assert_eq!(decoded.replica_id, -1);

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use milena_metadata::Topic;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_peers::producer_ids::ProducerIds;
-use milena_peers::topic_client::{OffsetSpec, PartitionRef, Route, TopicClient};
+use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, Route, TopicClient};
 use milena_protocol::ErrorCode;
 use milena_records::{BatchBuilder, add_sequence};
 use milena_runtime::Env;
@@ -108,7 +108,12 @@ impl MetadataTopic {
         let partition = topic.partition(index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let leader = partition.leader.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
         let leader_epoch = partition.leader_epoch;
-        let response = self.client.queue_offset(leader, spec, PartitionRef::of(&topic, index, Some(leader_epoch)));
+        let response = self.client.queue_offset(
+            leader,
+            Requester::Consumer,
+            spec,
+            PartitionRef::of(&topic, index, Some(leader_epoch)),
+        );
         let offset = response.await.unwrap_or(Err(ErrorCode::NETWORK_EXCEPTION))?;
         Ok(EndOffset { topic_id: topic.id, leader_epoch, offset })
     }

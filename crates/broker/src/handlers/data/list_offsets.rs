@@ -27,14 +27,14 @@ use milena_types::{LeaderEpoch, Offset};
 
 use crate::ages::Ages;
 use crate::failover::{Failover, POLL_INTERVAL, Resolution};
-use crate::guarded::{GuardedEnv, GuardedReplicas, GuardedTopics};
+use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedReplicas, GuardedTopics};
 use crate::handlers::services::{Readers, RemoteReader};
 use milena_api::ListenerKind;
 use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, OwnedRequest, RequestError};
 use milena_replica::partition::Partition;
 
-type State = (GuardedReplicas, Readers, RemoteReader, Arc<Ages>, Arc<Failover>, GuardedEnv);
+type State = (GuardedReplicas, Readers, RemoteReader, Arc<Ages>, (Arc<Failover>, Arc<GuardedCoordinators>), GuardedEnv);
 
 /// Looks up a partition's offset by timestamp, or its earliest or latest offset.
 pub(in crate::handlers) const API: Api<State> =
@@ -63,7 +63,7 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 /// The partitions that may have another leader, by the name of their topic.
 type Unconfirmed = BTreeMap<String, BTreeSet<i32>>;
 
-/// Responds inline unless a lookup has to read records, or this broker may have been replaced.
+/// Responds inline unless a lookup has to read records, or its result depends on whether this broker still leads.
 fn serve(call: &Call<'_>, state: &State, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: ListOffsetsRequest<'_> = call.request()?;
     if !request.positions.is_empty() || request.only_timestamps {
@@ -71,39 +71,56 @@ fn serve(call: &Call<'_>, state: &State, replies: &mut Replies<'_>) -> Result<()
         return Ok(());
     }
 
-    let (.., failover, env) = state;
-    if request.replica_id == CONSUMER && !failover.has_lease(env.clock().monotonic()) {
-        defer(Box::pin(serve_in_doubt(OwnedRequest::new(call, replies), state.clone())), replies);
-        return Ok(());
-    }
-
-    let mut requested = request.topics.iter().flat_map(|topic| &topic.partitions);
-    if !requested.any(|requested| is_in_records(requested.timestamp)) {
+    let doubted = doubted(call, &request, state);
+    if !doubted.is_empty() {
+        defer(Box::pin(serve_confirmed(OwnedRequest::new(call, replies), state.clone(), doubted)), replies);
+    } else if needs_search(&request) {
+        defer(Box::pin(serve_search(OwnedRequest::new(call, replies), state.clone(), Unconfirmed::new())), replies);
+    } else {
         return replies.try_ready(|out| call.respond(out, &handle(call, &request, state).0));
     }
-    defer(Box::pin(serve_search(OwnedRequest::new(call, replies), state.clone(), Unconfirmed::new())), replies);
     Ok(())
 }
 
-/// Waits until the leaderships are confirmed. An application that reads up to a former leader's end offset would miss
-/// committed records. A former leader's start offset does no harm.
-async fn serve_in_doubt(request: OwnedRequest, state: State) -> Result<Outgoing, RequestError> {
-    let (replicas, .., failover, env) = &state;
-    let clock = env.clock();
-    let doubt = failover.doubt(clock.monotonic());
+fn needs_search(request: &ListOffsetsRequest<'_>) -> bool {
+    request.topics.iter().flat_map(|topic| &topic.partitions).any(|requested| is_in_records(requested.timestamp))
+}
 
-    let mut doubted = BTreeMap::new();
-    for topic in request.call().request::<ListOffsetsRequest<'_>>()?.topics {
-        let topics = replicas.topics(&request.call().session.caller, Operation::Describe);
-        let ends = topic.partitions.iter().filter(|it| !matches!(it.timestamp, EARLIEST | EARLIEST_LOCAL));
-        let led = ends.flat_map(|it| topics.by_name(&topic.name)?.leader(it.partition_index));
-        doubted.extend(led.map(|partition| (partition.id(), (Arc::clone(partition), doubt))));
+/// The requested partitions that may have a successor. An application that reads up to a former leader's end offset would
+/// miss committed records. A former leader's start offset does no harm. The lease proves nothing here, because only
+/// coordinators wait for it.
+fn doubted(call: &Call<'_>, request: &ListOffsetsRequest<'_>, state: &State) -> Vec<Arc<Partition>> {
+    let (replicas, .., (failover, _), _) = state;
+    if request.replica_id != CONSUMER || !failover.needs_lease() {
+        return Vec::new();
     }
 
+    let topics = replicas.topics(&call.session.caller, Operation::Describe);
+    let mut doubted = Vec::new();
+    for topic in &request.topics {
+        let ends = topic.partitions.iter().filter(|it| !matches!(it.timestamp, EARLIEST | EARLIEST_LOCAL));
+        let led = ends.flat_map(|it| topics.by_name(&topic.name)?.leader(it.partition_index));
+        doubted.extend(led.filter(|partition| partition.has_followers()).cloned());
+    }
+    doubted
+}
+
+/// Waits until the leaderships are confirmed: by a round trip to the followers, or else by the controller.
+async fn serve_confirmed(
+    request: OwnedRequest,
+    state: State,
+    doubted: Vec<Arc<Partition>>,
+) -> Result<Outgoing, RequestError> {
+    let (.., (failover, coordinators), env) = &state;
+    let clock = env.clock();
+    let doubt = failover.doubt(clock.monotonic());
+    let doubted = coordinators.successors().unconfirmed(doubted).await;
+
+    let mut doubted = Vec::from_iter(doubted.into_iter().map(|partition| (partition, doubt)));
     let mut unconfirmed = Unconfirmed::new();
     loop {
-        doubted.retain(|_, (partition, doubt)| {
-            let resolution = failover.resolve(doubt, partition, &*clock);
+        doubted.retain_mut(|(partition, doubt)| {
+            let resolution = failover.confirm(doubt, partition, &*clock);
             // Nobody else can serve the records of the last broker, and many readers first ask for their end.
             if resolution == Some(Resolution::TimedOut) && !failover.is_last_broker() {
                 unconfirmed.entry(partition.topic.name.to_string()).or_default().insert(partition.index);
@@ -111,10 +128,17 @@ async fn serve_in_doubt(request: OwnedRequest, state: State) -> Result<Outgoing,
             resolution.is_none()
         });
         if doubted.is_empty() {
-            return serve_search(request, state, unconfirmed).await;
+            break;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+
+    let call = request.call();
+    let decoded = call.request()?;
+    if unconfirmed.is_empty() && !needs_search(&decoded) {
+        return frame(|out| call.respond(out, &handle(&call, &decoded, &state).0));
+    }
+    serve_search(request, state, unconfirmed).await
 }
 
 /// Searches the local logs on a reader thread. No thread waits for the searches in tiered storage (KIP-1075).

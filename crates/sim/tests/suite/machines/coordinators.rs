@@ -135,6 +135,37 @@ fn after_a_refusal_data_moves_at_once_and_a_coordinator_only_when_its_predecesso
 }
 
 #[test]
+fn a_leader_that_has_not_heard_of_its_successor_gives_no_log_end_even_during_its_lease() {
+    on(
+        Topology::new(4, 3, 1, Quorum::Static),
+        |_| String::new(),
+        |cluster| {
+            let brokers @ [old, new, other] = cluster.brokers();
+            cluster.place_coordinators(&brokers);
+            for host in cluster.read_later(old, Duration::ZERO) {
+                cluster.sim.join(host);
+            }
+
+            cluster.sim.disturb_link(active_controller(cluster.sim), old, LinkFault::Hold);
+            cluster.sim.block_on(async move |clients| {
+                let partitions =
+                    vec![ReassignablePartition { partition_index: 0, replicas: Some(vec![id(new), id(other)].into()) }];
+                let topics = vec![ReassignableTopic { name: "t".into(), partitions }];
+                let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+                let mut peer = Peer::new(clients.connector(), "operator".to_owned(), 30 * SECOND);
+                peer.call(new, PORT, &request, 0).await.unwrap();
+            });
+            assert!(cluster.time_until(new, "t", |it| it.leader == id(new)) < SECOND / 2);
+
+            let [.., read] = cluster.read_now(old);
+            cluster.sim.run_for(SECOND / 4);
+            cluster.heal(old);
+            assert_eq!(cluster.sim.join(read), MOVED[2]);
+        },
+    );
+}
+
+#[test]
 fn a_reassigned_coordinator_acknowledges_nothing_while_its_predecessor_responds() {
     on(
         Topology::new(4, 3, 1, Quorum::Static),
