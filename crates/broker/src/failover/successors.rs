@@ -6,13 +6,17 @@ use std::time::Duration;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, Route, TopicClient};
 use milena_protocol::ErrorCode;
-use milena_replica::partition::Partition;
+use milena_replica::partition::{Drain, Partition};
 use milena_runtime::Env;
 use milena_types::LeaderEpoch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::POLL_INTERVAL;
 
 /// After this time without a follower's answer, the controller's is probably sooner.
 const MAX_CONFIRMATION: Duration = Duration::from_millis(100);
+/// For how long a write waits for a leader that takes it.
+const MAX_FORWARDING: Duration = Duration::from_secs(60);
 
 pub(crate) struct Successors {
     pub client: TopicClient,
@@ -48,6 +52,31 @@ impl Successors {
             }
         }
         unconfirmed
+    }
+
+    /// Sends a batch to the leader of a partition that this broker has [handed over](Drain::is_handed_over). Returns false
+    /// if the batch is this broker's to append after all.
+    ///
+    /// # Errors
+    /// The leader's. A batch that may have been appended is not sent again.
+    pub(crate) async fn forward(&self, partition: &Partition, batch: &[u8]) -> Result<bool, ErrorCode> {
+        let own = self.client.metadata().node.id;
+        let deadline = Instant::now() + MAX_FORWARDING;
+        while Drain::is_handed_over(partition) {
+            if let Some(leader) = partition.leader().filter(|leader| *leader != own) {
+                match self.client.queue_append(leader, reference(partition, None), batch.to_vec()).await {
+                    // The successor has yet to apply its election, or to hear from its followers.
+                    Err(ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::NOT_ENOUGH_REPLICAS) => {}
+                    outcome => return outcome.map(|()| true),
+                }
+            }
+
+            if partition.is_retired() || Instant::now() >= deadline {
+                return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(false)
     }
 }
 

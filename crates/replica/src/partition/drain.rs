@@ -34,6 +34,14 @@ impl Drain {
         partition.flusher.monotonic().as_secs() < partition.role.acks_0_until.load(Relaxed).into()
     }
 
+    /// Whether this broker rejects writes because it has handed the partition over, or has asked the controller to.
+    #[inline]
+    pub fn is_handed_over(partition: &Partition) -> bool {
+        // A handover ends only after the change of the role, so in this order one of the two is seen.
+        (partition.role.is_handing_over() || partition.check_leader(None).is_err())
+            && partition.role.has_handed_over.load(Relaxed)
+    }
+
     /// Begins to drain a partition that has no other drain.
     pub fn begin(partition: Arc<Partition>) -> Self {
         partition.role.handovers.fetch_or(DRAINING, Relaxed);
@@ -58,7 +66,7 @@ impl Drain {
 
     /// Call once, before the controller is asked. Returns false if a write with acks=0 has called the drain off.
     pub fn confirm(&self) -> bool {
-        self.partition.role.confirm_handover(DRAINING)
+        !Self::would_lose_writes(&self.partition) && self.partition.role.confirm_handover(DRAINING)
     }
 }
 
@@ -105,10 +113,14 @@ mod tests {
         assert_eq!(append(&partition, &[0]).end_offset, Offset(1));
         assert!(!drain.confirm() && !partition.handover().confirm());
         drop(drain);
+        assert!(!Drain::begin(Arc::clone(&partition)).confirm(), "the write may still wait for its append");
 
+        let partition = partition_of("t", 1, 0);
+        partition.apply_leadership(&led_by(1, EPOCH, &[1, 2])).unwrap();
         let drain = Drain::begin(Arc::clone(&partition));
         assert!(drain.confirm());
         Drain::note_acks_0(&partition);
+        assert!(Drain::is_handed_over(&partition));
         assert!(matches!(partition.append_as_leader(&mut [], &[], 0), Err(AppendError::NotLeader)));
     }
 }

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use milena_isr::CommitTicket;
 use milena_types::BrokerId;
 
-use super::Partition;
 use super::role::{RETURNING, confirmed};
+use super::{Drain, Partition};
 
 /// The handover of a partition to its preferred leader.
 #[derive(Debug, Clone, Copy)]
@@ -35,10 +35,10 @@ impl HandoverView<'_> {
         Some(CommitTicket { leader_epoch: partition.leader_epoch(), end_offset: log.log_end_offset() })
     }
 
-    /// Call before the controller is asked. Returns false if a [write with acks=0](super::Drain::note_acks_0) has called
+    /// Call before the controller is asked. Returns false if a [write with acks=0](Drain::note_acks_0) has called
     /// the handover off.
     pub fn confirm(self) -> bool {
-        self.partition.role.confirm_handover(RETURNING)
+        !Drain::would_lose_writes(self.partition) && self.partition.role.confirm_handover(RETURNING)
     }
 
     /// Takes writes again whenever this broker leads.

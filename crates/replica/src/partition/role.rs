@@ -53,6 +53,8 @@ pub(super) struct PublishedRole {
     resigned_epoch: AtomicI32,
     /// A set of [`RETURNING`] and [`DRAINING`], which different threads begin and end. Each may be [`confirmed`].
     pub(super) handovers: AtomicU8,
+    /// Whether a handover was confirmed since this broker last became the leader.
+    pub(super) has_handed_over: AtomicBool,
     /// See [`Drain::note_acks_0`](super::Drain::note_acks_0); in seconds.
     pub(super) acks_0_until: AtomicU32,
     /// See [`Partition::suspend_throttle`]; in seconds.
@@ -72,6 +74,7 @@ impl PublishedRole {
             high_watermark_limit: AtomicOffset::new(Offset::MIN),
             resigned_epoch: AtomicI32::new(i32::MIN),
             handovers: AtomicU8::new(0),
+            has_handed_over: AtomicBool::new(false),
             acks_0_until: AtomicU32::new(0),
             unthrottled_until: AtomicU32::new(0),
             unthrottled_for: AtomicU32::new(0),
@@ -98,6 +101,7 @@ impl PublishedRole {
 
     /// Confirms a handover, and returns false if it was called off.
     pub(super) fn confirm_handover(&self, reason: u8) -> bool {
+        self.has_handed_over.store(true, Ordering::Relaxed);
         let confirm = |handovers: u8| (handovers & reason != 0).then_some((handovers & !reason) | confirmed(reason));
         self.handovers.fetch_update(Ordering::AcqRel, Ordering::Acquire, confirm).is_ok()
     }
@@ -173,6 +177,7 @@ impl Partition {
             if has_led && transition == Transition::Follower {
                 self.on_leadership_ended();
             } else if !has_led && transition == Transition::Leader {
+                self.role.has_handed_over.store(false, Ordering::Relaxed);
                 self.on_leadership_begun();
             }
         }

@@ -17,6 +17,7 @@
 //! |---|---|---|---|
 //! | mirroring | [`mirror::reject_if_read_only`] | 1 | A mirror or a frozen topic rejects the batch. |
 //! | early failover | [`failover::admits`] | before 2 | The first write with acks=0 or acks=1 waits for an exemption. |
+//! | handovers | [`failover::needs_forwarding`] | before 2 | A write with acks=0 goes to the successor. |
 //! | schema validation | [`schemas::walk`] | 3 | Each record must name a registered schema. |
 //! | the relay | [`plan::ProducePart::awaits_commit`] | 3, 4 | acks=1 waits for the commit of delayed records. |
 //!
@@ -152,8 +153,8 @@ fn serve(
     replies.charge(plan.parts.len());
 
     // A step that has to wait hands the plan to `wait`, which also runs the remaining steps.
-    if !failover::admits(&plan, state) {
-        wait::for_exemption(frames, plan, session, state, replies);
+    if failover::needs_forwarding(&plan) || !failover::admits(&plan, state) {
+        wait::for_failover(frames, plan, session, state, replies);
         return checked;
     }
 

@@ -2,8 +2,12 @@
 
 use milena_client::TopicPartition;
 use milena_client::admin::CommittedOffset;
-use milena_protocol::messages::DescribeLogDirsRequest;
+use milena_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use milena_protocol::messages::{DescribeLogDirsRequest, ProduceRequest};
+use milena_protocol::{Records, Request, Writer};
+use milena_records::BatchBuilder;
 use milena_rpc::Peer;
+use tokio::io::AsyncWriteExt;
 
 use super::*;
 
@@ -155,6 +159,41 @@ fn a_leader_takes_no_write_while_the_controller_may_yet_carry_out_its_handover()
         cluster.sim.run_until("a write succeeds", |_| writes.count() > count);
         cluster.sim.run_for(3 * SECOND);
         cluster.check_stored(successor, "t", count);
+    });
+}
+
+#[test]
+fn the_former_leader_forwards_the_first_writes_with_acks_0() {
+    on_three(FSYNC, |cluster| {
+        let brokers @ [slow, successor, _] = cluster.brokers();
+        cluster.create("t", &brokers);
+        cluster.write("t", Acks::All);
+        let has_moved = |watcher: &Watcher| watcher.partition(successor, "t").leader == id(successor);
+        assert!(cluster.run_slowly(&[slow], 2 * SECOND, LIMIT, has_moved));
+
+        // A producer that has not heard of the successor sends its writes, and exits.
+        let values = ["first-unacknowledged", "second-unacknowledged"];
+        cluster.sim.spawn("quiet-producer", async move |clients| {
+            let mut socket = clients.connector().connect(slow, PORT).await.unwrap();
+            for value in values {
+                let mut batch = BatchBuilder::new();
+                batch.push(-1, None, Some(value.as_bytes()), &[]);
+                let batch = batch.build().unwrap();
+                let partition_data = vec![PartitionProduceData { index: 0, records: Some(Records::Bytes(&batch)) }];
+                let topic_data = vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
+                let mut frame = Writer::new();
+                ProduceRequest { acks: 0, topic_data, ..Default::default() }
+                    .encode_request(&mut frame, 1, None, 9)
+                    .unwrap();
+                socket.write_all(&frame.into_bytes()).await.unwrap();
+            }
+        });
+        cluster.run_slowly(&[slow], 2 * SECOND, LIMIT, |_| false);
+
+        let log = cluster.files(successor, "t", ".log");
+        let [first, second] = values.map(|value| Vec::from_iter(log.match_indices(value).map(|(at, _)| at)));
+        assert!(first.len() == 1 && second.len() == 1 && first < second, "{first:?}, {second:?}");
+        cluster.repair_disk(slow);
     });
 }
 

@@ -16,7 +16,7 @@ use crate::guarded::GuardedTopics;
 use milena_api::clients::BatchKind;
 use milena_api::{Header, RequestError};
 use milena_replica::millis::millis;
-use milena_replica::partition::Partition;
+use milena_replica::partition::{Drain, Partition};
 
 /// First version that may carry zstd.
 const FIRST_ZSTD_VERSION: i16 = 7;
@@ -48,7 +48,7 @@ pub(super) fn request(
     let requested = body.topic_data.iter().filter(|topic| !topic.partition_data.is_empty());
     let mut has_null_records = false;
     for (response, topic) in requested.enumerate() {
-        has_null_records |= add_topic(topic, response, header.version, frame, topics, plan);
+        has_null_records |= add_topic(topic, response, header.version, body.acks, frame, topics, plan);
     }
     if repeats::are_in(&body.topic_data) {
         repeats::mark(&mut plan.topics[first_topic..], &mut plan.parts);
@@ -98,6 +98,7 @@ fn add_topic(
     topic: &TopicProduceData<'_>,
     response: usize,
     version: i16,
+    acks: i16,
     frame: &[u8],
     topics: &GuardedTopics<'_>,
     plan: &mut Plan,
@@ -108,7 +109,12 @@ fn add_topic(
     let start = plan.parts.len();
     let mut has_null_records = false;
     for data in &topic.partition_data {
-        let served = found.and_then(|topic| topic.leader(data.index));
+        let mut served = found.and_then(|topic| topic.leader(data.index));
+        if acks == 0 && served.is_err() {
+            // Such a write is forwarded.
+            let replica = found.and_then(|topic| topic.replica(data.index));
+            served = replica.ok().filter(|replica| Drain::is_handed_over(replica)).map_or(served, Ok);
+        }
         has_null_records |= data.records.is_none() && served.is_ok();
         let batch = range_in_frame(frame, data.records.as_ref());
         plan.parts.push(ProducePart::new(plan.requests.len(), batch, data.index, served.cloned()));

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use milena_protocol::ErrorCode;
+use milena_replica::partition::Drain;
 use tokio::time::Instant;
 
 use super::ProduceState;
@@ -25,6 +26,33 @@ pub(super) fn admits(plan: &Plan, state: &ProduceState) -> bool {
     // A single replica has no successor, so its writes do not wait.
     let is_exempt = state.failover.admit_unreplicated(state.clock.monotonic());
     is_exempt || !plan.parts.iter().any(is_unreplicated)
+}
+
+/// Whether a batch with acks=0 is for a partition that this broker has handed over. Such batches call off any handover that
+/// is not confirmed, so the others can still be appended after a wait.
+#[inline]
+pub(super) fn needs_forwarding(plan: &Plan) -> bool {
+    let mut needs_forwarding = false;
+    for request in plan.requests.iter().filter(|request| request.acks == 0) {
+        for partition in plan.parts(request).iter().filter(|part| part.is_accepted()).flat_map(|part| &part.partition) {
+            Drain::note_acks_0(partition);
+            needs_forwarding |= Drain::is_handed_over(partition);
+        }
+    }
+    needs_forwarding
+}
+
+/// Sends those batches to their leaders, in order. An error would close the connection, and their producer would lose all
+/// that it has sent by then. It finds the successor at its next refresh of the metadata.
+pub(super) async fn forward(frames: &[Vec<u8>], plan: &mut Plan, state: &ProduceState) {
+    let Plan { requests, parts, .. } = plan;
+    for part in parts.iter_mut().filter(|part| requests[part.frame].acks == 0 && part.is_accepted()) {
+        let Some(partition) = &part.partition else { continue };
+        match state.coordinators.successors().forward(partition, &frames[part.frame][part.batch.clone()]).await {
+            Ok(is_forwarded) => part.replaced = is_forwarded,
+            Err(error) => part.fail(error, None),
+        }
+    }
 }
 
 /// Rejects the waiting batches whose partition this broker no longer leads, and those with acks=1 that have waited

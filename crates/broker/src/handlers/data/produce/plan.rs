@@ -186,8 +186,8 @@ pub(super) struct ProducePart {
     pub ticket: Option<CommitTicket>,
     /// The guard that the log requires to start a transaction in the partition.
     pub guard: Option<VerificationGuard>,
-    /// Superseded by a later entry for the same partition in the same request. It is not written and not in the
-    /// response.
+    /// Superseded by a later entry for the same partition in the same request, or forwarded to a successor. It is not
+    /// written and not in the response.
     pub replaced: bool,
 }
 

@@ -30,8 +30,8 @@
 //!
 //! # Waits before the append
 //!
-//! A [`Job`] continues with a copy of the frames when a plan has to wait for the broker's exemption from early
-//! replacement, for the transaction coordinator, or for a worker. It runs the remaining steps in that order, and its
+//! A [`Job`] continues with a copy of the frames when a plan has to wait for a successor or the broker's exemption from
+//! early replacement, for the transaction coordinator, or for a worker. It runs the remaining steps in that order, and its
 //! responses then wait for the commit like all others.
 
 use std::cell::RefCell;
@@ -87,16 +87,17 @@ pub(super) fn for_verification(
     tokio::task::spawn_local(Job::new(frames, plan, session, state, replies).verify(Some(pending)));
 }
 
-/// Waits until the broker is exempt from early replacement, then verifies and appends.
+/// Forwards the batches that are for a successor, waits until the broker is exempt from early replacement, then verifies
+/// and appends.
 #[cold]
-pub(super) fn for_exemption(
+pub(super) fn for_failover(
     frames: &[&mut [u8]],
     plan: Plan,
     session: &Arc<Session>,
     state: &Arc<ProduceState>,
     replies: &mut Replies<'_>,
 ) {
-    tokio::task::spawn_local(Job::new(frames, plan, session, state, replies).await_exemption());
+    tokio::task::spawn_local(Job::new(frames, plan, session, state, replies).await_failover());
 }
 
 /// Appends that continue with a copy of their frames.
@@ -142,7 +143,9 @@ impl Job {
         Arc::strong_count(OwnedMutexGuard::mutex(&self.plan)) == 1
     }
 
-    async fn await_exemption(mut self) {
+    async fn await_failover(mut self) {
+        failover::forward(&self.frames, &mut self.plan, &self.state).await;
+
         let started = Instant::now();
         while !failover::admits(&self.plan, &self.state) {
             tokio::time::sleep(POLL_INTERVAL).await;
