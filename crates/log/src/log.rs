@@ -21,6 +21,7 @@
 //! Slow work runs without the caller's lock, in three steps: capture the state under the lock, do the I/O, and
 //! apply the result under the lock unless the log has changed. See [`Flush`], [`Removal`] and [`LogView`].
 
+mod abort_counts;
 mod append;
 mod clean;
 mod close;
@@ -181,6 +182,7 @@ pub struct Log {
     early_close_due_ms: i64,
     closed: bool,
     had_kept_files: bool,
+    saved_abort_counts: abort_counts::AbortCounts,
 }
 
 impl Log {

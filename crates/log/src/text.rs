@@ -25,7 +25,7 @@ pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<()> 
     disk.sync_dir(dir).context("syncing", dir)
 }
 
-/// A file's new content in a temporary file. It must be fsynced before it is renamed.
+/// A file's new content in a temporary file. Unless it is fsynced before it is renamed, a crash may tear it.
 #[derive(Debug)]
 pub(crate) struct Replacement {
     tmp: PathBuf,

@@ -106,6 +106,7 @@ impl Log {
     /// now closed.
     pub(crate) fn begin_close(&mut self) -> Result<Option<Closing>> {
         self.writable()?;
+        self.save_abort_counts();
 
         if self.config.tiering.is_some() {
             // This file names the first segment, so that startup can tell its loss from local retention. It is

@@ -18,6 +18,7 @@ use state::FlushScope;
 pub(super) use state::FlushState;
 
 use super::Log;
+use super::abort_counts::{self, AbortCounts};
 use crate::error::{IoContext, LogError, Result};
 use crate::names::EPOCHS;
 use crate::partition_metadata;
@@ -66,6 +67,8 @@ pub struct Flush {
     finished: Vec<Offset>,
     /// The text of the epoch checkpoint, if it has changed.
     epochs: Option<String>,
+    /// The counts of the transaction indexes, if a segment has rolled and they have changed.
+    abort_counts: Option<AbortCounts>,
 }
 
 /// The `.log` file of a rolled segment with space reserved past its end.
@@ -107,7 +110,16 @@ impl Flush {
     fn sync_with(&self, sync_data: fn(&dyn File) -> std::io::Result<()>) -> Result<()> {
         self.free_spare()?;
 
-        self.sync_all(sync_data).inspect_err(|error| self.poison_unless_retriable(error))
+        self.sync_all(sync_data).inspect_err(|error| self.poison_unless_retriable(error))?;
+
+        if let Some(counts) = &self.abort_counts {
+            let gate = self.shared.gate.lock();
+            // After a failure, the next change or start writes them.
+            if self.scope.generation >= gate.generation {
+                abort_counts::write(&*self.disk, &self.dir, counts);
+            }
+        }
+        Ok(())
     }
 
     fn poison_unless_retriable(&self, error: &LogError) {
@@ -224,6 +236,9 @@ impl Log {
         let end = self.segments.get(count).map_or(self.end_boundary(), |next| Boundary::start_of(next.base_offset));
         let mut flush = self.new_flush(end);
         flush.finished = finished.iter().map(|at| self.segments[*at].base_offset).collect();
+        if !finished.is_empty() {
+            flush.abort_counts = self.changed_abort_counts();
+        }
 
         let files = &self.files;
         for segment in with_data.into_iter().map(|at| &self.segments[at]) {
@@ -256,6 +271,7 @@ impl Log {
             indexes: Vec::new(),
             finished: Vec::new(),
             epochs: scope.has_epochs().then(|| self.epochs.format()),
+            abort_counts: None,
         }
     }
 
@@ -301,6 +317,9 @@ impl Log {
             if flush.finished.binary_search(&segment.base_offset).is_ok() {
                 segment.flushed();
             }
+        }
+        if let Some(counts) = flush.abort_counts {
+            self.saved_abort_counts = counts;
         }
         true
     }

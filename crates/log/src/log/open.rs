@@ -142,6 +142,7 @@ impl Log {
         // The setter creates or removes the file only on a change, so it must first know whether the file exists.
         log.remote.needs_check = is_marked;
         log.set_needs_remote_check(needs_check)?;
+        log.save_abort_counts();
         Ok((log, recovery))
     }
 }
@@ -579,6 +580,7 @@ impl Loader {
             early_close_due_ms: i64::MIN,
             closed: false,
             had_kept_files: false,
+            saved_abort_counts: found.abort_counts.clone(),
             segments,
         };
         log.assert_invariants();

@@ -220,6 +220,7 @@ fn a_transaction_index_that_kafka_has_rebuilt_leads_to_a_full_scan() {
     let (disk, mut log) = written(10, 20);
     log.close().unwrap();
     disk.rename(&path(".txnindex"), &path(".lost")).unwrap();
+    disk.remove_file(&dir().join("aborted-checkpoint")).unwrap();
     write_point(&mut open(&disk, &config(), true, 20).0);
     disk.rename(&path(".lost"), &path(".txnindex")).unwrap();
     assert_intact(&disk, recover(&disk, 20).0, 20);

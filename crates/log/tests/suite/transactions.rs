@@ -294,6 +294,30 @@ fn an_invalid_index_is_replaced_after_a_clean_stop_too() {
 }
 
 #[test]
+fn an_index_that_is_removed_or_shortened_is_rebuilt_at_the_next_start() {
+    let damages: [fn(&SimDisk); 3] = [
+        |disk| disk.remove_file(&dir().join(txn_index(0))).unwrap(),
+        |disk| write_file(disk, &txn_index(0), &file(disk, &txn_index(0))[..34]),
+        // `rm *index` in a directory of Kafka.
+        |disk| {
+            for name in names(disk).iter().filter(|name| name.ends_with("index") || *name == "aborted-checkpoint") {
+                disk.remove_file(&dir().join(name)).unwrap();
+            }
+        },
+    ];
+    for (damage, is_clean) in damages.into_iter().flat_map(|damage| [(damage, true), (damage, false)]) {
+        let disk = disk(1);
+        let mut log = three_aborted(&disk);
+        log.roll(0).unwrap();
+        append(&mut log, in_transaction(1, 0, 1));
+        if is_clean { log.close() } else { log.flush() }.unwrap();
+
+        damage(&disk);
+        assert_eq!(aborted_in(&opened(&disk, is_clean, 9), 0, 10_000), three_entries());
+    }
+}
+
+#[test]
 fn segments_before_the_recovery_point_keep_their_index_and_get_the_state_from_their_snapshots() {
     let disk = disk(1);
     let mut log = three_aborted(&disk);

@@ -6,6 +6,7 @@ use milena_types::Offset;
 use super::Loader;
 use crate::error::{IoContext, Result};
 use crate::journal::tag::Tag;
+use crate::log::abort_counts::{self, AbortCounts};
 use crate::names::{
     CLEANED, COMPACTION_TRACKED, DELETED, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, offset_before,
     segment_offset,
@@ -20,6 +21,8 @@ pub(super) struct DirContents {
     pub(super) unindexed: Vec<Offset>,
     /// Base offsets of segments with a transaction index.
     pub(super) aborting: Vec<Offset>,
+    /// The entries that the transaction indexes should have.
+    pub(super) abort_counts: AbortCounts,
     pub(super) snapshots: Vec<Offset>,
     pub(super) tag: Option<Tag>,
 }
@@ -106,6 +109,9 @@ impl Loader {
     pub(super) fn load_segments(&self, entries: &[Entry]) -> Result<DirContents> {
         let mut found = DirContents { tag: Tag::all_in(entries).next(), ..DirContents::default() };
         let has = |name: &str| entries.binary_search_by(|entry| entry.name.as_str().cmp(name)).is_ok();
+        if has(abort_counts::FILE) {
+            found.abort_counts = abort_counts::read(&self.files).unwrap_or_default();
+        }
 
         for Entry { name, .. } in entries {
             if let Some(base) = segment_offset(name, LOG) {

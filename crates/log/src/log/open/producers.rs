@@ -3,7 +3,8 @@
 use milena_types::Offset;
 
 use super::{DirContents, Loader};
-use crate::error::{IoContext, Result};
+use crate::aborted::AbortedTxn;
+use crate::error::Result;
 use crate::index::{Index, IndexEntry};
 use crate::names::TXN_INDEX;
 use crate::producers::{Producers, RestoreSource, Restored, replay, restore, state_at};
@@ -16,46 +17,54 @@ impl Loader {
         RestoreSource { files: &self.files, segments, end, clean: self.params.clean, expire }
     }
 
-    /// Loads the transaction indexes of the segments that were not recovered, and rebuilds invalid ones.
+    /// Loads the transaction indexes of the segments that were not recovered, and rebuilds invalid and lost ones.
     pub(super) fn load_aborted(&mut self, segments: &mut [Segment], end: Offset, found: &DirContents) -> Result<()> {
         let recovered = self.recovered_from.unwrap_or(Offset::MAX);
-        for at in 0..segments.len() {
+        // The state after the previous segment, if that was rebuilt.
+        let mut replayed = None;
+        for at in 0..segments.partition_point(|segment| segment.base_offset < recovered) {
             let base = segments[at].base_offset;
-            if base >= recovered || !found.aborting.contains(&base) {
-                continue;
-            }
-
             let end = segments.get(at + 1).map_or(end, |next| next.base_offset);
-            if let Some(valid) = Index::load_valid(&self.files, base, end)? {
-                segments[at].set_aborted(valid);
+            let has_file = found.aborting.contains(&base);
+            let mut loaded = if has_file { Index::load_valid(&self.files, base, end)? } else { None };
+
+            // Whoever has removed a segment's other indexes has probably removed this one too.
+            let is_unindexed = found.unindexed.contains(&base);
+            let is_invalid = loaded.is_none() && has_file;
+            let entries = loaded.as_ref().map_or(0, Index::len);
+            let is_short = found.abort_counts.get(&base).is_some_and(|count| entries < *count);
+            let state = replayed.take().filter(|_| !found.snapshots.contains(&base));
+            if !is_invalid && !is_short && (has_file || !is_unindexed) {
+                loaded.into_iter().for_each(|index| segments[at].set_aborted(index));
                 continue;
             }
 
-            self.replace_aborted(segments, at, end, &found.snapshots)?;
-            if let Some(valid) = Index::load_valid(&self.files, base, end)? {
-                segments[at].set_aborted(valid);
+            let mut producers =
+                state.map_or_else(|| state_at(&self.source(segments, end), at, &found.snapshots), Ok)?;
+            let mut bytes = Vec::new();
+            replay(&self.source(&segments[at..=at], end), base, &mut producers, |aborted| {
+                aborted.encode(base, &mut bytes);
+                Ok(())
+            })?;
+            replayed = Some(producers);
+
+            if !is_unindexed {
+                self.recovery.segments_scanned += 1;
+                self.recovery.bytes_scanned += segments[at].size;
             }
 
-            self.recovery.segments_scanned += 1;
-            self.recovery.bytes_scanned += segments[at].size;
-            let path = self.files.segment_file(base, TXN_INDEX);
-            self.recovery.reason.get_or_insert_with(|| format!("{} has invalid entries", path.display()));
+            // A replay stops at a corrupt batch, so a valid index only gives way to a longer one.
+            if is_invalid || (bytes.len() / AbortedTxn::SIZE) as u64 > entries {
+                let path = self.files.segment_file(base, TXN_INDEX);
+                replace_file(&*self.files.disk, &path, &bytes)?;
+                loaded = Index::load_valid(&self.files, base, end)?;
+
+                let fault = if is_invalid { "invalid" } else { "lost" };
+                self.recovery.reason.get_or_insert_with(|| format!("{} has {fault} entries", path.display()));
+            }
+            loaded.into_iter().for_each(|index| segments[at].set_aborted(index));
         }
         Ok(())
-    }
-
-    /// Rebuilds a transaction index from the batches and replaces the file durably.
-    fn replace_aborted(&self, segments: &[Segment], at: usize, end: Offset, snapshots: &[Offset]) -> Result<()> {
-        let base = segments[at].base_offset;
-        let mut producers = state_at(&self.source(segments, end), at, snapshots)?;
-        let mut bytes = Vec::new();
-        replay(&self.source(&segments[at..=at], end), base, &mut producers, |aborted| {
-            aborted.encode(base, &mut bytes);
-            Ok(())
-        })?;
-
-        replace_file(&*self.files.disk, &self.files.segment_file(base, TXN_INDEX), &bytes)?;
-        self.files.disk.sync_dir(&self.files.dir).context("syncing", &self.files.dir)
     }
 
     /// The producer state at the log end.
