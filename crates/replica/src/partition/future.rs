@@ -42,6 +42,8 @@ struct Chunk {
     slice: Slice,
     /// [`FutureReplica::truncations`] when they were located.
     truncations: u64,
+    /// When their segment was last written.
+    written_ms: Option<i64>,
 }
 
 impl FutureReplica {
@@ -111,7 +113,8 @@ impl FutureReplica {
         }
         self.skip_deleted(&mut log, source)?;
         let slice = source.read(log.log_end_offset(), CHUNK_BYTES, source.log_end_offset(), true)?;
-        Ok(slice.map(|slice| Chunk { slice, truncations: self.truncations.load(Ordering::Relaxed) }))
+        let truncations = self.truncations.load(Ordering::Relaxed);
+        Ok(slice.map(|slice| Chunk { written_ms: source.written_ms(slice.segment).ok(), slice, truncations }))
     }
 }
 
@@ -238,16 +241,16 @@ impl MoveView<'_> {
         copy_kept_file(&**future.directory.files.disk(), &from, &to).map(|bytes| bytes as usize)
     }
 
+    /// Does not lock the source, because a promotion holds that lock.
     fn copy(
         self,
         future: &FutureReplica,
-        Chunk { slice, truncations }: &Chunk,
+        Chunk { slice, truncations, written_ms }: &Chunk,
         now_ms: i64,
     ) -> Result<usize, LogError> {
         let partition = self.partition;
         let mut bytes = vec![0; slice.len];
         let read = slice.file.read_exact_at(&mut bytes, slice.position);
-        let written_ms = partition.log().written_ms(slice.segment).unwrap_or(now_ms);
 
         // After a truncation of the source, the bytes are outdated and an error of the read means nothing. The
         // result is not 0, so the caller goes on with the next chunk.
@@ -266,7 +269,7 @@ impl MoveView<'_> {
             // A chunk has at least one whole batch, unless its length field is damaged.
             Some(Err(error)) => Err(error.into()),
             _ => FetchedBatches::verify(&bytes, LeaderEpoch(i32::MAX)).and_then(|batches| {
-                let appended = log.append_fetched(batches.copied(written_ms, now_ms), now_ms);
+                let appended = log.append_fetched(batches.copied(written_ms.unwrap_or(now_ms), now_ms), now_ms);
                 appended.inspect_err(|error| future.directory.note_error(error)).map(|()| batches.bytes().len())
             }),
         };
@@ -353,6 +356,15 @@ mod tests {
         chunk.slice.file.write_at(&[1], 9).unwrap();
         assert!(matches!(source.log_move().copy(&future, &chunk, 0), Err(LogError::Malformed(_))));
         assert!(source.log_move().promote(&future, 0, 0).is_err());
+    }
+
+    #[test]
+    fn the_last_chunk_is_copied_while_the_source_is_locked() {
+        let (source, future) = moving();
+        let log = source.log();
+        let chunk = future.find(&log).unwrap().unwrap();
+        source.log_move().copy(&future, &chunk, 0).unwrap();
+        assert_eq!(future.log().log_end_offset(), log.log_end_offset());
     }
 
     #[test]
