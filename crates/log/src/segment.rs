@@ -45,6 +45,8 @@ pub(crate) struct Segment {
     sealed: bool,
     /// The index files are complete and durable. Never true while the segment is being written.
     pub(crate) indexes_synced: bool,
+    /// The [write time](Self::written_ms) of its last append by this process, or -1.
+    pub(crate) appended_ms: i64,
 }
 
 /// Both indexes of a segment.
@@ -86,6 +88,7 @@ impl Segment {
             spare: false,
             sealed: false,
             indexes_synced: true,
+            appended_ms: -1,
         }
     }
 

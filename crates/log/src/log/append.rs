@@ -285,7 +285,7 @@ impl Log {
     ) -> Result<Offset> {
         let files = &self.files;
         let active = self.segments.last_mut().expect("a log has a segment");
-        active.note_write_time(files, copied_ms)?;
+        active.note_write_time(files, copied_ms, now_ms)?;
         batches.write_to(&**active.file(files)?, active.size).context_at("writing", || active.path(files))?;
 
         for batch in batches.batches() {

@@ -61,6 +61,11 @@ impl Log {
         self.segments[self.segment_at(offset)].written_ms(&self.files)
     }
 
+    /// As [`written_ms`](Self::written_ms), but without I/O; `None` unless this process has appended to the segment.
+    pub fn known_written_ms(&self, offset: Offset) -> Option<i64> {
+        Some(self.segments[self.segment_at(offset)].appended_ms).filter(|ms| *ms >= 0)
+    }
+
     /// The bytes that the log will gain within this time, at the pace of its active segment.
     pub fn expected_growth(&self, now_ms: i64, within_ms: i64) -> i64 {
         let active = self.active();

@@ -152,6 +152,14 @@ impl LogView {
         self.segments.iter().map(|segment| (segment.base_offset, segment.size, newest(segment))).collect()
     }
 
+    /// As [`Log::written_ms`].
+    ///
+    /// # Errors
+    /// The same.
+    pub fn written_ms(&self, offset: Offset) -> Result<i64> {
+        self.segments[segment_at(&self.segments, offset)].written_ms(&self.files)
+    }
+
     /// As [`Log::aborted_transactions`], for a slice read from this view.
     ///
     /// # Errors

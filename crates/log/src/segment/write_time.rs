@@ -21,11 +21,17 @@ impl Segment {
 
     /// Call before an append. `copied_ms` is when its records were first written, unless that is now.
     #[inline]
-    pub(crate) fn note_write_time(&mut self, files: &PartitionFiles, mut copied_ms: Option<i64>) -> Result<()> {
+    pub(crate) fn note_write_time(
+        &mut self,
+        files: &PartitionFiles,
+        mut copied_ms: Option<i64>,
+        now_ms: i64,
+    ) -> Result<()> {
         if copied_ms.is_some() && self.size > 0 {
             copied_ms = copied_ms.max(Some(self.written_ms(files)?));
         }
         self.tail.as_mut().expect("the tail is prepared for an append").copied_ms = copied_ms;
+        self.appended_ms = copied_ms.unwrap_or(now_ms);
         Ok(())
     }
 

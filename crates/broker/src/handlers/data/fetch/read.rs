@@ -358,7 +358,8 @@ fn read_partition(
 
     // A copy of committed records keeps their age.
     if fetch.is_mirror || (fetch.follower.is_some() && slot.offset.0 < read.high_watermark) {
-        read.written_ms = partition.log().written_ms(slot.offset).unwrap_or(-1);
+        let is_recent = limit.source == ReadSource::Memory || partition.is_recent(slot.offset);
+        read.written_ms = partition.written_ms(is_recent, slot.offset).unwrap_or(-1);
     }
 
     // A relayed follower gets its records from `read_relayed`.
