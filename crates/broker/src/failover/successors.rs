@@ -8,7 +8,7 @@ use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, Route, Top
 use milena_protocol::ErrorCode;
 use milena_replica::partition::{Drain, Partition};
 use milena_runtime::Env;
-use milena_types::LeaderEpoch;
+use milena_types::{BrokerId, LeaderEpoch};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::POLL_INTERVAL;
@@ -60,10 +60,9 @@ impl Successors {
     /// # Errors
     /// The leader's. A batch that may have been appended is not sent again.
     pub(crate) async fn forward(&self, partition: &Partition, batch: &[u8]) -> Result<bool, ErrorCode> {
-        let own = self.client.metadata().node.id;
         let deadline = Instant::now() + MAX_FORWARDING;
         while Drain::is_handed_over(partition) {
-            if let Some(leader) = partition.leader().filter(|leader| *leader != own) {
+            if let Some(leader) = self.leader_of(partition) {
                 match self.client.queue_append(leader, reference(partition, None), batch.to_vec()).await {
                     // The successor has yet to apply its election, or to hear from its followers.
                     Err(ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::NOT_ENOUGH_REPLICAS) => {}
@@ -77,6 +76,14 @@ impl Successors {
             sleep(POLL_INTERVAL).await;
         }
         Ok(false)
+    }
+
+    /// The other broker that clients are sent to. A slow disk may keep the partition from learning of it.
+    fn leader_of(&self, partition: &Partition) -> Option<BrokerId> {
+        let metadata = self.client.metadata();
+        let image = metadata.routing_image();
+        let leader = image.topics().get_by_id(partition.topic.id)?.partition(partition.index)?.leader;
+        leader.filter(|leader| *leader != metadata.node.id)
     }
 }
 

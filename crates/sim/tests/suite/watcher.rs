@@ -120,23 +120,6 @@ impl Watcher {
         (first, led.next_back().unwrap_or(first))
     }
 
-    /// The times at which a broker first showed that a partition of `topic` was back at its preferred leader.
-    pub(crate) fn leader_returns(&self, topic: &str) -> Vec<Instant> {
-        let observations = self.observations.borrow();
-        let mut away = BTreeSet::new();
-        let mut returns = Vec::new();
-        for (observer, time, partitions) in &observations.history {
-            for (id, state) in partitions.iter().filter(|(id, _)| id.0 == topic) {
-                if state.leader != state.replicas[0] {
-                    away.insert((observer, id));
-                } else if away.remove(&(observer, id)) {
-                    returns.push(time.end);
-                }
-            }
-        }
-        returns
-    }
-
     /// The first partition of a topic, in a broker's last response.
     pub(crate) fn partition(&self, broker: Node, topic: &str) -> PartitionState {
         self.observations.borrow().views[broker].1[&(topic.to_owned(), 0)].clone()

@@ -38,14 +38,8 @@ impl Periods {
         self.0.borrow_mut().push(period);
     }
 
-    /// The end of the last period that overlaps `other`.
-    pub(super) fn end_of_overlap(&self, other: &Range<Instant>) -> Option<Instant> {
-        let periods = self.0.borrow();
-        periods.iter().filter(|it| it.start <= other.end && other.start <= it.end).map(|it| it.end).max()
-    }
-
     pub(super) fn overlap(&self, other: &Range<Instant>) -> bool {
-        self.end_of_overlap(other).is_some()
+        self.0.borrow().iter().any(|it| it.start <= other.end && other.start <= it.end)
     }
 }
 

@@ -37,8 +37,6 @@ struct Writer {
     journal: Rc<Journal>,
     has_begun: Cell<bool>,
     first_writes: Periods,
-    /// Around the returns of leaderships after an early failover.
-    leader_returns: Periods,
     /// The time from the sending of each record to its acknowledgement.
     acknowledged: RefCell<BTreeMap<RecordId, Range<Instant>>>,
 }
@@ -73,7 +71,6 @@ impl Stream {
             journal: Rc::clone(&week.journal),
             has_begun: Cell::new(true),
             first_writes: Periods::default(),
-            leader_returns: Periods::default(),
             acknowledged: RefCell::default(),
         });
         let shared = Rc::clone(&writer);
@@ -105,11 +102,6 @@ impl Feature for Stream {
             *copies.entry(id).or_default() += 1;
         }
 
-        for time in week.watcher.leader_returns(topic) {
-            // The former leader tells the producer by closing its connection, which it cannot do during a pause.
-            let resumed = week.journal.pauses.end_of_overlap(&(time..time + 2 * SECOND)).unwrap_or(time);
-            self.writer.leader_returns.add(time - SECOND..resumed + 2 * SECOND);
-        }
         for (id, time) in self.writer.acknowledged.take() {
             if let Some(harm) = self.writer.judge(&time, copies.get(&id).copied().unwrap_or(0)) {
                 let time = [time.start, time.end].map(|time| week.sim.elapsed() - time.elapsed());
@@ -164,7 +156,7 @@ impl Writer {
         let may_wait = awaits_commit || is_first || self.journal.pauses.overlap(time);
         match copies {
             // The documented price of early failover.
-            0 if self.acks == Acks::None && (is_first || self.leader_returns.overlap(time)) => None,
+            0 if self.acks == Acks::None && is_first => None,
             0 => Some(Harm::LostRecord),
             1 if may_wait || time.end - time.start < 2 * SECOND => None,
             1 => Some(Harm::HeldWrite),
