@@ -2,7 +2,7 @@
 
 mod alter;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
@@ -184,10 +184,11 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
     let read_only = read_only?;
     let policies = policies::of_topics(admin, &names).await?;
     let mut values = Vec::new();
+    let mut by_leader = BTreeMap::new();
     for (topic, (_, configs)) in topics.iter().zip(configs) {
         let mut configs = configs.with_context(|| format!("the configs of topic {}", topic.name))?;
         let partitions = partitions(topic, is_tiered(&configs).then_some(&tiers));
-        let extends_tombstones = output.is_table() && extends_tombstones(admin, topic, &configs).await;
+        let extends_tombstones = output.is_table() && extends_tombstones(admin, topic, &configs, &mut by_leader).await;
         // This default depends on the topic's replicas.
         let is_raised = |entry: &ConfigEntry| entry.name == min_isr::KEY && entry.value.as_deref() != Some("1");
         configs.retain(|entry| !entry.is_default() || is_raised(entry));

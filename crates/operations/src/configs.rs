@@ -62,16 +62,26 @@ impl Cleanup {
 }
 
 /// Whether a topic with these configs is known to keep its tombstones for 14 days. DescribeConfigs shows Kafka's one day.
-pub async fn extends_tombstones(admin: &Admin, topic: &TopicDescription, configs: &[ConfigEntry]) -> bool {
+/// `by_leader` keeps the answers of the brokers, so that each is asked once.
+pub async fn extends_tombstones(
+    admin: &Admin,
+    topic: &TopicDescription,
+    configs: &[ConfigEntry],
+    by_leader: &mut BTreeMap<i32, bool>,
+) -> bool {
     let compacts = |it: &ConfigEntry| it.name == CLEANUP_POLICY && it.value.iter().any(|list| list.contains("compact"));
     let is_unset = |it: &ConfigEntry| it.name == "delete.retention.ms" && it.is_default();
     let applies = !topic.internal && configs.iter().any(compacts) && configs.iter().any(is_unset);
     let Some(leader) = topic.partitions.iter().find_map(|it| it.leader).filter(|_| applies) else { return false };
+    if let Some(known) = by_leader.get(&leader) {
+        return *known;
+    }
 
     // Kafka and 0.1.3 have neither this setting nor the longer period.
     let key = "milena.log.retention.from.write";
     let described = describe(admin, Target::Broker(leader), Resource::Broker, &[leader.to_string()], &[key]).await;
-    described.is_ok_and(|brokers| brokers.values().any(|it| it.contains_key(key)))
+    let extends = described.is_ok_and(|brokers| brokers.values().any(|it| it.contains_key(key)));
+    *by_leader.entry(leader).or_insert(extends)
 }
 
 /// The effective values of `keys`, by resource. Those that are denied or do not exist are left out.
