@@ -102,6 +102,9 @@ fn doubted(call: &Call<'_>, request: &ListOffsetsRequest<'_>, state: &State) -> 
         let led = ends.flat_map(|it| topics.by_name(&topic.name)?.leader(it.partition_index));
         doubted.extend(led.filter(|partition| partition.has_followers()).cloned());
     }
+
+    doubted.sort_unstable_by_key(|partition| partition.id());
+    doubted.dedup_by_key(|partition| partition.id());
     doubted
 }
 
@@ -188,9 +191,11 @@ fn handle<'r>(
     request: &'r ListOffsetsRequest<'r>,
     (replicas, _, remote, ..): &State,
 ) -> (ListOffsetsResponse<'r>, VecDeque<RemoteSearch>) {
-    // A follower asks for the compaction as a part of its replication, which needs no permission on the topic.
+    // A follower asks for the compaction, and a leader checks its followers' epochs. Replication needs no permission on the
+    // topic.
+    let is_replication = request.include_compaction || request.replica_id == DEBUGGING;
     let caller = &call.session.caller;
-    let topics = if request.include_compaction && caller.may_on_cluster(Operation::ClusterAction) {
+    let topics = if is_replication && caller.may_on_cluster(Operation::ClusterAction) {
         replicas.for_follower(caller.cluster(Operation::ClusterAction).ok().as_ref())
     } else {
         replicas.topics(caller, Operation::Describe)
