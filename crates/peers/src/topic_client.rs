@@ -74,6 +74,8 @@ pub struct TopicClient {
     metadata: Arc<MetadataCache>,
     purpose: &'static str,
     route: Route,
+    /// Of the appends that are sent as requests.
+    acks: i16,
     idle_links: Mutex<Vec<(BrokerId, BrokerLink)>>,
     queued_appends: BrokerQueues<PendingAppend>,
     queued_offsets: BrokerQueues<PendingOffset>,
@@ -87,10 +89,17 @@ impl TopicClient {
             metadata: Arc::clone(metadata),
             purpose,
             route,
+            acks: -1,
             idle_links: Mutex::default(),
             queued_appends: BrokerQueues::new(purpose),
             queued_offsets: BrokerQueues::new(purpose),
         }
+    }
+
+    /// Makes the appends that it sends wait only for the leader.
+    #[must_use]
+    pub fn with_acks_1(self) -> Self {
+        Self { acks: 1, ..self }
     }
 
     /// The metadata in which it finds the brokers.

@@ -15,8 +15,6 @@ use super::POLL_INTERVAL;
 
 /// After this time without a follower's answer, the controller's is probably sooner.
 const MAX_CONFIRMATION: Duration = Duration::from_millis(100);
-/// For how long a write waits for a leader that takes it.
-const MAX_FORWARDING: Duration = Duration::from_secs(60);
 
 pub(crate) struct Successors {
     pub client: TopicClient,
@@ -24,7 +22,7 @@ pub(crate) struct Successors {
 
 impl Successors {
     pub(crate) fn new(env: &Env, metadata: &Arc<MetadataCache>) -> Self {
-        Self { client: TopicClient::new(env, metadata, "successor", Route::Listener) }
+        Self { client: TopicClient::new(env, metadata, "successor", Route::Listener).with_acks_1() }
     }
 
     /// Asks the followers whether they know of a later leader epoch, and returns the partitions for which one does, or has
@@ -58,13 +56,17 @@ impl Successors {
     /// if the batch is this broker's to append after all.
     ///
     /// # Errors
-    /// The leader's. A batch that may have been appended is not sent again.
-    pub(crate) async fn forward(&self, partition: &Partition, batch: &[u8]) -> Result<bool, ErrorCode> {
-        let deadline = Instant::now() + MAX_FORWARDING;
+    /// The leader's, or NOT_LEADER_OR_FOLLOWER if none has taken the batch by `deadline`.
+    pub(crate) async fn forward(
+        &self,
+        partition: &Partition,
+        batch: &[u8],
+        deadline: Instant,
+    ) -> Result<bool, ErrorCode> {
         while Drain::is_handed_over(partition) {
             if let Some(leader) = self.leader_of(partition) {
                 match self.client.queue_append(leader, reference(partition, None), batch.to_vec()).await {
-                    // The successor has yet to apply its election, or to hear from its followers.
+                    // The successor has yet to apply its election, or to become exempt.
                     Err(ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::NOT_ENOUGH_REPLICAS) => {}
                     outcome => return outcome.map(|()| true),
                 }

@@ -1,4 +1,4 @@
-//! Appends one batch with acks=all.
+//! Appends one batch, by default with acks=all.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl TopicClient {
     pub async fn append(&self, leader: BrokerId, partition: &PartitionRef, batch: &[u8]) -> Result<(), RpcError> {
         let result = match self.direct(leader) {
             Some(replicas) => local(replicas, partition, batch.to_vec(), self.env.now_ms()).await,
-            None => self.with_link(leader, async |link| request(link, partition, batch).await).await?,
+            None => self.with_link(leader, async |link| request(link, partition, batch, self.acks).await).await?,
         };
         Ok(result?)
     }
@@ -76,13 +76,14 @@ pub(super) async fn request(
     link: &mut BrokerLink,
     partition: &PartitionRef,
     batch: &[u8],
+    acks: i16,
 ) -> Result<Result<(), ErrorCode>, RpcError> {
     let topic_data = vec![TopicProduceData {
         name: (&*partition.topic).into(),
         topic_id: partition.topic_id.unwrap_or(Uuid::ZERO),
         partition_data: vec![PartitionProduceData { index: partition.index, records: Some(Records::Bytes(batch)) }],
     }];
-    let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms: TIMEOUT_MS, topic_data };
+    let request = ProduceRequest { transactional_id: None, acks, timeout_ms: TIMEOUT_MS, topic_data };
     let max_version = if partition.topic_id.is_some() { FIRST_VERSION_WITH_IDS } else { LAST_VERSION_WITH_NAMES };
     let response = link.call(&request, max_version).await?;
     let response = response.decode()?;

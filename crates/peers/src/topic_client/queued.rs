@@ -39,7 +39,7 @@ impl TopicClient {
                 return append::local(replicas, &partition, batch, self.env.now_ms()).await;
             }
             let (response, receiver) = oneshot::channel();
-            self.queued_appends.push(leader, PendingAppend { partition, batch, response });
+            self.queued_appends.push(leader, PendingAppend { partition, batch, acks: self.acks, response });
             receiver.await.unwrap_or(Err(ErrorCode::NETWORK_EXCEPTION))
         })
     }
@@ -89,6 +89,7 @@ impl RequestEntry for PendingOffset {
 pub(super) struct PendingAppend {
     partition: PartitionRef,
     batch: Vec<u8>,
+    acks: i16,
     response: oneshot::Sender<Result<(), ErrorCode>>,
 }
 
@@ -99,7 +100,7 @@ impl RequestEntry for PendingAppend {
             entries.remove(0);
             return Ok(());
         }
-        let result = append::request(link, &entries[0].partition, &entries[0].batch).await?;
+        let result = append::request(link, &entries[0].partition, &entries[0].batch, entries[0].acks).await?;
         _ = entries.remove(0).response.send(result);
         Ok(())
     }

@@ -13,6 +13,8 @@ use super::plan::{Plan, ProducePart};
 
 /// Kafka ignores the timeout of a request with acks=1, so a client may send any value.
 const MIN_EXEMPTION_WAIT: Duration = Duration::from_secs(2);
+/// For how long the forwarded batches of a plan wait for their leaders.
+const MAX_FORWARDING: Duration = Duration::from_secs(30);
 const NOT_CONFIRMED: &str = "The broker cannot reach the controller, and may have been replaced as the leader";
 
 /// Whether the plan has no batch that an early replacement of this broker could lose. Requests the exemption if a
@@ -45,10 +47,12 @@ pub(super) fn needs_forwarding(plan: &Plan) -> bool {
 /// Sends those batches to their leaders, in order. An error would close the connection, and their producer would lose all
 /// that it has sent by then. It finds the successor at its next refresh of the metadata.
 pub(super) async fn forward(frames: &[Vec<u8>], plan: &mut Plan, state: &ProduceState) {
+    let deadline = Instant::now() + MAX_FORWARDING;
     let Plan { requests, parts, .. } = plan;
     for part in parts.iter_mut().filter(|part| requests[part.frame].acks == 0 && part.is_accepted()) {
         let Some(partition) = &part.partition else { continue };
-        match state.coordinators.successors().forward(partition, &frames[part.frame][part.batch.clone()]).await {
+        let batch = &frames[part.frame][part.batch.clone()];
+        match state.coordinators.successors().forward(partition, batch, deadline).await {
             Ok(is_forwarded) => part.replaced = is_forwarded,
             Err(error) => part.fail(error, None),
         }
