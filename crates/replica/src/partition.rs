@@ -13,7 +13,7 @@
 //! | [`repair()`](Partition::repair) | damaged and lost records | `damage.rs`, `loss.rs` |
 //! | [`log_move()`](Partition::log_move) | the future replica in another log directory | `future.rs` |
 //! | [`compaction()`](Partition::compaction) | how far the log is compacted | `compacted.rs` |
-//! | [`handover()`](Partition::handover) | the return to the preferred leader | `handover.rs` |
+//! | [`handover()`](Partition::handover) | the possible successors, and the return to the preferred leader | `handover.rs` |
 //! | `follower()` | fetch positions and truncation | `follower.rs` |
 //! | [`flushes()`](Partition::flushes) | syncs and flushes | `flush.rs`, `syncer.rs` |
 //! | `resume_points()` | shorter recoveries | `resume.rs` |

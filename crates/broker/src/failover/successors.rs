@@ -29,7 +29,7 @@ impl Successors {
     /// not answered. In all others, no successor had taken a write when this was called.
     pub(crate) async fn unconfirmed(&self, led: Vec<Arc<Partition>>) -> Vec<Arc<Partition>> {
         let ask = |partition: &Partition| {
-            let Some((epoch, followers)) = partition.successors() else { return Vec::new() };
+            let Some((epoch, followers)) = partition.handover().successors() else { return Vec::new() };
             let ask = |id| {
                 let partition = reference(partition, Some(epoch));
                 self.client.queue_offset(id, Requester::Debugging, OffsetSpec::Latest, partition)

@@ -154,12 +154,6 @@ impl Partition {
         self.state.lock().leading()?.caught_up_at(id)
     }
 
-    /// The leader epoch and its [`Leader::successors`]; `None` unless this broker leads.
-    pub fn successors(&self) -> Option<(LeaderEpoch, Vec<BrokerId>)> {
-        let min_isr = self.settings().min_isr;
-        self.state.lock().leading().map(|leader| (self.leader_epoch(), leader.successors(min_isr)))
-    }
-
     /// See [`Leader::have_successors_fetched`]. If they have not, their next fetches are recorded.
     pub fn have_successors_fetched(&self, time: Duration) -> bool {
         let min_isr = self.settings().min_isr;

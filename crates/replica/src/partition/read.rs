@@ -264,15 +264,6 @@ impl Partition {
         !old.contains(&offset)
     }
 
-    /// When the record at `offset` was first written, or a later time. Unless it `is_recent`, this blocks on disk I/O,
-    /// without the log's lock.
-    pub fn written_ms(&self, is_recent: bool, offset: Offset) -> Option<i64> {
-        if is_recent {
-            return Some(self.log().known_written_ms(offset).unwrap_or_else(|| self.flusher.now_ms()));
-        }
-        self.read_view(|log| log.view_from(offset), |view| view.written_ms(offset).ok())
-    }
-
     /// See [`Log::age_recent`].
     pub fn age_recent(&self) {
         let mut log = self.log.lock();

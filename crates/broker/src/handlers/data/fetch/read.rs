@@ -358,12 +358,20 @@ fn read_partition(
 
     // A copy of committed records keeps their age.
     if fetch.is_mirror || (fetch.follower.is_some() && slot.offset.0 < read.high_watermark) {
-        let is_recent = limit.source == ReadSource::Memory || partition.is_recent(slot.offset);
-        read.written_ms = partition.written_ms(is_recent, slot.offset).unwrap_or(-1);
+        read.written_ms = written_ms(partition, slot.offset, limit.source);
     }
 
     // A relayed follower gets its records from `read_relayed`.
     if fetch.is_relayed(slot) { Ok(()) } else { read_records(read, partition, slot, fetch, end, limit) }
+}
+
+/// When the segment with this offset was last written. If that is unknown, the copy counts as new, and so stays for longer.
+fn written_ms(partition: &Partition, offset: Offset, source: ReadSource) -> i64 {
+    let written_ms = match source {
+        ReadSource::Memory => partition.log().known_written_ms(offset),
+        ReadSource::Disk => partition.read_view(|log| log.view_from(offset), |view| view.written_ms(offset).ok()),
+    };
+    written_ms.unwrap_or(i64::MAX)
 }
 
 #[inline(always)]
