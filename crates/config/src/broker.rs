@@ -72,6 +72,8 @@ pub struct BrokerConfig {
     advertised_controllers: Vec<Listener>,
     voters: Vec<Voter>,
     built_in_defaults: bool,
+    /// Each request of a group needs this, and a lookup by name would add a tenth to a heartbeat.
+    sets_offsets_retention: bool,
     memory_limit: Option<MemoryLimit>,
     /// The defaults that the memory limit has lowered, whether or not a dynamic value overrides them.
     lowered_defaults: BTreeMap<&'static str, Value>,
@@ -141,6 +143,7 @@ impl BrokerConfig {
 
         let typed = getters::Typed::new(&values);
         let mut config = Self {
+            sets_offsets_retention: layers.effective.contains_key("offsets.retention.minutes"),
             statics: layers.statics,
             dynamic: layers.dynamic,
             effective: layers.effective,
@@ -425,7 +428,7 @@ impl BrokerConfig {
     /// How long committed offsets stay while there are few, ms. A group that has lost them skips records without an error, and
     /// Kafka's default of a week does not cover a holiday.
     pub fn spare_offsets_retention_ms(&self) -> i64 {
-        let minutes = self.explicit("offsets.retention.minutes").unwrap_or(100 * 24 * 60);
+        let minutes = if self.sets_offsets_retention { self.offsets_retention_minutes() } else { 100 * 24 * 60 };
         i64::from(minutes) * 60_000
     }
 
